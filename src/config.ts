@@ -8,7 +8,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { decryptedSettingsAdvice } from './config/cluster/decrypted-settings.ts'
-import { ignoredKeys } from './config/cluster/ignored-keys.ts'
+import { describeIgnoredKeys } from './config/cluster/ignored-keys.ts'
 import type { LocalManifest } from './config/cluster/manifests.ts'
 import {
   publicFileWarnings,
@@ -18,20 +18,20 @@ import {
 } from './config/cluster/network-token.ts'
 import { readCluster, readSettings } from './config/cluster/settings.ts'
 import { unsetSettings } from './config/cluster/unset-settings.ts'
-import { ConfigError, type ConfigIssue, locationText, NO_LOCATION } from './config/config-error.ts'
-import { type KairosReading, readKairosBlocks } from './config/kairos/kairos-blocks.ts'
+import { ConfigError, type ConfigIssue, formatLocation, NO_LOCATION } from './config/config-error.ts'
+import { type ParsedKairosConfig, readKairosBlocks } from './config/kairos/kairos-blocks.ts'
 import { publicDatabaseWarnings } from './config/local/external-db.ts'
-import { type HostFlags, nonEmpty, readHostSettings } from './config/local/host-settings.ts'
+import { emptyToUndefined, type HostFlags, readHostSettings } from './config/local/host-settings.ts'
 import { OptionalFiles } from './config/local/optional-files.ts'
-import { ignoredUserData, readDocuments } from './config/merging/config-documents.ts'
+import { ignoredUserDataErrors, readConfigDocuments } from './config/merging/config-documents.ts'
 import { type MergedConfig, mergeBlocks } from './config/merging/merged-config.ts'
 import { readMusterBlock, TOKEN_HINT } from './config/merging/muster-block.ts'
-import { forOtherProvider, oldToken, remoteConfig } from './config/merging/overlooked.ts'
+import { legacyTokenBlockError, otherProviderError, remoteConfigError } from './config/merging/overlooked.ts'
 import type { NodeConfig } from './config/node-config.ts'
 import { templateWarnings } from './config/reading/cloud-init.ts'
-import { isAbsence } from './config/reading/config-files.ts'
+import { isMissingOptionalFile } from './config/reading/config-files.ts'
 import type { ConfigDocument } from './config/reading/document.ts'
-import { lookalike, stray } from './config/reading/pasted-text.ts'
+import { lookalikeCharacterHint, pasteMistakeHint } from './config/reading/pasted-text.ts'
 import type { HostProblem } from './core/base/problem.ts'
 import { SETTINGS, type SettingName } from './core/base/setting-keys.ts'
 import type { ClusterSettings } from './core/base/settings.ts'
@@ -42,14 +42,14 @@ import { KAIROS_CLOUD_CONFIG } from './host/os/kairos/cloud-config.ts'
 export { ConfigError, type ConfigIssue } from './config/config-error.ts'
 export { configuredHosts } from './config/local/configured-hosts.ts'
 export { originOptionsOf } from './config/local/host-settings.ts'
-export { encryptionOf, updateUnencryptedCopy } from './config/machine/at-boot.ts'
+export { readDiskEncryptionSetting, updateUnencryptedCopy } from './config/machine/at-boot.ts'
 export {
-  carriedError,
+  commitEmbeddedSettings,
   EXPOSURE_HINT,
-  exposureIn,
-  keepCarried,
-  machineOutline,
-  undoCarried,
+  embeddedNetworkError,
+  imageExposureError,
+  readMachineOutline,
+  revertEmbeddedSettings,
 } from './config/machine/embedded-settings.ts'
 export { manifestObjects } from './config/manifest/manifest-objects.ts'
 export type { NodeConfig } from './config/node-config.ts'
@@ -120,19 +120,19 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
   const localManifests: LocalManifest[] = []
 
   const texts = new Map(inputs.texts)
-  const tokenFile = nonEmpty(env.MUSTER_TOKEN_FILE)
+  const tokenFile = emptyToUndefined(env.MUSTER_TOKEN_FILE)
   const sources = readSources({ files, env, root }, tokenFile !== undefined, errors, texts)
   const { documents, muster, kairos } = sources
 
   const skipsToken = !needsToken && !sources.hasToken
   const text = skipsToken ? null : findTokenText(tokenFile, documents, muster, kairos, errors, warnings)
   if (text === null && files.length === 0 && !env.MUSTER_CONFIG) {
-    errors.push(...ignoredUserData(root, documents))
+    errors.push(...ignoredUserDataErrors(root, documents))
   }
   const token = text === null ? null : readToken(text, kairos, errors, warnings)
 
   warnings.push(...sourceWarnings(sources, root))
-  const otherProviderErrors = documents.flatMap((document) => forOtherProvider(document, root) ?? [])
+  const otherProviderErrors = documents.flatMap((document) => otherProviderError(document, root) ?? [])
   bootstrapErrors.push(...otherProviderErrors)
 
   const settingsInputs = {
@@ -157,9 +157,9 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
   // A member's daemon takes these warnings from `optionalFiles`, so that they end when the file is fixed.
   if (!mayBeMember) warnings.push(...optionalFiles.warnings())
 
-  const fatalErrors = errors.filter((error) => !isForOthers || !isAbsence(error))
+  const fatalErrors = errors.filter((error) => !isForOthers || !isMissingOptionalFile(error))
   if (!mayBeMember || fatalErrors.length > 0) fatalErrors.push(...bootstrapErrors)
-  const ignored = isForOthers ? ignoredKeys(muster, kairos) : []
+  const ignored = isForOthers ? describeIgnoredKeys(muster, kairos) : []
 
   if (fatalErrors.length === 0 && cluster !== null) {
     return {
@@ -204,7 +204,7 @@ interface ConfigSources {
   readonly blocks: Parameters<typeof mergeBlocks>[0]
   /** The result of merging `blocks`. */
   readonly muster: MergedConfig
-  readonly kairos: KairosReading
+  readonly kairos: ParsedKairosConfig
   /** Whether the user has set a token or a token file, even with an invalid value or under a mistyped key. */
   readonly hasToken: boolean
 }
@@ -216,7 +216,7 @@ function readSources(
   errors: ConfigIssue[],
   texts: Map<string, string>,
 ): ConfigSources {
-  const documents = readDocuments(files, env.MUSTER_CONFIG, root, hasTokenFileInEnv, errors, texts)
+  const documents = readConfigDocuments(files, env.MUSTER_CONFIG, root, hasTokenFileInEnv, errors, texts)
   const hasUnreadableFiles = errors.length > 0
   // If no file is readable, report only that error instead of one error for each missing setting.
   if (documents.length === 0 && hasUnreadableFiles) {
@@ -243,8 +243,8 @@ function sourceWarnings({ documents, blocks, muster, kairos }: ConfigSources, ro
   ]
   if (existsSync(join(root, KAIROS_CLOUD_CONFIG))) return warnings
 
-  for (const error of documents.flatMap((document) => remoteConfig(document) ?? [])) {
-    const message = `${locationText(error)}: ${error.message}`
+  for (const error of documents.flatMap((document) => remoteConfigError(document) ?? [])) {
+    const message = `${formatLocation(error)}: ${error.message}`
     warnings.push({ code: 'config.ignored', severity: 'warning', message, hint: error.hint })
   }
   return warnings
@@ -285,8 +285,9 @@ function withPasteHint(error: ConfigIssue, texts: ReadonlyMap<string, string>): 
   const isFileError = key === null || key === 'muster'
   const textAt = (lineNumber: number): string => lines[lineNumber - 1]?.replace(/\s#.*$/, '') ?? ''
   const suspectLines = isFileError ? [line, line + 1, line - 1] : [line]
-  const strayCharacterHints = suspectLines.map(textAt).map(stray)
-  const pasteHint = lookalike(textAt(line)) ?? strayCharacterHints.find((candidate) => candidate !== null)
+  const strayCharacterHints = suspectLines.map(textAt).map(pasteMistakeHint)
+  const pasteHint =
+    lookalikeCharacterHint(textAt(line)) ?? strayCharacterHints.find((candidate) => candidate !== null)
   return pasteHint == null ? error : { ...error, hint: `${pasteHint}; if that does not help: ${hint}` }
 }
 
@@ -295,7 +296,7 @@ function findTokenText(
   tokenFileFromEnv: string | undefined,
   documents: readonly ConfigDocument[],
   muster: MergedConfig,
-  kairos: KairosReading,
+  kairos: ParsedKairosConfig,
   errors: ConfigIssue[],
   warnings: HostProblem[],
 ): TokenText | null {
@@ -309,7 +310,7 @@ function findTokenText(
   if (token !== undefined && file !== undefined) {
     errors.push({
       ...fileLocation,
-      message: `this setting names a token file, but a token is also set in ${locationText(muster.locationOf('token'))}`,
+      message: `this setting names a token file, but a token is also set in ${formatLocation(muster.locationOf('token'))}`,
       hint: 'set either the token or the token file, not both',
     })
     return null
@@ -328,7 +329,7 @@ function findTokenText(
 }
 
 /** Builds the error for a missing token, pointing to where the user probably meant to set it. */
-function missingTokenError(documents: readonly ConfigDocument[], kairos: KairosReading): ConfigIssue {
+function missingTokenError(documents: readonly ConfigDocument[], kairos: ParsedKairosConfig): ConfigIssue {
   const mistypedKey = kairos.misspellingOf('p2p.network_token')
   if (mistypedKey !== null) {
     return {
@@ -338,7 +339,7 @@ function missingTokenError(documents: readonly ConfigDocument[], kairos: KairosR
     }
   }
 
-  const [oldTokenError] = documents.flatMap((document) => oldToken(document) ?? [])
+  const [oldTokenError] = documents.flatMap((document) => legacyTokenBlockError(document) ?? [])
   if (oldTokenError !== undefined) return oldTokenError
   const kairosTokenLocation = kairos.locationOf('p2p.network_token')
   return {

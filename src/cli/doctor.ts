@@ -4,7 +4,7 @@ import { existsSync, statSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import type { Command } from 'commander'
-import { locationText } from '../config/config-error.ts'
+import { formatLocation } from '../config/config-error.ts'
 import { ConfigError, configuredHosts, type NodeConfig, originOptionsOf, readConfig } from '../config.ts'
 import type { HostProblem, ReportedProblem } from '../core/base/problem.ts'
 import { namesInOldProblem } from '../core/old-formats/legacy-text.ts'
@@ -114,7 +114,7 @@ function checkConfiguration(
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error
     const problems = error.faults.map((issue): HostProblem => {
-      const message = [locationText(issue), issue.message].filter((part) => part !== '').join(': ')
+      const message = [formatLocation(issue), issue.message].filter((part) => part !== '').join(': ')
       return { code: 'config.fault', severity: 'error', message, hint: issue.hint }
     })
     return { config: null, checked: [{ name, about: '', problems }] }

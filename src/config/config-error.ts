@@ -37,16 +37,16 @@ export const REPORTED_KEYS_MAX = 20
 
 export const NO_LOCATION: ConfigLocation = { file: null, line: null, key: null }
 
-export function locationText({ file, line, key }: ConfigLocation): string {
+export function formatLocation({ file, line, key }: ConfigLocation): string {
   const position = file === null || line === null ? file : `${file}:${line}`
   return [position, key].filter((part) => part !== null).join(': ')
 }
 
-export const errorLine = (error: ConfigIssue): string =>
-  `${locationText(error)}: ${error.message}; ${error.hint}`
+export const formatIssueLine = (error: ConfigIssue): string =>
+  `${formatLocation(error)}: ${error.message}; ${error.hint}`
 
 function formatIssueWithHint(error: ConfigIssue): string {
-  const location = locationText(error)
+  const location = formatLocation(error)
   return `${location}${location === '' ? '' : ': '}${error.message}\n  hint: ${error.hint}`
 }
 
@@ -61,7 +61,7 @@ export function describeValue(value: unknown): string {
 }
 
 /** Formats a key path and hides possible secrets, because a misplaced secret can be parsed as a key. */
-export function keyText(path: readonly PropertyKey[]): string {
+export function formatKeyPath(path: readonly PropertyKey[]): string {
   return path
     .map(String)
     .map((part) => (mayBeSecret(part) ? '…' : part))

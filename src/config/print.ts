@@ -7,13 +7,13 @@ import { hostPortText } from '../host/base/host-port.ts'
 import {
   clusterKeys,
   downloadKeys,
+  kubernetesSettingsKeys,
   membershipKeys,
-  orNothing,
-  settingsKeys,
   vpnKeys,
+  withoutNullValues,
 } from './cluster/cluster-keys.ts'
 import type { NodeConfig } from './node-config.ts'
-import { holdsSecrets, withoutPasswords, withoutSecrets } from './reading/secrecy.ts'
+import { containsSecrets, withoutPasswords, withoutSecrets } from './reading/secrecy.ts'
 
 export function printableConfig(config: NodeConfig): string {
   const { settings, discovery, token } = config
@@ -40,11 +40,16 @@ export function printableConfig(config: NodeConfig): string {
       ...(config.etcd.length === 0 ? {} : { download: downloadKeys(config.etcd) }),
       ...(cluster.k3s === null
         ? {}
-        : { ...settingsKeys(cluster.distribution, cluster.k3s, withoutSecrets), ...localK3sKeys(config) }),
+        : {
+            ...kubernetesSettingsKeys(cluster.distribution, cluster.k3s, withoutSecrets),
+            ...localK3sKeys(config),
+          }),
     },
     os: osKeys(config),
-    origin: orNothing({ ca_file: config.origin.caFile }),
-    content: orNothing({ rate: config.contentRate === null ? null : `${config.contentRate / 1_000}kB/s` }),
+    origin: withoutNullValues({ ca_file: config.origin.caFile }),
+    content: withoutNullValues({
+      rate: config.contentRate === null ? null : `${config.contentRate / 1_000}kB/s`,
+    }),
     backups: backupKeys(config),
     page: { port: config.page.port, listen: [...config.page.listen] },
     remote: {
@@ -55,7 +60,7 @@ export function printableConfig(config: NodeConfig): string {
     ...(config.events === null
       ? {}
       : {
-          events: orNothing({
+          events: withoutNullValues({
             webhook: String(config.events.url),
             key_file: config.events.key?.current?.toString() ?? null,
             format: config.events.format,
@@ -86,7 +91,7 @@ export function printableConfig(config: NodeConfig): string {
 /** Renders the cluster's settings as a reusable file. Settings with secrets are omitted instead of redacted. */
 export function printablePlan(cluster: ClusterSettings): string {
   const { k3s } = cluster
-  const hasNoSecrets = k3s === null || [k3s.server, k3s.agent].every((role) => !holdsSecrets(role))
+  const hasNoSecrets = k3s === null || [k3s.server, k3s.agent].every((role) => !containsSecrets(role))
   const comments = [
     '#cloud-config',
     '# The cluster’s settings, for a file that is read after the others.',
@@ -102,7 +107,7 @@ export function printablePlan(cluster: ClusterSettings): string {
 }
 
 const osKeys = ({ os }: NodeConfig): object => ({
-  ...orNothing({ exec: os.exec, talos_node: os.talosNode }),
+  ...withoutNullValues({ exec: os.exec, talos_node: os.talosNode }),
   slots: os.slots,
   keys: [...os.keys],
   health: [...os.health.commands],
@@ -112,7 +117,7 @@ const osKeys = ({ os }: NodeConfig): object => ({
   only_muster_reboots: os.onlyMusterReboots,
   kubernetes: os.kubernetes,
   registries: [...os.registries].map(([host, { mirror, username, passwords, caFile, isPlainHttp }]) =>
-    orNothing({
+    withoutNullValues({
       host,
       mirror,
       plain_http: isPlainHttp ?? null,
@@ -126,7 +131,7 @@ const osKeys = ({ os }: NodeConfig): object => ({
 const backupKeys = ({
   backups: { schedule, usesDefault, isDrill, keep, folder, s3 },
 }: NodeConfig): object => ({
-  ...orNothing({
+  ...withoutNullValues({
     every: usesDefault ? null : minutesText(schedule?.everyMs ?? 0),
     at: schedule === null ? null : new Date(schedule.atMs).toISOString().slice(11, 16),
     folder,
@@ -148,7 +153,7 @@ export const settingsAsFiles = (
 
 function localK3sKeys({ k3s: { bin, binDirectory, dataDirectory, hooks, externalDb } }: NodeConfig): object {
   return {
-    ...orNothing({ bin, bin_dir: binDirectory, data_dir: dataDirectory }),
+    ...withoutNullValues({ bin, bin_dir: binDirectory, data_dir: dataDirectory }),
     ...(externalDb?.current == null ? {} : { external_db: String(externalDb.current) }),
     hooks: { before: [...hooks.before], after: [...hooks.after] },
   }

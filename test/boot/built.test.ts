@@ -13,9 +13,9 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { type BuiltDisk, buildDisk, systemOf, textIn, writeCloudConfig } from '../../lab/boot/built-disk.ts'
 import { buildMuster } from '../../lab/boot/muster-build.ts'
 import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
-import { errorLine } from '../../src/config/config-error.ts'
+import { formatIssueLine } from '../../src/config/config-error.ts'
 import { readDiskConfig } from '../../src/config/image/disk-config.ts'
-import { judge } from '../../src/config/machine/image-validators.ts'
+import { validateWithImageTools } from '../../src/config/machine/image-validators.ts'
 import { debugfs, findInode, hasName } from '../../src/host/os/images/debugfs.ts'
 import { HEAD } from '../config/machine/examples.ts'
 import { VALIDATED_FILES } from './validated-files.ts'
@@ -114,9 +114,9 @@ describe('validation with the built OS image’s netplan and cloud-init', () => 
     const file = join(directory, 'judged.yaml')
     writeFileSync(file, HEAD + text)
     const { review, machineErrors } = readDiskConfig(file, true, {})
-    const { faults, warnings } = await judge(review, root())
+    const { faults, warnings } = await validateWithImageTools(review, root())
     expect([...machineErrors, ...warnings]).toEqual([])
-    expect(faults.map(errorLine)).toEqual(error === null ? [] : [expect.stringMatching(error)])
+    expect(faults.map(formatIssueLine)).toEqual(error === null ? [] : [expect.stringMatching(error)])
     expect(JSON.stringify(faults)).not.toContain('s3cret')
   })
 })

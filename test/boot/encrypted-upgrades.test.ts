@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto'
 import { appendFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect } from 'vitest'
 import { type EncryptedMachine, EncryptedSite, TANG } from '../../lab/boot/encrypted-site.ts'
-import { trailerOf } from '../../src/config/machine/embedded-settings.ts'
+import { buildSettingsTrailer } from '../../src/config/machine/embedded-settings.ts'
 import { stepsOf } from './steps.ts'
 
 const SLOW_MS = 3_600_000
@@ -39,7 +39,7 @@ step(
   async () => {
     const system = site.path('private.img')
     await site.operator.muster('image', 'extract', site.path('shop.img'), system)
-    appendFileSync(system, trailerOf({ write_files: [PRIVATE] }))
+    appendFileSync(system, buildSettingsTrailer({ write_files: [PRIVATE] }))
     await site.operator.runCommand('upgrade', system, '--accept-downtime', '--yes')
     await site.operator.until('the refusal', (status) => JSON.stringify(status).includes('is private'))
     await site.operator.runCommand('rollout', 'abort', '--yes')

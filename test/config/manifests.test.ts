@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { afterAll, describe, expect, it } from 'vitest'
-import { applyEdits, clusterText } from '../../src/config/cluster/cluster-edits.ts'
+import { applyEdits, formatClusterSettings } from '../../src/config/cluster/cluster-edits.ts'
 import { errorsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
 
 const files = makeFiles()
@@ -137,7 +137,7 @@ describe('the `distribution.manifests` setting', () => {
 
   it('stays unchanged when another setting is edited, even if the content of its manifests is not available locally', () => {
     const { cluster } = configOf(`[{name: shop, content: ${JSON.stringify(SHOP)}}]`).settings
-    expect(clusterText(cluster)).toContain('manifests:')
+    expect(formatClusterSettings(cluster)).toContain('manifests:')
     const { settings, manifests } = applyEdits(cluster, [{ kind: 'set', key: 'servers', value: '3' }])
     expect(settings).toEqual({ ...cluster, servers: 3 })
     expect(manifests).toEqual([])

@@ -1,6 +1,11 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { cidrError, isPrivate, kubernetesError, overlaps } from '../../src/config/cluster/mesh-range.ts'
+import {
+  isPrivateRange,
+  kubernetesOverlapError,
+  meshCidrError,
+  rangesOverlap,
+} from '../../src/config/cluster/mesh-range.ts'
 
 describe('mesh CIDR validation', () => {
   it.each([
@@ -11,8 +16,8 @@ describe('mesh CIDR validation', () => {
     '100.64.0.0/10',
     '10.44.0.0/14',
   ])('accepts the private range %s', (cidr) => {
-    expect(cidrError(cidr)).toBeNull()
-    expect(isPrivate(cidr)).toBe(true)
+    expect(meshCidrError(cidr)).toBeNull()
+    expect(isPrivateRange(cidr)).toBe(true)
   })
 
   it.each([
@@ -28,7 +33,7 @@ describe('mesh CIDR validation', () => {
     ['a link-local range', '169.254.7.0/24', /^overlaps with 169\.254\.0\.0\/16/],
     ['a multicast range', '224.1.0.0/16', /^overlaps with 224\.0\.0\.0\/4/],
   ])('rejects %s, such as %s', (_label, cidr, error) => {
-    expect(cidrError(cidr)).toMatch(error)
+    expect(meshCidrError(cidr)).toMatch(error)
   })
 
   it.each([
@@ -39,24 +44,24 @@ describe('mesh CIDR validation', () => {
   ])(
     'rejects %s for a Kubernetes cluster, because that range overlaps the default pod or service range',
     (cidr, error) => {
-      expect(cidrError(cidr)).toBeNull()
-      expect(kubernetesError(cidr)).toMatch(error)
-      expect(kubernetesError('10.86.0.0/16')).toBeNull()
+      expect(meshCidrError(cidr)).toBeNull()
+      expect(kubernetesOverlapError(cidr)).toMatch(error)
+      expect(kubernetesOverlapError('10.86.0.0/16')).toBeNull()
     },
   )
 
   it('finds that an IPv4 range overlaps itself, its subnets and its supernets, but not an adjacent range or an IPv6 range', () => {
-    expect(overlaps('10.86.0.0/16', '10.86.3.0/24')).toBe(true)
-    expect(overlaps('10.86.3.0/24', '10.86.0.0/16')).toBe(true)
-    expect(overlaps('10.86.3.7/32', '10.86.3.7/32')).toBe(true)
-    expect(overlaps('10.86.0.0/16', '10.87.0.0/16')).toBe(false)
-    expect(overlaps('10.86.0.0/16', 'fd00::/8')).toBe(false)
+    expect(rangesOverlap('10.86.0.0/16', '10.86.3.0/24')).toBe(true)
+    expect(rangesOverlap('10.86.3.0/24', '10.86.0.0/16')).toBe(true)
+    expect(rangesOverlap('10.86.3.7/32', '10.86.3.7/32')).toBe(true)
+    expect(rangesOverlap('10.86.0.0/16', '10.87.0.0/16')).toBe(false)
+    expect(rangesOverlap('10.86.0.0/16', 'fd00::/8')).toBe(false)
   })
 
   it('classifies a range as private only if every address in the range is private', () => {
-    expect(cidrError('172.0.0.0/8')).toBeNull()
-    expect(isPrivate('172.0.0.0/8')).toBe(false)
-    expect(isPrivate('8.8.0.0/16')).toBe(false)
+    expect(meshCidrError('172.0.0.0/8')).toBeNull()
+    expect(isPrivateRange('172.0.0.0/8')).toBe(false)
+    expect(isPrivateRange('8.8.0.0/16')).toBe(false)
   })
 
   it('does not throw on arbitrary text, and accepts only canonical IPv4 ranges from /8 to /24', () => {
@@ -67,7 +72,7 @@ describe('mesh CIDR validation', () => {
           fc.tuple(fc.ipV4(), fc.integer({ min: 0, max: 40 })).map(([ip, bits]) => `${ip}/${bits}`),
         ),
         (text) => {
-          if (cidrError(text) !== null) return
+          if (meshCidrError(text) !== null) return
           expect(text).toMatch(/^[1-9]\d{0,2}\.\d{1,3}\.\d{1,3}\.0\/([89]|1\d|2[0-4])$/)
         },
       ),

@@ -1,7 +1,7 @@
 import { gzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
-import { readableByK3s } from '../../src/config/manifest/kubernetes-yaml.ts'
-import { readManifest, valuesOf } from '../../src/config/manifest/read-manifest.ts'
+import { rewriteForK3s } from '../../src/config/manifest/kubernetes-yaml.ts'
+import { parseManifestValues, readManifest } from '../../src/config/manifest/read-manifest.ts'
 
 const HEAD = 'apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: shop\n'
 const SHOP = { apiVersion: 'v1', kind: 'ConfigMap', namespace: null, name: 'shop' }
@@ -56,12 +56,12 @@ items:
     ['"a\u2028b\uFEFF"', 'a\u2028b\uFEFF'],
   ])('reads %s as Kubernetes does', ([yaml, value]) => {
     const reading = read(`${HEAD}value: ${yaml}\n`)
-    expect(reading.kind === 'manifest' && valuesOf(reading.text)).toMatchObject([{ value }])
+    expect(reading.kind === 'manifest' && parseManifestValues(reading.text)).toMatchObject([{ value }])
   })
 
   it('rewrites a stream of JSON objects, and YAML in braces, so that k3s reads them as kubectl does', () => {
     const json = JSON.stringify({ apiVersion: 'v1', kind: 'ConfigMap', metadata: { name: 'shop' } }, null, 2)
-    const text = readableByK3s(`${json}\n${json}\n---\n${json.replaceAll('"', '')}\n`)
+    const text = rewriteForK3s(`${json}\n${json}\n---\n${json.replaceAll('"', '')}\n`)
     expect(read(text)).toMatchObject({ objects: [SHOP, SHOP, SHOP], warnings: [] })
   })
 

@@ -5,7 +5,7 @@ import { isDeepStrictEqual } from 'node:util'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { yamlDocuments } from '../../src/config/manifest/kubernetes-yaml.ts'
-import { readManifest, valuesOf } from '../../src/config/manifest/read-manifest.ts'
+import { parseManifestValues, readManifest } from '../../src/config/manifest/read-manifest.ts'
 import { putFile, testDirectory } from '../directories.ts'
 import { leaveOut } from '../left-out.ts'
 
@@ -160,7 +160,7 @@ function differentialTests(): void {
     const reading = readManifest(Buffer.from(manifest), 'the samples')
     if (reading.kind === 'error') throw new Error(reading.message)
     const objects = asJson(readByKubectl(manifest))
-    expect(asJson(valuesOf(reading.text))).toEqual(objects)
+    expect(asJson(parseManifestValues(reading.text))).toEqual(objects)
     expect(asJson(readByKubectl(reading.text))).toEqual(objects)
   })
 }

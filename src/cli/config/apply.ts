@@ -3,7 +3,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Command as CliCommand } from 'commander'
 import { redactedCopy } from '../../config/manifest/ciphertext.ts'
-import { decrypting } from '../../config/reading/decrypting.ts'
+import { withDecryption } from '../../config/reading/decrypting.ts'
 import { withoutSecrets } from '../../config/reading/secrecy.ts'
 import { type ClusterFiles, readClusterFiles } from '../../config.ts'
 import { settingsWhere } from '../../core/base/setting-keys.ts'
@@ -63,7 +63,7 @@ export function addConfigApply(config: CliCommand, context: Context): void {
     .addHelpText('after', HELP)
     .action((files: string[], options: ApplyOptions) => {
       // Read the files only once, because they may be pipes.
-      const { result: clusterFiles, secrets } = decrypting(context.io.env, () =>
+      const { result: clusterFiles, secrets } = withDecryption(context.io.env, () =>
         readClusterFiles(files, context.io.env),
       )
       for (const warning of clusterFiles.ignored) context.printNote(`warning: ${warning}`)

@@ -2,15 +2,15 @@
 
 import { statSync } from 'node:fs'
 import type { Command } from 'commander'
-import { type ConfigIssue, errorLine } from '../../config/config-error.ts'
+import { type ConfigIssue, formatIssueLine } from '../../config/config-error.ts'
 import { readDiskConfig } from '../../config/image/disk-config.ts'
 import { readSystemRecipe } from '../../config/image/system-recipe.ts'
 import { KNOWN_BLOCKS } from '../../config/kairos/kairos.ts'
 import { appliesCloudConfig } from '../../config/machine/at-boot.ts'
 import { OEM_CLOUD_CONFIG_PATH } from '../../config/machine/embedded-settings.ts'
-import { judge } from '../../config/machine/image-validators.ts'
+import { validateWithImageTools } from '../../config/machine/image-validators.ts'
 import { readMachineFile, reviewMachineConfig } from '../../config/machine/machine-config.ts'
-import { decrypting } from '../../config/reading/decrypting.ts'
+import { withDecryption } from '../../config/reading/decrypting.ts'
 import { ConfigDocument } from '../../config/reading/document.ts'
 import { ConfigError, readClusterFiles, readConfig } from '../../config.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
@@ -47,11 +47,11 @@ async function checkLocalCloudConfig(): Promise<string[]> {
   const errors: ConfigIssue[] = []
   readMachineFile(`/${OEM_CLOUD_CONFIG_PATH}`, errors)
   const document = ConfigDocument.read(`/${OEM_CLOUD_CONFIG_PATH}`, [])
-  const review = document && (await judge(reviewMachineConfig(document), '/'))
+  const review = document && (await validateWithImageTools(reviewMachineConfig(document), '/'))
   errors.push(...(review?.faults ?? []))
 
   if (errors.length > 0) throw new ConfigError(errors)
-  return review?.warnings.map(errorLine) ?? []
+  return review?.warnings.map(formatIssueLine) ?? []
 }
 
 /** Skips pipes and other special files, which can be read only once. */
@@ -88,7 +88,7 @@ function readAnyConfig(files: readonly string[], env: Context['io']['env']) {
   try {
     return readConfig({ files, env, flags: {} })
   } catch (error) {
-    const { token, advice } = decrypting(env, () => {
+    const { token, advice } = withDecryption(env, () => {
       if (files.length === 0 || files.some((file) => readRegularDocument(file)?.isCloudConfig !== false)) {
         throw error
       }
@@ -129,6 +129,6 @@ async function checkConfig(
   }
 
   if (imageErrors.length > 0) print(`${terminal.warn('note:')} \`muster image build\` would refuse the file:`)
-  for (const issue of imageErrors) print(sanitizeText(`  ${errorLine(issue)}`))
+  for (const issue of imageErrors) print(sanitizeText(`  ${formatIssueLine(issue)}`))
   for (const uncheckedPart of notChecked) print(sanitizeText(`not checked: ${uncheckedPart}`))
 }

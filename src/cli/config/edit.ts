@@ -3,8 +3,8 @@
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Command as CliCommand } from 'commander'
-import { clusterText, readClusterText } from '../../config/cluster/cluster-edits.ts'
-import { decrypting } from '../../config/reading/decrypting.ts'
+import { formatClusterSettings, parseClusterSettings } from '../../config/cluster/cluster-edits.ts'
+import { withDecryption } from '../../config/reading/decrypting.ts'
 import { splitShellWords } from '../../config/reading/shell-words.ts'
 import { inTemporaryDirectory, temporaryDirectory } from '../../host/base/files/temporary-directory.ts'
 import { runProgram } from '../../host/base/run-program.ts'
@@ -50,13 +50,15 @@ async function editSettings(options: ChangeOptions, context: Context): Promise<v
   const file = join(directory, 'cluster.yaml')
 
   // Only the owner may read the file, because k3s arguments and environment variables may contain secrets.
-  await inTemporaryDirectory(writeFile(file, FILE_HEADER + clusterText(originalSettings), { mode: 0o600 }))
+  await inTemporaryDirectory(
+    writeFile(file, FILE_HEADER + formatClusterSettings(originalSettings), { mode: 0o600 }),
+  )
   await openEditor(file, context)
 
   // Parse the edited file before the `try` block that deletes it, so that a typo does not lose the user's edits.
   const editedText = await readFile(file, 'utf8')
-  const { result: desired } = decrypting(context.io.env, () =>
-    readClusterText(editedText, file, originalSettings),
+  const { result: desired } = withDecryption(context.io.env, () =>
+    parseClusterSettings(editedText, file, originalSettings),
   )
   printConfigWarnings(desired.advice, context)
 

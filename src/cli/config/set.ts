@@ -2,7 +2,7 @@
 
 import type { Command as CliCommand } from 'commander'
 import { applyEdits, type SettingEdit } from '../../config/cluster/cluster-edits.ts'
-import { decrypting } from '../../config/reading/decrypting.ts'
+import { withDecryption } from '../../config/reading/decrypting.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
@@ -139,7 +139,7 @@ async function applySettingEdits(
   await retryIfOutdated(context, async () => {
     const { settings } = await context.connect(options).settings()
     const downloadEdits = await deriveDownloadEdits(settings, edits, context)
-    const { result: desired } = decrypting(context.io.env, () =>
+    const { result: desired } = withDecryption(context.io.env, () =>
       applyEdits(settings, [...edits, ...downloadEdits.edits]),
     )
 

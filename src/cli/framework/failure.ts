@@ -1,5 +1,5 @@
 /** Turns errors into exit codes and messages. */
-import { ConfigError, locationText } from '../../config/config-error.ts'
+import { ConfigError, formatLocation } from '../../config/config-error.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import type { Explanation } from '../../core/base/problem.ts'
 import { TokenError } from '../../core/base/token.ts'
@@ -30,7 +30,7 @@ export function failureOf(error: unknown): Failure | null {
 
   if (error instanceof ConfigError) {
     const explanations = error.faults.map((issue) => ({
-      message: [locationText(issue), issue.message].filter((part) => part !== '').join(': '),
+      message: [formatLocation(issue), issue.message].filter((part) => part !== '').join(': '),
       hint: issue.hint,
     }))
     return { ...buildFailure(EXIT.usage, error, { faults: error.faults }), explanations }

@@ -4,11 +4,11 @@ import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
-import { ConfigError, type ConfigIssue, errorLine } from '../../config/config-error.ts'
+import { ConfigError, type ConfigIssue, formatIssueLine } from '../../config/config-error.ts'
 import { readDiskConfig } from '../../config/image/disk-config.ts'
 import { RECIPE_KEYS, readSystemRecipe, type SystemRecipe } from '../../config/image/system-recipe.ts'
 import { readReleaseSource } from '../../config/local/k3s-release.ts'
-import { hasValidator, judge } from '../../config/machine/image-validators.ts'
+import { hasValidator, validateWithImageTools } from '../../config/machine/image-validators.ts'
 import { DiskError } from '../../tools/disk-images/errors.ts'
 import { needDiskTools } from '../../tools/disk-images/make.ts'
 import { makeSiblingWorkDirectory, refuseAllButDisk } from '../../tools/disk-images/output.ts'
@@ -101,7 +101,7 @@ async function buildImage(file: string, options: BuildOptions, context: Context)
   }
 
   const run = new DiskBuild(disk, options, context)
-  for (const warning of recipe.warnings) run.warn(errorLine(warning))
+  for (const warning of recipe.warnings) run.warn(formatIssueLine(warning))
   const archive = options.oci === undefined ? null : await checkArchivePath(options.oci, recipe, run.output)
   const arch = run.arch ?? recipe.arch ?? hostDebianArchitecture()
 
@@ -186,16 +186,16 @@ async function checkPrerequisites(
 async function customizeSystem(
   unpacked: UnpackedSystem,
   systemOptions: CompleteOptions,
-  machineReview: Parameters<typeof judge>[0],
+  machineReview: Parameters<typeof validateWithImageTools>[0],
   run: DiskBuild,
 ): Promise<boolean> {
   const isChanged = await completeSystem(unpacked, systemOptions)
   if (!hasValidator(unpacked.root)) return isChanged
 
   run.step('letting netplan and cloud-init check the cloud-config')
-  const review = await judge(machineReview, unpacked.root)
+  const review = await validateWithImageTools(machineReview, unpacked.root)
   if (review.faults.length > 0) throw new ConfigError(review.faults)
-  for (const warning of review.warnings) run.warn(errorLine(warning))
+  for (const warning of review.warnings) run.warn(formatIssueLine(warning))
   return isChanged
 }
 

@@ -2,7 +2,7 @@
 
 import { basename, dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
-import { errorLine } from '../../config/config-error.ts'
+import { formatIssueLine } from '../../config/config-error.ts'
 import type { readDiskConfig } from '../../config/image/disk-config.ts'
 import { SYSTEM_ARCHITECTURES, type SystemArchitecture } from '../../config/image/system-recipe.ts'
 import { MANIFEST_BYTES_MAX } from '../../config/manifest/read-manifest.ts'
@@ -129,7 +129,7 @@ export class DiskBuild {
         binary: requiredBinaryOf(config),
         blocks,
         otherKeys: others,
-        machineErrors: [...this.#disk.machineErrors, ...this.#disk.review.warnings].map(errorLine),
+        machineErrors: [...this.#disk.machineErrors, ...this.#disk.review.warnings].map(formatIssueLine),
         files,
       },
       slotBytes: this.#slotBytes,

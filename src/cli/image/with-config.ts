@@ -6,9 +6,14 @@ import { rm } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { unzipSync } from 'node:zlib'
 import { ConfigError, type ConfigIssue } from '../../config/config-error.ts'
-import { EXPOSURE_HINT, exposureOf, keysText, trailerOf } from '../../config/machine/embedded-settings.ts'
+import {
+  buildSettingsTrailer,
+  EXPOSURE_HINT,
+  privateFileExposureError,
+  serializeCloudConfigKeys,
+} from '../../config/machine/embedded-settings.ts'
 import { type MachineConfig, readMachineFile } from '../../config/machine/machine-config.ts'
-import { holdsToken } from '../../config/reading/secrecy.ts'
+import { containsToken } from '../../config/reading/secrecy.ts'
 import { readConfig } from '../../config.ts'
 import { temporaryDirectory } from '../../host/base/files/temporary-directory.ts'
 import { DiskError } from '../../tools/disk-images/errors.ts'
@@ -40,7 +45,11 @@ export async function withConfig(system: ImageFile): Promise<ImageWithConfig> {
       throw new ConfigError(issues.map((issue) => ({ ...issue, file: `the cloud-config in ${name}` })))
     }
 
-    if ([keysText(written), ...(config.write_files ?? []).map(decodeFileContent)].some(holdsToken)) {
+    if (
+      [serializeCloudConfigKeys(written), ...(config.write_files ?? []).map(decodeFileContent)].some(
+        containsToken,
+      )
+    ) {
       throw new DiskError(
         'MUSTER_E_DISK_FILE',
         `a file or command in the cloud-config of ${name} contains a token, which must not be uploaded to the cluster with the OS image`,
@@ -49,7 +58,7 @@ export async function withConfig(system: ImageFile): Promise<ImageWithConfig> {
     }
 
     // Fail early: an encrypted machine would also reject this configuration, but only after the upload.
-    const exposure = config.disk_encryption === undefined ? null : exposureOf(config)
+    const exposure = config.disk_encryption === undefined ? null : privateFileExposureError(config)
     if (exposure !== null) throw new DiskError('MUSTER_E_DISK_FILE', exposure, EXPOSURE_HINT)
 
     const { token, truncatedTokens: formerTokens } = readConfig({
@@ -66,7 +75,7 @@ export async function withConfig(system: ImageFile): Promise<ImageWithConfig> {
       truncatedTokens: formerTokens,
       async *read() {
         yield* system.read()
-        yield trailerOf(written)
+        yield buildSettingsTrailer(written)
       },
     }
   } finally {

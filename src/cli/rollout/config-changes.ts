@@ -1,5 +1,5 @@
 /** Previews how `muster upgrade --with-config` changes each machine's cloud-config. */
-import { changesBetween, outlineOf } from '../../config/machine/outline.ts'
+import { describeOutlineChanges, summarizeMachineConfig } from '../../config/machine/outline.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { limitConcurrency } from '../../host/base/limit-concurrency.ts'
@@ -35,8 +35,8 @@ export async function previewConfigChanges(
     }
   }
 
-  const [newOutline = [], ...otherOutlines] = files.map(({ config }) => outlineOf(config))
-  if (otherOutlines.some((other) => changesBetween(other, newOutline).length > 0)) {
+  const [newOutline = [], ...otherOutlines] = files.map(({ config }) => summarizeMachineConfig(config))
+  if (otherOutlines.some((other) => describeOutlineChanges(other, newOutline).length > 0)) {
     throw new UsageError(
       'the specified images were built from different cloud-configs',
       'build all images from the same cloud-config',
@@ -59,7 +59,7 @@ export async function previewConfigChanges(
   for (const { name, before: currentOutline } of await Promise.all(answers)) {
     const diff = {
       isKnown: currentOutline !== null,
-      changes: changesBetween(currentOutline ?? [], newOutline),
+      changes: describeOutlineChanges(currentOutline ?? [], newOutline),
     }
     const groupKey = JSON.stringify(diff)
     groups.set(groupKey, { machines: [...(groups.get(groupKey)?.machines ?? []), name], ...diff })

@@ -32,7 +32,7 @@ import {
   type YAMLSeq,
 } from 'yaml'
 import * as z from 'zod'
-import { lineAt, repeated } from '../../config/reading/document.ts'
+import { findDuplicateKeys, lineOfKeyPath } from '../../config/reading/document.ts'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { nodeIdSchema } from '../../core/base/record.ts'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
@@ -203,7 +203,7 @@ function parseContextsFile(path: string): ParsedFile {
   }
 
   const errorAt = (keyPath: readonly PropertyKey[], reason: string): UsageError => {
-    const line = lineAt(document, lineCounter, keyPath)
+    const line = lineOfKeyPath(document, lineCounter, keyPath)
     return unusableFileError(
       path,
       `${line === null ? '' : `line ${line}: `}${keyPath.join('.') || 'the file'}: ${reason}`,
@@ -214,7 +214,7 @@ function parseContextsFile(path: string): ParsedFile {
   if (!file.success) throw errorAt(...describeSchemaError(file.error, []))
 
   const invalidEntries = new Map<string, UsageError>()
-  for (const keyPath of repeated(document.contents, [], DUPLICATE_CHECK_DEPTH)) {
+  for (const keyPath of findDuplicateKeys(document.contents, [], DUPLICATE_CHECK_DEPTH)) {
     const duplicateError = errorAt(keyPath, 'appears twice; keep one of the two')
     if (keyPath.length === 1) throw duplicateError
     invalidEntries.set(String(keyPath[1]), duplicateError)

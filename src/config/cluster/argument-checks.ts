@@ -16,7 +16,7 @@ import {
   reservedVariable,
 } from '../../core/kubernetes/reserved-flags.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
-import { type ConfigIssue, type ConfigLocation, describeValue, locationText } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, describeValue, formatLocation } from '../config-error.ts'
 import { withoutSecrets } from '../reading/secrecy.ts'
 
 const ARGUMENT_LENGTH_MAX = 512
@@ -43,7 +43,7 @@ export interface ArgumentLocations {
 }
 
 /** Returns errors for malformed arguments, and for flags and variables that muster must set itself. */
-export function startErrors(
+export function startArgumentErrors(
   kind: KubernetesKind,
   { args, env }: Pick<K3sArguments, 'args' | 'env'>,
   locations: ArgumentLocations,
@@ -89,7 +89,7 @@ export function kubeletErrors(
   return refusedArguments.map(({ index, message, hint }) => ({ ...locations.argument(index), message, hint }))
 }
 
-export function secretWarnings(
+export function secretArgumentWarnings(
   kind: KubernetesKind,
   roleArgs: Pick<K3sArguments, 'args' | 'env'>,
   locations: ArgumentLocations,
@@ -111,7 +111,7 @@ export function secretWarnings(
     (location): HostProblem => ({
       code: 'config.secret-in-plan',
       severity: 'warning',
-      message: `${locationText(location)}: this value contains a secret, and every member of the cluster can read it`,
+      message: `${formatLocation(location)}: this value contains a secret, and every member of the cluster can read it`,
       hint:
         kind === 'k3s'
           ? 'keep the secret on the servers, in a file such as /etc/rancher/k3s/config.yaml.d/secrets.yaml (0600)'
@@ -124,7 +124,7 @@ export function secretWarnings(
 const proxyPasswordWarning = (name: string, locations: ArgumentLocations): HostProblem => ({
   code: 'config.secret-in-plan',
   severity: 'warning',
-  message: `${locationText(locations.variable(name))}: every member can read this proxy password. k3s servers also copy their proxy into Helm jobs, which read-only keys can read`,
+  message: `${formatLocation(locations.variable(name))}: every member can read this proxy password. k3s servers also copy their proxy into Helm jobs, which read-only keys can read`,
   hint: `move ${name} to /etc/default/muster on each machine, where it also applies to image pulls`,
 })
 

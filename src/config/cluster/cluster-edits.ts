@@ -5,16 +5,16 @@ import { type Document, isMap, parseDocument, stringify } from 'yaml'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { keysWhere, PLAIN_SETTINGS, SETTINGS, withDefaults } from '../../core/base/setting-keys.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
-import { ConfigError, type ConfigIssue, keyText, NO_LOCATION } from '../config-error.ts'
+import { ConfigError, type ConfigIssue, formatKeyPath, NO_LOCATION } from '../config-error.ts'
 import { readKairosBlocks } from '../kairos/kairos-blocks.ts'
 import { checkTopKeys } from '../merging/config-documents.ts'
 import { mergeBlocks } from '../merging/merged-config.ts'
 import { readMusterBlock } from '../merging/muster-block.ts'
 import { musterKeys } from '../merging/schema.ts'
-import { ConfigDocument, keepTexts } from '../reading/document.ts'
-import { suggestion } from '../reading/suggestion.ts'
+import { ConfigDocument, preserveNumberSpelling } from '../reading/document.ts'
+import { suggestKey } from '../reading/suggestion.ts'
 import { clusterKeys } from './cluster-keys.ts'
-import { listWith, nodeFor, refuse } from './edit-values.ts'
+import { editList, parseSettingValue, refuseEdit } from './edit-values.ts'
 import { BOOTSTRAP_KEYS, separateCommandFor } from './ignored-keys.ts'
 import type { LocalManifest } from './manifests.ts'
 import { readCluster } from './settings.ts'
@@ -34,17 +34,17 @@ export interface EditedSettings {
 }
 
 /** Renders the cluster's settings as YAML, including secrets. */
-export const clusterText = (cluster: ClusterSettings): string =>
+export const formatClusterSettings = (cluster: ClusterSettings): string =>
   stringify({ muster: clusterKeys(cluster, (roleArgs) => roleArgs) }, { lineWidth: 0 })
 
 export function applyEdits(cluster: ClusterSettings, edits: readonly SettingEdit[]): EditedSettings {
   const errors = edits.flatMap(({ key }) => keyError(key, cluster) ?? [])
   if (errors.length > 0) throw new ConfigError(errors)
 
-  const document = parseDocument(clusterText(cluster))
+  const document = parseDocument(formatClusterSettings(cluster))
   for (const edit of edits) applyEdit(document, edit)
-  if (isMap(document.contents)) keepTexts(document.contents)
-  const edited = readClusterText(String(document), null, cluster)
+  if (isMap(document.contents)) preserveNumberSpelling(document.contents)
+  const edited = parseClusterSettings(String(document), null, cluster)
 
   const editedSettings = PLAIN_SETTINGS.filter((name) =>
     edits.some(({ key }) => SETTINGS[name].keys.includes(key)),
@@ -62,24 +62,24 @@ function applyEdit(document: Document, edit: SettingEdit): void {
   for (let depth = 1; depth < path.length; depth++) {
     const parent = path.slice(0, depth)
     if (document.hasIn(parent) && !isMap(document.getIn(parent))) {
-      refuse(edit.key, `${keyText(parent)} is not a map`, `set ${keyText(parent)} as a whole`)
+      refuseEdit(edit.key, `${formatKeyPath(parent)} is not a map`, `set ${formatKeyPath(parent)} as a whole`)
     }
   }
 
-  if (edit.kind === 'set') document.setIn(path, nodeFor(edit.key, edit.value))
-  else document.setIn(path, listWith(edit.kind, edit.key, edit.value, document.getIn(path, true)))
+  if (edit.kind === 'set') document.setIn(path, parseSettingValue(edit.key, edit.value))
+  else document.setIn(path, editList(edit.kind, edit.key, edit.value, document.getIn(path, true)))
 }
 
 /**
  * Parses edited cluster settings. Errors that the settings already had before the edit do not block the change, because
  * an earlier release may have accepted those values.
  */
-export function readClusterText(
+export function parseClusterSettings(
   text: string,
   file: string | null,
   currentSettings: ClusterSettings,
 ): EditedSettings {
-  const previous = parseSettingsText(clusterText(currentSettings), currentSettings)
+  const previous = parseSettingsText(formatClusterSettings(currentSettings), currentSettings)
   const previousErrorIds = previous.errors.map(errorIdentity)
   const { cluster, manifests, errors, advice } = parseSettingsText(text, currentSettings)
   const newErrors = errors.filter((error) => !previousErrorIds.includes(errorIdentity(error)))
@@ -179,7 +179,7 @@ function keyError(key: string, { distribution }: ClusterSettings): ConfigIssue |
 
   const issue = (message: string, hint: string): ConfigIssue => ({
     ...NO_LOCATION,
-    key: keyText(['muster', ...key.split('.')]),
+    key: formatKeyPath(['muster', ...key.split('.')]),
     message,
     hint,
   })
@@ -192,7 +192,7 @@ function keyError(key: string, { distribution }: ClusterSettings): ConfigIssue |
     (parentKey === undefined || !/\.env$/.test(parentKey))
   ) {
     return parentKey === undefined
-      ? issue('unknown key', suggestion(key.split('.'), knownKeys, 'muster').hint)
+      ? issue('unknown key', suggestKey(key.split('.'), knownKeys, 'muster').hint)
       : issue('unknown key', `muster.${parentKey} is a single value: set it as a whole`)
   }
 

@@ -15,7 +15,7 @@ export const clusterKeys = (
   vpn: vpnKeys(cluster),
   distribution: {
     kind: cluster.distribution,
-    ...(cluster.k3s === null ? {} : settingsKeys(cluster.distribution, cluster.k3s, redact)),
+    ...(cluster.k3s === null ? {} : kubernetesSettingsKeys(cluster.distribution, cluster.k3s, redact)),
   },
 })
 
@@ -38,10 +38,14 @@ const plainSettingKeys = (cluster: ClusterSettings, section: string): object =>
 
 export const downloadKeys = (artefacts: KubernetesSettings['artefacts']): object =>
   Object.fromEntries(
-    artefacts.map(({ arch, url, sha256 }) => [arch, { ...orNothing({ url }), checksum: sha256 }]),
+    artefacts.map(({ arch, url, sha256 }) => [arch, { ...withoutNullValues({ url }), checksum: sha256 }]),
   )
 
-export function settingsKeys(kind: DistributionKind, k3s: KubernetesSettings, redact: Redactor): object {
+export function kubernetesSettingsKeys(
+  kind: DistributionKind,
+  k3s: KubernetesSettings,
+  redact: Redactor,
+): object {
   const isK3s = kind === 'k3s'
   const {
     version,
@@ -63,16 +67,16 @@ export function settingsKeys(kind: DistributionKind, k3s: KubernetesSettings, re
   unprinted satisfies Record<string, never>
 
   return {
-    ...orNothing({ version }),
+    ...withoutNullValues({ version }),
     ...(artefacts.length === 0 ? {} : { download: downloadKeys(artefacts) }),
     images: images.map(fileKeys),
     ...(manifests === undefined ? {} : { manifests: manifests.map(fileKeys) }),
     ...argumentKeys(redact(server), isK3s),
     agent: argumentKeys(redact(agent), isK3s),
     ...(isK3s ? { flannel, registry } : {}),
-    ...(kubevip === null ? {} : { kubevip: orNothing(kubevip) }),
+    ...(kubevip === null ? {} : { kubevip: withoutNullValues(kubevip) }),
     rules: rules.map(({ match: { names, role }, labels, taints }) => ({
-      ...orNothing({ names, role }),
+      ...withoutNullValues({ names, role }),
       labels,
       taints,
     })),
@@ -81,7 +85,7 @@ export function settingsKeys(kind: DistributionKind, k3s: KubernetesSettings, re
 
 const fileKeys = ({ name, url, sha256 }: KubernetesSettings['images'][number]): object => ({
   name,
-  ...orNothing({ url }),
+  ...withoutNullValues({ url }),
   checksum: sha256,
 })
 
@@ -91,5 +95,5 @@ const argumentKeys = ({ args, env, replaceArgs, replaceEnv }: K3sArguments, isK3
   ...(isK3s ? { replace_args: replaceArgs, replace_env: replaceEnv } : {}),
 })
 
-export const orNothing = (keys: Readonly<Record<string, unknown>>): object =>
+export const withoutNullValues = (keys: Readonly<Record<string, unknown>>): object =>
   Object.fromEntries(Object.entries(keys).filter(([, value]) => value !== null))

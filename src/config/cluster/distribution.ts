@@ -10,14 +10,14 @@ import { externalDbError } from '../local/addresses.ts'
 import { withoutQuotes } from '../reading/shell-words.ts'
 import {
   absolutePath,
-  checked,
-  item,
+  checkedString,
+  expecting,
+  listItemSchema,
   oneOf,
   section,
+  stringMap,
   text,
-  texts,
   trueOrFalse,
-  wants,
 } from '../reading/values.ts'
 import { argumentError, variableError } from './argument-checks.ts'
 
@@ -46,7 +46,7 @@ const taintError = (value: string): string | null =>
   isTaint(value) ? null : `must be ${TAINT_SYNTAX}, not ${describeValue(value)}`
 
 /** Expands the short form of a manifest entry: a path becomes `{file: …}`, and a URL becomes `{url: …}`. */
-export function manifestEntry(value: unknown): unknown {
+export function expandManifestEntry(value: unknown): unknown {
   if (typeof value !== 'string' || value.includes('\n')) return value
   return /^https?:\/\//.test(value) ? { url: value } : { file: value }
 }
@@ -61,17 +61,17 @@ export function distributionKeys() {
 
   const downloadsByArchitecture = { amd64: binary, arm64: binary, arm: binary }
 
-  const image = item({
+  const image = listItemSchema({
     url,
     checksum,
-    name: text('a name').regex(FILE_NAME_PATTERN, wants('the name of a file')),
+    name: text('a name').regex(FILE_NAME_PATTERN, expecting('the name of a file')),
   })
 
   const manifest = manifestSchema(url, checksum)
   const rule = nodeRuleSchema()
 
-  const hook = text('a command').max(4_096, wants('a command'))
-  const hookList = z.array(hook, wants('a list of commands')).max(32, 'has more than 32 items')
+  const hook = text('a command').max(4_096, expecting('a command'))
+  const hookList = z.array(hook, expecting('a list of commands')).max(32, 'has more than 32 items')
 
   const sections = {
     agent: roleArguments,
@@ -85,7 +85,7 @@ export function distributionKeys() {
 
   const distribution = {
     kind: oneOf(DISTRIBUTION_KINDS, 'k3s, k0s, etcd or none'),
-    version: checked('a release such as v1.33.10+k3s1', (value) =>
+    version: checkedString('a release such as v1.33.10+k3s1', (value) =>
       k3sVersion(value) === null
         ? `must be a release such as v1.33.10+k3s1 or v1.36.1+k0s.0, not ${describeValue(value)}`
         : null,
@@ -94,16 +94,16 @@ export function distributionKeys() {
     bin_dir: absolutePath,
     data_dir: absolutePath,
     download: section(downloadsByArchitecture),
-    images: z.array(image, wants('a list of archives')).max(16, 'has more than 16 items'),
-    manifests: z.array(manifest, wants('a list of manifests')).max(32, 'has more than 32 items'),
+    images: z.array(image, expecting('a list of archives')).max(16, 'has more than 16 items'),
+    manifests: z.array(manifest, expecting('a list of manifests')).max(32, 'has more than 32 items'),
     ...roleArguments,
     agent: section(roleArguments),
     flannel: oneOf(['vxlan', 'host-gw', 'none'], 'vxlan, host-gw or none'),
     registry: trueOrFalse,
-    external_db: checked('the URL of a datastore', externalDbError),
+    external_db: checkedString('the URL of a datastore', externalDbError),
     external_db_file: text('a path'),
     kubevip: section(kubevip),
-    rules: z.array(rule, wants('a list of rules')).max(64, 'has more than 64 items'),
+    rules: z.array(rule, expecting('a list of rules')).max(64, 'has more than 64 items'),
     hooks: section(sections.hooks),
   }
 
@@ -114,15 +114,15 @@ export function distributionKeys() {
 function roleArgumentKeys() {
   const argument = z.preprocess(
     (value) => (typeof value === 'string' ? withoutQuotes(value) : value),
-    checked('an argument such as --disable=traefik', argumentError),
+    checkedString('an argument such as --disable=traefik', argumentError),
   )
   const args = z
-    .array(argument, wants('a list of arguments'))
+    .array(argument, expecting('a list of arguments'))
     .max(ARGUMENT_COUNT_MAX, `has more than ${ARGUMENT_COUNT_MAX} items`)
 
   return {
     args,
-    env: texts('a string', variableError),
+    env: stringMap('a string', variableError),
     replace_args: trueOrFalse,
     replace_env: trueOrFalse,
   }
@@ -130,7 +130,7 @@ function roleArgumentKeys() {
 
 /** A URL must not contain credentials, because it is stored in the plan, which every member can read. */
 function publicUrlSchema() {
-  return checked('a URL', (value) => {
+  return checkedString('a URL', (value) => {
     if (!/^https?:\/\//.test(value) || !URL.canParse(value)) return 'must begin with https:// or http://'
     if (value.length > 1_024) return 'has more than 1024 characters'
     const { username, password } = new URL(value)
@@ -140,19 +140,19 @@ function publicUrlSchema() {
 
 function manifestSchema(url: z.ZodType<string, string>, checksum: z.ZodString) {
   return z.preprocess(
-    manifestEntry,
-    item({
+    expandManifestEntry,
+    listItemSchema({
       url,
       checksum,
       file: text('a path'),
       content: text('the text of a manifest'),
-      name: text('a name').max(200, wants('a short name')),
+      name: text('a name').max(200, expecting('a short name')),
       chart: text('the name of a Helm chart, or an oci:// URL'),
       repo: url,
       version: text('a chart version such as 1.5.0'),
       namespace: text('a namespace').regex(
         /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/,
-        wants('a namespace such as shop'),
+        expecting('a namespace such as shop'),
       ),
       values: text('the text of a values file, written after `values: |`'),
     }),
@@ -161,24 +161,24 @@ function manifestSchema(url: z.ZodType<string, string>, checksum: z.ZodString) {
 
 function kubevipKeys() {
   return {
-    eip: checked('an IP address', (value) =>
+    eip: checkedString('an IP address', (value) =>
       ipaddr.isValid(value) ? null : `is not an IP address: ${describeValue(value)}`,
     ),
-    interface: text('the name of an interface').max(15, wants('the name of an interface')),
+    interface: text('the name of an interface').max(15, expecting('the name of an interface')),
     mode: oneOf(['manifest', 'static-pod'], 'manifest or static-pod'),
-    version: text('a version').max(64, wants('a version')),
-    image: text('an image').max(256, wants('an image')),
+    version: text('a version').max(64, expecting('a version')),
+    image: text('an image').max(256, expecting('an image')),
   }
 }
 
 /** A rule that gives labels and taints to the nodes that it matches. */
 function nodeRuleSchema() {
-  const glob = text('a name with * and ?').max(63, wants('a name with * and ?'))
+  const glob = text('a name with * and ?').max(63, expecting('a name with * and ?'))
 
-  return item({
-    names: z.array(glob, wants('a list of names')).min(1, 'is empty').max(64, 'has more than 64 items'),
+  return listItemSchema({
+    names: z.array(glob, expecting('a list of names')).min(1, 'is empty').max(64, 'has more than 64 items'),
     role: oneOf(['server', 'agent'], 'server or agent'),
-    labels: texts('a string', labelError).superRefine((labels, context) => {
+    labels: stringMap('a string', labelError).superRefine((labels, context) => {
       for (const [name, value] of Object.entries(labels)) {
         if (!isLabelValue(value)) {
           context.addIssue({
@@ -190,7 +190,7 @@ function nodeRuleSchema() {
       }
     }),
     taints: z
-      .array(checked('a taint', taintError), wants('a list of taints'))
+      .array(checkedString('a taint', taintError), expecting('a list of taints'))
       .max(32, 'has more than 32 items'),
   })
 }

@@ -4,9 +4,9 @@ import { isAlias, isMap, isScalar, isSeq, type Node, parseDocument, Scalar, visi
 import { ConfigError, describeValue, NO_LOCATION } from '../config-error.ts'
 import { musterSchema } from '../merging/schema.ts'
 import { fileNameOf } from '../reading/checksums.ts'
-import { manifestName } from './manifests.ts'
+import { normalizeManifestName } from './manifests.ts'
 
-export function refuse(key: string, message: string, hint: string): never {
+export function refuseEdit(key: string, message: string, hint: string): never {
   throw new ConfigError([{ ...NO_LOCATION, key: `muster.${key}`, message, hint }])
 }
 
@@ -21,13 +21,13 @@ function acceptsType(key: string, value: unknown): boolean {
  * Converts an argument to a YAML node. Only lists and maps are parsed as YAML. Other values stay literal strings, so
  * that a password such as `!s3cret` is preserved. The schema converts strings to numbers and booleans.
  */
-export function nodeFor(key: string, arg: string): Node {
+export function parseSettingValue(key: string, arg: string): Node {
   const isList = acceptsType(key, [])
   if (!isList && !acceptsType(key, {})) return new Scalar(arg)
 
   const node = parseYamlArg(key, arg)
   if (!isList || !isScalar(node) || arg.trim() === '') return node
-  return refuse(
+  return refuseEdit(
     key,
     'is a list: write it in [ ], with commas between the items',
     `\`muster config add ${key} ITEM\` adds one item, and keeps the others`,
@@ -43,7 +43,7 @@ function parseYamlArg(key: string, arg: string): Node {
     visit(contents, {
       Alias(_, alias): void {
         if (alias.resolve(document) === undefined) {
-          refuse(key, `YAML reads *${alias.source} as an alias`, 'put that item in double quotes')
+          refuseEdit(key, `YAML reads *${alias.source} as an alias`, 'put that item in double quotes')
         }
       },
     })
@@ -52,13 +52,13 @@ function parseYamlArg(key: string, arg: string): Node {
 
   if (!/^\s*[[{]/.test(arg)) return new Scalar(arg)
   const hint = 'write a list as [a, b] and a map as {a: b}, with shell quotes around the whole value'
-  return refuse(key, 'the value is not valid YAML', hint)
+  return refuseEdit(key, 'the value is not valid YAML', hint)
 }
 
 /** Returns a copy of the list with the items of `arg` added or removed. Refuses to remove an item that is absent. */
-export function listWith(kind: 'add' | 'remove', key: string, arg: string, currentList: unknown): YAMLSeq {
+export function editList(kind: 'add' | 'remove', key: string, arg: string, currentList: unknown): YAMLSeq {
   if (!acceptsType(key, [])) {
-    return refuse(key, 'is not a list', `use \`muster config set ${key} VALUE\` to change this setting`)
+    return refuseEdit(key, 'is not a list', `use \`muster config set ${key} VALUE\` to change this setting`)
   }
 
   const items = isSeq(currentList) ? (currentList.items as Node[]) : []
@@ -76,7 +76,7 @@ export function listWith(kind: 'add' | 'remove', key: string, arg: string, curre
   const removedNames = providedItems.map((item) => itemName(key, item))
   const missingName = removedNames.find((name) => !names.includes(name))
   if (missingName !== undefined) {
-    return refuse(
+    return refuseEdit(
       key,
       `does not contain ${missingName === '' ? describeValue(arg) : missingName}`,
       items.length === 0 ? 'the list is empty' : `it contains ${names.join(', ')}`,
@@ -98,5 +98,5 @@ function itemName(key: string, item: Node): string {
     ? String(item.get('name') ?? item.get('url') ?? item.get('file') ?? item.get('chart') ?? '')
     : itemText(item)
   const name = /^https?:/.test(source) && URL.canParse(source) ? fileNameOf(source) : basename(source)
-  return isManifest ? manifestName(name) : name
+  return isManifest ? normalizeManifestName(name) : name
 }

@@ -1,8 +1,8 @@
 /** Names the keys that a command for a running cluster ignores, because they are not cluster settings. */
 import { keysWhere } from '../../core/base/setting-keys.ts'
-import { type ConfigLocation, locationText } from '../config-error.ts'
+import { type ConfigLocation, formatLocation } from '../config-error.ts'
 import { KAIROS_TABLE } from '../kairos/kairos.ts'
-import type { KairosReading } from '../kairos/kairos-blocks.ts'
+import type { ParsedKairosConfig } from '../kairos/kairos-blocks.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { musterKeys } from '../merging/schema.ts'
 
@@ -31,7 +31,7 @@ function howToSet(key: string): string {
 }
 
 /** Returns one sentence for each ignored key, with its location and the way to set it. */
-export function ignoredKeys(muster: MergedConfig, kairos: KairosReading): string[] {
+export function describeIgnoredKeys(muster: MergedConfig, kairos: ParsedKairosConfig): string[] {
   const appliedKeys = [...keysWhere(({ isPerMachine: isOfMachine }) => !isOfMachine), ...TOKEN_KEYS]
 
   // The settings table lists some sections as a whole, and others by one of their keys.
@@ -50,5 +50,5 @@ export function ignoredKeys(muster: MergedConfig, kairos: KairosReading): string
   ]
   return keyLocations
     .filter(([key, { file }]) => file !== null && !isApplied(key))
-    .map(([key, location]) => `${locationText(location)} is ignored: ${howToSet(key)}`)
+    .map(([key, location]) => `${formatLocation(location)} is ignored: ${howToSet(key)}`)
 }

@@ -3,15 +3,15 @@ import type { VpnMode } from '../../core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../core/kubernetes/settings.ts'
 import { NO_LOCATION } from '../config-error.ts'
 import {
-  checkArguments,
-  checkedKubernetes,
+  checkKubernetesArguments,
+  mergeRoleArguments,
   readArtefacts,
-  readImages,
-  readRules,
-  roleArguments,
+  readImageArchives,
+  readNodeRules,
+  validateKubernetesSettings,
 } from './k3s.ts'
 import { type KubernetesInputs, readManifests } from './manifests.ts'
-import { K0S_RANGES, overlaps } from './mesh-range.ts'
+import { K0S_RANGES, rangesOverlap } from './mesh-range.ts'
 
 /** The keys that only k3s supports, each with the reason why k0s does not. */
 const K3S_ONLY_KEYS: Readonly<Record<string, string>> = {
@@ -26,7 +26,7 @@ const K3S_ONLY_KEYS: Readonly<Record<string, string>> = {
   kubevip: 'k0s provides virtual IPs with keepalived, which is set up in the k0s configuration',
 }
 
-export function readK0s(
+export function readK0sSettings(
   inputs: KubernetesInputs,
   vpn: { readonly mode: VpnMode; readonly cidr: string },
 ): KubernetesSettings | null {
@@ -48,16 +48,16 @@ export function readK0s(
     ...plainKubernetes(),
     version: distribution.version ?? null,
     artefacts: readArtefacts(inputs, (arch) => `k0s-${distribution.version ?? ''}-${arch}`),
-    images: readImages(inputs),
+    images: readImageArchives(inputs),
     ...readManifests(inputs, 'k0s'),
-    server: { ...roleArguments(distribution), replaceArgs: false, replaceEnv: false },
-    agent: { ...roleArguments(distribution.agent ?? {}), replaceArgs: false, replaceEnv: false },
-    rules: readRules(inputs),
+    server: { ...mergeRoleArguments(distribution), replaceArgs: false, replaceEnv: false },
+    agent: { ...mergeRoleArguments(distribution.agent ?? {}), replaceArgs: false, replaceEnv: false },
+    rules: readNodeRules(inputs),
   }
-  checkArguments(inputs, 'k0s', settings)
+  checkKubernetesArguments(inputs, 'k0s', settings)
 
   const overlappingRange =
-    vpn.mode === 'none' ? undefined : K0S_RANGES.find(({ range }) => overlaps(range, vpn.cidr))
+    vpn.mode === 'none' ? undefined : K0S_RANGES.find(({ range }) => rangesOverlap(range, vpn.cidr))
   if (overlappingRange !== undefined) {
     const location = muster.locationOf('vpn.cidr')
     errors.push({
@@ -67,5 +67,5 @@ export function readK0s(
     })
   }
 
-  return checkedKubernetes(inputs, 'k0s', settings, errorCountBefore)
+  return validateKubernetesSettings(inputs, 'k0s', settings, errorCountBefore)
 }

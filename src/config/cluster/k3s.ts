@@ -16,22 +16,22 @@ import {
   type ConfigIssue,
   type ConfigLocation,
   describeValue,
-  keyText,
+  formatKeyPath,
   NO_LOCATION,
 } from '../config-error.ts'
 import type { KairosArguments } from '../kairos/types.ts'
-import { listenError } from '../local/addresses.ts'
+import { listenAddressError } from '../local/addresses.ts'
 import { fileNameOf, readChecksum } from '../reading/checksums.ts'
 import {
   type ArgumentLocations,
   flagValue,
   kubeletErrors,
-  secretWarnings,
-  startErrors,
+  secretArgumentWarnings,
+  startArgumentErrors,
 } from './argument-checks.ts'
 import { DISTRIBUTION_DEFAULTS } from './distribution.ts'
 import { type KubernetesInputs, readManifests } from './manifests.ts'
-import { KUBERNETES_RANGES, overlaps } from './mesh-range.ts'
+import { KUBERNETES_RANGES, rangesOverlap } from './mesh-range.ts'
 
 export const RELEASE_ARCHITECTURES = [
   'amd64',
@@ -39,7 +39,7 @@ export const RELEASE_ARCHITECTURES = [
   'arm',
 ] as const satisfies readonly ReleaseArchitecture[]
 
-export function readK3s(
+export function readK3sSettings(
   inputs: KubernetesInputs,
   vpn: { readonly mode: VpnMode; readonly cidr: string },
 ): KubernetesSettings | null {
@@ -52,10 +52,10 @@ export function readK3s(
     ...plainKubernetes(),
     version: distribution.version ?? null,
     artefacts: readArtefacts(inputs, (arch) => K3S_FILES[arch]),
-    images: readImages(inputs),
+    images: readImageArchives(inputs),
     ...readManifests(inputs, 'k3s'),
-    server: roleArguments(distribution, fromKairos.server),
-    agent: roleArguments(distribution.agent ?? {}, fromKairos.agent),
+    server: mergeRoleArguments(distribution, fromKairos.server),
+    agent: mergeRoleArguments(distribution.agent ?? {}, fromKairos.agent),
     flannel: distribution.flannel ?? fromKairos.flannel ?? DISTRIBUTION_DEFAULTS.flannel,
     registry: distribution.registry ?? fromKairos.registry ?? false,
     external:
@@ -63,13 +63,13 @@ export function readK3s(
       distribution.external_db_file !== undefined ||
       fromKairos.externalDb !== null,
     kubevip: readKubevip(inputs, vpn.cidr),
-    rules: readRules(inputs),
+    rules: readNodeRules(inputs),
   }
 
   checkRanges(inputs, settings.server.args, vpn)
-  checkArguments(inputs, 'k3s', settings)
+  checkKubernetesArguments(inputs, 'k3s', settings)
   inputs.warnings.push(...ingressWarnings(muster.values.listen ?? [], settings.server))
-  return checkedKubernetes(inputs, 'k3s', settings, errorCountBefore)
+  return validateKubernetesSettings(inputs, 'k3s', settings, errorCountBefore)
 }
 
 /** The ports that the k3s ingress captures on every node, even if another program listens on them. */
@@ -79,7 +79,7 @@ const INGRESS_COMPONENTS = /traefik|servicelb/
 
 function ingressWarnings(listen: readonly string[], { args }: K3sArguments): HostProblem[] {
   const conflictingAddress = listen.find(
-    (address) => listenError(address) === null && INGRESS_PORTS.has(portOf(parseAddress(address))),
+    (address) => listenAddressError(address) === null && INGRESS_PORTS.has(portOf(parseAddress(address))),
   )
   if (conflictingAddress === undefined || args.some((argument) => INGRESS_COMPONENTS.test(argument))) {
     return []
@@ -94,7 +94,7 @@ function ingressWarnings(listen: readonly string[], { args }: K3sArguments): Hos
   ]
 }
 
-export function checkArguments(
+export function checkKubernetesArguments(
   { muster, kairos, bootstrapErrors, warnings, mayBeMember }: KubernetesInputs,
   kind: KubernetesKind,
   { server, agent }: KubernetesSettings,
@@ -115,11 +115,11 @@ export function checkArguments(
     [agent, locationsFor('distribution.agent', 'k3s-agent')],
   ] as const
   for (const [roleArgs, locations] of roles) {
-    bootstrapErrors.push(...startErrors(kind, roleArgs, locations))
+    bootstrapErrors.push(...startArgumentErrors(kind, roleArgs, locations))
     // Skip this check for a possible member. A new machine must still be able to join from an image that contains such an
     // argument, because the cluster has removed the argument or does not use it.
     if (mayBeMember !== true) bootstrapErrors.push(...kubeletErrors(kind, roleArgs.args, locations))
-    warnings.push(...secretWarnings(kind, roleArgs, locations))
+    warnings.push(...secretArgumentWarnings(kind, roleArgs, locations))
   }
 }
 
@@ -134,7 +134,7 @@ function configKeyOf(path: readonly PropertyKey[]): string {
  * Validates the k3s or k0s settings from the configuration files.
  * @param errorCountBefore how many errors had already been found in other parts of the configuration
  */
-export function checkedKubernetes(
+export function validateKubernetesSettings(
   { muster, errors, bootstrapErrors }: KubernetesInputs,
   kind: KubernetesKind,
   settings: KubernetesSettings,
@@ -167,7 +167,7 @@ export function checkedKubernetes(
   const unit = issue?.code === 'too_big' && issue.origin === 'string' ? 'characters' : 'items'
   errors.push({
     ...muster.locationOf(key),
-    key: keyText(['muster', ...key.split('.')]),
+    key: formatKeyPath(['muster', ...key.split('.')]),
     message:
       issue?.code === 'too_big'
         ? `has more than ${issue.maximum} ${unit}`
@@ -209,7 +209,7 @@ type ConfiguredArguments = {
   readonly replace_env?: boolean | undefined
 }
 
-export const roleArguments = (
+export const mergeRoleArguments = (
   configured: ConfiguredArguments,
   fromKairos: Partial<KairosArguments> = {},
 ): K3sArguments => ({
@@ -239,7 +239,7 @@ export function readArtefacts(
   })
 }
 
-export function readImages({
+export function readImageArchives({
   muster,
   errors,
   bootstrapErrors,
@@ -313,7 +313,7 @@ function readKubevip(
     return null
   }
 
-  if (ipaddr.IPv4.isValid(eip) && overlaps(`${eip}/32`, vpnCidr)) {
+  if (ipaddr.IPv4.isValid(eip) && rangesOverlap(`${eip}/32`, vpnCidr)) {
     errors.push({
       ...(kubevip.eip === undefined
         ? kairos.locationOf('kubevip.eip')
@@ -333,7 +333,7 @@ function readKubevip(
   }
 }
 
-export function readRules({ muster, errors }: KubernetesInputs): KubernetesSettings['rules'] {
+export function readNodeRules({ muster, errors }: KubernetesInputs): KubernetesSettings['rules'] {
   return (muster.values.distribution?.rules ?? []).map(({ names, role, labels = {}, taints = [] }, index) => {
     if (Object.keys(labels).length === 0 && taints.length === 0) {
       const location = muster.locationOf(`distribution.rules.${index}`)
@@ -421,7 +421,7 @@ function checkMeshOverlap(
   cidr: string,
 ): void {
   for (const { what, location, prefixes } of ranges) {
-    const range = prefixes.find((candidate) => overlaps(candidate.trim(), cidr))
+    const range = prefixes.find((candidate) => rangesOverlap(candidate.trim(), cidr))
     if (range === undefined) continue
 
     const meshLocation = muster.locationOf('vpn.cidr')
@@ -445,7 +445,7 @@ function checkPodServiceOverlap(
   if (pods === undefined || services === undefined || location === null) return
 
   const sharedRange = pods.prefixes.find((range) =>
-    services.prefixes.some((other) => overlaps(range.trim(), other.trim())),
+    services.prefixes.some((other) => rangesOverlap(range.trim(), other.trim())),
   )
   if (sharedRange === undefined) return
 

@@ -5,21 +5,21 @@ import type { HostProblem } from '../../core/base/problem.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
 import { type ConfigIssue, type ConfigLocation, describeValue } from '../config-error.ts'
-import type { KairosReading } from '../kairos/kairos-blocks.ts'
+import type { ParsedKairosConfig } from '../kairos/kairos-blocks.ts'
 import { exposedFilesWarnings, extraValuesFiles } from '../manifest/chart-archive.ts'
 import type { ChartDownload } from '../manifest/chart-manifest.ts'
-import { markDecrypted, valuesWarnings } from '../manifest/helm-values.ts'
+import { helmValuesWarnings, markDecrypted } from '../manifest/helm-values.ts'
 import type { ManifestIssue } from '../manifest/kubernetes-yaml.ts'
 import {
-  exposureWarnings,
   MANIFEST_BYTES_MAX,
   MANIFEST_TOO_LARGE,
   readManifest,
+  secretExposureWarnings,
 } from '../manifest/read-manifest.ts'
 import type { MergedConfig, SectionInputs } from '../merging/merged-config.ts'
 import { fileNameOf, readChecksum } from '../reading/checksums.ts'
-import { readBytes, resolveRelativeToFile } from '../reading/config-files.ts'
-import { decryptedSoFar, plainContent } from '../reading/decrypting.ts'
+import { readLimitedFile, resolveRelativeToFile } from '../reading/config-files.ts'
+import { decryptedSoFar, decryptIfEncrypted } from '../reading/decrypting.ts'
 import { isChartEntry, readChartEntry } from './charts.ts'
 
 const MANIFEST_NAME_LENGTH_MAX = 40
@@ -101,7 +101,7 @@ function nameEntry(entry: Entry, errors: ConfigIssue[]): NamedEntry | null {
     return recordError(errors, location, 'this manifest entry has no name', 'add a short name, such as shop')
   }
 
-  const name = manifestName(providedName)
+  const name = normalizeManifestName(providedName)
   if (name !== '') return { ...entry, providedName, name }
   const message = `this manifest entry cannot be named ${describeValue(providedName)}`
   return recordError(errors, location, message, 'use a name that contains letters, such as shop')
@@ -152,7 +152,7 @@ function readChart(
 
   const isDecrypted = plaintext !== valuesText || decryptedSoFar().includes(plaintext)
   const values = isDecrypted ? markDecrypted(plaintext) : item.values
-  recordAdvice(valuesWarnings(plaintext, 'values'), location, inputs)
+  recordAdvice(helmValuesWarnings(plaintext, 'values'), location, inputs)
 
   const archive = item.file === undefined ? undefined : readManifestFile(item.file, location, inputs)
   if (archive === null) return null
@@ -186,7 +186,7 @@ function readLocalManifest(entry: NamedEntry, inputs: KubernetesInputs): Manifes
     return recordError(inputs.bootstrapErrors, location, reading.message, reading.hint)
   }
   recordAdvice(reading.warnings, location, inputs)
-  recordAdvice(exposureWarnings(reading.text, decryptedSoFar(), raw.source), location, inputs)
+  recordAdvice(secretExposureWarnings(reading.text, decryptedSoFar(), raw.source), location, inputs)
 
   const text = content !== undefined && plaintext.equals(raw.bytes) ? content : reading.text
   const sha256 = sha256Hex(text)
@@ -226,7 +226,7 @@ function decrypt(
   location: ConfigLocation,
   inputs: KubernetesInputs,
 ): Buffer | null {
-  const plaintext = plainContent(Buffer.from(bytes))
+  const plaintext = decryptIfEncrypted(Buffer.from(bytes))
   if ('hint' in plaintext) {
     return recordError(inputs.bootstrapErrors, location, `${source} ${plaintext.message}`, plaintext.hint)
   }
@@ -247,7 +247,7 @@ function recordAdvice(
  * Reduces a manifest's name to lower-case letters, digits and dashes. k3s uses the file name up to the first dot as the
  * name of a Kubernetes object, so the name must be valid in Kubernetes and have no dots.
  */
-export const manifestName = (name: string): string =>
+export const normalizeManifestName = (name: string): string =>
   name
     .replace(/\.(ya?ml|json)$/i, '')
     .replace(/(-v?\d+\.\d+\.\d+.*)?\.(tgz|tar\.gz)$/, '')
@@ -267,7 +267,7 @@ function readManifestFile(
   }
 
   const source = resolveRelativeToFile(location.file, file)
-  const fileContent = readBytes(source, errors, location, MANIFEST_BYTES_MAX, MANIFEST_TOO_LARGE)
+  const fileContent = readLimitedFile(source, errors, location, MANIFEST_BYTES_MAX, MANIFEST_TOO_LARGE)
   return fileContent === null ? null : { bytes: fileContent.bytes, source }
 }
 
@@ -277,7 +277,7 @@ interface ManifestBytes {
 }
 
 export interface KubernetesInputs extends SectionInputs {
-  readonly kairos: KairosReading
+  readonly kairos: ParsedKairosConfig
   /**
    * Errors that prevent this machine from forming a new cluster. An existing member still starts despite them, because
    * it uses the settings stored in the cluster.

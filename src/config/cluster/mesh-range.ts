@@ -24,7 +24,7 @@ export const K0S_RANGES = [
 /** The private ranges of RFC 1918, and the carrier-grade NAT range of RFC 6598. */
 const PRIVATE_RANGES = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64.0.0/10']
 
-export function cidrError(text: string): string | null {
+export function meshCidrError(text: string): string | null {
   const prefix = parsePrefix(text)
   if (prefix === null) return `must be an IPv4 prefix such as 10.86.0.0/16, not ${describeValue(text)}`
 
@@ -43,14 +43,14 @@ export function cidrError(text: string): string | null {
   return null
 }
 
-export function kubernetesError(cidr: string): string | null {
-  const overlappingRange = KUBERNETES_RANGES.find(({ range }) => overlaps(cidr, range))
+export function kubernetesOverlapError(cidr: string): string | null {
+  const overlappingRange = KUBERNETES_RANGES.find(({ range }) => rangesOverlap(cidr, range))
   return overlappingRange === undefined
     ? null
     : `overlaps with ${overlappingRange.range}, which Kubernetes uses for ${overlappingRange.what}; ${SUGGESTED_RANGE} is free`
 }
 
-export function isPrivate(cidr: string): boolean {
+export function isPrivateRange(cidr: string): boolean {
   const prefix = parsePrefix(cidr)
   return prefix !== null && PRIVATE_RANGES.some((range) => contains(ipaddr.IPv4.parseCIDR(range), prefix))
 }
@@ -71,7 +71,7 @@ const prefixesOverlap = (first: Prefix, second: Prefix): boolean =>
   contains(first, second) || contains(second, first)
 
 /** Whether two IPv4 ranges overlap. Returns false if either range is IPv6. */
-export function overlaps(first: string, second: string): boolean {
+export function rangesOverlap(first: string, second: string): boolean {
   const firstPrefix = parsePrefix(first)
   const secondPrefix = parsePrefix(second)
   return firstPrefix !== null && secondPrefix !== null && prefixesOverlap(firstPrefix, secondPrefix)

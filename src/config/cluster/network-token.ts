@@ -3,15 +3,15 @@ import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
 import { foreignToken, parseToken, type Token, TokenError } from '../../core/base/token.ts'
-import { type ConfigIssue, type ConfigLocation, locationText } from '../config-error.ts'
-import type { KairosReading } from '../kairos/kairos-blocks.ts'
+import { type ConfigIssue, type ConfigLocation, formatLocation } from '../config-error.ts'
+import type { ParsedKairosConfig } from '../kairos/kairos-blocks.ts'
 import type { MusterBlock } from '../merging/muster-block.ts'
 import { readConfigFile, resolveRelativeToFile, TOKEN_BYTES_MAX } from '../reading/config-files.ts'
 import type { ConfigDocument } from '../reading/document.ts'
 import { type EdgevpnToken, networkLabel, readEdgevpnToken } from '../reading/edgevpn.ts'
 import { withoutComments } from '../reading/pasted-text.ts'
-import { bareToken, tokenAsWritten } from '../reading/pasted-token.ts'
-import { holdsToken } from '../reading/secrecy.ts'
+import { extractToken, tokenAsWritten } from '../reading/pasted-token.ts'
+import { containsToken } from '../reading/secrecy.ts'
 
 /** The network name to use when a Kairos configuration sets none. */
 const DEFAULT_NETWORK_NAME = 'kairos'
@@ -55,7 +55,7 @@ export function readTokenFile(
   warnings: HostProblem[],
 ): TokenText | null {
   const file = resolveRelativeToFile(location.file, configuredPath)
-  if (holdsToken(configuredPath)) {
+  if (containsToken(configuredPath)) {
     errors.push({
       ...location,
       message: 'the value is a token, not the name of a file',
@@ -82,7 +82,7 @@ export function readTokenFile(
 export function publicFileWarnings(
   documents: readonly ConfigDocument[],
   blocks: readonly MusterBlock[],
-  kairos: KairosReading,
+  kairos: ParsedKairosConfig,
 ): HostProblem[] {
   const tokenFiles = new Set<string | null>([
     ...blocks.filter(({ values }) => values.token !== undefined).map(({ document }) => document.file),
@@ -106,7 +106,7 @@ type TokenWarn = (code: ProblemCode, message: string, hint: string, location?: C
 /** Parses a muster or EdgeVPN token. @param kairos supplies the network name if the token has none */
 export function readToken(
   { text: rawText, location }: TokenText,
-  kairos: KairosReading | null,
+  kairos: ParsedKairosConfig | null,
   errors: ConfigIssue[],
   warnings: HostProblem[],
 ): ConfiguredToken | null {
@@ -114,12 +114,12 @@ export function readToken(
     warnings.push({
       code,
       severity: 'warning',
-      message: `${locationText(warningLocation)}: ${message}`,
+      message: `${formatLocation(warningLocation)}: ${message}`,
       hint,
     })
   }
 
-  const text = bareToken(rawText)
+  const text = extractToken(rawText)
   const edgevpnToken = readEdgevpnToken(text)
   if (edgevpnToken === null) return readMusterToken(text, location, errors, warn)
 
@@ -188,7 +188,7 @@ function warnAboutEdgevpnToken(edgevpnToken: EdgevpnToken, warn: TokenWarn): voi
 function convertEdgevpnToken(
   edgevpnToken: EdgevpnToken,
   rawText: string,
-  kairos: KairosReading | null,
+  kairos: ParsedKairosConfig | null,
   warn: TokenWarn,
 ): ConfiguredToken {
   const networkId = kairos?.draft.networkId ?? null

@@ -13,14 +13,14 @@ import { withoutUndefined } from '../../core/base/without-undefined.ts'
 import { fromOldKubernetes, OLD_SETTINGS_VARIABLES } from '../../core/old-formats/settings.ts'
 import { bootstrapQuorum } from '../../core/plan/genesis.ts'
 import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
-import { type ConfigLocation, locationText, NO_LOCATION } from '../config-error.ts'
-import { isOfK3s } from '../kairos/kairos.ts'
+import { type ConfigLocation, formatLocation, NO_LOCATION } from '../config-error.ts'
+import { isKairosK3sKey } from '../kairos/kairos.ts'
 import { CONFIG_DEFAULTS } from '../merging/schema.ts'
 import { DISTRIBUTION_DEFAULTS } from './distribution.ts'
-import { readK0s } from './k0s.ts'
-import { readK3s } from './k3s.ts'
+import { readK0sSettings } from './k0s.ts'
+import { readK3sSettings } from './k3s.ts'
 import type { KubernetesInputs } from './manifests.ts'
-import { isPrivate, kubernetesError } from './mesh-range.ts'
+import { isPrivateRange, kubernetesOverlapError } from './mesh-range.ts'
 import type { ConfiguredToken, TokenText } from './network-token.ts'
 import { readSharedAddress } from './shared-address.ts'
 
@@ -83,16 +83,16 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
   if (kind === 'k0s') warnIgnoredK3sKeys(inputs, kind)
   if (kind !== null && !isKubernetes(kind)) {
     checkUnusedKubernetesKeys(inputs, kind)
-    const message = kubernetesError(vpnCidr)
+    const message = kubernetesOverlapError(vpnCidr)
     if (message !== null) errors.push({ ...muster.locationOf('vpn.cidr'), message, hint: FREE_RANGE_HINT })
   }
 
   const maxNodes = values.max_nodes ?? Math.min(CONFIG_DEFAULTS.maxNodes, addressCapacity(vpnCidr))
-  if (!isPrivate(vpnCidr)) {
+  if (!isPrivateRange(vpnCidr)) {
     warnings.push({
       code: 'config.public-range',
       severity: 'warning',
-      message: `${locationText(muster.locationOf('vpn.cidr'))}: ${vpnCidr} is not a private range, so internet hosts in that range cannot be reached`,
+      message: `${formatLocation(muster.locationOf('vpn.cidr'))}: ${vpnCidr} is not a private range, so internet hosts in that range cannot be reached`,
       hint: 'use a range within 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16 or 100.64.0.0/10',
     })
   }
@@ -162,7 +162,7 @@ function readServerPreference({ muster, kairos, errors }: SettingsInputs): Setti
   if (preference !== undefined && preference !== 'avoid') {
     errors.push({
       ...muster.locationOf('server_preference'),
-      message: `the server preference is ${preference}, but ${locationText(role === undefined ? kairos.locationOf('p2p.role') : muster.locationOf('role'))} specifies that this machine is never a server`,
+      message: `the server preference is ${preference}, but ${formatLocation(role === undefined ? kairos.locationOf('p2p.role') : muster.locationOf('role'))} specifies that this machine is never a server`,
       hint: 'remove one of the two conflicting settings',
     })
   }
@@ -179,10 +179,10 @@ function readDistributionKind({ muster, kairos }: KubernetesInputs): Distributio
 function readKubernetes(
   inputs: KubernetesInputs,
   kind: DistributionKind | null,
-  vpn: Parameters<typeof readK3s>[1],
-): ReturnType<typeof readK3s> {
-  if (kind === 'k3s') return readK3s(inputs, vpn)
-  return kind === 'k0s' ? readK0s(inputs, vpn) : null
+  vpn: Parameters<typeof readK3sSettings>[1],
+): ReturnType<typeof readK3sSettings> {
+  if (kind === 'k3s') return readK3sSettings(inputs, vpn)
+  return kind === 'k0s' ? readK0sSettings(inputs, vpn) : null
 }
 
 /** Reports Kubernetes keys in a cluster without Kubernetes: as errors in `muster:`, as warnings in Kairos blocks. */
@@ -204,12 +204,12 @@ function checkUnusedKubernetesKeys(inputs: KubernetesInputs, kind: DistributionK
 }
 
 function warnIgnoredK3sKeys({ kairos, warnings }: KubernetesInputs, kind: DistributionKind): void {
-  for (const key of kairos.providedKeys.filter(isOfK3s)) {
+  for (const key of kairos.providedKeys.filter(isKairosK3sKey)) {
     if (kairos.hasWarning(key)) continue
     warnings.push({
       code: 'config.ignored',
       severity: 'warning',
-      message: `${locationText(kairos.locationOf(key))}: this key is ignored, because distribution.kind is ${kind}`,
+      message: `${formatLocation(kairos.locationOf(key))}: this key is ignored, because distribution.kind is ${kind}`,
       hint: 'remove this key, or write `muster: {distribution: {kind: k3s}}`',
     })
   }
@@ -232,7 +232,7 @@ function readExpectedMachineCount(inputs: SettingsInputs): number | null {
     if (statedCount !== fromToken) {
       errors.push({
         ...location,
-        message: `the initial number of machines is set to ${statedCount} here, but the token in ${locationText(tokenText.location)} was created for ${fromToken} machines`,
+        message: `the initial number of machines is set to ${statedCount} here, but the token in ${formatLocation(tokenText.location)} was created for ${fromToken} machines`,
         hint: 'remove this key to use the token’s number, or give all machines a new token from `muster token new --expect N`',
       })
     }
@@ -245,7 +245,7 @@ function readExpectedMachineCount(inputs: SettingsInputs): number | null {
       errors.push({
         ...NO_LOCATION,
         key: 'muster.expect',
-        message: `this key is missing: the token in ${locationText(tokenText.location)} does not say how many machines form the cluster`,
+        message: `this key is missing: the token in ${formatLocation(tokenText.location)} does not say how many machines form the cluster`,
         hint: 'set this key to the same number on every machine, or use a token from `muster token new`, which includes the number',
       })
     }
@@ -265,7 +265,7 @@ function readExpectedMachineCount(inputs: SettingsInputs): number | null {
   warnings.push({
     code: 'config.minimum-nodes',
     severity: 'warning',
-    message: `${locationText(location)}: ${explanation} ${meaning}`,
+    message: `${formatLocation(location)}: ${explanation} ${meaning}`,
     hint: 'set muster.expect to the number of machines that boot together',
   })
   return fromKairos.count

@@ -2,14 +2,16 @@
 import { isIP } from 'node:net'
 import ipaddr from 'ipaddr.js'
 import { describeValue } from '../config-error.ts'
-import { checked } from '../reading/values.ts'
+import { checkedString } from '../reading/values.ts'
 
 /**
  * The schema of the cluster's virtual IP. A prefix length such as /24 is accepted but dropped, because each server
  * takes the subnet from its own network interface.
  */
 export const addressKey = () =>
-  checked('an IP address', addressError).transform((value) => ipaddr.parse(withoutPrefix(value)).toString())
+  checkedString('an IP address', addressError).transform((value) =>
+    ipaddr.parse(withoutPrefix(value)).toString(),
+  )
 
 const withoutPrefix = (value: string): string =>
   ipaddr.isValidCIDR(value) ? value.replace(/\/\d+$/, '') : value

@@ -4,7 +4,7 @@ import { type DistributionKind, isKubernetes } from '../../core/base/settings.ts
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { flagValue } from './argument-checks.ts'
 import type { KubernetesInputs } from './manifests.ts'
-import { K0S_RANGES, KUBERNETES_RANGES, overlaps } from './mesh-range.ts'
+import { K0S_RANGES, KUBERNETES_RANGES, rangesOverlap } from './mesh-range.ts'
 
 interface ClusterNetwork {
   readonly kind: DistributionKind
@@ -30,7 +30,7 @@ export function readSharedAddress(
   const location =
     values.address === undefined ? kairos.locationOf('kubevip.eip') : muster.locationOf('address')
   const hint = 'use a free address on the network through which clients reach the servers'
-  if (overlaps(`${address}/32`, cluster.vpnCidr)) {
+  if (rangesOverlap(`${address}/32`, cluster.vpnCidr)) {
     errors.push({
       ...location,
       message: `this address is in ${cluster.vpnCidr}, the range of the mesh, and must be outside that range`,
@@ -38,7 +38,9 @@ export function readSharedAddress(
     })
   }
 
-  const overlappingRange = kubernetesRanges(cluster).find(({ range }) => overlaps(`${address}/32`, range))
+  const overlappingRange = kubernetesRanges(cluster).find(({ range }) =>
+    rangesOverlap(`${address}/32`, range),
+  )
   if (overlappingRange !== undefined) {
     bootstrapErrors.push({
       ...location,

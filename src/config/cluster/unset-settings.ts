@@ -1,10 +1,10 @@
 /** Lists the settings that no file sets. `muster config apply` resets these settings. */
 import { type SettingName, settingsWhere } from '../../core/base/setting-keys.ts'
 import { KAIROS_TABLE } from '../kairos/kairos.ts'
-import type { KairosReading } from '../kairos/kairos-blocks.ts'
+import type { ParsedKairosConfig } from '../kairos/kairos-blocks.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 
-export function unsetSettings(muster: MergedConfig, kairos: KairosReading): SettingName[] {
+export function unsetSettings(muster: MergedConfig, kairos: ParsedKairosConfig): SettingName[] {
   const keysSetByKairos = new Set(
     KAIROS_TABLE.flatMap(({ key, musterKey: becomes }) =>
       becomes === null || kairos.locationOf(key).file === null ? [] : [becomes],

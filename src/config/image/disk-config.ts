@@ -3,16 +3,16 @@ import { isAbsolute } from 'node:path'
 import { type NodeConfig, readConfig } from '../../config.ts'
 import { outboundVariables } from '../../host/base/outbound/settings.ts'
 import { CLUSTER_BLOCKS, type CloudConfig } from '../../host/os/kairos/other-provider.ts'
-import { manifestEntry } from '../cluster/distribution.ts'
+import { expandManifestEntry } from '../cluster/distribution.ts'
 import { ConfigError, type ConfigIssue, NO_LOCATION } from '../config-error.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { hasLogin, type MachineReview, reviewMachineConfig } from '../machine/machine-config.ts'
-import { checkAddresses } from '../machine/network.ts'
+import { checkUniqueAddresses } from '../machine/network.ts'
 import { readConfigFile } from '../reading/config-files.ts'
 import { ConfigDocument } from '../reading/document.ts'
-import { takeManifests } from './disk-manifests.ts'
-import { type NamedFile, plainPasswordErrors, takeSecretFiles } from './encrypted-files.ts'
-import { isRegistryFile, takeRegistryFiles } from './registry-files.ts'
+import { extractManifests } from './disk-manifests.ts'
+import { type FileReference, plainPasswordErrors, readSecretFiles } from './encrypted-files.ts'
+import { extractRegistryFiles, isRegistryFile } from './registry-files.ts'
 
 interface DiskConfig {
   readonly config: NodeConfig
@@ -47,7 +47,7 @@ export function readDiskConfig(
   const errors: ConfigIssue[] = []
   const source = readConfigFile(path, false, errors)
   const document = source === null ? null : ConfigDocument.parse(source, ['muster'], errors)
-  const referencedFiles = filesIn(document?.block('muster', errors), ['muster'])
+  const referencedFiles = findFileReferences(document?.block('muster', errors), ['muster'])
 
   // Parses the configuration even if files that it refers to, such as manifests, are missing on the build host. Those
   // files may be inside the OS image, so they are checked once the image is unpacked.
@@ -87,9 +87,13 @@ export function readDiskConfig(
   const clusterBlockNames = ['muster', ...KAIROS_BLOCKS]
   const { config: machine, faults: machineErrors } = review
   if (machine.network !== undefined && !isSingleMachine) {
-    checkAddresses(machine.network, config.settings.cluster.address ?? null, (keyPath, message, hint) => {
-      machineErrors.push({ ...document.locationOf(['network', ...keyPath]), message, hint })
-    })
+    checkUniqueAddresses(
+      machine.network,
+      config.settings.cluster.address ?? null,
+      (keyPath, message, hint) => {
+        machineErrors.push({ ...document.locationOf(['network', ...keyPath]), message, hint })
+      },
+    )
   }
 
   return {
@@ -121,21 +125,21 @@ const missingHeaderError = (file: string): ConfigIssue => ({
 
 interface CollectedFiles extends Pick<DiskConfig, 'text' | 'oemFiles'> {
   /** The references to files that are not copied into /oem. */
-  readonly uncopiedFiles: readonly NamedFile[]
+  readonly uncopiedFiles: readonly FileReference[]
 }
 
 /** Collects the local files that go into /oem, and rewrites their paths in the text of the cloud-config. */
 function collectOemFiles(
   originalText: string,
-  referencedFiles: readonly NamedFile[],
+  referencedFiles: readonly FileReference[],
   config: NodeConfig,
   review: MachineReview,
   errors: ConfigIssue[],
 ): CollectedFiles {
-  const registryFiles = takeRegistryFiles(originalText, referencedFiles, config.os.registries)
-  const manifests = takeManifests(registryFiles.text, config.manifests)
+  const registryFiles = extractRegistryFiles(originalText, referencedFiles, config.os.registries)
+  const manifests = extractManifests(registryFiles.text, config.manifests)
 
-  const isCopiedManifest = ({ keyPath }: NamedFile): boolean =>
+  const isCopiedManifest = ({ keyPath }: FileReference): boolean =>
     isManifest(keyPath) && manifests.copiedIndexes.some((index) => index === keyPath[3])
 
   const remainingFiles = referencedFiles.filter(
@@ -148,7 +152,7 @@ function collectOemFiles(
   const oemFiles = new Map([
     ...manifests.files,
     ...registryFiles.files,
-    ...takeSecretFiles(secretFiles, review, errors),
+    ...readSecretFiles(secretFiles, review, errors),
   ])
   if (isEncrypted) errors.push(...plainPasswordErrors(review))
 
@@ -160,7 +164,7 @@ function collectOemFiles(
 
 /** Rejects the token file and all relative paths, because those files would be missing on the machines. */
 function checkUncopiedFiles(
-  uncopiedFiles: readonly NamedFile[],
+  uncopiedFiles: readonly FileReference[],
   document: ConfigDocument,
   errors: ConfigIssue[],
 ): void {
@@ -189,23 +193,23 @@ const isTokenFile = (keyPath: readonly PropertyKey[]): boolean => keyPath.at(-1)
 const isManifest = (keyPath: readonly PropertyKey[]): boolean => keyPath[2] === 'manifests'
 
 /** Finds all file references in a block: keys such as `password_file`, and the `file` of a manifest. */
-export function filesIn(
+export function findFileReferences(
   value: unknown,
   keyPath: readonly PropertyKey[],
   fileKey = /(^|_)file$/,
-): readonly NamedFile[] {
+): readonly FileReference[] {
   if (typeof value !== 'object' || value === null) return []
   // Skip `env` and `labels`. Their keys are user-defined, so a key that ends in `_file` is not a file reference there.
   if (keyPath.at(-1) === 'env' || keyPath.at(-1) === 'labels') return []
 
   const keys = Array.isArray(value) ? [...value.keys()] : Object.keys(value)
-  return keys.flatMap((key): readonly NamedFile[] => {
+  return keys.flatMap((key): readonly FileReference[] => {
     const child: unknown = Reflect.get(value, key)
-    const expandedChild = keyPath.at(-1) === 'manifests' ? manifestEntry(child) : child
+    const expandedChild = keyPath.at(-1) === 'manifests' ? expandManifestEntry(child) : child
     const path = [...keyPath, key]
     if (typeof expandedChild === 'string' && fileKey.test(String(key))) {
       return [{ keyPath: path, file: expandedChild }]
     }
-    return filesIn(expandedChild, path, fileKey)
+    return findFileReferences(expandedChild, path, fileKey)
   })
 }

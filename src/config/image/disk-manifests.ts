@@ -1,7 +1,7 @@
 /** Collects a cloud-config's local manifests for a disk image, and rewrites their paths to point into /oem. */
 import { basename, isAbsolute } from 'node:path'
 import { isMap, isScalar, isSeq, parseDocument } from 'yaml'
-import { type LocalManifest, manifestName } from '../cluster/manifests.ts'
+import { type LocalManifest, normalizeManifestName } from '../cluster/manifests.ts'
 
 /**
  * Returns a manifest's path relative to /oem. The extension is not .yaml, because Kairos and muster would read a .yaml
@@ -21,7 +21,10 @@ interface ExtractedManifests {
 }
 
 /** Rewrites manifest entries with relative paths, and leaves the rest of the YAML text unchanged. */
-export function takeManifests(originalText: string, manifests: readonly LocalManifest[]): ExtractedManifests {
+export function extractManifests(
+  originalText: string,
+  manifests: readonly LocalManifest[],
+): ExtractedManifests {
   const list = parseDocument(originalText, { uniqueKeys: false }).getIn([
     'muster',
     'distribution',
@@ -37,7 +40,7 @@ export function takeManifests(originalText: string, manifests: readonly LocalMan
     const configuredName = isMap(item) ? item.get('name') : undefined
     if (typeof file !== 'string' || isAbsolute(file)) continue
 
-    const name = manifestName(typeof configuredName === 'string' ? configuredName : basename(file))
+    const name = normalizeManifestName(typeof configuredName === 'string' ? configuredName : basename(file))
     const manifest = manifests.find((candidate) => candidate.name === name)
     if (manifest === undefined) continue
 

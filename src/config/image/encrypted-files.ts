@@ -2,11 +2,11 @@
 import { isAbsolute, normalize } from 'node:path'
 import type { ConfigIssue } from '../config-error.ts'
 import type { MachineReview } from '../machine/machine-config.ts'
-import { passwordOf } from '../machine/password.ts'
+import { accountPassword } from '../machine/password.ts'
 import { readConfigFile, resolveRelativeToFile } from '../reading/config-files.ts'
 
 /** A file that the configuration refers to, and the path of the key that names it. */
-export interface NamedFile {
+export interface FileReference {
   readonly keyPath: readonly PropertyKey[]
   readonly file: string
 }
@@ -19,8 +19,8 @@ const FORBIDDEN_PATH =
   /^\.|\.ya?ml$|^(encrypted|grubenv|factory-reset|boot-deadline|carried\.json|muster-(cluster|rejoin))(\/|$)/
 
 /** Reads the secret files next to the cloud-config, and returns their contents by relative path. */
-export function takeSecretFiles(
-  references: readonly NamedFile[],
+export function readSecretFiles(
+  references: readonly FileReference[],
   { document }: MachineReview,
   errors: ConfigIssue[],
 ): Map<string, string> {
@@ -56,7 +56,7 @@ export const plainPasswordErrors = ({
 }: MachineReview): ConfigIssue[] =>
   [
     ...users.flatMap((user) =>
-      passwordOf(user)?.plain_text_passwd === undefined ? [] : [['users', user.name]],
+      accountPassword(user)?.plain_text_passwd === undefined ? [] : [['users', user.name]],
     ),
     ...(chpasswd?.users ?? []).flatMap(({ name, type }) => (type === 'text' ? [['chpasswd', name]] : [])),
   ].map(([key = '', name]) => ({

@@ -3,13 +3,13 @@ import { readFileSync } from 'node:fs'
 import { isAbsolute, join } from 'node:path'
 import { isScalar, parseDocument } from 'yaml'
 import type { RegistrySettings } from '../../host/os/images/registry/reference.ts'
-import type { NamedFile } from './encrypted-files.ts'
+import type { FileReference } from './encrypted-files.ts'
 
 interface ExtractedRegistryFiles {
   readonly text: string
   /** The contents of the files, by path relative to /oem. */
   readonly files: ReadonlyMap<string, string>
-  readonly copiedReferences: readonly NamedFile[]
+  readonly copiedReferences: readonly FileReference[]
 }
 
 /**
@@ -17,13 +17,13 @@ interface ExtractedRegistryFiles {
  * passwords for that registry are copied.
  * @param registries the settings in the order of that list
  */
-export function takeRegistryFiles(
+export function extractRegistryFiles(
   originalText: string,
-  references: readonly NamedFile[],
+  references: readonly FileReference[],
   registries: ReadonlyMap<string, RegistrySettings>,
 ): ExtractedRegistryFiles {
   const files = new Map<string, string>()
-  const copiedReferences: NamedFile[] = []
+  const copiedReferences: FileReference[] = []
   let text = originalText
 
   for (const reference of references.filter(

@@ -13,7 +13,7 @@ import { isRecord } from '../../host/base/files/json.ts'
 import { argumentError, variableError } from '../cluster/argument-checks.ts'
 import { describeValue } from '../config-error.ts'
 import { externalDbError } from '../local/addresses.ts'
-import { holdsToken } from '../reading/secrecy.ts'
+import { containsToken } from '../reading/secrecy.ts'
 import { splitShellWords } from '../reading/shell-words.ts'
 import type { KairosArguments, KairosEntry, KairosK3s, Warn } from './types.ts'
 
@@ -29,7 +29,11 @@ const splitArguments = (value: readonly unknown[]): string[] | null => {
 /** Picks the k3s server's or the k3s agent's arguments from a Kairos configuration. Returns null if they are unused. */
 type RoleSelector = (k3s: KairosK3s) => KairosArguments | null
 
-export const argumentsEntry = (key: string, musterKey: string, selectRole: RoleSelector): KairosEntry => ({
+export const kairosArgumentsEntry = (
+  key: string,
+  musterKey: string,
+  selectRole: RoleSelector,
+): KairosEntry => ({
   key,
   musterKey,
   isInactive: ({ k3s }) => selectRole(k3s) === null,
@@ -40,7 +44,7 @@ export const argumentsEntry = (key: string, musterKey: string, selectRole: RoleS
 
     const args = splitArguments(value)
     if (args === null) return 'has an unclosed quote'
-    if (args.some((arg) => holdsToken(arg))) return 'contains a network token'
+    if (args.some((arg) => containsToken(arg))) return 'contains a network token'
 
     const datastore = splitReservedFlags(args).mine.find(({ name }) => name === 'datastore-endpoint')?.value
     return (
@@ -121,7 +125,11 @@ function setExternalDb(value: string, key: string, k3s: KairosK3s): void {
   k3s.externalDbKey = key
 }
 
-export const environmentEntry = (key: string, musterKey: string, selectRole: RoleSelector): KairosEntry => ({
+export const kairosEnvironmentEntry = (
+  key: string,
+  musterKey: string,
+  selectRole: RoleSelector,
+): KairosEntry => ({
   key,
   musterKey,
   isInactive: ({ k3s }) => selectRole(k3s) === null,
@@ -131,7 +139,7 @@ export const environmentEntry = (key: string, musterKey: string, selectRole: Rol
     }
 
     const variables = stringifyValues(value)
-    if (Object.values(variables).some((item) => holdsToken(item))) return 'contains a network token'
+    if (Object.values(variables).some((item) => containsToken(item))) return 'contains a network token'
     for (const name of Object.keys(variables)) {
       const error = variableError(name)
       if (error !== null) return `${describeValue(name)} ${error}`

@@ -5,14 +5,14 @@ import {
   type ConfigIssue,
   type ConfigLocation,
   describeValue,
-  keyText,
-  locationText,
+  formatKeyPath,
+  formatLocation,
   REPORTED_KEYS_MAX,
 } from '../config-error.ts'
 import type { ConfigDocument } from '../reading/document.ts'
-import { type Suggestion, suggestion } from '../reading/suggestion.ts'
-import { numberOf } from '../reading/values.ts'
-import { emptyDraft, isEmptyOrFalse, KAIROS_BLOCKS, KAIROS_SYNONYMS, KAIROS_TABLE } from './kairos.ts'
+import { type Suggestion, suggestKey } from '../reading/suggestion.ts'
+import { coerceInteger } from '../reading/values.ts'
+import { emptyKairosDraft, isEmptyOrFalse, KAIROS_BLOCKS, KAIROS_SYNONYMS, KAIROS_TABLE } from './kairos.ts'
 import type { KairosDraft } from './types.ts'
 
 interface LocatedValue {
@@ -20,7 +20,7 @@ interface LocatedValue {
   readonly location: ConfigLocation
 }
 
-export interface KairosReading {
+export interface ParsedKairosConfig {
   readonly draft: KairosDraft
   readonly warnings: readonly HostProblem[]
   /** The Kairos keys that are set to a value other than false or empty. */
@@ -40,13 +40,13 @@ export function readKairosBlocks(
   documents: readonly ConfigDocument[],
   isSetInMuster: (musterKey: string) => boolean,
   errors: ConfigIssue[],
-): KairosReading {
+): ParsedKairosConfig {
   const warnings: HostProblem[] = []
   const warnedLocations = new Set<string>()
 
   const warn = (location: ConfigLocation, code: ProblemCode, message: string, hint: string): void => {
-    warnedLocations.add(locationText(location))
-    warnings.push({ code, severity: 'warning', message: `${locationText(location)}: ${message}`, hint })
+    warnedLocations.add(formatLocation(location))
+    warnings.push({ code, severity: 'warning', message: `${formatLocation(location)}: ${message}`, hint })
   }
 
   const errorCountBefore = errors.length
@@ -80,7 +80,7 @@ export function readKairosBlocks(
     }
   }
 
-  const draft = emptyDraft()
+  const draft = emptyKairosDraft()
   for (const entry of KAIROS_TABLE) {
     const { key, musterKey } = entry
     const provided = providedValues.get(key)
@@ -116,7 +116,7 @@ export function readKairosBlocks(
       (key) => !isEmptyOrFalse(providedValues.get(key)?.value),
     ),
     locationOf,
-    hasWarning: (key) => warnedLocations.has(locationText(locationOf(key))),
+    hasWarning: (key) => warnedLocations.has(formatLocation(locationOf(key))),
     hasError: (key) =>
       errors
         .slice(errorCountBefore)
@@ -133,7 +133,7 @@ function raiseExpectToMasterCount(
   draft: KairosDraft,
   providedValues: ReadonlyMap<string, LocatedValue>,
 ): void {
-  const masters = numberOf(providedValues.get('p2p.auto.ha.master_nodes')?.value)
+  const masters = coerceInteger(providedValues.get('p2p.auto.ha.master_nodes')?.value)
   if (draft.expect === null || typeof masters !== 'number') return
   if (draft.servers === 1 || masters < draft.expect.count) return
   draft.expect = { count: masters + 1, isFrom: 'master_nodes' }
@@ -212,8 +212,8 @@ class KairosKeyCollector {
       )
       this.#onUnknownKey(
         this.#document.locationOf(path),
-        keyText(path.slice(-1)),
-        suggestion(keysInBlock, knownKeys, block),
+        formatKeyPath(path.slice(-1)),
+        suggestKey(keysInBlock, knownKeys, block),
       )
     }
   }

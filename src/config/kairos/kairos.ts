@@ -4,14 +4,14 @@ import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import { describeValue } from '../config-error.ts'
 import { externalDbError } from '../local/addresses.ts'
-import { holdsToken } from '../reading/secrecy.ts'
-import { numberOf, truthOf } from '../reading/values.ts'
-import { argumentsEntry, environmentEntry } from './kairos-arguments.ts'
+import { containsToken } from '../reading/secrecy.ts'
+import { coerceBoolean, coerceInteger } from '../reading/values.ts'
+import { kairosArgumentsEntry, kairosEnvironmentEntry } from './kairos-arguments.ts'
 import type { KairosArguments, KairosDraft, KairosEntry, KairosK3s, Warn } from './types.ts'
 
 const noArguments = (): KairosArguments => ({ args: null, env: null, replaceArgs: null, replaceEnv: null })
 
-export const emptyDraft = (): KairosDraft => ({
+export const emptyKairosDraft = (): KairosDraft => ({
   token: null,
   networkId: null,
   expect: null,
@@ -60,7 +60,7 @@ const lenientString = z.preprocess(
 )
 
 /** Accepts YAML 1.1 booleans such as `yes`, as the YAML parser of Kairos does. */
-const lenientBoolean = z.preprocess(truthOf, z.boolean())
+const lenientBoolean = z.preprocess(coerceBoolean, z.boolean())
 
 const booleanEntry = (
   key: string,
@@ -107,7 +107,7 @@ const kubevipStringEntry = (key: 'interface' | 'version' | 'image', maxLength: n
     `kubevip.${key}`,
     `distribution.kubevip.${key}`,
     'a string',
-    lenientString.refine((value) => value.length <= maxLength && !holdsToken(value)),
+    lenientString.refine((value) => value.length <= maxLength && !containsToken(value)),
     (value, draft) => {
       if (value !== undefined && value !== '') draft.k3s.kubevip[key] = value
     },
@@ -122,7 +122,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
     'p2p.network_id',
     null,
     'a name',
-    lenientString.refine((name) => !holdsToken(name)),
+    lenientString.refine((name) => !containsToken(name)),
     (value, draft) => {
       draft.networkId = value ?? null
     },
@@ -131,7 +131,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
     'p2p.minimum_nodes',
     'expect',
     'a whole number from 1 to 512',
-    z.preprocess(numberOf, z.int().min(0).max(512)),
+    z.preprocess(coerceInteger, z.int().min(0).max(512)),
     (value, draft) => {
       // Kairos treats `minimum_nodes: 0` as unset, so use the default of two machines in that case.
       draft.expect = { count: value || 2, isFrom: value ? 'minimum_nodes' : 'default' }
@@ -193,7 +193,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
     'p2p.auto.ha.master_nodes',
     'servers',
     'a whole number from 0 to 64',
-    z.preprocess(numberOf, z.int().min(0).max(64)),
+    z.preprocess(coerceInteger, z.int().min(0).max(64)),
     (value, draft, warn) => {
       if (value === undefined) return
       // Add one, because the Kairos key `master_nodes` does not count the first server.
@@ -250,8 +250,8 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
       if (block === 'k3s-agent') draft.k3s.agent.enabled = true
     }),
   ),
-  argumentsEntry('k3s.args', 'distribution.args', ({ server }) => server),
-  environmentEntry('k3s.env', 'distribution.env', ({ server }) => server),
+  kairosArgumentsEntry('k3s.args', 'distribution.args', ({ server }) => server),
+  kairosEnvironmentEntry('k3s.env', 'distribution.env', ({ server }) => server),
   booleanEntry('k3s.replace_args', 'distribution.replace_args', (value, { k3s }) => {
     k3s.server.replaceArgs = value ?? null
   }),
@@ -261,8 +261,8 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
   booleanEntry('k3s.embedded_registry', 'distribution.registry', (value, { k3s }) => {
     k3s.registry = value ?? null
   }),
-  argumentsEntry('k3s-agent.args', 'distribution.agent.args', enabledAgent),
-  environmentEntry('k3s-agent.env', 'distribution.agent.env', enabledAgent),
+  kairosArgumentsEntry('k3s-agent.args', 'distribution.agent.args', enabledAgent),
+  kairosEnvironmentEntry('k3s-agent.env', 'distribution.agent.env', enabledAgent),
   booleanEntry('k3s-agent.replace_args', 'distribution.agent.replace_args', (value, { k3s }) => {
     if (k3s.agent.enabled) k3s.agent.replaceArgs = value ?? null
   }),
@@ -301,7 +301,7 @@ export const KAIROS_BLOCKS: readonly string[] = [
 ]
 export const KNOWN_BLOCKS: readonly string[] = ['muster', ...KAIROS_BLOCKS]
 
-export const isOfK3s = (key: string): boolean =>
+export const isKairosK3sKey = (key: string): boolean =>
   /^(k3s|k3s-agent)\./.test(key) || key === 'p2p.auto.ha.external_db'
 
 function roundToServerTarget(requestedCount: number): 1 | 3 | 5 | 7 {

@@ -6,7 +6,7 @@ import { ipOf, parseAddress, peerIdOf } from '../../host/net/p2p/addresses/addre
 import { NetworkError } from '../../host/net/p2p/errors.ts'
 import { describeValue } from '../config-error.ts'
 
-export function peerError(text: string): string | null {
+export function peerAddressError(text: string): string | null {
   try {
     parseAddress(text)
     return null
@@ -16,7 +16,7 @@ export function peerError(text: string): string | null {
   }
 }
 
-export function rendezvousError(text: string): string | null {
+export function rendezvousAddressError(text: string): string | null {
   let protocols: readonly string[]
   try {
     const address = multiaddr(text)
@@ -35,8 +35,8 @@ export function rendezvousError(text: string): string | null {
 export const relayAddressError = (text: string): string | null =>
   parseRelayAddress(text) === null ? `must be HOST or HOST:PORT, not ${describeValue(text)}` : null
 
-export function listenError(text: string): string | null {
-  const issue = peerError(text)
+export function listenAddressError(text: string): string | null {
+  const issue = peerAddressError(text)
   if (issue !== null) return issue
   return ipOf(parseAddress(text)) === null
     ? `must be an IP address of this machine, not ${describeValue(text)}`

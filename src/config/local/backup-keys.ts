@@ -1,7 +1,7 @@
 /** The syntax of the backup settings. */
 import ipaddr from 'ipaddr.js'
 import { possibleBuckets, regionIn } from '../../host/base/s3/s3-address.ts'
-import { absolutePath, checked, duration, text, trueOrFalse, whole } from '../reading/values.ts'
+import { absolutePath, checkedString, duration, text, trueOrFalse, wholeNumber } from '../reading/values.ts'
 
 export const DAY_MS = 86_400_000
 const BACKUP_INTERVAL_MIN_MS = 60_000
@@ -11,22 +11,22 @@ export const backupKeys = () => ({
   every: duration(30 * DAY_MS, '720h', 'never').refine((ms) => ms === 0 || ms >= BACKUP_INTERVAL_MIN_MS, {
     error: 'must be at least a minute, or 0s for no schedule',
   }),
-  at: checked('a time of day such as 03:00', (value) =>
+  at: checkedString('a time of day such as 03:00', (value) =>
     TIME_OF_DAY.test(value) ? null : 'must be a time of day in UTC, such as 03:00',
   ).transform((value) => {
     const [hours = 0, minutes = 0] = value.split(':').map(Number)
     return (hours * 60 + minutes) * 60_000
   }),
-  keep: whole(1, 100),
+  keep: wholeNumber(1, 100),
   folder: absolutePath,
   drill: trueOrFalse,
-  s3: checked('a URL', bucketUrlError),
+  s3: checkedString('a URL', bucketUrlError),
   s3_region: text('the name of a region'),
   s3_credentials_file: text('the name of a file'),
 })
 
 /** Returns the region of a bucket for which none is configured. Most providers other than AWS accept us-east-1. */
-export const regionOf = (url: string): string => regionIn(url) ?? 'us-east-1'
+export const defaultBucketRegion = (url: string): string => regionIn(url) ?? 'us-east-1'
 
 export function bucketUrlError(value: string): string | null {
   if (!/^https?:\/\/[^/?#@]+(\/[^?#]*)?$/i.test(value) || !isBucketUrl(value)) {

@@ -6,7 +6,7 @@ import type { BackupSchedule } from '../../core/plan/backup.ts'
 import { keysWarning } from '../../host/base/s3/s3-keys.ts'
 import { resolveRelativeToFile } from '../reading/config-files.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
-import { DAY_MS, regionOf } from './backup-keys.ts'
+import { DAY_MS, defaultBucketRegion } from './backup-keys.ts'
 import type { FileInputs } from './optional-files.ts'
 
 export interface BackupSettings {
@@ -29,7 +29,7 @@ export interface BackupSettings {
 /** The default number of backups to keep: a week of daily backups, plus one for the backup that is being written. */
 const DEFAULT_RETENTION_COUNT = 8
 
-export function readBackups({ muster, errors, optionalFiles }: FileInputs): BackupSettings {
+export function readBackupSettings({ muster, errors, optionalFiles }: FileInputs): BackupSettings {
   const {
     every: configuredIntervalMs,
     at: timeOfDayMs,
@@ -98,7 +98,7 @@ export function readBackups({ muster, errors, optionalFiles }: FileInputs): Back
         ? null
         : {
             address: s3,
-            region: s3_region ?? regionOf(s3),
+            region: s3_region ?? defaultBucketRegion(s3),
             credentialsFile,
           },
   }

@@ -4,7 +4,7 @@ import { Secret } from '../../core/base/secret.ts'
 import { jsonOrNull } from '../../host/base/files/json.ts'
 import { parseReference, type RegistryPasswords } from '../../host/os/images/registry/reference.ts'
 
-export interface Login {
+export interface RegistryLogin {
   readonly registry: string | null
   readonly username: string | undefined
 }
@@ -15,7 +15,7 @@ const configSchema = z.object({ auths: z.record(z.string(), entrySchema) })
 /** Also recognises a damaged file, which must not be sent as a password because it has other registries' logins. */
 export const isDockerConfig = (text: string): boolean => /"(auths|credHelpers|credsStore)"\s*:/.test(text)
 
-export function dockerPasswords(text: string, { registry, username }: Login): RegistryPasswords {
+export function dockerPasswords(text: string, { registry, username }: RegistryLogin): RegistryPasswords {
   const auths = configSchema.safeParse(jsonOrNull(text)).data?.auths ?? {}
   const passwords = new Map<string, Secret<string>>()
 
@@ -34,7 +34,7 @@ export function dockerPasswords(text: string, { registry, username }: Login): Re
   return passwords
 }
 
-export function missingPasswordReason(text: string, { registry, username }: Login): string {
+export function missingPasswordReason(text: string, { registry, username }: RegistryLogin): string {
   if (jsonOrNull(text) === null) return 'is not valid JSON'
 
   const noPasswordReason = `contains no password for the user ${username} at ${registry}`

@@ -1,5 +1,5 @@
 /** The syntax of the alert settings. */
-import { checked, oneOf, text } from '../reading/values.ts'
+import { checkedString, oneOf, text } from '../reading/values.ts'
 
 export const EVENT_FORMATS = ['json', 'ntfy', 'slack'] as const
 /** The minimum length of the signing key. Shorter keys could be guessed. */
@@ -7,7 +7,7 @@ export const SIGNING_KEY_LENGTH_MIN = 16
 const WEBHOOK_URL_LENGTH_MAX = 2_048
 
 export const eventKeys = () => ({
-  webhook: checked('an http or https URL', webhookError),
+  webhook: checkedString('an http or https URL', webhookError),
   key_file: text('a path'),
   format: oneOf(EVENT_FORMATS, 'json, ntfy or slack'),
 })

@@ -4,7 +4,7 @@ import { Secret } from '../../core/base/secret.ts'
 import type { FileValue } from '../../host/base/files/read.ts'
 import type { SectionInputs } from '../merging/merged-config.ts'
 import { readConfigFile, resolveRelativeToFile } from '../reading/config-files.ts'
-import { secretOf } from '../reading/pasted-text.ts'
+import { extractSecret } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
 import { type EVENT_FORMATS, SIGNING_KEY_LENGTH_MIN } from './event-keys.ts'
 import type { FileInputs } from './optional-files.ts'
@@ -21,7 +21,7 @@ export interface EventSettings {
 
 const KEY_FILE_BYTES_MAX = 4_096
 
-export function readEvents({ muster, errors, optionalFiles }: FileInputs): EventSettings | null {
+export function readEventSettings({ muster, errors, optionalFiles }: FileInputs): EventSettings | null {
   const { webhook, key_file: keyFile, format: configuredFormat } = muster.values.events ?? {}
   if (webhook === undefined) {
     const orphanedKey = keyFile === undefined ? 'format' : 'key_file'
@@ -31,7 +31,7 @@ export function readEvents({ muster, errors, optionalFiles }: FileInputs): Event
     return null
   }
 
-  const format = configuredFormat ?? formatAt(webhook, keyFile !== undefined)
+  const format = configuredFormat ?? inferWebhookFormat(webhook, keyFile !== undefined)
   if (isNtfyTopicMissing(webhook, format)) {
     const hint = 'write the URL as in the ntfy app on your phone: https://ntfy.sh/TOPIC'
     errors.push({
@@ -47,13 +47,13 @@ export function readEvents({ muster, errors, optionalFiles }: FileInputs): Event
       ...muster.locationOf('events.webhook'),
       message: 'needs key_file too',
       hint:
-        unsupportedAt(webhook) ??
+        unsupportedServiceHint(webhook) ??
         'JSON webhooks are signed: generate a key with `openssl rand -hex 32`, and set key_file to its path. No key is needed if you set format to ntfy or slack',
     })
     return null
   }
 
-  const url = new Secret(endpointAt(webhook, format))
+  const url = new Secret(webhookEndpoint(webhook, format))
   if (keyFile === undefined) return { url, key: null, format }
   const key = optionalFiles.add('to send alerts', (findings) =>
     readSigningKey(keyFile, { muster, ...findings }),
@@ -67,7 +67,7 @@ export const isNtfyTopicMissing = (webhook: string, format: EventFormat): boolea
 const DISCORD_HOST = /^(?:[a-z]+\.)?discord(?:app)?\.com$/
 
 /** Infers the payload format from the webhook URL, because chat services accept only their own format. */
-export function formatAt(webhook: string, hasKey: boolean): EventFormat {
+export function inferWebhookFormat(webhook: string, hasKey: boolean): EventFormat {
   const { hostname } = new URL(webhook)
   const isChat = ['hooks.slack.com', 'hooks.slack-gov.com', 'chat.googleapis.com'].includes(hostname)
   if (isChat || DISCORD_HOST.test(hostname)) return 'slack'
@@ -75,7 +75,7 @@ export function formatAt(webhook: string, hasKey: boolean): EventFormat {
 }
 
 /** Returns the URL to post to. Discord accepts Slack's format only below the URL that its users copy. */
-export function endpointAt(webhook: string, format: EventFormat): string {
+export function webhookEndpoint(webhook: string, format: EventFormat): string {
   const url = new URL(webhook)
   if (format !== 'slack' || !DISCORD_HOST.test(url.hostname) || /\/slack\/?$/.test(url.pathname)) {
     return webhook
@@ -92,7 +92,7 @@ const UNSUPPORTED_SERVICES: Readonly<Record<string, RegExp>> = {
 }
 
 /** Returns advice if the URL belongs to a service that expects a format of its own, and otherwise null. */
-export function unsupportedAt(webhook: string): string | null {
+export function unsupportedServiceHint(webhook: string): string | null {
   const { hostname } = new URL(webhook)
   const [service] = Object.entries(UNSUPPORTED_SERVICES).find(([, hosts]) => hosts.test(hostname)) ?? []
   if (service === undefined) return null
@@ -105,7 +105,7 @@ function readSigningKey(keyFile: string, { muster, errors, warnings }: SectionIn
   const source = readConfigFile(file, false, errors, location, KEY_FILE_BYTES_MAX)
   if (source === null) return null
 
-  const key = secretOf(source.text)
+  const key = extractSecret(source.text)
   if (key === null || key.length < SIGNING_KEY_LENGTH_MIN) {
     const message =
       key === null

@@ -3,12 +3,12 @@
 import type { HostProblem } from '../../core/base/problem.ts'
 import { Secret } from '../../core/base/secret.ts'
 import type { FileValue } from '../../host/base/files/read.ts'
-import { type ConfigLocation, locationText } from '../config-error.ts'
-import type { KairosReading } from '../kairos/kairos-blocks.ts'
+import { type ConfigLocation, formatLocation } from '../config-error.ts'
+import type { ParsedKairosConfig } from '../kairos/kairos-blocks.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { readConfigFile, resolveRelativeToFile } from '../reading/config-files.ts'
 import type { ConfigDocument } from '../reading/document.ts'
-import { bareValue, withoutComments } from '../reading/pasted-text.ts'
+import { stripAssignmentAndQuotes, withoutComments } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
 import { externalDbError } from './addresses.ts'
 import type { FileFindings, FileInputs } from './optional-files.ts'
@@ -16,7 +16,7 @@ import type { FileFindings, FileInputs } from './optional-files.ts'
 const URL_FILE_BYTES_MAX = 4_096
 
 export interface ExternalDbInputs extends FileInputs {
-  readonly kairos: KairosReading
+  readonly kairos: ParsedKairosConfig
 }
 
 export function readExternalDb({
@@ -28,7 +28,7 @@ export function readExternalDb({
   const { external_db: inlineUrl, external_db_file: urlFile } = muster.values.distribution ?? {}
   const location = muster.locationOf('distribution.external_db_file')
   if (inlineUrl !== undefined && urlFile !== undefined) {
-    const inlineLocation = locationText(muster.locationOf('distribution.external_db'))
+    const inlineLocation = formatLocation(muster.locationOf('distribution.external_db'))
     errors.push({
       ...location,
       message: `this key names a file with the database URL, but a URL is also set in ${inlineLocation}`,
@@ -56,7 +56,7 @@ function readUrlFile(
   if (source === null) return null
 
   const [line = ''] = withoutComments(source.text).split('\n')
-  const url = bareValue(line)
+  const url = stripAssignmentAndQuotes(line)
   const message = url === '' ? 'does not contain the URL of a datastore' : externalDbError(url)
   if (message !== null) {
     const hint = 'write the URL in the format of the k3s flag --datastore-endpoint'
@@ -71,7 +71,7 @@ function readUrlFile(
 export function publicDatabaseWarnings(
   documents: readonly ConfigDocument[],
   muster: MergedConfig,
-  kairos: KairosReading,
+  kairos: ParsedKairosConfig,
 ): HostProblem[] {
   const secretFiles = [
     muster.locationOf('distribution.external_db').file,

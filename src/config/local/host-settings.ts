@@ -12,17 +12,17 @@ import { type Listener, parseRelayAddress } from '../../host/base/host-port.ts'
 import { proxyErrors } from '../../host/base/outbound/proxies.ts'
 import { outboundVariables } from '../../host/base/outbound/settings.ts'
 import { readArtefacts } from '../cluster/k3s.ts'
-import { describeValue, locationText, NO_LOCATION } from '../config-error.ts'
-import type { KairosReading } from '../kairos/kairos-blocks.ts'
+import { describeValue, formatLocation, NO_LOCATION } from '../config-error.ts'
+import type { ParsedKairosConfig } from '../kairos/kairos-blocks.ts'
 import { CONFIG_DEFAULTS, INTERFACE_PATTERN, SOCKET_PATH_BYTES_MAX } from '../merging/schema.ts'
 import { isKairos } from '../reading/config-files.ts'
-import { listenError } from './addresses.ts'
-import { type BackupSettings, readBackups } from './backups.ts'
-import { type EventSettings, readEvents } from './events.ts'
+import { listenAddressError } from './addresses.ts'
+import { type BackupSettings, readBackupSettings } from './backups.ts'
+import { type EventSettings, readEventSettings } from './events.ts'
 import { readExternalDb } from './external-db.ts'
 import { readReleaseSource } from './k3s-release.ts'
 import type { FileInputs } from './optional-files.ts'
-import { type OsSettings, readOs, trackCaFile } from './os.ts'
+import { type OsSettings, readOsSettings, trackCaFile } from './os.ts'
 
 export interface HostFlags {
   readonly state?: string
@@ -101,7 +101,7 @@ export interface HostInputs extends FileInputs {
   /** Null if the configuration is meant for other machines. */
   readonly machine: MachineEnvironment | null
   readonly root: string
-  readonly kairos: KairosReading
+  readonly kairos: ParsedKairosConfig
 }
 
 export const stateDirectoryOf = (
@@ -110,7 +110,7 @@ export const stateDirectoryOf = (
 ): string =>
   resolve(
     flags.state ??
-      nonEmpty(env.MUSTER_STATE) ??
+      emptyToUndefined(env.MUSTER_STATE) ??
       configured ??
       (isKairos(root) ? CONFIG_DEFAULTS.stateOnKairos : CONFIG_DEFAULTS.state),
   )
@@ -126,7 +126,7 @@ function warnIfLanOnly({ muster, kairos, warnings }: HostInputs): void {
   warnings.push({
     code: 'config.one-lan',
     severity: 'warning',
-    message: `${locationText(location ?? NO_LOCATION)}: Kairos uses the DHT to discover machines across sites, but muster’s automatic discovery works only on one LAN`,
+    message: `${formatLocation(location ?? NO_LOCATION)}: Kairos uses the DHT to discover machines across sites, but muster’s automatic discovery works only on one LAN`,
     hint: 'for several sites, set muster.discovery.peers or muster.discovery.rendezvous; for one LAN, remove this key',
   })
 }
@@ -146,7 +146,9 @@ function proxyWarnings({ outbound, locationOf }: MachineEnvironment): HostProble
 export function readHostSettings(inputs: HostInputs): HostSettings {
   const { flags, env, machine, muster, kairos, errors } = inputs
   const { vpn, discovery, state, socket, listen, distribution, content, page, remote } = muster.values
-  const socketPath = resolve(flags.socket ?? nonEmpty(env.MUSTER_SOCKET) ?? socket ?? CONFIG_DEFAULTS.socket)
+  const socketPath = resolve(
+    flags.socket ?? emptyToUndefined(env.MUSTER_SOCKET) ?? socket ?? CONFIG_DEFAULTS.socket,
+  )
 
   const addError = (key: string, message: string, hint: string): void => {
     errors.push({ ...NO_LOCATION, key, message, hint })
@@ -165,7 +167,7 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
     addError('--interface', message, 'use 1 to 15 letters, digits, _, . and -')
   }
   for (const address of flags.listen ?? []) {
-    const message = listenError(address)
+    const message = listenAddressError(address)
     if (message !== null) addError('--listen', message, 'use IP or IP:PORT, such as 0.0.0.0')
   }
 
@@ -189,15 +191,15 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
       rendezvous: discovery?.rendezvous ?? CONFIG_DEFAULTS.discovery.rendezvous,
       rendezvousProtocol: discovery?.rendezvous_protocol ?? CONFIG_DEFAULTS.discovery.rendezvousProtocol,
     },
-    os: readOs(inputs),
-    events: readEvents(inputs),
+    os: readOsSettings(inputs),
+    events: readEventSettings(inputs),
     origin: {
       caFile: readCaFile(inputs),
       proxies: new Secret(machine?.outbound ?? outboundVariables(env)),
       k3s: new Secret(readReleaseSource(machine?.service ?? env, errors, machine?.locationOf)),
     },
     contentRate: content?.rate ?? null,
-    backups: readBackups(inputs),
+    backups: readBackupSettings(inputs),
     page: {
       port: page?.port ?? CONFIG_DEFAULTS.page.port,
       listen: page?.listen ?? CONFIG_DEFAULTS.page.listen,
@@ -239,6 +241,6 @@ function readCaFile(inputs: HostInputs): string | null {
 /**
  * Treats an empty environment variable as unset, because service scripts often export unconfigured options as `NAME=`.
  */
-export function nonEmpty(variable: string | undefined): string | undefined {
+export function emptyToUndefined(variable: string | undefined): string | undefined {
   return variable === '' ? undefined : variable
 }

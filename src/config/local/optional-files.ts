@@ -5,7 +5,7 @@
 
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { RereadableValue } from '../../host/base/files/read.ts'
-import { type ConfigIssue, locationText } from '../config-error.ts'
+import { type ConfigIssue, formatLocation } from '../config-error.ts'
 import type { SectionInputs } from '../merging/merged-config.ts'
 
 export interface FileInputs extends SectionInputs {
@@ -23,7 +23,7 @@ interface TrackedFile {
 }
 
 const describeError = (error: ConfigIssue): string =>
-  error.key === null ? `${locationText(error)} ${error.message}` : error.message
+  error.key === null ? `${formatLocation(error)} ${error.message}` : error.message
 
 export class OptionalFiles {
   readonly #files: TrackedFile[] = []

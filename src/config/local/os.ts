@@ -4,10 +4,10 @@ import { accessSync, constants } from 'node:fs'
 import { noexecMountOf } from '../../host/base/files/declared-disks.ts'
 import { parseReference, type RegistrySettings } from '../../host/os/images/registry/reference.ts'
 import type { HealthSettings, SlotsSettings } from '../../host/os/slot-settings.ts'
-import { type ConfigIssue, type ConfigLocation, locationText } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, formatLocation } from '../config-error.ts'
 import { readConfigFile, resolveRelativeToFile } from '../reading/config-files.ts'
 import type { FileInputs } from './optional-files.ts'
-import { readPasswords } from './registry-password.ts'
+import { readRegistryPasswords } from './registry-password.ts'
 
 export interface OsSettings extends SlotsSettings {
   /** The trusted minisign public keys. If any key is set, unsigned images are rejected. */
@@ -33,7 +33,7 @@ const OS_DEFAULTS = {
   drainTimeoutMs: 5 * 60_000,
 } as const
 
-export function readOs(inputs: FileInputs): OsSettings {
+export function readOsSettings(inputs: FileInputs): OsSettings {
   const { os: configured } = inputs.muster.values
   return {
     ...readSlots(inputs),
@@ -75,7 +75,7 @@ function readSlots({ muster, errors, optionalFiles }: FileInputs): SlotsSettings
     warnings.push({
       code: 'config.no-program',
       severity: 'warning',
-      message: `${locationText(muster.locationOf('os.exec'))}: ${exec} is missing or not executable`,
+      message: `${formatLocation(muster.locationOf('os.exec'))}: ${exec} is missing or not executable`,
       hint:
         noexecMountOf(exec)?.hint ??
         'install the program at that path and run `chmod +x` on it: until then, this machine cannot install OS upgrades',
@@ -119,7 +119,7 @@ function readRegistries(inputs: FileInputs): ReadonlyMap<string, RegistrySetting
       passwordFile === undefined
         ? null
         : inputs.optionalFiles.add(purpose, (findings) =>
-            readPasswords(
+            readRegistryPasswords(
               resolveRelativeToFile(location.file, passwordFile),
               { registry: name, username },
               location,

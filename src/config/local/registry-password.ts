@@ -5,9 +5,9 @@ import { jsonOrNull } from '../../host/base/files/json.ts'
 import type { RegistryPasswords } from '../../host/os/images/registry/reference.ts'
 import type { ConfigLocation } from '../config-error.ts'
 import { readConfigFile } from '../reading/config-files.ts'
-import { secretOf } from '../reading/pasted-text.ts'
+import { extractSecret } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
-import { dockerPasswords, isDockerConfig, type Login, missingPasswordReason } from './docker-login.ts'
+import { dockerPasswords, isDockerConfig, missingPasswordReason, type RegistryLogin } from './docker-login.ts'
 import type { FileFindings } from './optional-files.ts'
 
 const PASSWORD_FILE_BYTES_MAX = 64 * 1024
@@ -22,9 +22,9 @@ const serviceAccountSchema = z.union([
 /** Matches JSON, XML, a quoted value, a line of .netrc, and an assignment. A password rarely looks like these. */
 const STRUCTURED_TEXT = /^\[?\s*\{\s*["'}]|^<.*>$|^(["']).*\1$|^machine\s|^(password|token)\s*[:=]/i
 
-export function readPasswords(
+export function readRegistryPasswords(
   file: string,
-  login: Login,
+  login: RegistryLogin,
   location: ConfigLocation,
   { errors, warnings }: FileFindings,
 ): RegistryPasswords | null {
@@ -48,7 +48,7 @@ export function readPasswords(
     }
   } else {
     const accountKey = serviceAccountKey(source.text, login)
-    const password = accountKey ?? secretOf(source.text)
+    const password = accountKey ?? extractSecret(source.text)
     if (password === null || password === '') {
       const message =
         password === null ? 'has several lines, but must contain only the password' : 'contains no password'
@@ -70,7 +70,7 @@ export function readPasswords(
 }
 
 /** Google's registries accept a whole key file as the password, as JSON or in base64. Returns it as one line. */
-function serviceAccountKey(text: string, { username }: Login): string | null {
+function serviceAccountKey(text: string, { username }: RegistryLogin): string | null {
   const json = jsonOrNull(text)
   if (serviceAccountSchema.safeParse(json).success) return JSON.stringify(json)
 

@@ -10,10 +10,21 @@ import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { readPart } from '../../host/base/files/file-part.ts'
 import { encryptedDiskPaths, isEncrypted } from '../../host/os/encrypted-layout/paths.ts'
 import { type ConfigIssue, NO_LOCATION } from '../config-error.ts'
-import { clearRecord, machineFileOf, OEM_CLOUD_CONFIG_PATH, unpackCarried } from './embedded-settings.ts'
-import { type MachineConfig, type MachinePart, readMachineFile } from './machine-config.ts'
-import { passwordOf } from './password.ts'
-import { cloudInitOf, type NetworkInterface, nameOf, netplanOf, type UserIds } from './per-machine-config.ts'
+import {
+  effectiveMachineConfigPath,
+  OEM_CLOUD_CONFIG_PATH,
+  redactedUpgradeRecord,
+  unpackEmbeddedSettings,
+} from './embedded-settings.ts'
+import { type MachineConfig, type ParsedMachineConfig, readMachineFile } from './machine-config.ts'
+import { accountPassword } from './password.ts'
+import {
+  buildCloudInitConfig,
+  buildNetplanConfig,
+  configuredHostname,
+  type NetworkInterface,
+  type UserIds,
+} from './per-machine-config.ts'
 
 /**
  * Where the login and network settings are backed up, so that a broken cloud-config does not lock users out. The boot
@@ -38,7 +49,7 @@ const PERSISTENT_HOSTNAME_PATH = 'usr/local/etc/hostname'
 export const appliesCloudConfig = (root: string): boolean =>
   existsSync(join(root, dirname(LOGIN_BACKUP_PATH)))
 
-export interface Machine {
+export interface BootingMachine {
   readonly root: string
   readonly interfaces: readonly NetworkInterface[]
   /** Whether muster has run on this machine before, so that a cluster may already know its host name. */
@@ -48,12 +59,12 @@ export interface Machine {
 }
 
 /** Applies the valid keys of the cloud-config, and returns the errors for the invalid keys. */
-export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
+export function applyCloudConfig(machine: BootingMachine): readonly ConfigIssue[] {
   const { root } = machine
   const errors: ConfigIssue[] = []
   const isRecovery = existsSync(join(root, 'run/cos/recovery_mode'))
 
-  unpackCarried(root)
+  unpackEmbeddedSettings(root)
   const { config, rawValues } = readWithFallback(machine, errors)
   writePrivateYaml(
     join(root, LOGIN_BACKUP_PATH),
@@ -68,13 +79,13 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
     return errors
   }
 
-  const [ids, groups] = accountsIn(root, config)
+  const [ids, groups] = readSystemAccounts(root, config)
   const usableConfig = withoutConflictingUids(config, ids, errors)
   // In the recovery system, apply only the settings that are needed to log in. The cloud-config's files and commands
   // are skipped, because they may be the reason why the normal system failed to boot.
   writePrivateYaml(
     join(root, CLOUD_INIT_CONFIG_PATH),
-    cloudInitOf(isRecovery ? pickLoginSettings(usableConfig) : usableConfig, ids, groups),
+    buildCloudInitConfig(isRecovery ? pickLoginSettings(usableConfig) : usableConfig, ids, groups),
   )
   if (isRecovery) return errors
 
@@ -107,7 +118,7 @@ function withoutConflictingUids(
  * Reads the `disk_encryption` setting from the machine's cloud-config. A new value from an unfinished OS upgrade is
  * ignored, because a disk that was switched to new unlock servers might not unlock after a rollback.
  */
-export const encryptionOf = (root: string) =>
+export const readDiskEncryptionSetting = (root: string) =>
   (appliesCloudConfig(root)
     ? readMachineFile(join(root, OEM_CLOUD_CONFIG_PATH), []).config.disk_encryption
     : null) ?? null
@@ -123,8 +134,8 @@ export function updateUnencryptedCopy(root: string): void {
   const previous = errors.length > 0 && readMachineFile(join(unencryptedDirectory, name), []).rawValues
 
   for (const [file, text] of [
-    [name, yamlFor({ users: [], ...previous, ...current })],
-    clearRecord(root),
+    [name, toCloudInitYaml({ users: [], ...previous, ...current })],
+    redactedUpgradeRecord(root),
   ] as const) {
     if (readPart(join(unencryptedDirectory, file), 0).toString() !== text) {
       writeDurablySync(join(unencryptedDirectory, file), text)
@@ -136,10 +147,10 @@ export function updateUnencryptedCopy(root: string): void {
  * Returns the login settings to store outside the encrypted partition. Clear-text passwords are left out, because
  * anyone who steals the disk could read them.
  */
-function unencryptedLoginSettings({ config: { users, chpasswd }, rawValues }: MachinePart): object {
+function unencryptedLoginSettings({ config: { users, chpasswd }, rawValues }: ParsedMachineConfig): object {
   const accounts = users?.map(({ passwd, hashed_passwd, plain_text_passwd, ...user }) => ({
     ...user,
-    hashed_passwd: passwordOf({ passwd, hashed_passwd })?.hashed_passwd,
+    hashed_passwd: accountPassword({ passwd, hashed_passwd })?.hashed_passwd,
   }))
   return {
     ...pickLoginSettings(rawValues),
@@ -149,12 +160,15 @@ function unencryptedLoginSettings({ config: { users, chpasswd }, rawValues }: Ma
 }
 
 /** Regenerates the netplan configuration when a network interface appears after boot. */
-export const applyNetwork = (machine: Machine): void =>
+export const applyNetwork = (machine: BootingMachine): void =>
   writeNetwork(machine, readWithFallback(machine, []).config)
 
 /** Reads the cloud-config. Invalid login settings are replaced by those of the previous boot, to avoid a lockout. */
-function readWithFallback({ root, usePreviousNetwork }: Machine, errors: ConfigIssue[]): MachinePart {
-  const current = readMachineFile(machineFileOf(root), errors)
+function readWithFallback(
+  { root, usePreviousNetwork }: BootingMachine,
+  errors: ConfigIssue[],
+): ParsedMachineConfig {
+  const current = readMachineFile(effectiveMachineConfigPath(root), errors)
   const previous = readMachineFile(join(root, LOGIN_BACKUP_PATH), [])
 
   const mergeWithPrevious = <Keys extends { readonly network?: unknown }>(
@@ -175,14 +189,14 @@ function readWithFallback({ root, usePreviousNetwork }: Machine, errors: ConfigI
 const pickLoginSettings = (settings: object): MachineConfig =>
   Object.fromEntries(Object.entries(settings).filter(([key]) => LOGIN_KEYS.includes(key)))
 
-function writeNetwork({ root, interfaces }: Machine, { network = {} }: MachineConfig): void {
-  const netplan = netplanOf(network, interfaces)
+function writeNetwork({ root, interfaces }: BootingMachine, { network = {} }: MachineConfig): void {
+  const netplan = buildNetplanConfig(network, interfaces)
   if (netplan === null) rmSync(join(root, NETPLAN_CONFIG_PATH), { force: true })
   else writePrivateYaml(join(root, NETPLAN_CONFIG_PATH), netplan)
 }
 
 /** Serialises as YAML 1.1, the version that cloud-init reads, so that strings such as `no` are quoted. */
-export const yamlFor = (content: object): string =>
+export const toCloudInitYaml = (content: object): string =>
   stringify(content, {
     version: '1.1',
     defaultStringType: 'QUOTE_DOUBLE',
@@ -193,13 +207,13 @@ export const yamlFor = (content: object): string =>
 /** Writes a YAML file that only root can read, because it may contain passwords. */
 function writePrivateYaml(path: string, content: object): void {
   mkdirSync(dirname(path), { recursive: true })
-  writeDurablySync(path, yamlFor(content))
+  writeDurablySync(path, toCloudInitYaml(content))
 }
 
 /** Sets the host name, but replaces only the name that the initrd generated, never a name that a user chose. */
-function applyHostname({ root, interfaces, isKnown }: Machine, config: MachineConfig): void {
+function applyHostname({ root, interfaces, isKnown }: BootingMachine, config: MachineConfig): void {
   const machineId = readFileSync(join(root, 'etc/machine-id'), 'utf8')
-  const name = nameOf(config, machineId, interfaces)
+  const name = configuredHostname(config, machineId, interfaces)
   const isGenerated =
     readFileSync(join(root, 'etc/hostname'), 'utf8').trim() === `node-${machineId.slice(0, 4)}`
   if (name === null || !isGenerated || isKnown()) return
@@ -209,7 +223,7 @@ function applyHostname({ root, interfaces, isKnown }: Machine, config: MachineCo
   }
 }
 
-export const accountsIn = (root: string, config: MachineConfig) =>
+export const readSystemAccounts = (root: string, config: MachineConfig) =>
   [readUserIds(root, config), readGroupNames(root)] as const
 
 const readGroupNames = (root: string): string[] =>

@@ -1,5 +1,5 @@
 /** Detects common cloud-config keys and commands that fail on a read-only OS which reruns cloud-init at each boot. */
-import type { Refuse } from './values.ts'
+import type { ReportIssue } from './values.ts'
 
 const PACKAGES_HINT = 'each build installs the latest packages'
 const RESIZE_HINT = 'the data partition grows automatically'
@@ -54,7 +54,7 @@ type Commands = { readonly [Key in 'bootcmd' | 'runcmd']?: readonly (string | st
  * Checks `bootcmd` and `runcmd` for commands that cannot work on muster's OS. The check runs only when an image is
  * built, so that installed machines keep running their existing commands.
  */
-export function checkCommands(config: Commands, refuse: Refuse, warn: Refuse): void {
+export function checkBootCommands(config: Commands, refuse: ReportIssue, warn: ReportIssue): void {
   for (const key of ['bootcmd', 'runcmd'] as const) {
     for (const [index, command] of (config[key] ?? []).entries()) {
       const commandLine = [command].flat().join(' ').trim()

@@ -16,7 +16,7 @@ import { jsonOrNull } from '../../host/base/files/json.ts'
 import { ConfigError, type ConfigIssue } from '../config-error.ts'
 import { ConfigDocument } from '../reading/document.ts'
 import { isPrivateMode, MACHINE_KEYS, readMachineFile } from './machine-config.ts'
-import { outlineOf } from './outline.ts'
+import { summarizeMachineConfig } from './outline.ts'
 
 export const OEM_CLOUD_CONFIG_PATH = 'oem/90_custom.yaml'
 /**
@@ -37,14 +37,14 @@ const FOOTER_PATTERN = /^muster cloud-config 1 (\d{10})$/
 /** The byte offset of the file system UUID in an OS image. muster uses that UUID to tell OS images apart. */
 const FILE_SYSTEM_UUID_OFFSET = 1_128
 
-export const keysText = (keys: object): string =>
+export const serializeCloudConfigKeys = (keys: object): string =>
   Object.keys(keys).length === 0
     ? ''
     : stringify(keys, { customTags: ['binary'], lineWidth: 0, aliasDuplicateObjects: false })
 
 /** Builds the bytes to append to an OS image: padding to a whole block, the settings, and a footer with their length. */
-export function trailerOf(keys: object): Buffer {
-  const text = keysText(keys)
+export function buildSettingsTrailer(keys: object): Buffer {
+  const text = serializeCloudConfigKeys(keys)
   const content = Buffer.from(
     `${text}muster cloud-config 1 ${String(Buffer.byteLength(text)).padStart(10, '0')}`,
   )
@@ -66,7 +66,7 @@ const filesSchema = z.object({
 })
 
 /** Returns an error message if the cloud-config settings would store a private file outside the encrypted partition. */
-export function exposureOf(keys: unknown): string | null {
+export function privateFileExposureError(keys: unknown): string | null {
   const privateFile = filesSchema
     .parse(keys)
     .write_files.find(({ permissions }) => isPrivateMode(permissions))
@@ -76,14 +76,14 @@ export function exposureOf(keys: unknown): string | null {
 
 export const EXPOSURE_HINT = 'remove the file and build again, or leave out --with-config'
 
-export const exposureIn = (imagePath: string): string | null =>
-  exposureOf(parse(readEmbeddedSettings(imagePath) || EMPTY_CLOUD_CONFIG))
+export const imageExposureError = (imagePath: string): string | null =>
+  privateFileExposureError(parse(readEmbeddedSettings(imagePath) || EMPTY_CLOUD_CONFIG))
 
 /**
  * Extracts the cloud-config settings embedded in the active OS image at boot. Does nothing after booting a fallback or
  * recovery image, because that image's older settings could bring back deleted accounts.
  */
-export function unpackCarried(root: string): void {
+export function unpackEmbeddedSettings(root: string): void {
   const activeImage = join(root, ACTIVE_IMAGE_PATH)
   if (!existsSync(join(root, 'run/cos/active_mode')) || !existsSync(activeImage)) return
 
@@ -128,22 +128,23 @@ const writeRecord = (root: string, record: UpgradeRecord): void =>
  * Returns the file name and a redacted copy of /oem/carried.json, the state file of `muster upgrade --with-config`. The
  * copy goes to an unencrypted partition, so it omits the saved cloud-config settings, which may contain secrets.
  */
-export function clearRecord(root: string): readonly [string, string] {
+export function redactedUpgradeRecord(root: string): readonly [string, string] {
   const record = recordSchema.parse(jsonOrNull(readPart(join(root, UPGRADE_RECORD_PATH), 0).toString()))
   return [basename(UPGRADE_RECORD_PATH), JSON.stringify({ ...record, before: { system: '', keys: '' } })]
 }
 
 /** Returns the path of the file whose machine settings are currently in effect. */
-export const machineFileOf = (root: string): string =>
+export const effectiveMachineConfigPath = (root: string): string =>
   join(root, readUpgradeState(root).isPending ? IMAGE_SETTINGS_PATH : OEM_CLOUD_CONFIG_PATH)
 
-export const machineOutline = (root: string) => outlineOf(readMachineFile(machineFileOf(root), []).config)
+export const readMachineOutline = (root: string) =>
+  summarizeMachineConfig(readMachineFile(effectiveMachineConfigPath(root), []).config)
 
 /**
  * Returns an error if an OS upgrade changed the network settings and this machine now reaches no other member. The
  * normal health check misses this on a cluster's only server, which stays healthy without a network.
  */
-export function carriedError(
+export function embeddedNetworkError(
   root: string,
   otherMembers: readonly { readonly alive: boolean }[],
 ): string | null {
@@ -165,7 +166,7 @@ export function carriedError(
  * Writes the settings appended to the OS image into the machine's cloud-config, once the upgrade has succeeded. This is
  * safe to repeat after a power failure.
  */
-export function keepCarried(root: string): void {
+export function commitEmbeddedSettings(root: string): void {
   const { system: imageUuid, keys, record, isPending } = readUpgradeState(root)
   if (!isPending) return
 
@@ -179,7 +180,7 @@ export function keepCarried(root: string): void {
 }
 
 /** Restores the previous image's machine settings before a rollback. */
-export function undoCarried(root: string): void {
+export function revertEmbeddedSettings(root: string): void {
   const { system: imageUuid, record } = readUpgradeState(root)
   if (imageUuid === '' || record.system !== imageUuid) return
 
@@ -201,8 +202,10 @@ function splitCloudConfig(root: string): { machine: string; rest: string } {
     MACHINE_KEYS.includes(key) ? 'machine' : 'rest',
   )
   const parts = {
-    machine: keysText(Object.fromEntries(machineKeys.map((key) => [key, document.blockAsText(key, [])]))),
-    rest: `#cloud-config\n${keysText(Object.fromEntries(otherKeys.map((key) => [key, document.block(key, errors)])))}`,
+    machine: serializeCloudConfigKeys(
+      Object.fromEntries(machineKeys.map((key) => [key, document.blockAsText(key, [])])),
+    ),
+    rest: `#cloud-config\n${serializeCloudConfigKeys(Object.fromEntries(otherKeys.map((key) => [key, document.block(key, errors)])))}`,
   }
   if (errors.length > 0) throw new ConfigError(errors)
   return parts

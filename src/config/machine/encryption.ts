@@ -1,6 +1,6 @@
 /** Defines the key `disk_encryption`: true to unlock disks through other machines, or a list of Tang servers. */
 import * as z from 'zod'
-import { flag, listOf, matching, textOr, textThat } from './values.ts'
+import { flag, listOf, textMatching, textOr, validatedText } from './values.ts'
 
 const TANG_SERVERS_MAX = 8
 
@@ -8,13 +8,13 @@ const TANG_SERVERS_MAX = 8
  * The URL of a Tang server, which unlocks the disk at boot. HTTPS is rejected, because the user's CA certificates
  * (`ca_certs`) are not available until the disk is unlocked.
  */
-const url = textThat(
+const url = validatedText(
   (value) => /^http:\/\/[\w.:[\]-]{1,253}(\/[\w./~-]{0,200})?$/.test(value) && URL.canParse(value),
   'is not the URL of a tang server',
   'write it like http://192.168.1.1:9090; tang needs no https',
 ).transform((value) => value.replace(/\/+$/, ''))
 
-const thumbprint = matching(
+const thumbprint = textMatching(
   /^[\w-]{43}$/,
   'is not the thumbprint of a key',
   '`tang-show-keys PORT` prints the thumbprint on the tang server',

@@ -7,10 +7,10 @@ import * as z from 'zod'
 import { jsonOrNull } from '../../host/base/files/json.ts'
 import { runProgram } from '../../host/base/run-program.ts'
 import { type ConfigIssue, NO_LOCATION } from '../config-error.ts'
-import { accountsIn, yamlFor } from './at-boot.ts'
+import { readSystemAccounts, toCloudInitYaml } from './at-boot.ts'
 import type { MachineReview } from './machine-config.ts'
-import { entriesOf, type Network, namesOn } from './network.ts'
-import { cloudInitOf, type NetworkInterface, netplanOf } from './per-machine-config.ts'
+import { interfaceNamesForMacs, listNetworkEntries, type Network } from './network.ts'
+import { buildCloudInitConfig, buildNetplanConfig, type NetworkInterface } from './per-machine-config.ts'
 
 const VALIDATOR_PATH = '/usr/lib/muster/judge'
 
@@ -39,14 +39,14 @@ const ACCOUNT_CREATION_COMMAND = /\b((user|group)add|add(user|group))\b/
  * Runs netplan and cloud-init in an in-memory overlay of the image to validate a cloud-config. Needs root.
  * @param root the image's root directory
  */
-export async function judge(
+export async function validateWithImageTools(
   { document, config, rawValues, ignoredKeys }: MachineReview,
   root: string,
 ): Promise<Pick<MachineReview, 'faults' | 'warnings'>> {
   const { network = {} } = config
   const netplans = simulatedInterfaceSets(network)
-    .flatMap((interfaces) => netplanOf(network, interfaces) ?? [])
-    .map(yamlFor)
+    .flatMap((interfaces) => buildNetplanConfig(network, interfaces) ?? [])
+    .map(toCloudInitYaml)
 
   const { stdout, stderr } = await runProgram(
     'unshare',
@@ -54,7 +54,7 @@ export async function judge(
     {
       input: JSON.stringify({
         netplans,
-        cloudInit: yamlFor(cloudInitOf(config, ...accountsIn(root, config))),
+        cloudInit: toCloudInitYaml(buildCloudInitConfig(config, ...readSystemAccounts(root, config))),
       }),
       env: { PATH: '/usr/sbin:/usr/bin:/sbin:/bin', LC_ALL: 'C.UTF-8' },
       isEnvWhole: true,
@@ -118,10 +118,12 @@ export async function judge(
  * plus the other interfaces of the same bond or bridge.
  */
 function simulatedInterfaceSets(network: Network): NetworkInterface[][] {
-  const entries = entriesOf(network)
-  const commonNames = namesOn(entries, [])
+  const entries = listNetworkEntries(network)
+  const commonNames = interfaceNamesForMacs(entries, [])
   const interfaces = entries.flatMap(({ name, mac }) =>
-    mac === null ? [] : { name, address: mac, own: namesOn(entries, [mac]).difference(commonNames) },
+    mac === null
+      ? []
+      : { name, address: mac, own: interfaceNamesForMacs(entries, [mac]).difference(commonNames) },
   )
   return [
     [],
@@ -141,7 +143,7 @@ function parseNetplanError(
     /^.*(Error in network definition|ERROR).*/m.exec(output)?.[0] ?? output.trim().split('\n').at(-1) ?? ''
   const errorText = firstErrorLine.replace(/^.*(Error in network definition|ERROR): ?/, '')
 
-  const entry = entriesOf(network).find(({ name, settings }) =>
+  const entry = listNetworkEntries(network).find(({ name, settings }) =>
     [name, ...Object.keys(settings['access-points'] ?? {})].some((prefix) =>
       errorText.startsWith(`${prefix}:`),
     ),

@@ -6,36 +6,42 @@ import { RECIPE_KEYS } from '../image/system-recipe.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { musterKeys } from '../merging/schema.ts'
 import { ConfigDocument } from '../reading/document.ts'
-import { holdsToken } from '../reading/secrecy.ts'
+import { containsToken } from '../reading/secrecy.ts'
 import {
-  checkCommands,
+  checkBootCommands,
   IGNORED_CLOUD_KEYS,
   NO_SSH_IMPORT_HINT,
   UNSUPPORTED_KEYS,
 } from './cloud-config-pitfalls.ts'
 import { encryptionSchema } from './encryption.ts'
 import { networkSchema } from './network.ts'
-import { checkPasswords, chpasswdSchema, isShadowField, LOCKED_PASSWORD, passwordOf } from './password.ts'
 import {
-  between,
-  errorsOf,
+  accountPassword,
+  checkPasswords,
+  chpasswdSchema,
+  isShadowField,
+  LOCKED_PASSWORD,
+} from './password.ts'
+import {
   flag,
-  interfaceAddress,
+  integerBetween,
+  issueReporter,
   listOf,
+  macAddressSchema,
   mapOf,
-  matching,
-  meantFor,
-  named,
-  type Refuse,
-  refusing,
+  misspellingHint,
+  type ReportIssue,
+  recordOf,
   text,
+  textMatching,
   textOr,
-  textThat,
   UNKNOWN_KEY_MESSAGE,
+  validatedText,
+  zodIssueToConfigIssues,
 } from './values.ts'
 
 /** An authorized_keys line, which may start with options such as `from="…"`. Key data always starts with AAAA. */
-const sshKey = matching(
+const sshKey = textMatching(
   /^[^\n]*\b(ssh|ecdsa|sk)-\S+ AAAA[A-Za-z0-9+/]{40,}={0,2}( [^\n]*)?\n?$/,
   'is not a public SSH key',
   'copy the whole line of a file such as ~/.ssh/id_ed25519.pub; machines do not download keys from GitHub',
@@ -51,10 +57,10 @@ const account = mapOf({
   primary_group: text.optional(),
   shell: text.optional(),
   sudo: oneOrMore(text).nullish(),
-  uid: between(1, 60_000).transform(Number).optional(),
+  uid: integerBetween(1, 60_000).transform(Number).optional(),
   system: flag.optional(),
   passwd: text.optional(),
-  hashed_passwd: textThat(
+  hashed_passwd: validatedText(
     isShadowField,
     'is not the hash of a password',
     'generate a hash with `openssl passwd -6`',
@@ -63,7 +69,11 @@ const account = mapOf({
   lock_passwd: flag.optional(),
   ssh_authorized_keys: oneOrMore(sshKey).optional(),
   ssh_import_id: oneOrMore(
-    textThat((value) => value === 'None', 'is not supported, so nobody could log in', NO_SSH_IMPORT_HINT),
+    validatedText(
+      (value) => value === 'None',
+      'is not supported, so nobody could log in',
+      NO_SSH_IMPORT_HINT,
+    ),
   ).optional(),
 })
 
@@ -83,17 +93,17 @@ const accounts = listOf(z.preprocess(normalizeUser, account.nullable())).transfo
 /** Matches the template that makes a Kairos host name unique. It is removed, because muster adds its own suffix. */
 const KAIROS_SUFFIX = /-?\{\{ *trunc 4 \.MachineID *\}\}$/
 
-const hostName = matching(
+const hostName = textMatching(
   /^[a-z0-9]([a-z0-9-]{0,56}[a-z0-9])?$/,
   'cannot be the name of a machine',
   'use at most 58 lower-case letters, digits and dashes, and no dots',
 )
 const commonName = text.transform((value) => value.replace(KAIROS_SUFFIX, '')).pipe(hostName)
-const namesByInterface = named(interfaceAddress, hostName).superRefine((names, context) => {
+const namesByInterface = recordOf(macAddressSchema, hostName).superRefine((names, context) => {
   const entries = Object.entries(names)
   for (const [index, [mac, name]] of entries.entries()) {
     if (entries.findIndex(([, other]) => other === name) < index) {
-      refusing(context)(
+      issueReporter(context)(
         [mac],
         'has the same name as another MAC address',
         'list only one MAC address for each machine',
@@ -117,7 +127,7 @@ const WRITABLE_DIRECTORIES = [
 ]
 
 const writtenFile = mapOf({
-  path: textThat(
+  path: validatedText(
     (value) => WRITABLE_DIRECTORIES.some((directory) => posix.normalize(value).startsWith(`${directory}/`)),
     'is not in a writable directory',
     `write an absolute path below ${WRITABLE_DIRECTORIES.join(', ')}; or build the file into the system`,
@@ -125,12 +135,16 @@ const writtenFile = mapOf({
   content: z.union([text, z.instanceof(Uint8Array)], 'must be text: begin it with `content: |`').nullish(),
   encoding: text.optional(),
   owner: text.optional(),
-  permissions: matching(/^(0o)?[0-7]{3,5}$/, 'is not a file mode', 'write it like "0644"').optional(),
+  permissions: textMatching(/^(0o)?[0-7]{3,5}$/, 'is not a file mode', 'write it like "0644"').optional(),
   append: flag.optional(),
   defer: flag.optional(),
 }).superRefine(({ content, permissions }, context) => {
-  if (typeof content === 'string' && holdsToken(content) && !isPrivateMode(permissions)) {
-    refusing(context)([], 'has the token in a file that every account can read', 'add `permissions: "0600"`')
+  if (typeof content === 'string' && containsToken(content) && !isPrivateMode(permissions)) {
+    issueReporter(context)(
+      [],
+      'has the token in a file that every account can read',
+      'add `permissions: "0600"`',
+    )
   }
 })
 
@@ -162,7 +176,7 @@ const machineSchema = z.object(MACHINE_KEY_SCHEMAS).partial()
 
 export type MachineConfig = z.output<typeof machineSchema>
 
-export interface MachinePart {
+export interface ParsedMachineConfig {
   readonly config: MachineConfig
   /** The cloud-config's OS settings as the user wrote them, before parsing. */
   readonly rawValues: Readonly<Record<string, unknown>>
@@ -181,11 +195,11 @@ function findUnsupportedKeys(document: ConfigDocument): { key: string; fix: stri
 
   return unknownKeys.map((key) => ({
     key,
-    fix: UNSUPPORTED_KEYS.get(key) ?? meantFor(key, [...supportedKeys, ...misplacedKeys]),
+    fix: UNSUPPORTED_KEYS.get(key) ?? misspellingHint(key, [...supportedKeys, ...misplacedKeys]),
   }))
 }
 
-export function readMachineFile(path: string, errors: ConfigIssue[]): MachinePart {
+export function readMachineFile(path: string, errors: ConfigIssue[]): ParsedMachineConfig {
   const document = ConfigDocument.read(path, errors)
   return document === null ? { config: {}, rawValues: {} } : readMachineConfig(document, errors)
 }
@@ -194,7 +208,7 @@ export function readMachineFile(path: string, errors: ConfigIssue[]): MachinePar
  * Parses the OS settings of a cloud-config. A top-level key with any error is dropped entirely, because applying only a
  * part of it, such as half of a command list, could do harm.
  */
-function readMachineConfig(document: ConfigDocument, errors: ConfigIssue[]): MachinePart {
+function readMachineConfig(document: ConfigDocument, errors: ConfigIssue[]): ParsedMachineConfig {
   for (const { key, fix: hint } of findUnsupportedKeys(document)) {
     if (hint !== null) {
       errors.push({
@@ -210,14 +224,14 @@ function readMachineConfig(document: ConfigDocument, errors: ConfigIssue[]): Mac
       const value = document.blockAsText(key, errors)
       if (value == null) return []
       const issues = schema.safeParse(value).error?.issues ?? []
-      errors.push(...issues.flatMap((issue) => errorsOf(issue, [key], document)))
+      errors.push(...issues.flatMap((issue) => zodIssueToConfigIssues(issue, [key], document)))
       return issues.length === 0 ? [[key, value]] : []
     }),
   )
   return { config: machineSchema.parse(rawValues), rawValues }
 }
 
-export interface MachineReview extends MachinePart {
+export interface MachineReview extends ParsedMachineConfig {
   readonly document: ConfigDocument
   readonly faults: ConfigIssue[]
   readonly warnings: ConfigIssue[]
@@ -231,7 +245,7 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
   const warnings: ConfigIssue[] = []
 
   const reportTo =
-    (list: ConfigIssue[]): Refuse =>
+    (list: ConfigIssue[]): ReportIssue =>
     (path, message, hint) =>
       void list.push({ ...document.locationOf(path), message, hint })
 
@@ -274,7 +288,7 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
   }
 
   checkPasswords(rawValues, reportTo(errors), reportTo(warnings))
-  checkCommands(config, reportTo(errors), reportTo(warnings))
+  checkBootCommands(config, reportTo(errors), reportTo(warnings))
   return { document, config, rawValues, faults: errors, warnings, ignoredKeys }
 }
 
@@ -284,5 +298,6 @@ export const hasLogin = ({ users = [], ssh_authorized_keys: keys = [], chpasswd 
   keys.length > 0 ||
   users.some(
     (user) =>
-      (user.ssh_authorized_keys ?? []).length > 0 || (passwordOf(user) !== null && user.lock_passwd !== true),
+      (user.ssh_authorized_keys ?? []).length > 0 ||
+      (accountPassword(user) !== null && user.lock_passwd !== true),
   )

@@ -7,15 +7,15 @@ import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import {
   flag,
-  interfaceAddress,
+  issueReporter,
   listOf,
-  matching,
-  named,
+  macAddressSchema,
   openMapOf,
-  type Refuse,
-  refusing,
+  type ReportIssue,
+  recordOf,
   text,
-  textThat,
+  textMatching,
+  validatedText,
 } from './values.ts'
 
 const isCidr = (value: string): boolean => isIP(value.split('/')[0] ?? '') !== 0 && ipaddr.isValidCIDR(value)
@@ -31,7 +31,7 @@ const addressItemSchema = z.unknown().refine((value) => isCidr(cidrOfAddressItem
 })
 
 /** An interface name within the kernel's length limit. muster checks the length, because netplan only warns. */
-const linkName = matching(
+const linkName = textMatching(
   /^[^\s/:]{1,15}$/,
   'cannot be the name of a network interface',
   'use at most 15 letters, digits, dots and dashes',
@@ -47,7 +47,7 @@ const withoutRenderer = <Inner extends z.ZodType>(innerSchema: Inner) =>
 
 const entrySchema = withoutRenderer(
   openMapOf({
-    match: openMapOf({ macaddress: interfaceAddress }),
+    match: openMapOf({ macaddress: macAddressSchema }),
     'set-name': linkName,
     interfaces: listOf(text),
     link: text,
@@ -59,8 +59,8 @@ const entrySchema = withoutRenderer(
   }),
 )
 
-const devicesSchema = withoutRenderer(named(text, entrySchema))
-const virtualLinksSchema = withoutRenderer(named(linkName, entrySchema))
+const devicesSchema = withoutRenderer(recordOf(text, entrySchema))
+const virtualLinksSchema = withoutRenderer(recordOf(linkName, entrySchema))
 const SECTIONS = {
   ethernets: devicesSchema,
   wifis: devicesSchema,
@@ -74,7 +74,7 @@ const SECTIONS = {
 
 const sectionsSchema = openMapOf({
   ...SECTIONS,
-  version: textThat(
+  version: validatedText(
     (value) => value !== '1',
     'is cloud-init’s older format, but muster requires netplan’s format, which is version 2',
     'convert it: `cloud-init devel net-convert -p FILE -k yaml -D debian -O netplan -d out`',
@@ -84,9 +84,9 @@ const sectionsSchema = openMapOf({
 export type Network = z.output<typeof sectionsSchema>
 
 export const networkSchema = withoutRenderer(sectionsSchema).superRefine((network, context) => {
-  const entries = entriesOf(network)
-  checkNames(entries, refusing(context))
-  for (const entry of entries) checkGateways(entry, refusing(context))
+  const entries = listNetworkEntries(network)
+  checkNames(entries, issueReporter(context))
+  for (const entry of entries) checkGateways(entry, issueReporter(context))
 })
 
 export interface NetworkEntry {
@@ -102,7 +102,7 @@ export interface NetworkEntry {
   readonly isInternal: boolean
 }
 
-export const entriesOf = (network: Network): NetworkEntry[] =>
+export const listNetworkEntries = (network: Network): NetworkEntry[] =>
   z
     .object(SECTIONS)
     .keyof()
@@ -134,7 +134,10 @@ export const globalNetworkKeys = (network: Network): object =>
  * Returns the names of the netplan interfaces that apply to a machine with these MAC addresses. A bond applies if the
  * machine has at least one of the bond's members.
  */
-export function namesOn(entries: readonly NetworkEntry[], macs: readonly string[]): ReadonlySet<string> {
+export function interfaceNamesForMacs(
+  entries: readonly NetworkEntry[],
+  macs: readonly string[],
+): ReadonlySet<string> {
   const names = new Set<string>()
   for (let previousSize = -1; previousSize < names.size; ) {
     previousSize = names.size
@@ -147,7 +150,7 @@ export function namesOn(entries: readonly NetworkEntry[], macs: readonly string[
   return names
 }
 
-function checkNames(entries: readonly NetworkEntry[], refuse: Refuse): void {
+function checkNames(entries: readonly NetworkEntry[], refuse: ReportIssue): void {
   const names = entries.map(({ name }) => name)
   for (const [index, { section, name, mac, lower, settings }] of entries.entries()) {
     const earlierEntries = entries.slice(0, index)
@@ -176,7 +179,7 @@ function checkNames(entries: readonly NetworkEntry[], refuse: Refuse): void {
 }
 
 /** Rejects gateways outside the interface's subnets, because the route would fail at boot without a visible error. */
-function checkGateways({ section, name, settings, addresses }: NetworkEntry, refuse: Refuse): void {
+function checkGateways({ section, name, settings, addresses }: NetworkEntry, refuse: ReportIssue): void {
   const { routes = [], gateway4, dhcp4 } = settings
 
   // Detect a default route without a gateway here, because netplan's own error for it has no line number.
@@ -212,9 +215,9 @@ function checkGateways({ section, name, settings, addresses }: NetworkEntry, ref
  * Checks that no two machines that share this cloud-config would get the same IP address.
  * @param virtualIp the cluster's virtual IP
  */
-export function checkAddresses(network: Network, virtualIp: string | null, refuse: Refuse): void {
-  const entries = entriesOf(network)
-  const commonNames = namesOn(entries, [])
+export function checkUniqueAddresses(network: Network, virtualIp: string | null, refuse: ReportIssue): void {
+  const entries = listNetworkEntries(network)
+  const commonNames = interfaceNamesForMacs(entries, [])
   const holders = new Map(virtualIp === null ? [] : [[virtualIp, 'the servers, as muster.address']])
 
   for (const { section, name, addresses } of entries.filter(({ isInternal }) => !isInternal)) {

@@ -2,7 +2,7 @@
 import { hash } from 'node:crypto'
 import { stringify } from 'yaml'
 import type { MachineConfig } from './machine-config.ts'
-import { entriesOf, globalNetworkKeys } from './network.ts'
+import { globalNetworkKeys, listNetworkEntries } from './network.ts'
 
 const ITEM_NAME_LENGTH_MAX = 200
 
@@ -20,7 +20,7 @@ const describeSshKeys = (account: string, keys: readonly string[] = []): NamedVa
  * Lists the cloud-config's OS settings with a checksum of each value, to show what an upgrade would change. `hostname`
  * is omitted, because an upgrade never renames a machine.
  */
-export function outlineOf(config: MachineConfig): OutlineItem[] {
+export function summarizeMachineConfig(config: MachineConfig): OutlineItem[] {
   const {
     users = [],
     ssh_authorized_keys: rootKeys,
@@ -37,7 +37,7 @@ export function outlineOf(config: MachineConfig): OutlineItem[] {
     ]),
     ...describeSshKeys('root', rootKeys),
     ...files.map((file): NamedValue => [`the file ${file.path}`, file]),
-    ...entriesOf(network).map(
+    ...listNetworkEntries(network).map(
       ({ section, name, settings }): NamedValue => [`network.${section}.${name}`, settings],
     ),
     ...Object.entries(globalNetworkKeys(network)).flatMap(([key, value]): NamedValue[] =>
@@ -57,7 +57,10 @@ export function outlineOf(config: MachineConfig): OutlineItem[] {
   )
 }
 
-export function changesBetween(before: readonly OutlineItem[], after: readonly OutlineItem[]): string[] {
+export function describeOutlineChanges(
+  before: readonly OutlineItem[],
+  after: readonly OutlineItem[],
+): string[] {
   const previousChecksums = new Map(before.map(({ name, sum }) => [name, sum]))
   const remainingNames = new Set(after.map(({ name }) => name))
 

@@ -1,6 +1,6 @@
 /** Parses account passwords. As in Kairos, `passwd` may be clear text, although cloud-init accepts only a hash. */
 import * as z from 'zod'
-import { flag, listOf, mapOf, matching, type Refuse, refusing, text } from './values.ts'
+import { flag, issueReporter, listOf, mapOf, type ReportIssue, text, textMatching } from './values.ts'
 
 interface PasswordKeys {
   readonly passwd?: string | undefined
@@ -37,7 +37,7 @@ const isAmbiguous = (value: string): boolean =>
  * Returns an account's password under the cloud-init key for its form (hashed or clear text), without trailing
  * newlines. Returns null if the password is locked or unset.
  */
-export function passwordOf({ passwd = '', ...explicitKeys }: PasswordKeys): PasswordKeys | null {
+export function accountPassword({ passwd = '', ...explicitKeys }: PasswordKeys): PasswordKeys | null {
   const shadowField = (explicitKeys.hashed_passwd ?? (isShadowField(passwd) ? passwd : '')).trim()
   if (shadowField !== '') return CRYPT_HASH.test(shadowField) ? { hashed_passwd: shadowField } : null
 
@@ -53,21 +53,21 @@ export const LOCKED_PASSWORD = '!'
 const chpasswdUserSchema = z
   .strictObject(
     {
-      name: matching(/^[^\s:]+$/, 'is not the name of an account', 'write it as in `users:`'),
-      password: matching(/^[^\n]*\n*$/, 'has several lines', 'write one password').optional(),
+      name: textMatching(/^[^\s:]+$/, 'is not the name of an account', 'write it as in `users:`'),
+      password: textMatching(/^[^\n]*\n*$/, 'has several lines', 'write one password').optional(),
       type: z.enum(['text', 'hash', 'RANDOM'], 'must be text or hash').optional(),
     },
     'must be a map of `name`, `password` and `type`',
   )
   .transform(({ name, password, type }, context) => {
     if (password === undefined || type === 'RANDOM') {
-      refusing(context)(
+      issueReporter(context)(
         [],
         'would show a new random password on the screen at each boot',
         'write a password, or its hash',
       )
     } else if (type !== 'text' && !isShadowField(password)) {
-      refusing(context)(
+      issueReporter(context)(
         [],
         'is not the hash of a password',
         'generate a hash with `openssl passwd -6`, or add `type: text`',
@@ -75,14 +75,16 @@ const chpasswdUserSchema = z
     }
 
     const { hashed_passwd: hash = LOCKED_PASSWORD, plain_text_passwd: plainPassword } =
-      passwordOf(isShadowField(password ?? '') ? { passwd: password } : { plain_text_passwd: password }) ?? {}
+      accountPassword(
+        isShadowField(password ?? '') ? { passwd: password } : { plain_text_passwd: password },
+      ) ?? {}
     return { name, password: plainPassword ?? hash, type: plainPassword === undefined ? 'hash' : 'text' }
   })
 
 const passwordInLine = (value: string): string => value.slice(value.indexOf(':') + 1)
 const asLines = (value: unknown): unknown => text.safeParse(value).data?.match(/\S.*/g) ?? value
 
-const chpasswdLineSchema = matching(/:/, 'has no colon', 'write NAME:PASSWORD')
+const chpasswdLineSchema = textMatching(/:/, 'has no colon', 'write NAME:PASSWORD')
   .transform((value): z.input<typeof chpasswdUserSchema> => {
     const [name = ''] = value.split(':')
     const password = isAmbiguous(passwordInLine(value)) ? LOCKED_PASSWORD : passwordInLine(value)
@@ -113,7 +115,7 @@ const rawPasswordsSchema = z.object({
  * boot, where such a password is only disabled. Rejecting it at boot would discard the whole `users` list, including
  * the SSH keys.
  */
-export function checkPasswords(rawValues: unknown, refuse: Refuse, warn: Refuse): void {
+export function checkPasswords(rawValues: unknown, refuse: ReportIssue, warn: ReportIssue): void {
   const { users, chpasswd } = rawPasswordsSchema.parse(rawValues)
 
   const refuseAmbiguous = (path: readonly (string | number)[], clearTextKey: string): void =>

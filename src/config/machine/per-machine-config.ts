@@ -1,7 +1,13 @@
 /** Derives one machine's host name, netplan and cloud-init configuration from the shared cloud-config. */
 import type { Account, MachineConfig } from './machine-config.ts'
-import { entriesOf, globalNetworkKeys, type Network, type NetworkEntry, namesOn } from './network.ts'
-import { passwordOf } from './password.ts'
+import {
+  globalNetworkKeys,
+  interfaceNamesForMacs,
+  listNetworkEntries,
+  type Network,
+  type NetworkEntry,
+} from './network.ts'
+import { accountPassword } from './password.ts'
 
 export interface NetworkInterface {
   readonly name: string
@@ -10,7 +16,7 @@ export interface NetworkInterface {
 }
 
 /** Returns the configured host name, or null. Names must be unique, because Kubernetes identifies nodes by name. */
-export function nameOf(
+export function configuredHostname(
   { hostname }: MachineConfig,
   machineId: string,
   interfaces: readonly NetworkInterface[],
@@ -33,9 +39,9 @@ const fallbackRoute = (index: number) => ({ to: '0.0.0.0/0', scope: 'link', metr
  * Returns the netplan configuration for this machine's interfaces, or null if no entry applies. Without this filter,
  * netplan would also create other machines' bonds and bridges, with their IP addresses.
  */
-export function netplanOf(network: Network, interfaces: readonly NetworkInterface[]): object | null {
-  const entries = entriesOf(network)
-  const localEntryNames = namesOn(
+export function buildNetplanConfig(network: Network, interfaces: readonly NetworkInterface[]): object | null {
+  const entries = listNetworkEntries(network)
+  const localEntryNames = interfaceNamesForMacs(
     entries,
     interfaces.map(({ address }) => address),
   )
@@ -116,7 +122,7 @@ function chooseUids(users: readonly Account[], { system, homes }: UserIds): Map<
   return uids
 }
 
-export function cloudInitOf(
+export function buildCloudInitConfig(
   config: MachineConfig,
   ids: UserIds,
   systemGroups: readonly string[] = [],
@@ -161,7 +167,7 @@ const withoutEmptyValues = (keys: object): object =>
  */
 function buildCloudInitUser(account: Account): object {
   const { passwd, hashed_passwd, plain_text_passwd, lock_passwd, sudo, groups, ...otherKeys } = account
-  const password = passwordOf(account)
+  const password = accountPassword(account)
   return withoutEmptyValues({
     shell: '/bin/bash',
     lock_passwd: password === null || lock_passwd === true,

@@ -4,9 +4,9 @@
  */
 import * as z from 'zod'
 import type { ConfigIssue } from '../config-error.ts'
-import { inManual } from '../manual.ts'
+import { manualPath } from '../manual.ts'
 import type { ConfigDocument } from '../reading/document.ts'
-import { suggestion } from '../reading/suggestion.ts'
+import { suggestKey } from '../reading/suggestion.ts'
 
 const MISSING_MESSAGE = 'is missing or empty'
 
@@ -16,29 +16,29 @@ const mustBe = (kind: string) => ({
 
 export const text = z.string(mustBe('a single value, not a list or a map'))
 
-export const textThat = (isValid: (input: string) => boolean, message: string, hint: string) =>
+export const validatedText = (isValid: (input: string) => boolean, message: string, hint: string) =>
   text.refine(isValid, { message, params: { hint }, abort: true })
 
-export const matching = (pattern: RegExp, message: string, hint: string) =>
-  textThat((input) => pattern.test(input), message, hint)
+export const textMatching = (pattern: RegExp, message: string, hint: string) =>
+  validatedText((input) => pattern.test(input), message, hint)
 
 const TRUE_PATTERN = /^(true|y|yes|on)$/i
 const FALSE_PATTERN = /^(false|n|no|off)$/i
 
-export const flag = textThat(
+export const flag = validatedText(
   (input) => TRUE_PATTERN.test(input) || FALSE_PATTERN.test(input),
   'is neither true nor false',
   'write true or false',
 ).transform((input) => TRUE_PATTERN.test(input))
 
-export const between = (min: number, max: number) =>
-  textThat(
+export const integerBetween = (min: number, max: number) =>
+  validatedText(
     (input) => /^\d+$/.test(input) && Number(input) >= min && Number(input) <= max,
     `is not a number from ${min} to ${max}`,
     'write only digits',
   )
 
-export const interfaceAddress = matching(
+export const macAddressSchema = textMatching(
   /^[0-9a-f]{2}(:[0-9a-f]{2}){5}$/i,
   'is not a MAC address',
   'write six pairs with colons, such as "52:54:00:12:34:56": `muster image serve` and the machine’s screen show it',
@@ -46,7 +46,7 @@ export const interfaceAddress = matching(
 
 export const listOf = <Item extends z.ZodType>(item: Item) => z.array(item, mustBe('a list, such as [a, b]'))
 
-export const named = <Value extends z.ZodType>(name: z.ZodType<string, string>, value: Value) =>
+export const recordOf = <Value extends z.ZodType>(name: z.ZodType<string, string>, value: Value) =>
   z.record(name, value, mustBe('a map'))
 
 /** A schema for a netplan map. All keys are optional, and unknown keys are passed to netplan unchanged. */
@@ -60,8 +60,8 @@ export const mapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
     .catchall(z.unknown().transform((input): unknown => flag.safeParse(input).data ?? input))
     .superRefine((input, context) => {
       for (const key of Object.keys(input).filter((candidate) => !Object.hasOwn(shape, candidate))) {
-        const hint = meantFor(key, Object.keys(shape))
-        if (hint !== null) refusing(context)([key], UNKNOWN_KEY_MESSAGE, hint)
+        const hint = misspellingHint(key, Object.keys(shape))
+        if (hint !== null) issueReporter(context)([key], UNKNOWN_KEY_MESSAGE, hint)
       }
     })
 
@@ -80,28 +80,29 @@ export const textOr = <First extends z.ZodType, Second extends z.ZodType>(ifText
 
 export const UNKNOWN_KEY_MESSAGE = 'nothing reads this key'
 
-export function meantFor(key: string, knownKeys: readonly string[]): string | null {
-  const { hint, meant } = suggestion([key], knownKeys, '')
+export function misspellingHint(key: string, knownKeys: readonly string[]): string | null {
+  const { hint, meant } = suggestKey([key], knownKeys, '')
   return meant === undefined ? null : hint
 }
 
-export type Refuse = (path: readonly PropertyKey[], message: string, hint: string) => void
+export type ReportIssue = (path: readonly PropertyKey[], message: string, hint: string) => void
 
-export const refusing =
-  (context: z.RefinementCtx): Refuse =>
+export const issueReporter =
+  (context: z.RefinementCtx): ReportIssue =>
   (path, message, hint) =>
     context.addIssue({ code: 'custom', path: [...path], message, params: { hint } })
 
-export function errorsOf(
+export function zodIssueToConfigIssues(
   issue: z.core.$ZodIssue,
   parentPath: readonly PropertyKey[],
   document: ConfigDocument,
 ): ConfigIssue[] {
   const path = [...parentPath, ...issue.path]
-  if (issue.code === 'invalid_key') return issue.issues.flatMap((inner) => errorsOf(inner, path, document))
+  if (issue.code === 'invalid_key')
+    return issue.issues.flatMap((inner) => zodIssueToConfigIssues(inner, path, document))
 
   const hint: unknown = issue.code === 'custom' ? issue.params?.hint : undefined
-  const defaultHint = `${inManual('docs/cloud-config.md')} has an example`
+  const defaultHint = `${manualPath('docs/cloud-config.md')} has an example`
   return [
     {
       ...document.locationOf(path),

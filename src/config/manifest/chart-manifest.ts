@@ -4,9 +4,9 @@ import { stringify } from 'yaml'
 import * as z from 'zod'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
 import { encryptedArchiveError } from './chart-archive.ts'
-import { valuesError } from './helm-values.ts'
+import { helmValuesError } from './helm-values.ts'
 import type { ManifestIssue } from './kubernetes-yaml.ts'
-import { valuesOf } from './read-manifest.ts'
+import { parseManifestValues } from './read-manifest.ts'
 
 /** The annotation that marks muster's HelmCharts. Its value identifies the chart together with its values. */
 export const CHART_DIGEST_ANNOTATION = 'muster.dev/chart-digest'
@@ -73,7 +73,7 @@ export function chartError({ source, values }: Chart, mayPullInCluster = true): 
   }
 
   for (const [index, text] of values.entries()) {
-    const error = valuesError(text, values.length === 1 ? 'the values file' : `values file ${index + 1}`)
+    const error = helmValuesError(text, values.length === 1 ? 'the values file' : `values file ${index + 1}`)
     if (error !== null) return error
   }
 
@@ -157,7 +157,7 @@ export function chartOfManifest(name: string, text: string): (Chart & { readonly
   if (!text.includes(CHART_DIGEST_ANNOTATION)) return null
 
   try {
-    const [{ data }, { metadata, spec }] = wrapperSchema.parse(valuesOf(text))
+    const [{ data }, { metadata, spec }] = wrapperSchema.parse(parseManifestValues(text))
     const { targetNamespace: namespace, timeout, chartContent, ...reference } = spec
     const download = metadata.annotations[CHART_DOWNLOAD_ANNOTATION]
     const chart = {

@@ -92,7 +92,7 @@ export function decryptedValues(encrypted: string, decrypted: string): string[] 
 const UNQUOTED_LENGTH_MIN = 4
 
 /** Redacts the values in a message, also where they are escaped, base64-encoded or split into lines. */
-export function withoutValues(message: string, values: readonly string[]): string {
+export function redactValues(message: string, values: readonly string[]): string {
   const spellings = values.flatMap((value) => [
     value,
     JSON.stringify(value).slice(1, -1),
@@ -119,5 +119,5 @@ export function redactedCopy(data: unknown, values: readonly string[]): unknown 
     return Object.fromEntries(Object.entries(data).map(([key, value]) => [key, redactedCopy(value, values)]))
   }
   if (values.includes(String(data))) return REDACTED
-  return typeof data === 'string' ? withoutValues(data, values) : data
+  return typeof data === 'string' ? redactValues(data, values) : data
 }

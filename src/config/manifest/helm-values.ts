@@ -1,11 +1,11 @@
 /** Checks Helm values files, and keeps track of those that muster has decrypted. */
 import { isRecord } from '../../host/base/files/json.ts'
-import { ciphertextError, valuesIn, withoutValues } from './ciphertext.ts'
+import { ciphertextError, redactValues, valuesIn } from './ciphertext.ts'
 import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
 import { MANIFEST_WARNINGS_MAX, pasteError } from './read-manifest.ts'
 
 /** Checks a values file. The error never quotes a value. */
-export function valuesError(text: string, file: string): ManifestIssue | null {
+export function helmValuesError(text: string, file: string): ManifestIssue | null {
   for (const document of yamlDocuments(text, file)) {
     if ('error' in document) return pasteError(text, file) ?? document.error
     if (document.value !== null && !isRecord(document.value)) {
@@ -24,7 +24,7 @@ export function valuesError(text: string, file: string): ManifestIssue | null {
 }
 
 /** Finds the mistakes that Helm accepts silently: repeated keys, and unusual spaces from copy and paste. */
-export const valuesWarnings = (text: string, file: string): ManifestIssue[] =>
+export const helmValuesWarnings = (text: string, file: string): ManifestIssue[] =>
   [
     pasteError(text, file) ?? [],
     ...[...yamlDocuments(text, file)].map((document) => ('error' in document ? [] : document.warnings)),
@@ -50,8 +50,9 @@ export const markDecrypted = (text: string): string =>
 
 export const isDecrypted = (text: string): boolean => text.endsWith(DECRYPTED_MARKER)
 
-export const secretsIn = (files: readonly string[]): string[] => files.filter(isDecrypted).flatMap(valuesIn)
+export const decryptedValuesIn = (files: readonly string[]): string[] =>
+  files.filter(isDecrypted).flatMap(valuesIn)
 
 /** Redacts an error of Helm, which can quote the values in these files. */
-export const withoutDecrypted = (message: string, files: readonly string[]): string =>
-  withoutValues(message, secretsIn(files))
+export const redactDecryptedValues = (message: string, files: readonly string[]): string =>
+  redactValues(message, decryptedValuesIn(files))

@@ -4,9 +4,9 @@ import { isMap, isSeq, parseDocument, type YAMLError, type YAMLMap } from 'yaml'
 import type { Explanation } from '../../core/base/problem.ts'
 import { isRecord, jsonOrNull } from '../../host/base/files/json.ts'
 import { describeValue } from '../config-error.ts'
-import { lookalike, stray } from '../reading/pasted-text.ts'
+import { lookalikeCharacterHint, pasteMistakeHint } from '../reading/pasted-text.ts'
 import { yamlErrorDetail } from '../reading/yaml-errors.ts'
-import { respell } from './yaml-respelling.ts'
+import { respellAsYaml12 } from './yaml-respelling.ts'
 import { type OverriddenKey, ValueError, ValueReader } from './yaml-values.ts'
 
 /** An error or warning about a manifest. */
@@ -66,7 +66,7 @@ export function* yamlDocuments(text: string, file = 'the manifest'): Generator<Y
  * Rewrites the two forms that kubectl reads but k3s rejects: several JSON objects without `---` between them, and a YAML
  * document in braces. Any other text stays unchanged.
  */
-export function readableByK3s(text: string): string {
+export function rewriteForK3s(text: string): string {
   const rewriteDocument = ({ text: document, isTakenForJson }: DocumentSource): string => {
     if (!isTakenForJson || jsonOrNull(document) !== null) return document
     const objects = document.split(/(?<=\})\s*\n(?=\{)/)
@@ -132,7 +132,7 @@ function withNamespace(
 
 function parseLikeKubernetes(original: string) {
   // Kubernetes ends the last line, which a block scalar then includes.
-  const { text, ...respelling } = respell(original.endsWith('\n') ? original : `${original}\n`)
+  const { text, ...respelling } = respellAsYaml12(original.endsWith('\n') ? original : `${original}\n`)
   const document = parseDocument(text, {
     schema: 'failsafe',
     resolveKnownTags: false,
@@ -228,7 +228,10 @@ function syntaxError(error: YAMLError, file: string, line: number, source: strin
     default:
       return {
         message: `${invalidPrefix}${yamlErrorDetail(error)}`,
-        hint: lookalike(source) ?? stray(source) ?? 'check indentation, quotes and brackets at this line',
+        hint:
+          lookalikeCharacterHint(source) ??
+          pasteMistakeHint(source) ??
+          'check indentation, quotes and brackets at this line',
       }
   }
 }

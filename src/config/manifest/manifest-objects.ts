@@ -2,7 +2,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { decodeYaml } from '../../host/base/files/text-encoding.ts'
 import { yamlDocuments } from './kubernetes-yaml.ts'
-import { itemsOf, MANIFEST_BYTES_MAX, objectOf, readManifest } from './read-manifest.ts'
+import { expandListItems, identifyManifestObject, MANIFEST_BYTES_MAX, readManifest } from './read-manifest.ts'
 
 /**
  * Parses a manifest's objects, and yields to the event loop after each document, so that a large manifest does not
@@ -21,8 +21,8 @@ export async function* manifestObjects(bytes: Uint8Array): AsyncGenerator<unknow
 
   for (const document of yamlDocuments(text)) {
     if ('error' in document) return errorMessage()
-    for (const item of document.value === null ? [] : itemsOf(document.value)) {
-      if (objectOf(item) === null) return errorMessage()
+    for (const item of document.value === null ? [] : expandListItems(document.value)) {
+      if (identifyManifestObject(item) === null) return errorMessage()
       yield item
     }
     await setImmediate()

@@ -1,8 +1,8 @@
 /** Detects mistakes that Kubernetes would reject in an object, without contacting the API server. */
-import { keyText } from '../config-error.ts'
+import { formatKeyPath } from '../config-error.ts'
 import type { ManifestIssue } from './kubernetes-yaml.ts'
 
-export const at = (value: unknown, ...path: readonly string[]): unknown =>
+export const valueAtPath = (value: unknown, ...path: readonly string[]): unknown =>
   path.reduce<unknown>(
     (parent, key) => (typeof parent === 'object' && parent !== null ? Reflect.get(parent, key) : undefined),
     value,
@@ -23,14 +23,14 @@ export function objectWarnings(
     })
   }
 
-  if ((at(value, 'metadata', 'resourceVersion') ?? '') !== '') {
+  if ((valueAtPath(value, 'metadata', 'resourceVersion') ?? '') !== '') {
     warnings.push({
       message: `${file} has a resourceVersion in ${objectLabel}, probably copied from \`kubectl get\`: Kubernetes will refuse to create the object`,
       hint: 'remove resourceVersion, uid and status from each object',
     })
   }
 
-  if (/test|delete|rollback/.test(String(at(value, 'metadata', 'annotations', 'helm.sh/hook')))) {
+  if (/test|delete|rollback/.test(String(valueAtPath(value, 'metadata', 'annotations', 'helm.sh/hook')))) {
     warnings.push({
       message: `${file} has ${objectLabel}, a Helm hook for tests, deletion or rollback: muster applies manifests without Helm, so the object is created immediately`,
       hint: 'pass the chart itself to `muster app apply`, or remove the object',
@@ -39,7 +39,7 @@ export function objectWarnings(
 
   if (
     apiVersion === 'helm.cattle.io/v1' &&
-    (at(value, 'spec', 'failurePolicy') || 'reinstall') === 'reinstall'
+    (valueAtPath(value, 'spec', 'failurePolicy') || 'reinstall') === 'reinstall'
   ) {
     warnings.push({
       message: `${file} has ${objectLabel} with the failure policy reinstall: after a failed upgrade, k3s uninstalls the release and deletes its volumes`,
@@ -54,26 +54,29 @@ export function objectWarnings(
   ]
   const stringFields = [
     ...stringMapPaths.flatMap((path) =>
-      entriesOrEmpty(at(value, ...path)).map(([key, text]) => ({ key, text })),
+      entriesOrEmpty(valueAtPath(value, ...path)).map(([key, text]) => ({ key, text })),
     ),
     ...containers
-      .flatMap((container) => arrayOrEmpty(at(container, 'env')))
-      .map((variable) => ({ key: String(at(variable, 'name')), text: at(variable, 'value') })),
+      .flatMap((container) => arrayOrEmpty(valueAtPath(container, 'env')))
+      .map((variable) => ({
+        key: String(valueAtPath(variable, 'name')),
+        text: valueAtPath(variable, 'value'),
+      })),
   ]
   const nonStringField = stringFields.find(
     ({ text }) => typeof text === 'number' || typeof text === 'boolean',
   )
   if (nonStringField !== undefined) {
     warnings.push({
-      message: `${file} has a ${typeof nonStringField.text} for ${keyText([nonStringField.key])} in ${objectLabel}: Kubernetes requires a string there`,
+      message: `${file} has a ${typeof nonStringField.text} for ${formatKeyPath([nonStringField.key])} in ${objectLabel}: Kubernetes requires a string there`,
       hint: 'put the value in quotes',
     })
   }
 
   const templatedFields = [
     name,
-    at(value, 'metadata', 'namespace'),
-    ...containers.map((container) => at(container, 'image')),
+    valueAtPath(value, 'metadata', 'namespace'),
+    ...containers.map((container) => valueAtPath(container, 'image')),
   ]
   if (templatedFields.some((field) => typeof field === 'string' && /\$\{|\{\{/.test(field))) {
     warnings.push({
@@ -109,7 +112,7 @@ export const POD_SPEC_PATHS = [
 
 export const containersOf = (value: unknown): unknown[] =>
   POD_SPEC_PATHS.flatMap((path) =>
-    ['initContainers', 'containers'].flatMap((key) => arrayOrEmpty(at(value, ...path, key))),
+    ['initContainers', 'containers'].flatMap((key) => arrayOrEmpty(valueAtPath(value, ...path, key))),
   )
 
 const arrayOrEmpty = (value: unknown): unknown[] => (Array.isArray(value) ? value : [])

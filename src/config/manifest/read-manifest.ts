@@ -1,12 +1,12 @@
 /** Parses a manifest as Kubernetes tools do, and reports in advance what they would reject. */
 import { isRecord } from '../../host/base/files/json.ts'
 import { decodeYaml } from '../../host/base/files/text-encoding.ts'
-import { notText } from '../reading/config-files.ts'
+import { describeNonTextFile } from '../reading/config-files.ts'
 import { CODE_FENCE, UNICODE_SPACE } from '../reading/document.ts'
-import { stray } from '../reading/pasted-text.ts'
+import { pasteMistakeHint } from '../reading/pasted-text.ts'
 import { ciphertextError, embeddedFileWarnings, scalarsIn } from './ciphertext.ts'
 import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
-import { at, objectWarnings } from './object-checks.ts'
+import { objectWarnings, valueAtPath } from './object-checks.ts'
 
 /** The size limit of a manifest. etcd accepts objects up to 1.5 MiB, and the largest CRD sets are about 4 MB. */
 export const MANIFEST_BYTES_MAX = 8 * 1024 ** 2
@@ -46,7 +46,7 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
 
   const { text, brokenLine } = decodeYaml(bytes)
   if (text === null) {
-    const [message, hint] = notText(bytes, brokenLine)
+    const [message, hint] = describeNonTextFile(bytes, brokenLine)
     return refuse({ message: `${file} ${message}`, hint })
   }
 
@@ -64,13 +64,13 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
     if (document.value === null) continue
 
     documentNumber += 1
-    for (const item of itemsOf(document.value)) {
+    for (const item of expandListItems(document.value)) {
       const encryptionError = ciphertextError(item, text, file)
       if (encryptionError !== null) return refuse(encryptionError)
       if (isKustomization(item)) return refuse(kustomizeError(file))
 
-      const object = objectOf(item)
-      if (object === null && isRecord(at(item, 'services'))) return refuse(composeError(file))
+      const object = identifyManifestObject(item)
+      if (object === null && isRecord(valueAtPath(item, 'services'))) return refuse(composeError(file))
       if (object === null) {
         return refuse(
           wrongFileType(text, file) ??
@@ -95,22 +95,26 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
 }
 
 /** Returns the complete objects of a manifest that {@link readManifest} has accepted. */
-export const valuesOf = (text: string): unknown[] =>
+export const parseManifestValues = (text: string): unknown[] =>
   [...yamlDocuments(text)].flatMap((document) => {
     if ('error' in document) throw new Error(document.error.message)
-    return document.value === null ? [] : itemsOf(document.value)
+    return document.value === null ? [] : expandListItems(document.value)
   })
 
 /** Warns if decrypted values are in objects that read-only keys can read, which are all objects except Secrets. */
-export function exposureWarnings(text: string, secrets: readonly string[], file: string): ManifestIssue[] {
+export function secretExposureWarnings(
+  text: string,
+  secrets: readonly string[],
+  file: string,
+): ManifestIssue[] {
   if (secrets.length === 0) return []
 
   const secretValues = new Set(secrets)
-  const exposingObjects = valuesOf(text).flatMap((value) => {
+  const exposingObjects = parseManifestValues(text).flatMap((value) => {
     const { apiVersion: _, kind, metadata, ...content } = isRecord(value) ? value : {}
-    const readableFields = kind === 'Secret' ? [] : [content, at(metadata, 'annotations')]
+    const readableFields = kind === 'Secret' ? [] : [content, valueAtPath(metadata, 'annotations')]
     if (!scalarsIn(readableFields).some((scalar) => secretValues.has(scalar))) return []
-    return `${kind} ${at(metadata, 'name')}`
+    return `${kind} ${valueAtPath(metadata, 'name')}`
   })
 
   if (exposingObjects.length === 0) return []
@@ -123,19 +127,19 @@ export function exposureWarnings(text: string, secrets: readonly string[], file:
 }
 
 /** Expands any object with `items`, as Kubernetes does. Items inherit their kind from a list such as `PodList`. */
-export function itemsOf(value: unknown): unknown[] {
-  const items = at(value, 'items')
-  const kind = at(value, 'kind')
+export function expandListItems(value: unknown): unknown[] {
+  const items = valueAtPath(value, 'items')
+  const kind = valueAtPath(value, 'kind')
   if (typeof kind !== 'string') return [value]
   if (!Array.isArray(items)) return kind === 'List' && items == null ? [] : [value]
 
-  const inheritedFields = { apiVersion: at(value, 'apiVersion'), kind: kind.replace(/List$/, '') }
+  const inheritedFields = { apiVersion: valueAtPath(value, 'apiVersion'), kind: kind.replace(/List$/, '') }
   return items.map((item: unknown) => (typeof item === 'object' ? { ...inheritedFields, ...item } : item))
 }
 
-export function objectOf(value: unknown): ManifestObject | null {
+export function identifyManifestObject(value: unknown): ManifestObject | null {
   const stringAt = (...path: string[]): string | null => {
-    const field = at(value, ...path)
+    const field = valueAtPath(value, ...path)
     return typeof field === 'string' && field !== '' ? field : null
   }
 
@@ -162,9 +166,9 @@ const notAnObjectError = (file: string, documentNumber: number, line: number): M
 
 /** Detects a kustomize file. A Flux Kustomization does not match, because it belongs to another API group. */
 function isKustomization(value: unknown): boolean {
-  const apiVersion = at(value, 'apiVersion')
+  const apiVersion = valueAtPath(value, 'apiVersion')
   if (typeof apiVersion === 'string') return apiVersion.startsWith('kustomize.config.k8s.io/')
-  return at(value, 'kind') === 'Kustomization' || Array.isArray(at(value, 'resources'))
+  return valueAtPath(value, 'kind') === 'Kustomization' || Array.isArray(valueAtPath(value, 'resources'))
 }
 
 const kustomizeError = (file: string): ManifestIssue => ({
@@ -183,7 +187,7 @@ const composeError = (file: string): ManifestIssue => ({
  */
 function wrongFileType(text: string, file: string): ManifestIssue | null {
   const fileStart = text.trimStart().slice(0, 64)
-  const reason = /^(<[!?h]|PK|\{\\rtf)/i.test(fileStart) ? stray(fileStart) : null
+  const reason = /^(<[!?h]|PK|\{\\rtf)/i.test(fileStart) ? pasteMistakeHint(fileStart) : null
   if (reason !== null) return { message: `${file} is not a manifest`, hint: reason }
 
   if (!/\{\{-? *(\.(Values|Release|Chart)\b|include ")/.test(text)) return null

@@ -48,7 +48,7 @@ const BLANKS = /[ \t\n]*/y
 const BLOCK_PLAIN_END = /:(?=[ \t\n]|$)|(?<=[ \t])#|\n|$/g
 const FLOW_PLAIN_END = /:(?=[ \t\n]|$)|(?<=[ \t])#|[\n,[\]{}]|$/g
 
-export function respell(original: string): Respelling {
+export function respellAsYaml12(original: string): Respelling {
   const { text, edits, mistakes } = new Scanner(original).scan()
   const chunks: string[] = []
   let copiedUpTo = 0

@@ -2,13 +2,13 @@
 import { existsSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { distance } from 'fastest-levenshtein'
-import { type ConfigIssue, keyText, NO_LOCATION, REPORTED_KEYS_MAX } from '../config-error.ts'
+import { type ConfigIssue, formatKeyPath, NO_LOCATION, REPORTED_KEYS_MAX } from '../config-error.ts'
 import { RECIPE_KEYS } from '../image/system-recipe.ts'
 import { KAIROS_BLOCKS, KNOWN_BLOCKS } from '../kairos/kairos.ts'
 import { MACHINE_KEYS } from '../machine/machine-config.ts'
 import { MANIFEST_BYTES_MAX } from '../manifest/read-manifest.ts'
-import { inManual } from '../manual.ts'
-import { writtenLater } from '../reading/cloud-init.ts'
+import { manualPath } from '../manual.ts'
+import { embeddedConfigError } from '../reading/cloud-init.ts'
 import {
   type ConfigFile,
   defaultFiles,
@@ -16,14 +16,14 @@ import {
   readConfigFile,
   USER_DATA_COPY,
 } from '../reading/config-files.ts'
-import { ConfigDocument, mentions } from '../reading/document.ts'
-import { oldToken, overlookedFiles } from './overlooked.ts'
+import { ConfigDocument, mentionsTopLevelKey } from '../reading/document.ts'
+import { legacyTokenBlockError, overlookedFileErrors } from './overlooked.ts'
 
 const SETUP_HINT =
   'make a token with `muster token new --expect N --network NAME` and write it into /etc/muster/muster.yaml: `muster: {token: muster1…}`'
 
 /** Finds and parses the configuration files. No file is required if the environment provides the token (`hasToken`). */
-export function readDocuments(
+export function readConfigDocuments(
   providedFiles: readonly string[],
   configVariable: string | undefined,
   root: string,
@@ -74,7 +74,7 @@ function fallBackToUserData(
   hasToken: boolean,
   errors: ConfigIssue[],
 ): ConfigDocument[] {
-  const overlookedErrors = overlookedFiles(root)
+  const overlookedErrors = overlookedFileErrors(root)
   const isUnconfigured = musterDocuments.length === 0 && overlookedErrors.length === 0 && !hasToken
   const readErrors: ConfigIssue[] = []
   const userData = isUnconfigured ? userDataWithBlock(root, readErrors) : null
@@ -84,7 +84,7 @@ function fallBackToUserData(
   const hint =
     overlookedErrors.length > 0
       ? 'correct the files that muster ignores'
-      : `${SETUP_HINT}; for an example see ${inManual('config/minimal.yaml')}`
+      : `${SETUP_HINT}; for an example see ${manualPath('config/minimal.yaml')}`
   if (!hasToken || overlookedErrors.length > 0) {
     errors.push({ ...NO_LOCATION, message, hint }, ...overlookedErrors, ...readErrors)
   }
@@ -95,14 +95,17 @@ function fallBackToUserData(
 function userDataWithBlock(root: string, errors: ConfigIssue[]): ConfigFile | null {
   const file = join(root, USER_DATA_COPY)
   const source = existsSync(file) ? readConfigFile(file, true, errors) : null
-  return source !== null && mentions(source.text, ['muster']) ? source : null
+  return source !== null && mentionsTopLevelKey(source.text, ['muster']) ? source : null
 }
 
 /**
  * Reports that the `muster:` block in cloud-init's user data is ignored because another configuration file exists. This
  * explains to the user why no token was found.
  */
-export function ignoredUserData(root: string, [firstDocument]: readonly ConfigDocument[]): ConfigIssue[] {
+export function ignoredUserDataErrors(
+  root: string,
+  [firstDocument]: readonly ConfigDocument[],
+): ConfigIssue[] {
   const file = userDataWithBlock(root, [])?.file
   if (file === undefined || firstDocument === undefined || firstDocument.file === file) return []
   const message = `is ignored, because ${firstDocument.file} configures muster`
@@ -116,7 +119,9 @@ const isManifest = ({ file, text }: ConfigFile, sources: readonly ConfigFile[]):
 
 /** Detects a Kubernetes manifest, so that an unused manifest left in /etc/muster does not prevent startup. */
 const hasOnlyObjects = ({ text }: ConfigFile): boolean =>
-  mentions(text, ['apiVersion']) && mentions(text, ['kind']) && !mentions(text, KNOWN_BLOCKS)
+  mentionsTopLevelKey(text, ['apiVersion']) &&
+  mentionsTopLevelKey(text, ['kind']) &&
+  !mentionsTopLevelKey(text, KNOWN_BLOCKS)
 
 /** Users may keep Kubernetes manifests among the configuration files. Those may be larger, and encrypted. */
 function readSource(
@@ -160,7 +165,7 @@ export function checkTopKeys(document: ConfigDocument, errors: ConfigIssue[]): v
   for (const key of misplacedKeys.slice(0, REPORTED_KEYS_MAX)) {
     errors.push({
       ...document.locationOf([key]),
-      key: keyText([key]),
+      key: formatKeyPath([key]),
       message: 'this key is outside the `muster:` block, so muster cannot use it',
       hint: hintForMisplacedKey(key, `must begin with the line #cloud-config${headerNote}`),
     })
@@ -188,13 +193,13 @@ function hintForMisplacedKey(key: string, needsHeader: string): string {
 const resemblesMuster = (key: string): boolean => distance('muster', key.toLowerCase().slice(0, 16)) <= 2
 
 function missingBlockError(document: ConfigDocument): ConfigIssue {
-  const misplacedConfigError = oldToken(document) ?? writtenLater(document)
+  const misplacedConfigError = legacyTokenBlockError(document) ?? embeddedConfigError(document)
   if (misplacedConfigError !== null) return misplacedConfigError
 
   const misspelledKey = document.topKeys().find(resemblesMuster)
   return {
     ...document.locationOf(misspelledKey === undefined ? [] : [misspelledKey]),
-    key: misspelledKey === undefined ? null : keyText([misspelledKey]),
+    key: misspelledKey === undefined ? null : formatKeyPath([misspelledKey]),
     message: 'there is no `muster:` block in this file',
     hint:
       misspelledKey === undefined

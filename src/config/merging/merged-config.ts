@@ -1,10 +1,10 @@
 /** Merges the `muster:` blocks of all files, and tracks where each key was set. */
 import type { HostProblem } from '../../core/base/problem.ts'
-import { type ConfigIssue, type ConfigLocation, locationText, NO_LOCATION } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, formatLocation, NO_LOCATION } from '../config-error.ts'
 import { resolveRelativeToFile } from '../reading/config-files.ts'
-import { bareToken } from '../reading/pasted-token.ts'
+import { extractToken } from '../reading/pasted-token.ts'
 import type { MusterBlock } from './muster-block.ts'
-import { type MusterKeys, overlay } from './schema.ts'
+import { type MusterKeys, mergeMusterKeys } from './schema.ts'
 
 /** Keys that must agree in all files. Otherwise a leftover file could make the machine join another cluster. */
 const KEYS_THAT_MUST_AGREE = ['token', 'token_file', 'expect'] as const
@@ -35,7 +35,7 @@ export function mergeBlocks(
     if (firstBlock === undefined || conflictingBlock === undefined) continue
     errors.push({
       ...conflictingBlock.locationOf(key),
-      message: `differs from ${locationText(firstBlock.locationOf(key))}`,
+      message: `differs from ${formatLocation(firstBlock.locationOf(key))}`,
       hint: 'remove one of the two values, because they describe different clusters',
     })
   }
@@ -51,7 +51,7 @@ export function mergeBlocks(
   const isMistyped = (key: string): boolean => errors.some(({ meant }) => meant === `muster.${key}`)
 
   return {
-    values: blocks.reduce<MusterKeys>((merged, { values }) => overlay(merged, values), {}),
+    values: blocks.reduce<MusterKeys>((merged, { values }) => mergeMusterKeys(merged, values), {}),
     locationOf: (key) => lastBlockWith(key)?.locationOf(key) ?? NO_LOCATION,
     isSet: (key) => lastBlockWith(key) !== undefined || isInvalid(key),
     mayBeSet: (key) => isPartial || isInvalid(key) || isMistyped(key),
@@ -64,7 +64,7 @@ function normalizedValue(
 ): unknown {
   const value = values[key]
   if (typeof value !== 'string') return value
-  return key === 'token_file' ? resolveRelativeToFile(document.file, value) : bareToken(value)
+  return key === 'token_file' ? resolveRelativeToFile(document.file, value) : extractToken(value)
 }
 
 function valueAt(values: unknown, key: string): unknown {

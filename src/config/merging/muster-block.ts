@@ -1,9 +1,9 @@
 /** Validates the `muster:` block of one file. Invalid values are dropped, so that one run finds all errors. */
 import type { z } from 'zod'
-import { type ConfigIssue, type ConfigLocation, keyText, REPORTED_KEYS_MAX } from '../config-error.ts'
-import { inManual } from '../manual.ts'
+import { type ConfigIssue, type ConfigLocation, formatKeyPath, REPORTED_KEYS_MAX } from '../config-error.ts'
+import { manualPath } from '../manual.ts'
 import type { ConfigDocument } from '../reading/document.ts'
-import { suggestion } from '../reading/suggestion.ts'
+import { suggestKey } from '../reading/suggestion.ts'
 import { type MusterKeys, musterKeys, musterSchema } from './schema.ts'
 
 export interface MusterBlock {
@@ -111,7 +111,7 @@ function toConfigIssues(issue: z.core.$ZodIssue, document: ConfigDocument): Conf
         ...location,
         kind: 'unknown-key',
         message: 'unknown key',
-        ...suggestion(path, knownKeys, 'muster'),
+        ...suggestKey(path, knownKeys, 'muster'),
       }
     })
 
@@ -122,7 +122,7 @@ function toConfigIssues(issue: z.core.$ZodIssue, document: ConfigDocument): Conf
     return [...reportedIssues, { ...location, message, hint: 'check that you specified the correct file' }]
   }
 
-  const key = keyText(issue.path.filter((part) => typeof part !== 'number'))
-  const hint = HINTS_BY_KEY[key] ?? `${inManual('config/reference.yaml')} explains every key`
+  const key = formatKeyPath(issue.path.filter((part) => typeof part !== 'number'))
+  const hint = HINTS_BY_KEY[key] ?? `${manualPath('config/reference.yaml')} explains every key`
   return [{ ...document.locationOf(['muster', ...issue.path]), message: issue.message, hint }]
 }

@@ -3,11 +3,13 @@ import { otherProvider, otherProviderProblem } from '../../host/os/kairos/other-
 import { type ConfigIssue, NO_LOCATION } from '../config-error.ts'
 import { KNOWN_BLOCKS } from '../kairos/kairos.ts'
 import { type ConfigFile, defaultFiles, readConfigFile } from '../reading/config-files.ts'
-import { ConfigDocument, hasHeader, mentions } from '../reading/document.ts'
+import { ConfigDocument, hasCloudConfigHeader, mentionsTopLevelKey } from '../reading/document.ts'
 
-export function overlookedFiles(root: string): ConfigIssue[] {
+export function overlookedFileErrors(root: string): ConfigIssue[] {
   const { nonYaml: nonYamlFiles, cloud: cloudFiles } = defaultFiles(root)
-  const misnamedFiles = nonYamlFiles.filter((file) => mentions(readQuietly(file)?.text ?? '', ['muster']))
+  const misnamedFiles = nonYamlFiles.filter((file) =>
+    mentionsTopLevelKey(readQuietly(file)?.text ?? '', ['muster']),
+  )
   return [
     ...misnamedFiles.map((file) => ({
       ...NO_LOCATION,
@@ -23,8 +25,8 @@ const readQuietly = (file: string): ConfigFile | null => readConfigFile(file, tr
 
 function overlookedFileError(source: ConfigFile | null): ConfigIssue | null {
   if (source === null) return null
-  if (!hasHeader(source.text)) {
-    if (!mentions(source.text, KNOWN_BLOCKS)) return null
+  if (!hasCloudConfigHeader(source.text)) {
+    if (!mentionsTopLevelKey(source.text, KNOWN_BLOCKS)) return null
     const message = 'is ignored, as by Kairos: none of its first ten lines is #cloud-config'
     return {
       ...NO_LOCATION,
@@ -36,11 +38,11 @@ function overlookedFileError(source: ConfigFile | null): ConfigIssue | null {
   }
 
   const document = ConfigDocument.parse(source, ['kairos', 'config_url'], [])
-  return document === null ? null : (oldToken(document) ?? remoteConfig(document))
+  return document === null ? null : (legacyTokenBlockError(document) ?? remoteConfigError(document))
 }
 
 /** Reports a token under `kairos:`, which was the name of the `p2p:` block before Kairos 2. */
-export function oldToken(document: ConfigDocument): ConfigIssue | null {
+export function legacyTokenBlockError(document: ConfigDocument): ConfigIssue | null {
   const block = document.block('kairos', [])
   if (typeof block !== 'object' || block === null || !('network_token' in block)) return null
   return {
@@ -51,7 +53,7 @@ export function oldToken(document: ConfigDocument): ConfigIssue | null {
 }
 
 /** Reports a Kairos `config_url`, because the configuration at that URL reaches muster only through kairos-agent. */
-export function remoteConfig(document: ConfigDocument): ConfigIssue | null {
+export function remoteConfigError(document: ConfigDocument): ConfigIssue | null {
   const url = document.isCloudConfig ? document.block('config_url', []) : null
   if (typeof url !== 'string' || url === '') return null
   return {
@@ -63,7 +65,7 @@ export function remoteConfig(document: ConfigDocument): ConfigIssue | null {
 }
 
 /** Reports a cloud-config block that would make another Kairos provider plugin in the image form a second cluster. */
-export function forOtherProvider(document: ConfigDocument, root: string): ConfigIssue | null {
+export function otherProviderError(document: ConfigDocument, root: string): ConfigIssue | null {
   if (!document.isCloudConfig) return null
   for (const key of document.topKeys()) {
     const provider = otherProvider(root, { [key]: document.block(key, []) })

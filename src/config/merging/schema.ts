@@ -8,24 +8,29 @@ import type { ServerTarget, VpnMode } from '../../core/base/settings.ts'
 import { DISCOVERY_GRACE_MS, FAILOVER_AFTER_MAX_MS } from '../../core/base/timing.ts'
 import { isRecord } from '../../host/base/files/json.ts'
 import { distributionKeys } from '../cluster/distribution.ts'
-import { cidrError } from '../cluster/mesh-range.ts'
+import { meshCidrError } from '../cluster/mesh-range.ts'
 import { addressKey } from '../cluster/shared-address-keys.ts'
 import { describeValue } from '../config-error.ts'
-import { listenError, peerError, relayAddressError, rendezvousError } from '../local/addresses.ts'
+import {
+  listenAddressError,
+  peerAddressError,
+  relayAddressError,
+  rendezvousAddressError,
+} from '../local/addresses.ts'
 import { backupKeys } from '../local/backup-keys.ts'
 import { eventKeys } from '../local/event-keys.ts'
 import { osKeys } from '../local/os-keys.ts'
 import {
   absolutePath,
-  checked,
+  checkedString,
   duration,
+  expecting,
   oneOf,
   rate,
   section,
   text,
   trueOrFalse,
-  wants,
-  whole,
+  wholeNumber,
 } from '../reading/values.ts'
 
 export const CONFIG_DEFAULTS = {
@@ -131,14 +136,14 @@ function buildKeys() {
   const remote = {
     ...listener,
     rendezvous: z
-      .array(checked('an address', relayAddressError), wants('a list of addresses'))
+      .array(checkedString('an address', relayAddressError), expecting('a list of addresses'))
       .max(3, 'has more than 3 items'),
   }
 
   const muster = {
-    token: z.string(wants('a token')).min(1, wants('a token')),
+    token: z.string(expecting('a token')).min(1, expecting('a token')),
     token_file: text('a path'),
-    expect: whole(1, 512),
+    expect: wholeNumber(1, 512),
     servers: oneOf(SERVER_TARGETS, 'auto, 1, 3, 5 or 7'),
     admission: oneOf(['open', 'approve'], 'open or approve'),
     promote: oneOf(['founders', 'any'], 'founders or any'),
@@ -148,9 +153,12 @@ function buildKeys() {
       error: 'must be at least a minute, or never',
     }),
     operators: z
-      .array(checked('a public key', operatorError).transform(nodeId), wants('a list of public keys'))
+      .array(
+        checkedString('a public key', operatorError).transform(nodeId),
+        expecting('a list of public keys'),
+      )
       .max(16, 'has more than 16 items'),
-    max_nodes: whole(1, 4_096),
+    max_nodes: wholeNumber(1, 4_096),
     address: addressKey(),
     vpn: section(vpn),
     distribution: section(distribution.distribution),
@@ -163,7 +171,7 @@ function buildKeys() {
     events: section(events),
     os: section(os),
     founders: z
-      .array(checked('a node ID', founderError).transform(nodeId), wants('a list of node IDs'))
+      .array(checkedString('a node ID', founderError).transform(nodeId), expecting('a list of node IDs'))
       .min(1, 'is empty, so no machine could form the cluster')
       .max(512, 'has more than 512 items'),
     role: oneOf(['auto', 'agent'], 'auto or agent'),
@@ -171,7 +179,7 @@ function buildKeys() {
     allow_ephemeral: trueOrFalse,
     settle: duration(SETTLE_MAX_MS, '60m'),
     listen: z
-      .array(checked('an IP address', listenError), wants('a list of IP addresses'))
+      .array(checkedString('an IP address', listenAddressError), expecting('a list of IP addresses'))
       .min(1, 'has no address to listen on')
       .max(32, 'has more than 32 items'),
     state: absolutePath,
@@ -201,12 +209,12 @@ function buildKeys() {
 function vpnKeys() {
   return {
     mode: oneOf(VPN_MODES, 'wireguard or none'),
-    cidr: checked('an IPv4 prefix', cidrError),
+    cidr: checkedString('an IPv4 prefix', meshCidrError),
     interface: text('the name of an interface').regex(
       INTERFACE_PATTERN,
-      wants('an interface name of 1 to 15 letters, digits, _, . and -'),
+      expecting('an interface name of 1 to 15 letters, digits, _, . and -'),
     ),
-    port: whole(1, 65_535),
+    port: wholeNumber(1, 65_535),
     names: trueOrFalse,
   }
 }
@@ -216,12 +224,12 @@ function discoveryKeys() {
     mdns: trueOrFalse,
     dht: trueOrFalse,
     peers: z
-      .array(checked('an address', peerError), wants('a list of addresses'))
+      .array(checkedString('an address', peerAddressError), expecting('a list of addresses'))
       .max(256, 'has more than 256 items'),
     rendezvous: z
-      .array(checked('an address', rendezvousError), wants('a list of addresses'))
+      .array(checkedString('an address', rendezvousAddressError), expecting('a list of addresses'))
       .max(32, 'has more than 32 items'),
-    rendezvous_protocol: checked('the name of a protocol', (value) =>
+    rendezvous_protocol: checkedString('the name of a protocol', (value) =>
       /^(\/[\w.-]+)+$/.test(value)
         ? null
         : `must be the name of a protocol, such as /ipfs/kad/1.0.0, not ${describeValue(value)}`,
@@ -232,13 +240,13 @@ function discoveryKeys() {
 /** The keys that the dashboard and the remote API have in common. */
 function listenerKeys() {
   return {
-    port: whole(0, 65_535),
+    port: wholeNumber(0, 65_535),
     listen: z
       .array(
-        checked('an IP address', (value) =>
+        checkedString('an IP address', (value) =>
           isIP(value) === 0 ? `must be an IP address of this machine, not ${describeValue(value)}` : null,
         ),
-        wants('a list of IP addresses'),
+        expecting('a list of IP addresses'),
       )
       .max(32, 'has more than 32 items'),
   }
@@ -263,7 +271,7 @@ export function musterKeys(): string[] {
 }
 
 /** Merges two configurations. Maps are merged by key, and lists are replaced. */
-export const overlay = (base: MusterKeys, override: MusterKeys): MusterKeys =>
+export const mergeMusterKeys = (base: MusterKeys, override: MusterKeys): MusterKeys =>
   deepMerge(base, override) as MusterKeys
 
 function deepMerge(base: object, override: object): object {

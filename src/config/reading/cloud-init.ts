@@ -1,6 +1,6 @@
 /** Detects user data that needs preprocessing by cloud-init, such as MIME messages and Jinja templates. */
 import type { HostProblem } from '../../core/base/problem.ts'
-import { type ConfigIssue, locationText } from '../config-error.ts'
+import { type ConfigIssue, formatLocation } from '../config-error.ts'
 import type { ConfigDocument } from './document.ts'
 import { SEPARATE_FILE_HINT } from './user-data-forms.ts'
 
@@ -9,7 +9,7 @@ export function templateWarnings(document: ConfigDocument): HostProblem[] {
   return findPlaceholderPaths(document.block('muster', []), ['muster']).map((path) => ({
     code: 'config.template',
     severity: 'warning',
-    message: `${locationText(document.locationOf(path))}: this value contains a Jinja template placeholder, which muster does not render`,
+    message: `${formatLocation(document.locationOf(path))}: this value contains a Jinja template placeholder, which muster does not render`,
     hint: `use a literal value, or ${SEPARATE_FILE_HINT}`,
   }))
 }
@@ -21,7 +21,7 @@ function findPlaceholderPaths(value: unknown, path: readonly string[]): (readonl
 }
 
 /** Reports a muster configuration that is embedded in `write_files` (cloud-init) or `stages` (Kairos). */
-export function writtenLater(document: ConfigDocument): ConfigIssue | null {
+export function embeddedConfigError(document: ConfigDocument): ConfigIssue | null {
   const key = ['write_files', 'stages'].find((candidate) =>
     /\/etc\/muster\/|muster:/.test(JSON.stringify(document.block(candidate, []) ?? '')),
   )

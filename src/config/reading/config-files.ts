@@ -15,8 +15,8 @@ import { errorCode } from '../../core/base/error-text.ts'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { CLOUD_DIRECTORIES, KAIROS_CLOUD_CONFIG } from '../../host/os/kairos/cloud-config.ts'
 import { type ConfigIssue, type ConfigLocation, NO_LOCATION } from '../config-error.ts'
-import { plainContent } from './decrypting.ts'
-import { stray } from './pasted-text.ts'
+import { decryptIfEncrypted } from './decrypting.ts'
+import { pasteMistakeHint } from './pasted-text.ts'
 
 /** The size limit of a configuration file. A cloud-config may embed several hundred kilobytes of scripts. */
 export const CONFIG_BYTES_MAX = 1_048_576
@@ -100,7 +100,7 @@ export function isKairos(root: string): boolean {
  * Whether the error only says that a file named in the configuration does not exist. That is acceptable if the
  * configuration is meant for other machines. Returns false for token and checksum files, which are always required.
  */
-export const isAbsence = ({ key, kind }: ConfigIssue): boolean =>
+export const isMissingOptionalFile = ({ key, kind }: ConfigIssue): boolean =>
   key !== null && !/(token_file|checksum)$/i.test(key) && kind === 'missing-file'
 
 /** Reads a configuration file as text. `location` is the setting that refers to the file, for error messages. */
@@ -116,10 +116,10 @@ export function readConfigFile(
     hint: 'remove the content that muster does not need from the file',
   }
 
-  const content = readBytes(file, errors, location, bytesMax, tooLarge)
+  const content = readLimitedFile(file, errors, location, bytesMax, tooLarge)
   if (content === null) return null
   // A file that was only found may belong to another program, so it is neither decrypted nor refused.
-  const bytes = isFound ? content.bytes : plainContent(content.bytes)
+  const bytes = isFound ? content.bytes : decryptIfEncrypted(content.bytes)
   if ('hint' in bytes) {
     errors.push(fileError(file, location, bytes.message, bytes.hint))
     return null
@@ -128,7 +128,7 @@ export function readConfigFile(
   const isPublic = content.isPublic && bytes === content.bytes
   const { text, brokenLine } = decodeText(bytes)
   if (text === null && !isFound) {
-    errors.push(fileError(file, location, ...notText(bytes, brokenLine)))
+    errors.push(fileError(file, location, ...describeNonTextFile(bytes, brokenLine)))
     return null
   }
   return {
@@ -140,7 +140,7 @@ export function readConfigFile(
   }
 }
 
-export function readBytes(
+export function readLimitedFile(
   file: string,
   errors: ConfigIssue[],
   location: ConfigLocation,
@@ -180,17 +180,20 @@ const fileError = (file: string, location: ConfigLocation, message: string, hint
     ? { file, line: null, key: null, message, hint }
     : { ...location, message: `${file} ${message}`, hint }
 
-export function notText(bytes: Uint8Array, line: number): readonly [message: string, hint: string] {
+export function describeNonTextFile(
+  bytes: Uint8Array,
+  line: number,
+): readonly [message: string, hint: string] {
   if (bytes[0] === 0x1f && bytes[1] === 0x8b) {
     return ['is compressed with gzip', 'unpack it: `gunzip < FILE > FILE.yaml`']
   }
-  const [message, hint] = otherEncoding(line)
+  const [message, hint] = describeEncodingError(line)
   // NUL bytes indicate a binary file, so try to identify its format.
   const fileStart = bytes.includes(0) ? Buffer.from(bytes.subarray(0, 64)).toString('latin1') : ''
-  return [message, stray(fileStart) ?? hint]
+  return [message, pasteMistakeHint(fileStart) ?? hint]
 }
 
-export const otherEncoding = (line: number): readonly [message: string, hint: string] => [
+export const describeEncodingError = (line: number): readonly [message: string, hint: string] => [
   `is not UTF-8 text: line ${line} contains a character in another encoding`,
   'save it as UTF-8',
 ]

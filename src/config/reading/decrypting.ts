@@ -6,13 +6,13 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { ConfigError } from '../config-error.ts'
-import { decryptedValues, withoutValues } from '../manifest/ciphertext.ts'
-import { decrypt, type Environment, type Undecrypted } from './sops.ts'
+import { decryptedValues, redactValues } from '../manifest/ciphertext.ts'
+import { type DecryptionFailure, decrypt, type Environment } from './sops.ts'
 
 interface DecryptionScope {
   readonly env: Environment
   /** The results by the checksum of the file, so that sops asks for a passphrase only once. */
-  readonly results: Map<string, Buffer | Undecrypted>
+  readonly results: Map<string, Buffer | DecryptionFailure>
   readonly secrets: string[]
 }
 
@@ -22,13 +22,16 @@ const scopes = new AsyncLocalStorage<DecryptionScope>()
  * Calls `read`, during which configuration files, and the files that they name, are decrypted. A ConfigError does not
  * quote their values. The caller must keep `secrets`, the decrypted values, out of its other output.
  */
-export function decrypting<T>(env: Environment, read: () => T): { result: T; secrets: readonly string[] } {
+export function withDecryption<T>(
+  env: Environment,
+  read: () => T,
+): { result: T; secrets: readonly string[] } {
   const scope: DecryptionScope = { env, results: new Map(), secrets: [] }
   try {
     return { result: scopes.run(scope, read), secrets: scope.secrets }
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error
-    const redact = (text: string): string => withoutValues(text, scope.secrets)
+    const redact = (text: string): string => redactValues(text, scope.secrets)
     throw new ConfigError(
       error.faults.map((issue) => ({ ...issue, message: redact(issue.message), hint: redact(issue.hint) })),
     )
@@ -36,7 +39,7 @@ export function decrypting<T>(env: Environment, read: () => T): { result: T; sec
 }
 
 /** Returns a file's decrypted content, or `bytes` itself if the file is not encrypted. */
-export function plainContent(bytes: Buffer): Buffer | Undecrypted {
+export function decryptIfEncrypted(bytes: Buffer): Buffer | DecryptionFailure {
   const scope = scopes.getStore()
   if (scope === undefined) return decrypt(bytes, { env: null })
 

@@ -11,9 +11,9 @@ import {
   parseDocument,
   visit,
 } from 'yaml'
-import { type ConfigIssue, type ConfigLocation, keyText } from '../config-error.ts'
-import { type ConfigFile, otherEncoding, readConfigFile } from './config-files.ts'
-import { isTemplate, otherForm } from './user-data-forms.ts'
+import { type ConfigIssue, type ConfigLocation, formatKeyPath } from '../config-error.ts'
+import { type ConfigFile, describeEncodingError, readConfigFile } from './config-files.ts'
+import { isJinjaTemplate, unsupportedUserDataFormat } from './user-data-forms.ts'
 import { yamlErrorDetail } from './yaml-errors.ts'
 
 /** Matches the `#cloud-config` header and its Kairos variants at the start of a file, even with text after it. */
@@ -40,7 +40,7 @@ export class ConfigDocument {
     this.file = source.file
     this.isCloudConfig = isCloudConfig
     this.isPublic = source.isWorldReadable
-    this.isTemplate = isTemplate(source.text)
+    this.isTemplate = isJinjaTemplate(source.text)
     const misspelledIndex = isCloudConfig
       ? -1
       : source.text.split('\n').findIndex((line) => MISSPELLED_HEADER.test(line))
@@ -65,17 +65,18 @@ export class ConfigDocument {
     errors: ConfigIssue[],
     formHint?: string,
   ): ConfigDocument | null {
-    const isCloudConfig = hasHeader(source.text)
-    if (source.isDiscovered && !(isCloudConfig && mentions(source.text, relevantKeys))) return null
+    const isCloudConfig = hasCloudConfigHeader(source.text)
+    if (source.isDiscovered && !(isCloudConfig && mentionsTopLevelKey(source.text, relevantKeys))) return null
 
     const refuse = (line: number | null, message: string, hint: string): null => {
       errors.push({ file: source.file, line, key: null, message, hint })
       return null
     }
 
-    if (source.brokenLine !== null) return refuse(source.brokenLine, ...otherEncoding(source.brokenLine))
+    if (source.brokenLine !== null)
+      return refuse(source.brokenLine, ...describeEncodingError(source.brokenLine))
 
-    const text = plainYaml(source.text)
+    const text = removePasteArtifacts(source.text)
     const lines = new LineCounter()
     let document: Document
     try {
@@ -96,7 +97,7 @@ export class ConfigDocument {
     const error = document.errors[0]
     if (error !== undefined) {
       const line = lines.linePos(error.pos[0]).line
-      const unsupportedFormat = error.code === 'MULTIPLE_DOCS' ? null : otherForm(text)
+      const unsupportedFormat = error.code === 'MULTIPLE_DOCS' ? null : unsupportedUserDataFormat(text)
       if (unsupportedFormat !== null) return refuse(null, ...unsupportedFormat)
       if (error.code === 'MULTIPLE_DOCS') {
         const firstDocument = text.slice(0, error.pos[0])
@@ -140,14 +141,19 @@ export class ConfigDocument {
     if (node === undefined) return undefined
 
     try {
-      const topLevelDuplicates = repeated(this.#document.contents, [], 1).filter(([name]) => name === key)
-      const duplicatePaths = [...topLevelDuplicates, ...repeated(node, [key], Number.MAX_SAFE_INTEGER)]
+      const topLevelDuplicates = findDuplicateKeys(this.#document.contents, [], 1).filter(
+        ([name]) => name === key,
+      )
+      const duplicatePaths = [
+        ...topLevelDuplicates,
+        ...findDuplicateKeys(node, [key], Number.MAX_SAFE_INTEGER),
+      ]
       for (const path of duplicatePaths) {
         const message = 'appears twice in the same map'
         errors.push({ ...this.locationOf(path), message, hint: 'remove the duplicate key' })
       }
 
-      keepTexts(node)
+      preserveNumberSpelling(node)
       return duplicatePaths.length > 0
         ? undefined
         : node.toJS(this.#document, { maxAliasCount: YAML_ALIASES_MAX })
@@ -174,7 +180,11 @@ export class ConfigDocument {
   }
 
   locationOf(path: readonly PropertyKey[]): ConfigLocation {
-    return { file: this.file, line: lineAt(this.#document, this.#lines, path), key: keyText(path) }
+    return {
+      file: this.file,
+      line: lineOfKeyPath(this.#document, this.#lines, path),
+      key: formatKeyPath(path),
+    }
   }
 
   #nodeAt(path: readonly [string]): Node | undefined {
@@ -184,7 +194,11 @@ export class ConfigDocument {
 }
 
 /** Returns the line number of a key path, or of its nearest ancestor that exists in the file. */
-export function lineAt(document: Document, lines: LineCounter, path: readonly PropertyKey[]): number | null {
+export function lineOfKeyPath(
+  document: Document,
+  lines: LineCounter,
+  path: readonly PropertyKey[],
+): number | null {
   let node: unknown = document.contents
   let offset: number | undefined
 
@@ -210,7 +224,8 @@ export const UNICODE_SPACE = /[\u00A0\u2000-\u200A\u202F\u205F\u3000]/g
 export const CODE_FENCE = /^```[\w-]*[ \t]*$/gm
 
 /** Replaces Unicode spaces and removes code fences, which come from copy and paste. Line numbers are preserved. */
-export const plainYaml = (text: string): string => text.replace(UNICODE_SPACE, ' ').replace(CODE_FENCE, '')
+export const removePasteArtifacts = (text: string): string =>
+  text.replace(UNICODE_SPACE, ' ').replace(CODE_FENCE, '')
 
 /**
  * Whether the extra YAML documents (after `---`) in a configuration file can be ignored. That is safe if they are
@@ -218,14 +233,14 @@ export const plainYaml = (text: string): string => text.replace(UNICODE_SPACE, '
  */
 const isIgnorable = (documents: string, relevantKeys: readonly string[] | null): boolean =>
   documents.split('\n').every((line) => /^\s*(---\s*)?(#.*)?$/.test(line)) ||
-  (relevantKeys !== null && !mentions(documents, relevantKeys))
+  (relevantKeys !== null && !mentionsTopLevelKey(documents, relevantKeys))
 
-export const hasHeader = (text: string): boolean =>
+export const hasCloudConfigHeader = (text: string): boolean =>
   CLOUD_HEADER.test(text) ||
   text.split('\n', HEADER_SEARCH_LINES).some((line) => /^#(cloud|kairos|node)-config$/.test(line.trimEnd()))
 
 /** Whether the text has any of these top-level keys. This also works on files that are not valid YAML. */
-export function mentions(text: string, keys: readonly string[]): boolean {
+export function mentionsTopLevelKey(text: string, keys: readonly string[]): boolean {
   return text.split('\n').some((line) => {
     const name = /^["']?([A-Za-z0-9_-]+)["']?[ \t]*:/.exec(line)?.[1]
     return name !== undefined && keys.includes(name)
@@ -235,7 +250,7 @@ export function mentions(text: string, keys: readonly string[]): boolean {
 /** The maps whose values keep their source text, so that `UMASK: 0022` does not become 22. */
 const TEXT_MAPS: ReadonlySet<string> = new Set(['env', 'labels'])
 
-export function keepTexts(node: Node): void {
+export function preserveNumberSpelling(node: Node): void {
   visit(node, {
     Pair(_, { key, value }) {
       if (!TEXT_MAPS.has(keyName(key)) || !isMap(value)) return
@@ -254,9 +269,14 @@ function offsetOf(node: unknown): number | undefined {
   return isMap(node) || isSeq(node) || isScalar(node) || isAlias(node) ? node.range?.[0] : undefined
 }
 
-export function repeated(node: unknown, path: readonly PropertyKey[], depth: number): PropertyKey[][] {
+export function findDuplicateKeys(
+  node: unknown,
+  path: readonly PropertyKey[],
+  depth: number,
+): PropertyKey[][] {
   if (depth === 0) return []
-  if (isSeq(node)) return node.items.flatMap((item, index) => repeated(item, [...path, index], depth - 1))
+  if (isSeq(node))
+    return node.items.flatMap((item, index) => findDuplicateKeys(item, [...path, index], depth - 1))
   if (!isMap(node)) return []
 
   const seenNames = new Set<string>()
@@ -264,6 +284,9 @@ export function repeated(node: unknown, path: readonly PropertyKey[], depth: num
     const name = keyName(pair.key)
     const isDuplicate = seenNames.has(name)
     seenNames.add(name)
-    return [...(isDuplicate ? [[...path, name]] : []), ...repeated(pair.value, [...path, name], depth - 1)]
+    return [
+      ...(isDuplicate ? [[...path, name]] : []),
+      ...findDuplicateKeys(pair.value, [...path, name], depth - 1),
+    ]
   })
 }

@@ -10,18 +10,19 @@ export const withoutComments = (text: string): string =>
 const ASSIGNMENT_AND_QUOTES =
   /^(?:(?:export\s+)?[A-Za-z_][\w.-]{0,39}\s*[=:]\s*(?=["'`]?[A-Za-z0-9]))?["'`]?|["'`]?[;,]?$/g
 
-export const bareValue = (line: string): string => line.trim().replace(ASSIGNMENT_AND_QUOTES, '')
+export const stripAssignmentAndQuotes = (line: string): string =>
+  line.trim().replace(ASSIGNMENT_AND_QUOTES, '')
 
 /** Matches a secret's assignment in an environment file, such as `WEBHOOK_KEY=…`. */
 const SECRET_ASSIGNMENT = /^(?:export\s+)?[A-Z][A-Z0-9_]*(?:KEY|PASSWORD|PASS|SECRET|TOKEN)[A-Z0-9_]*=/
 
 /** Extracts the secret from a file's text. Returns null if the text has several lines besides comments. */
-export function secretOf(text: string): string | null {
+export function extractSecret(text: string): string | null {
   // If the file has only comment lines, keep them, because a password may begin with #.
   const lines = (withoutComments(text) || text.trim()).split('\n')
   const [line = ''] = lines
   if (lines.length > 1) return null
-  return SECRET_ASSIGNMENT.test(line.trim()) ? bareValue(line) : line.trim()
+  return SECRET_ASSIGNMENT.test(line.trim()) ? stripAssignmentAndQuotes(line) : line.trim()
 }
 
 /** Unicode characters that are invisible or easily mistaken for ASCII characters. */
@@ -44,10 +45,10 @@ const PASTE_MISTAKES: readonly (readonly [line: RegExp, is: string])[] = [
   [/^\s*[A-Za-z_][\w-]*\s*=/, 'write a colon and a space instead of ='],
 ]
 
-export const stray = (line: string): string | null =>
+export const pasteMistakeHint = (line: string): string | null =>
   PASTE_MISTAKES.find(([pattern]) => pattern.test(line))?.[1] ?? null
 
-export function lookalike(line: string): string | null {
+export function lookalikeCharacterHint(line: string): string | null {
   for (const [characters, description, expected] of LOOKALIKES) {
     const [character] = characters.exec(line) ?? []
     if (character === undefined) continue

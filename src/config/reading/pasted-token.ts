@@ -1,7 +1,7 @@
 /** Extracts the network token from pasted text, despite line wrapping, quotes, `NAME=`, prompts or JSON. */
 import { parseToken, TokenError } from '../../core/base/token.ts'
 import { readEdgevpnToken } from './edgevpn.ts'
-import { bareValue } from './pasted-text.ts'
+import { stripAssignmentAndQuotes } from './pasted-text.ts'
 
 const WHITESPACE = /[\s\u00A0\u00AD\u200B-\u200F\u2028\u2029\u2060\uFEFF]+/g
 const MUSTER_TOKEN = /muster1[1-9A-HJ-NP-Za-km-z]+/g
@@ -11,7 +11,7 @@ const EDGEVPN_PREFIX = 'b3Rw'
 const PASTED_LENGTH_MAX = 16_384
 const WRAPPED_LINES_MAX = 64
 
-export function bareToken(text: string): string {
+export function extractToken(text: string): string {
   const literalToken = tokenAsWritten(text)
   if (text.length > PASTED_LENGTH_MAX || readEdgevpnToken(literalToken)?.missing.length === 0) {
     return literalToken
@@ -55,7 +55,7 @@ function isMusterToken(text: string): boolean {
 
 /** Finds an EdgeVPN token in the text, preferring a candidate that is not truncated. */
 function findEdgevpnToken(text: string): string | null {
-  const lines = text.split('\n').map(bareValue)
+  const lines = text.split('\n').map(stripAssignmentAndQuotes)
   const base64Blocks: string[] = []
   let currentBlock = ''
   for (const line of [...lines, '']) {

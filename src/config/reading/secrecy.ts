@@ -14,7 +14,7 @@ export const mayBeSecret = (text: string): boolean =>
   text.length > QUOTED_LENGTH_MAX || text.includes('muster1')
 
 /** Whether the text contains a network token, or a substantial part of one. */
-export const holdsToken = (text: string): boolean =>
+export const containsToken = (text: string): boolean =>
   /muster1[1-9A-HJ-NP-Za-km-z]{24}/.test(text) || readEdgevpnToken(text.trim()) !== null
 
 const SECRET_PLACEHOLDER = '[secret]'
@@ -50,7 +50,7 @@ export function withoutSecrets<T extends Pick<K3sArguments, 'args' | 'env'>>(rol
   return { ...roleArgs, args, env: Object.fromEntries(env) }
 }
 
-export const holdsSecrets = (roleArgs: Pick<K3sArguments, 'args' | 'env'>): boolean =>
+export const containsSecrets = (roleArgs: Pick<K3sArguments, 'args' | 'env'>): boolean =>
   !isDeepStrictEqual(withoutSecrets(roleArgs), roleArgs)
 
 /** Builds the warning for a world-readable file that contains a secret. */

@@ -15,7 +15,7 @@ import { type ProgramOutcome, runProgramSync } from '../../host/base/run-program
 export type Environment = Readonly<Record<string, string | undefined>>
 
 /** Why a file cannot be used. The message continues a sentence that begins with the file's name. */
-export type Undecrypted = Explanation
+export type DecryptionFailure = Explanation
 
 export interface DecryptOptions {
   /** The environment in which `sops` finds the user's keys. Null refuses SOPS files too. */
@@ -35,18 +35,18 @@ const SOPS_EXIT_CODES = {
 } as const
 const REASON_LENGTH_MAX = 1_500
 
-export const encryptedWith = ({ name, hint }: EncryptionTool): Undecrypted => ({
+export const encryptedWith = ({ name, hint }: EncryptionTool): DecryptionFailure => ({
   message: `is encrypted with ${name}, which muster cannot decrypt`,
   hint,
 })
 
-const SOPS_NOT_ALLOWED: Undecrypted = {
+const SOPS_NOT_ALLOWED: DecryptionFailure = {
   message: 'is encrypted with SOPS, and a machine’s configuration or image cannot contain encrypted files',
   hint: 'once the cluster runs, pass the file to `muster app apply` or `muster config apply`, which decrypt it with your keys',
 }
 
 /** Returns the decrypted content, or `bytes` itself if the file is not encrypted. */
-export function decrypt(bytes: Buffer, options: DecryptOptions): Buffer | Undecrypted {
+export function decrypt(bytes: Buffer, options: DecryptOptions): Buffer | DecryptionFailure {
   const tool = otherEncryption(bytes)
   if (tool !== null) return encryptedWith(tool)
 
@@ -66,7 +66,10 @@ export function decrypt(bytes: Buffer, options: DecryptOptions): Buffer | Undecr
   return decrypt(Buffer.concat(contents), options)
 }
 
-function runSops({ text, format }: SopsPart, { env, isRewritten }: DecryptOptions): Buffer | Undecrypted {
+function runSops(
+  { text, format }: SopsPart,
+  { env, isRewritten }: DecryptOptions,
+): Buffer | DecryptionFailure {
   const flags = [
     `--input-type=${format}`,
     `--output-type=${format}`,
@@ -88,8 +91,8 @@ function runSops({ text, format }: SopsPart, { env, isRewritten }: DecryptOption
 }
 
 /** Quotes sops only about keys, because its other errors can quote the file's values. */
-function describeSopsFailure({ exitCode, stderr, isTimedOut }: ProgramOutcome): Undecrypted {
-  const failure = (reason: string, hint: string): Undecrypted => ({
+function describeSopsFailure({ exitCode, stderr, isTimedOut }: ProgramOutcome): DecryptionFailure {
+  const failure = (reason: string, hint: string): DecryptionFailure => ({
     message: `is encrypted with SOPS, and ${reason}`,
     hint,
   })

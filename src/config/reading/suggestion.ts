@@ -17,7 +17,7 @@ export interface Suggestion {
 }
 
 /** Returns a hint for an unknown key. @param block the parent key of the known keys, or an empty string */
-export function suggestion(path: readonly string[], knownKeys: readonly string[], block: string): Suggestion {
+export function suggestKey(path: readonly string[], knownKeys: readonly string[], block: string): Suggestion {
   const name = path.at(-1) ?? ''
 
   const suggest = (key: string): Suggestion => {

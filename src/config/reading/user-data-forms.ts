@@ -2,20 +2,20 @@
 
 type MessageAndHint = readonly [message: string, hint: string]
 
-export const isTemplate = (text: string): boolean => /^## *template: *jinja/i.test(text)
+export const isJinjaTemplate = (text: string): boolean => /^## *template: *jinja/i.test(text)
 
 export const SEPARATE_FILE_HINT =
   'let cloud-init write muster’s part into /etc/muster/muster.yaml, with write_files'
 
 /** Returns an error if a configuration file is a MIME message or a Jinja template, which only cloud-init can read. */
-export function otherForm(text: string): MessageAndHint | null {
+export function unsupportedUserDataFormat(text: string): MessageAndHint | null {
   if (/^Content-Type: *multipart\//im.test(text.split('\n\n', 1)[0] ?? '')) {
     return [
       'is a multipart MIME message, which muster cannot read',
       `name a file with only the part that begins with #cloud-config, or ${SEPARATE_FILE_HINT}`,
     ]
   }
-  if (isTemplate(text) || /^\s*\{%/m.test(text)) {
+  if (isJinjaTemplate(text) || /^\s*\{%/m.test(text)) {
     return [
       'is a Jinja template, which muster does not fill in',
       `specify the rendered file, or ${SEPARATE_FILE_HINT}`,

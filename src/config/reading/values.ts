@@ -3,10 +3,10 @@ import { isAbsolute } from 'node:path'
 import * as z from 'zod'
 import { durationMs } from '../../core/base/duration.ts'
 import { describeValue } from '../config-error.ts'
-import { holdsToken } from './secrecy.ts'
+import { containsToken } from './secrecy.ts'
 
 /** Builds zod's error option for a value of the wrong type. `description` completes the phrase "must be". */
-export const wants = (description: string) => ({
+export const expecting = (description: string) => ({
   error: (issue: { readonly input?: unknown }) => {
     if (issue.input === null) return `has no value: it must be ${description}`
     const isSingleItem = description.startsWith('a list of ') && typeof issue.input === 'string'
@@ -18,13 +18,13 @@ const MISPLACED_TOKEN = 'is a network token: only `token` may hold it'
 
 const withoutTokens = (string: z.ZodString, description: string) =>
   string
-    .min(1, wants(description))
-    .refine((value) => !holdsToken(value), { error: MISPLACED_TOKEN, abort: true })
+    .min(1, expecting(description))
+    .refine((value) => !containsToken(value), { error: MISPLACED_TOKEN, abort: true })
 
-export const text = (description: string) => withoutTokens(z.string(wants(description)), description)
+export const text = (description: string) => withoutTokens(z.string(expecting(description)), description)
 
 /** Converts a quoted integer to a number, and leaves other values unchanged. */
-export const numberOf = (value: unknown): unknown =>
+export const coerceInteger = (value: unknown): unknown =>
   typeof value === 'string' && /^\s*\d{1,15}\s*$/.test(value) ? Number(value) : value
 
 const YAML_1_1_BOOLEANS = new Map([
@@ -32,31 +32,31 @@ const YAML_1_1_BOOLEANS = new Map([
   ...['false', 'no', 'n', 'off'].map((word) => [word, false] as const),
 ])
 
-export const truthOf = (value: unknown): unknown =>
+export const coerceBoolean = (value: unknown): unknown =>
   typeof value === 'string' ? (YAML_1_1_BOOLEANS.get(value.trim().toLowerCase()) ?? value) : value
 
 const normalizeChoice = (value: unknown): unknown =>
-  typeof value === 'string' ? numberOf(value.trim().toLowerCase()) : value
+  typeof value === 'string' ? coerceInteger(value.trim().toLowerCase()) : value
 
-export const trueOrFalse = z.preprocess(truthOf, z.boolean(wants('true or false')))
+export const trueOrFalse = z.preprocess(coerceBoolean, z.boolean(expecting('true or false')))
 
-export const whole = (min: number, max: number) => {
-  const error = wants(`a whole number from ${min} to ${max}`)
-  return z.preprocess(numberOf, z.int(error).min(min, error).max(max, error))
+export const wholeNumber = (min: number, max: number) => {
+  const error = expecting(`a whole number from ${min} to ${max}`)
+  return z.preprocess(coerceInteger, z.int(error).min(min, error).max(max, error))
 }
 
 /** A case-insensitive enum, so that `Approve` is accepted for `approve`. */
 export const oneOf = <const T extends string | number>(choices: readonly T[], description: string) =>
-  z.preprocess(normalizeChoice, z.literal(choices, wants(description)))
+  z.preprocess(normalizeChoice, z.literal(choices, expecting(description)))
 
 /** A trimmed string for which `validate` returns an error message, or null if the string is valid. */
-export const checked = (description: string, validate: (value: string) => string | null) =>
-  withoutTokens(z.string(wants(description)).trim(), description).superRefine((value, context) => {
+export const checkedString = (description: string, validate: (value: string) => string | null) =>
+  withoutTokens(z.string(expecting(description)).trim(), description).superRefine((value, context) => {
     const message = validate(value)
     if (message !== null) context.addIssue({ code: 'custom', message })
   })
 
-export const absolutePath = checked('a path', (path) =>
+export const absolutePath = checkedString('a path', (path) =>
   isAbsolute(path) ? null : 'must be an absolute path',
 )
 
@@ -67,7 +67,7 @@ const notAMapError = (issue: { readonly code?: string; readonly input?: unknown 
 export const section = <S extends z.ZodRawShape>(shape: S) =>
   z.preprocess((value) => value ?? {}, z.strictObject(shape, { error: notAMapError }).partial())
 
-export const item = <S extends z.ZodRawShape>(shape: S) =>
+export const listItemSchema = <S extends z.ZodRawShape>(shape: S) =>
   z
     .strictObject(shape, {
       error: (issue) =>
@@ -78,12 +78,12 @@ export const item = <S extends z.ZodRawShape>(shape: S) =>
     .partial()
 
 /** A map of strings. Numbers and booleans are converted to strings. */
-export const texts = (description: string, nameError: (name: string) => string | null) =>
+export const stringMap = (description: string, nameError: (name: string) => string | null) =>
   z
     .record(
       z.string(),
       z
-        .union([text(description), z.literal(''), z.number(), z.boolean()], wants(description))
+        .union([text(description), z.literal(''), z.number(), z.boolean()], expecting(description))
         .transform(String),
       {
         error: notAMapError,
@@ -101,7 +101,7 @@ export function duration(maxMs: number, maxText: string, zeroKeyword?: string) {
   const description = `a duration such as 10s, 2m or 1h30m${zeroKeyword === undefined ? '' : `, or ${zeroKeyword}`}`
   const parseMs = (value: string): number | null =>
     value.toLowerCase() === zeroKeyword ? 0 : durationMs(value)
-  return checked(description, (value) => {
+  return checkedString(description, (value) => {
     const ms = parseMs(value)
     if (ms === null) return `must be ${description}, not ${describeValue(value)}`
     return ms > maxMs ? `must be a duration from 0s to ${maxText}, not ${describeValue(value)}` : null
@@ -117,7 +117,7 @@ const UNIT_BYTES: Readonly<Record<string, number>> = { k: 1_000, M: 1_000_000, G
 const BYTES_PER_SECOND_MIN = 64_000
 
 /** Parses a rate such as `10MB/s` into bytes per second. */
-export const rate = checked('a rate such as 10MB/s', (value) =>
+export const rate = checkedString('a rate such as 10MB/s', (value) =>
   bytesPerSecond(value) < BYTES_PER_SECOND_MIN
     ? `must be a rate of 64kB/s or more, such as 500kB/s or 10MB/s, not ${describeValue(value)}`
     : null,

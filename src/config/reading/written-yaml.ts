@@ -1,6 +1,6 @@
 /** Keeps what a plain object loses of a YAML file: the order of keys such as `2048`, and the spelling of inline values. */
 import { parseDocument, visit } from 'yaml'
-import { plainYaml } from './document.ts'
+import { removePasteArtifacts } from './document.ts'
 
 export type KeyPath = readonly (string | number)[]
 
@@ -18,7 +18,7 @@ export class WrittenYaml {
 
   /** `text` must be valid, with a bounded number of aliases. */
   constructor(text: string) {
-    const document = parseDocument(plainYaml(text), { merge: true, logLevel: 'silent' })
+    const document = parseDocument(removePasteArtifacts(text), { merge: true, logLevel: 'silent' })
     visit(document, {
       Scalar(role, scalar) {
         const spelling = scalar.source ?? ''

@@ -14,10 +14,10 @@ import {
   visit,
 } from 'yaml'
 import { ConfigError } from '../config-error.ts'
-import { plainYaml, UNICODE_SPACE } from '../reading/document.ts'
-import { otherForm } from '../reading/user-data-forms.ts'
+import { removePasteArtifacts, UNICODE_SPACE } from '../reading/document.ts'
+import { unsupportedUserDataFormat } from '../reading/user-data-forms.ts'
 import { yamlErrorDetail } from '../reading/yaml-errors.ts'
-import { hasPlaceholder, masked, PLACEHOLDER, STATEMENT_LINE, VALUE_LINE } from './placeholders.ts'
+import { hasPlaceholder, maskMatches, PLACEHOLDER, STATEMENT_LINE, VALUE_LINE } from './placeholders.ts'
 
 export interface CloudConfig {
   readonly file: string
@@ -27,17 +27,17 @@ export interface CloudConfig {
   readonly isPasted: boolean
 }
 
-export const startOf = (node: Node): number => node.range?.[0] ?? 0
-export const lineOf = (text: string, offset: number): number => text.slice(0, offset).split('\n').length
+export const nodeStart = (node: Node): number => node.range?.[0] ?? 0
+export const lineAtOffset = (text: string, offset: number): number => text.slice(0, offset).split('\n').length
 
-export function refuse(
+export function refuseUserData(
   { file, text }: CloudConfig,
   offset: number,
   key: string | null,
   message: string,
   hint: string,
 ): never {
-  throw new ConfigError([{ file, line: lineOf(text, offset), key, message, hint }])
+  throw new ConfigError([{ file, line: lineAtOffset(text, offset), key, message, hint }])
 }
 
 export function nodesIn(root: Document | Node): Node[] {
@@ -56,8 +56,8 @@ export function parseCloudConfig(file: string, text: string): CloudConfig {
   const isBroken =
     input.document.errors.length > 0 ||
     nodesIn(input.document).some((node) => PASTED_START.test(plainSource(node)))
-  if (isBroken && plainYaml(text) !== text) {
-    input = { file, isPasted: true, ...parseLikePyYaml(plainYaml(text)) }
+  if (isBroken && removePasteArtifacts(text) !== text) {
+    input = { file, isPasted: true, ...parseLikePyYaml(removePasteArtifacts(text)) }
   }
   const [error] = input.document.errors
   if (error === undefined) return input
@@ -67,12 +67,18 @@ export function parseCloudConfig(file: string, text: string): CloudConfig {
     if (!/^(?! *(--- *)?(#.*)?$)/m.test(input.text.slice(offset))) {
       return { ...input, ...parseLikePyYaml(input.text.slice(0, offset)) }
     }
-    refuse(input, offset, null, 'contains more than one YAML document', 'remove the `---` between the keys')
+    refuseUserData(
+      input,
+      offset,
+      null,
+      'contains more than one YAML document',
+      'remove the `---` between the keys',
+    )
   }
 
   const hint = `check indentation, quotes and brackets at this line${hasPlaceholder(text) ? ', or fill in the template first' : ''}`
-  const unsupportedFormat = /^Content-Type:/im.test(text) ? otherForm(text) : null
-  return refuse(
+  const unsupportedFormat = /^Content-Type:/im.test(text) ? unsupportedUserDataFormat(text) : null
+  return refuseUserData(
     input,
     offset,
     null,
@@ -82,7 +88,7 @@ export function parseCloudConfig(file: string, text: string): CloudConfig {
 
 function parseLikePyYaml(original: string): Pick<CloudConfig, 'text' | 'document'> {
   const parseMasked = (lines: string): Pick<CloudConfig, 'text' | 'document'> => {
-    const maskedCopy = joinContinuations(masked(lines, PLACEHOLDER, 'x'))
+    const maskedCopy = joinContinuations(maskMatches(lines, PLACEHOLDER, 'x'))
     const document = parseDocument(maskedCopy, { uniqueKeys: false, prettyErrors: false, logLevel: 'error' })
     document.errors = document.errors.filter(
       ({ message }) => !message.startsWith('Comments must be separated'),
@@ -98,10 +104,10 @@ function parseLikePyYaml(original: string): Pick<CloudConfig, 'text' | 'document
     return { text: characters.join(''), document }
   }
 
-  const lines = masked(original.replace(/[\u2028\u2029]/g, '\n'), STATEMENT_LINE, '\n')
+  const lines = maskMatches(original.replace(/[\u2028\u2029]/g, '\n'), STATEMENT_LINE, '\n')
   const parsed = parseMasked(lines)
   // A placeholder on a line of its own stands for either a value or whole entries.
-  return parsed.document.errors.length === 0 ? parsed : parseMasked(masked(lines, VALUE_LINE, '\n'))
+  return parsed.document.errors.length === 0 ? parsed : parseMasked(maskMatches(lines, VALUE_LINE, '\n'))
 }
 
 interface Token {
@@ -151,7 +157,7 @@ function firstValueOnOneLine(text: string): string | null {
   let value = ''
   let depth = 0
   for (const { type, start, end } of lexTokens(text)) {
-    value += masked(text.slice(start, end), type === 'comment' ? /.+/g : /\n/g, ' ')
+    value += maskMatches(text.slice(start, end), type === 'comment' ? /.+/g : /\n/g, ' ')
     depth += depthChange(type)
     if (depth === 0 && end > 0) return value
   }
@@ -162,9 +168,9 @@ const KNOWN_TAG =
   /^(!|tag:yaml\.org,2002:(binary|bool|float|int|map|merge|null|omap|pairs|seq|set|str|timestamp|python\/unicode))$/
 
 /** Refuses YAML for which cloud-init would ignore the whole file. `nodes` are those that cloud-init gets to see. */
-export function checkReadable(input: CloudConfig, nodes: readonly Node[]): void {
+export function checkCloudInitCanRead(input: CloudConfig, nodes: readonly Node[]): void {
   const reject = (offset: number, what: string, hint: string): never =>
-    refuse(input, offset, null, `has ${what} here, so cloud-init would ignore the whole file`, hint)
+    refuseUserData(input, offset, null, `has ${what} here, so cloud-init would ignore the whole file`, hint)
 
   const controlOffset = input.text.search(/(?![\t\n])\p{Cc}/u)
   if (controlOffset >= 0) reject(controlOffset, 'a control character', 'delete the character')
@@ -173,7 +179,7 @@ export function checkReadable(input: CloudConfig, nodes: readonly Node[]): void 
   const anchors = new Set<string>()
   let flowEnd = 0
   for (const node of nodes) {
-    const nodeOffset = startOf(node)
+    const nodeOffset = nodeStart(node)
     if (isCollection(node) && node.flow) flowEnd = Math.max(flowEnd, node.range?.[1] ?? 0)
     if (plainSource(node).includes('\t')) reject(nodeOffset, 'a tab', quoteHint)
     if (nodeOffset < flowEnd && /^:|\?/.test(plainSource(node))) {

@@ -10,8 +10,8 @@ import {
   type YAMLMap,
   type YAMLSeq,
 } from 'yaml'
-import { type CloudConfig, nodesIn, refuse, startOf } from './cloud-config.ts'
-import { openStatements, PLACEHOLDER, STATEMENT_LINE, VALUE_LINE } from './placeholders.ts'
+import { type CloudConfig, nodeStart, nodesIn, refuseUserData } from './cloud-config.ts'
+import { countOpenStatements, PLACEHOLDER, STATEMENT_LINE, VALUE_LINE } from './placeholders.ts'
 
 /** A command or a file. A file's last field must be a single line, or the user's next lines could become part of it. */
 export type ListItem = string | Readonly<Record<string, string>>
@@ -32,36 +32,36 @@ interface TextSpan {
   readonly text: string
 }
 
-export const resolved = ({ document }: CloudConfig, node: unknown): unknown =>
+export const resolveAlias = ({ document }: CloudConfig, node: unknown): unknown =>
   isAlias(node) ? node.resolve(document) : node
 
-export const isEmpty = (node: unknown): boolean => isScalar(node) && node.value === null
+export const isEmptyNode = (node: unknown): boolean => isScalar(node) && node.value === null
 
 /** Finds a key in a map, or in the maps that it merges with `<<`. */
-export function entryOf(
+export function findEntry(
   input: CloudConfig,
   node: unknown,
   key: string,
   visitedMaps = new Set<unknown>(),
 ): Entry | null {
-  const map = resolved(input, node)
+  const map = resolveAlias(input, node)
   if (!isMap(map) || visitedMaps.has(map)) return null
   visitedMaps.add(map)
 
   const entriesNamed = (name: string): Entry[] =>
     map.items.flatMap(({ key: keyNode, value: writtenNode }) => {
-      const value = resolved(input, writtenNode) ?? writtenNode
+      const value = resolveAlias(input, writtenNode) ?? writtenNode
       const isFound = isScalar(keyNode) && keyNode.value === name && isNode(writtenNode) && isNode(value)
-      return isFound ? { key, start: startOf(keyNode), value, written: writtenNode, map } : []
+      return isFound ? { key, start: nodeStart(keyNode), value, written: writtenNode, map } : []
     })
 
   const [entry, duplicate] = entriesNamed(key)
   if (duplicate) {
-    refuse(input, duplicate.start, key, 'appears twice in the same map', 'combine both into one key')
+    refuseUserData(input, duplicate.start, key, 'appears twice in the same map', 'combine both into one key')
   }
   const mergedMaps = entriesNamed('<<').flatMap(({ value }) => (isSeq(value) ? value.items : [value]))
   return (
-    entry ?? mergedMaps.flatMap((mergedMap) => entryOf(input, mergedMap, key, visitedMaps) ?? [])[0] ?? null
+    entry ?? mergedMaps.flatMap((mergedMap) => findEntry(input, mergedMap, key, visitedMaps) ?? [])[0] ?? null
   )
 }
 
@@ -86,7 +86,7 @@ function blockEnd(input: CloudConfig, start: number, value: Node): number {
   let end = nextLine(text, valueEnd(value) - 1)
   const nextNodeStart =
     nodesIn(document)
-      .map(startOf)
+      .map(nodeStart)
       .find((offset) => offset >= end) ?? text.length
 
   const childIndent = `${indentAt(text, start)}${isSeq(value) ? '' : ' '}`
@@ -95,9 +95,9 @@ function blockEnd(input: CloudConfig, start: number, value: Node): number {
   )
   if (lastPlaceholder !== undefined) end = nextLine(text, end + lastPlaceholder.index)
 
-  while (openStatements(text.slice(start, end)) > 0 && end < nextNodeStart) end = nextLine(text, end)
-  if (end > nextNodeStart || openStatements(text.slice(start, end)) !== 0) {
-    refuse(
+  while (countOpenStatements(text.slice(start, end)) > 0 && end < nextNodeStart) end = nextLine(text, end)
+  if (end > nextNodeStart || countOpenStatements(text.slice(start, end)) !== 0) {
+    refuseUserData(
       input,
       start,
       null,
@@ -110,7 +110,7 @@ function blockEnd(input: CloudConfig, start: number, value: Node): number {
 }
 
 /** Returns where an entry is, and its text as a file of its own. */
-export function extract(input: CloudConfig, { start, written: writtenNode, map }: Entry): TextSpan {
+export function extractEntry(input: CloudConfig, { start, written: writtenNode, map }: Entry): TextSpan {
   const { text } = input
   let end = valueEnd(writtenNode)
   if (map.flow) {
@@ -164,18 +164,18 @@ const beforeFlowItems = (list: YAMLSeq, items: readonly ListItem[]): string =>
 /** Replaces an alias of a list with `items` and a copy of the list. */
 function expandAlias(input: CloudConfig, alias: Node, list: YAMLSeq, items: readonly ListItem[]): TextSpan {
   const { text } = input
-  const start = startOf(list)
+  const start = nodeStart(list)
   // The comment ends a multi-line string in the last item.
   const copy = list.flow
     ? `[${beforeFlowItems(list, items)}${text.slice(start + 1, valueEnd(list))}`
     : `\n${formatBlockItems(items, indentAt(text, start))}${text.slice(lineStart(text, start), blockEnd(input, start, list))}# End of the copied list.`
-  return { start: startOf(alias), end: valueEnd(alias), text: copy }
+  return { start: nodeStart(alias), end: valueEnd(alias), text: copy }
 }
 
 /** Whether an alias of `list` can be replaced with a copy of the list's text. */
 function canCopyList({ text, document }: CloudConfig, map: YAMLMap, alias: Node, list: YAMLSeq): boolean {
   const isAliasInMap = map.items.some((pair) => pair.value === alias)
-  const startsItsLine = text.slice(lineStart(text, startOf(list)), startOf(list)).trim() === ''
+  const startsItsLine = text.slice(lineStart(text, nodeStart(list)), nodeStart(list)).trim() === ''
   const hasCopyableLayout = list.flow === true || (map === document.contents && startsItsLine)
   const hasInnerAnchors = nodesIn(list).some((node) => node !== list && node.anchor !== undefined)
   return isAliasInMap && hasCopyableLayout && !hasInnerAnchors
@@ -191,7 +191,7 @@ function prependItems(input: CloudConfig, entry: Entry, items: readonly ListItem
     : nodesIn(document).filter((node) => isAlias(node) && node.source === value.anchor)
   const copies = aliases.map((alias) => {
     if (!isSeq(value) || !canCopyList(input, map, alias, value)) {
-      refuse(
+      refuseUserData(
         input,
         start,
         key,
@@ -204,7 +204,7 @@ function prependItems(input: CloudConfig, entry: Entry, items: readonly ListItem
 
   if (isAlias(writtenNode)) return copies
   if (isSeq(value) && value.flow) {
-    return [...copies, insertion(startOf(value) + 1, beforeFlowItems(value, items))]
+    return [...copies, insertion(nodeStart(value) + 1, beforeFlowItems(value, items))]
   }
 
   if (isSeq(value)) {
@@ -212,13 +212,13 @@ function prependItems(input: CloudConfig, entry: Entry, items: readonly ListItem
     const keyLines = /^.*\n((\s|#.*\n)*[&!].*\n)*/.exec(text.slice(start))?.[0] ?? ''
     return [
       ...copies,
-      insertion(start + keyLines.length, formatBlockItems(items, indentAt(text, startOf(value)))),
+      insertion(start + keyLines.length, formatBlockItems(items, indentAt(text, nodeStart(value)))),
     ]
   }
 
   const isGenerated = text.slice(valueEnd(value)).trimStart().search(PLACEHOLDER) === 0
-  if (!isEmpty(value) || isGenerated) {
-    refuse(
+  if (!isEmptyNode(value) || isGenerated) {
+    refuseUserData(
       input,
       start,
       key,
@@ -247,7 +247,7 @@ export function replaceWithItems(
   let replacement = map.flow ? '' : `${indent}# The ${removed.key} block has moved into write_files.\n`
 
   for (const [key, items] of Object.entries(lists)) {
-    const entry = entryOf(input, map, key)
+    const entry = findEntry(input, map, key)
     if (entry === null) {
       replacement += map.flow
         ? `"${key}": [${formatFlowItems(items)}],`
@@ -256,11 +256,11 @@ export function replaceWithItems(
     }
 
     if (entry.map !== map) {
-      refuse(input, entry.start, key, 'is merged in with `<<`', `move it next to \`${removed.key}:\``)
+      refuseUserData(input, entry.start, key, 'is merged in with `<<`', `move it next to \`${removed.key}:\``)
     }
     for (const { start, key: name } of [entry, removed]) {
-      if (openStatements(text.slice(0, start)) > 0 && openStatements(text.slice(start)) < 0) {
-        refuse(
+      if (countOpenStatements(text.slice(0, start)) > 0 && countOpenStatements(text.slice(start)) < 0) {
+        refuseUserData(
           input,
           start,
           name,
@@ -273,7 +273,7 @@ export function replaceWithItems(
     edits.push(...prependItems(input, entry, items))
   }
 
-  return [...edits, { ...extract(input, removed), text: replacement }]
+  return [...edits, { ...extractEntry(input, removed), text: replacement }]
     .sort((a, b) => b.start - a.start)
     .reduce((result, edit) => result.slice(0, edit.start) + edit.text + result.slice(edit.end), text)
 }

@@ -2,7 +2,7 @@
 import { isAbsolute } from 'node:path'
 import { readConfig } from '../../config.ts'
 import { ConfigError, type ConfigIssue } from '../config-error.ts'
-import { filesIn } from '../image/disk-config.ts'
+import { findFileReferences } from '../image/disk-config.ts'
 import type { ConfigFile } from '../reading/config-files.ts'
 import { ConfigDocument } from '../reading/document.ts'
 import { hasPlaceholder, PLACEHOLDER, STATEMENT_LINE, VALUE_LINE } from './placeholders.ts'
@@ -48,7 +48,7 @@ export function checkMusterBlock(source: ConfigFile): string[] {
 
 /** Rejects references to local files, because the machines receive only the user data. */
 function localFileErrors(input: ConfigDocument): ConfigIssue[] {
-  return filesIn(input.block('muster', []), ['muster'], /(^|_)file$|^checksum$/).flatMap(
+  return findFileReferences(input.block('muster', []), ['muster'], /(^|_)file$|^checksum$/).flatMap(
     ({ keyPath, file }) => {
       const hint = localFileHint(keyPath.at(-1), file)
       return hint === null

@@ -13,12 +13,12 @@ export const hasPlaceholder = (text: string): boolean =>
   text.search(PLACEHOLDER) >= 0 || /\$[A-Z_]/.test(text)
 
 /** How many more conditions and loops the text opens than it closes. */
-export const openStatements = (text: string): number =>
+export const countOpenStatements = (text: string): number =>
   [...text.matchAll(/(?:\{%|%\{)[-+~]?\s*(end)?(?:if|for)\b/g)].reduce(
     (sum, [, end]) => sum + (end ? -1 : 1),
     0,
   )
 
 /** Replaces each character of every match, so that all offsets stay the same. */
-export const masked = (text: string, pattern: RegExp, filler: string): string =>
+export const maskMatches = (text: string, pattern: RegExp, filler: string): string =>
   text.replace(pattern, (match) => filler.repeat(match.length))

@@ -7,9 +7,24 @@ import { isAlias, isMap, isScalar, isSeq } from 'yaml'
 import { ConfigError, type ConfigIssue } from '../config-error.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { type ConfigFile, readConfigFile } from '../reading/config-files.ts'
-import { hasHeader } from '../reading/document.ts'
-import { type CloudConfig, checkReadable, lineOf, nodesIn, parseCloudConfig, refuse } from './cloud-config.ts'
-import { type Entry, entryOf, extract, isEmpty, type ListItem, replaceWithItems, resolved } from './edits.ts'
+import { hasCloudConfigHeader } from '../reading/document.ts'
+import {
+  type CloudConfig,
+  checkCloudInitCanRead,
+  lineAtOffset,
+  nodesIn,
+  parseCloudConfig,
+  refuseUserData,
+} from './cloud-config.ts'
+import {
+  type Entry,
+  extractEntry,
+  findEntry,
+  isEmptyNode,
+  type ListItem,
+  replaceWithItems,
+  resolveAlias,
+} from './edits.ts'
 import { INSTALL_SCRIPT_PATH, installScript, type PackageSource } from './install-script.ts'
 import { checkMusterBlock } from './muster-block.ts'
 import { hasPlaceholder, PLACEHOLDER } from './placeholders.ts'
@@ -42,16 +57,17 @@ export function makeUserData(path: string, packageSource: PackageSource): UserDa
   const input = parseCloudConfig(path, exactText(source))
   const muster = findMusterEntry(input)
   // The configuration reader explains a misspelled block or header.
-  if (muster === null || (!hasHeader(input.text) && muster.map === input.document.contents)) {
+  if (muster === null || (!hasCloudConfigHeader(input.text) && muster.map === input.document.contents)) {
     checkMusterBlock(source)
   }
-  if (muster === null) refuse(input, 0, null, 'there is no `muster:` block in this file', 'add that block')
+  if (muster === null)
+    refuseUserData(input, 0, null, 'there is no `muster:` block in this file', 'add that block')
 
   checkOtherKeys(input, muster)
-  const block = extract(input, muster).text
+  const block = extractEntry(input, muster).text
   const notes = checkMusterBlock({
     ...source,
-    text: '\n'.repeat(lineOf(input.text, muster.start) - 1) + block,
+    text: '\n'.repeat(lineAtOffset(input.text, muster.start) - 1) + block,
   })
 
   // A template engine would take the script's variables for placeholders.
@@ -94,14 +110,14 @@ function findMusterEntry(input: CloudConfig): Entry | null {
   const root = input.document.contents
   const hasKey = (key: string): boolean => isMap(root) && root.has(key)
 
-  const autoinstall = entryOf(input, root, 'autoinstall')
+  const autoinstall = findEntry(input, root, 'autoinstall')
   const isBareAutoinstall = hasKey('version') && ['identity', 'storage', 'user-data'].some(hasKey)
-  if (autoinstall === null && !isBareAutoinstall) return entryOf(input, root, 'muster')
+  if (autoinstall === null && !isBareAutoinstall) return findEntry(input, root, 'muster')
 
   const installer = autoinstall?.value ?? root
-  const misplaced = entryOf(input, root, 'muster') ?? entryOf(input, installer, 'muster')
+  const misplaced = findEntry(input, root, 'muster') ?? findEntry(input, installer, 'muster')
   if (misplaced !== null) {
-    refuse(
+    refuseUserData(
       input,
       misplaced.start,
       'muster',
@@ -110,18 +126,18 @@ function findMusterEntry(input: CloudConfig): Entry | null {
     )
   }
 
-  return entryOf(input, entryOf(input, installer, 'user-data')?.value, 'muster')
+  return findEntry(input, findEntry(input, installer, 'user-data')?.value, 'muster')
 }
 
 const listItems = (input: CloudConfig, entry: Entry | null): unknown[] =>
-  isSeq(entry?.value) ? entry.value.items.map((item) => resolved(input, item)) : []
+  isSeq(entry?.value) ? entry.value.items.map((item) => resolveAlias(input, item)) : []
 
 function checkOtherKeys(input: CloudConfig, { map, start, written: writtenNode }: Entry): void {
   const nodes = nodesIn(input.document)
   const musterNodes = new Set<unknown>(nodesIn(writtenNode))
   const anchors = new Set(nodesIn(writtenNode).map(({ anchor }) => anchor))
   if (nodes.some((node) => isAlias(node) && musterNodes.has(node) !== anchors.has(node.source))) {
-    refuse(
+    refuseUserData(
       input,
       start,
       'muster',
@@ -130,13 +146,13 @@ function checkOtherKeys(input: CloudConfig, { map, start, written: writtenNode }
     )
   }
 
-  checkReadable(
+  checkCloudInitCanRead(
     input,
     nodes.filter((node) => !musterNodes.has(node)),
   )
 
-  for (const block of KAIROS_BLOCKS.flatMap((key) => entryOf(input, map, key) ?? [])) {
-    refuse(
+  for (const block of KAIROS_BLOCKS.flatMap((key) => findEntry(input, map, key) ?? [])) {
+    refuseUserData(
       input,
       block.start,
       block.key,
@@ -146,16 +162,16 @@ function checkOtherKeys(input: CloudConfig, { map, start, written: writtenNode }
   }
 
   // With a template's conditions, the key may appear more than once.
-  const commands = input.text.search(PLACEHOLDER) < 0 ? entryOf(input, map, 'runcmd') : null
-  if (isScalar(commands?.value) && !isEmpty(commands.value) && !hasPlaceholder(input.text)) {
-    refuse(input, commands.start, 'runcmd', 'must be a list', 'begin each entry with "- "')
+  const commands = input.text.search(PLACEHOLDER) < 0 ? findEntry(input, map, 'runcmd') : null
+  if (isScalar(commands?.value) && !isEmptyNode(commands.value) && !hasPlaceholder(input.text)) {
+    refuseUserData(input, commands.start, 'runcmd', 'must be a list', 'begin each entry with "- "')
   }
 
-  const files = entryOf(input, map, 'write_files')
+  const files = findEntry(input, map, 'write_files')
   if (files === null) return
   for (const file of listItems(input, files)) {
-    if (isEmpty(file)) {
-      refuse(
+    if (isEmptyNode(file)) {
+      refuseUserData(
         input,
         files.start,
         files.key,
@@ -166,7 +182,7 @@ function checkOtherKeys(input: CloudConfig, { map, start, written: writtenNode }
 
     const path = isMap(file) ? posix.resolve('/', String(file.get('path'))) : ''
     if (path === CONFIG_PATH || path === INSTALL_SCRIPT_PATH) {
-      refuse(
+      refuseUserData(
         input,
         files.start,
         files.key,
@@ -198,16 +214,16 @@ function moduleName(item: unknown): string {
 /** Whether the user's module lists run no scripts after `write_files`, so that `bootcmd` must start the installation. */
 function needsBootCommand(input: CloudConfig, { map, start }: Entry): boolean {
   const modules = Object.entries(DEFAULT_MODULES).flatMap(([key, defaults]) => {
-    const entry = entryOf(input, map, key)
+    const entry = findEntry(input, map, key)
     return entry === null ? defaults : listItems(input, entry).map(moduleName)
   })
 
   const requireModule = (module: string): number => {
     if (modules.includes(module)) return modules.indexOf(module)
     const key = 'cloud_init_modules'
-    return refuse(
+    return refuseUserData(
       input,
-      entryOf(input, map, key)?.start ?? start,
+      findEntry(input, map, key)?.start ?? start,
       key,
       `omits the module ${module}, which muster’s installation needs`,
       `add \`- ${module}\` to this list`,
@@ -221,13 +237,13 @@ function needsBootCommand(input: CloudConfig, { map, start }: Entry): boolean {
   }
 
   requireModule('bootcmd')
-  const commands = entryOf(input, map, 'bootcmd')
+  const commands = findEntry(input, map, 'bootcmd')
 
   const isCommand = (item: unknown): boolean =>
     isSeq(item) || (isScalar(item) && typeof (item.value ?? '') === 'string')
 
   if (commands !== null && !listItems(input, commands).every(isCommand)) {
-    refuse(
+    refuseUserData(
       input,
       commands.start,
       commands.key,

@@ -1,5 +1,5 @@
 /** Finds the objects that a new manifest would delete although its own objects need them. */
-import { at, POD_SPEC_PATHS } from '../../config/manifest/object-checks.ts'
+import { POD_SPEC_PATHS, valueAtPath } from '../../config/manifest/object-checks.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { Explanation } from '../../core/base/problem.ts'
 import { type AppObject, formatAppObject, isCustomResource } from './app-report.ts'
@@ -58,15 +58,16 @@ function referencesOf({ group, kind, namespace, value }: DefinedObject): AppObje
   }
 
   addReference('Namespace', namespace)
-  if (kind === 'HelmChart') addReference('Namespace', at(value, 'spec', 'targetNamespace'))
-  if (kind === 'PersistentVolumeClaim') addReference('PersistentVolume', at(value, 'spec', 'volumeName'))
+  if (kind === 'HelmChart') addReference('Namespace', valueAtPath(value, 'spec', 'targetNamespace'))
+  if (kind === 'PersistentVolumeClaim')
+    addReference('PersistentVolume', valueAtPath(value, 'spec', 'volumeName'))
   for (const plural of pluralsOf(kind)) {
     addReference('CustomResourceDefinition', `${plural}.${group}`, 'apiextensions.k8s.io')
   }
 
   for (const path of POD_SPEC_PATHS) {
-    const spec = at(value, ...path)
-    const account = at(spec, 'serviceAccountName')
+    const spec = valueAtPath(value, ...path)
+    const account = valueAtPath(spec, 'serviceAccountName')
     // Kubernetes recreates the account `default`.
     if (account !== 'default') addReference('ServiceAccount', account)
     for (const [targetKind, name] of sourcesIn(spec)) addReference(targetKind, name)
@@ -92,7 +93,7 @@ const SOURCE_FIELDS: ReadonlyMap<string, string> = new Map([
 ])
 
 const listAt = (value: unknown, ...path: string[]): unknown[] => {
-  const field = at(value, ...path)
+  const field = valueAtPath(value, ...path)
   return Array.isArray(field) ? field : []
 }
 
@@ -106,13 +107,16 @@ function* sourcesIn(spec: unknown): Generator<[kind: string, name: unknown]> {
     ...containers.flatMap((container) => listAt(container, 'envFrom')),
     ...containers
       .flatMap((container) => listAt(container, 'env'))
-      .map((variable) => at(variable, 'valueFrom')),
+      .map((variable) => valueAtPath(variable, 'valueFrom')),
   ]
   for (const referrer of referrers) {
     for (const [field, kind] of SOURCE_FIELDS) {
-      const source = at(referrer, field)
-      if (source === undefined || at(source, 'optional') === true) continue
-      yield [kind, at(source, 'claimName') ?? at(source, 'secretName') ?? at(source, 'name')]
+      const source = valueAtPath(referrer, field)
+      if (source === undefined || valueAtPath(source, 'optional') === true) continue
+      yield [
+        kind,
+        valueAtPath(source, 'claimName') ?? valueAtPath(source, 'secretName') ?? valueAtPath(source, 'name'),
+      ]
     }
   }
 }

@@ -1,7 +1,7 @@
 /** Replaces the pods that would keep running the broken version after a rollback. */
 
 import * as z from 'zod'
-import { at, containersOf } from '../../config/manifest/object-checks.ts'
+import { containersOf, valueAtPath } from '../../config/manifest/object-checks.ts'
 import { fullImageName } from '../../core/status/apps/images.ts'
 import type { Clock } from '../../host/base/clock.ts'
 import {
@@ -77,7 +77,9 @@ export async function restartIfUsing(
 ): Promise<boolean> {
   const path = pathOf('/apis/apps/v1', `${workload.kind.toLowerCase()}s`, workload)
   const containers = containersOf(await readObject(api, path, z.unknown()))
-  if (!containers.some((container) => images.includes(fullImageName(String(at(container, 'image')))))) {
+  if (
+    !containers.some((container) => images.includes(fullImageName(String(valueAtPath(container, 'image')))))
+  ) {
     return false
   }
 

@@ -10,7 +10,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { gunzip } from 'node:zlib'
-import { at, containersOf } from '../../config/manifest/object-checks.ts'
+import { containersOf, valueAtPath } from '../../config/manifest/object-checks.ts'
 import { manifestObjects } from '../../config.ts'
 import { SETTINGS } from '../../core/base/setting-keys.ts'
 import { BOOTSTRAP_FLAGS } from '../../core/kubernetes/bootstrap-flags.ts'
@@ -159,10 +159,10 @@ export async function imageWarnings(
 
     const referencedImages = new Set<string>()
     for await (const object of manifestObjects(await promisify(gunzip)(Buffer.from(packed, 'base64')))) {
-      if (at(object, 'kind') === 'HelmChart') {
+      if (valueAtPath(object, 'kind') === 'HelmChart') {
         warnings.push(`The images of the Helm chart in ${name} cannot be checked before the restore.`)
       }
-      for (const image of containersOf(object).map((container) => at(container, 'image'))) {
+      for (const image of containersOf(object).map((container) => valueAtPath(container, 'image'))) {
         if (typeof image === 'string') referencedImages.add(fullImageName(image))
       }
     }

@@ -3,7 +3,12 @@
  * leave other machines unable to unlock their disks.
  */
 
-import { EXPOSURE_HINT, encryptionOf, exposureIn, updateUnencryptedCopy } from '../../config.ts'
+import {
+  EXPOSURE_HINT,
+  imageExposureError,
+  readDiskEncryptionSetting,
+  updateUnencryptedCopy,
+} from '../../config.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
@@ -27,7 +32,8 @@ export function diskEncryptionFeature(context: FeatureContext): Feature {
   // Skip the management of LUKS key slots if the disk is not encrypted, or if the machine has booted the recovery OS,
   // which does not keep its files across reboots.
   if (!isEncrypted('/') || fallbackBoot?.code === 'boot.recovery') {
-    const problems = !isEncrypted('/') && encryptionOf('/') !== null ? [NOT_ENCRYPTED_PROBLEM] : []
+    const problems =
+      !isEncrypted('/') && readDiskEncryptionSetting('/') !== null ? [NOT_ENCRYPTED_PROBLEM] : []
     return {
       veto: async ({ kind }, signal) =>
         kind === 'reboot' && isEncrypted('/') ? rebootVeto(encryptedDiskPaths('/'), signal) : null,
@@ -42,7 +48,7 @@ export function diskEncryptionFeature(context: FeatureContext): Feature {
     ...context,
     paths: encryptedDiskPaths('/'),
     plan: driver.plan,
-    tang: () => encryptionOf('/')?.tang ?? null,
+    tang: () => readDiskEncryptionSetting('/')?.tang ?? null,
   })
 
   // Periodically copy the network settings from the encrypted /oem to unencrypted storage. At boot, the machine needs
@@ -80,6 +86,6 @@ export function diskEncryptionFeature(context: FeatureContext): Feature {
 
 /** Throws a SlotError if an OS image would store a private file outside the encrypted partition. */
 function checkImage(system: string): void {
-  const exposure = isEncrypted('/') ? exposureIn(system) : null
+  const exposure = isEncrypted('/') ? imageExposureError(system) : null
   if (exposure !== null) throw new SlotError('MUSTER_E_SLOT_IMAGE', exposure, EXPOSURE_HINT)
 }

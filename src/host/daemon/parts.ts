@@ -2,10 +2,10 @@
 
 import { join } from 'node:path'
 import {
-  carriedError,
-  keepCarried,
+  commitEmbeddedSettings,
+  embeddedNetworkError,
   originOptionsOf,
-  undoCarried,
+  revertEmbeddedSettings,
   updateUnencryptedCopy,
 } from '../../config.ts'
 import { levelOf } from '../../core/base/levels.ts'
@@ -314,13 +314,13 @@ function carriedFileHooks({ config, core, features }: DaemonContext): CarriedCon
     // An image that lacks a configured file must fall back, because it might be unable to pull its successor.
     check: () =>
       config.optionalFiles.unusableFilesProblem()?.message ??
-      carriedError(
+      embeddedNetworkError(
         '/',
         core.driver.status().nodes.filter(({ role, path }) => role !== 'pending' && path !== 'self'),
       ),
-    keep: () => keepCarried('/'),
+    keep: () => commitEmbeddedSettings('/'),
     undo: () => {
-      undoCarried('/')
+      revertEmbeddedSettings('/')
       updateUnencryptedCopy('/')
     },
   }

@@ -2,7 +2,7 @@
 
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { machineOutline, settingsAsFiles } from '../../config.ts'
+import { readMachineOutline, settingsAsFiles } from '../../config.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import { isKubernetes } from '../../core/base/settings.ts'
 import { isServer } from '../../core/plan/plan.ts'
@@ -142,7 +142,7 @@ function createDiagnosticHandlers(context: DaemonContext, parts: Parts): PeerCal
   return [
     handleCall(LOGS_CALL, (query, signal) => journal.read(query, signal)),
     ...healthHandlers,
-    handleCall(MACHINE_FILE_CALL, () => machineOutline('/')),
+    handleCall(MACHINE_FILE_CALL, () => readMachineOutline('/')),
     handleCall(COMMAND_OUTPUT_CALL, async () => {
       const redactor = new Redactor(await secrets())
       const directory = guardedCommandDirectory(config.stateDirectory)

@@ -3,13 +3,13 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { applyCloudConfig } from '../../../src/config/machine/at-boot.ts'
 import {
-  carriedError,
-  exposureIn,
-  keepCarried,
-  trailerOf,
-  undoCarried,
+  buildSettingsTrailer,
+  commitEmbeddedSettings,
+  embeddedNetworkError,
+  imageExposureError,
+  revertEmbeddedSettings,
 } from '../../../src/config/machine/embedded-settings.ts'
-import { cloudInitOf } from '../../../src/config/machine/per-machine-config.ts'
+import { buildCloudInitConfig } from '../../../src/config/machine/per-machine-config.ts'
 import { type Files, TOKEN, testFiles } from '../config-files.ts'
 import { BOND_AND_WIFI, HEAD, SSH_KEY, THREE_MACHINES } from './examples.ts'
 
@@ -228,12 +228,14 @@ describe('the cloud-init configuration that muster generates at boot', () => {
   it('gives the UID of a shared home to only one account, and prefers the account with the home’s name', () => {
     const ids = { system: new Map(), homes: new Map([['/home/anna', 1_000]]) }
     const users = [{ name: 'bob', homedir: '/home/anna' }, { name: 'anna' }]
-    expect(cloudInitOf({ users }, ids)).toMatchObject({ users: [{ uid: 1_001 }, { uid: 1_000 }] })
+    expect(buildCloudInitConfig({ users }, ids)).toMatchObject({ users: [{ uid: 1_001 }, { uid: 1_000 }] })
   })
 
   it('does not give an account the spare UID that its home has after an interrupted boot', () => {
     const ids = { system: new Map([['till', 1_000]]), homes: new Map([['/home/anna', 70_000]]) }
-    expect(cloudInitOf({ users: [{ name: 'anna' }] }, ids)).toMatchObject({ users: [{ uid: 1_001 }] })
+    expect(buildCloudInitConfig({ users: [{ name: 'anna' }] }, ids)).toMatchObject({
+      users: [{ uid: 1_001 }],
+    })
   })
 
   it('gives each account the UID of its existing home directory, and gives a new account an unused UID', () => {
@@ -241,7 +243,9 @@ describe('the cloud-init configuration that muster generates at boot', () => {
       system: new Map([['root', 0]]),
       homes: new Map(Object.entries({ '/home/anna': 1_000, '/home/bob': 1_001 })),
     }
-    expect(cloudInitOf({ users: [{ name: 'carl' }, { name: 'bob' }, { name: 'root' }] }, ids)).toMatchObject({
+    expect(
+      buildCloudInitConfig({ users: [{ name: 'carl' }, { name: 'bob' }, { name: 'root' }] }, ids),
+    ).toMatchObject({
       users: [{ uid: 1_002 }, { uid: 1_001 }, { uid: undefined }],
     })
   })
@@ -295,7 +299,7 @@ describe('cloud-config settings embedded in an OS upgrade image', () => {
     files.write(`run/cos/${slot}_mode`, '1')
     files.write(
       'run/initramfs/cos-state/cOS/active.img',
-      Buffer.concat([Buffer.alloc(4096, build), ...(keys === null ? [] : [trailerOf(keys)])]),
+      Buffer.concat([Buffer.alloc(4096, build), ...(keys === null ? [] : [buildSettingsTrailer(keys)])]),
     )
     expect(boot(textOf(OEM))).toEqual([])
     return written(CLOUD_INIT).users.map(({ name }: { name: string }) => name)
@@ -331,9 +335,9 @@ describe('cloud-config settings embedded in an OS upgrade image', () => {
   ])('%s an upgrade of a machine with an encrypted disk if %s', (_result, _condition, keys, exposure) => {
     files.write(
       'system.img',
-      Buffer.concat([Buffer.alloc(4096), ...(keys === null ? [] : [trailerOf(keys)])]),
+      Buffer.concat([Buffer.alloc(4096), ...(keys === null ? [] : [buildSettingsTrailer(keys)])]),
     )
-    expect(exposureIn(files.path('system.img'))).toEqual(exposure)
+    expect(imageExposureError(files.path('system.img'))).toEqual(exposure)
   })
 
   it('clear the machine’s list of user accounts if the embedded settings are empty (`{}`)', () => {
@@ -342,29 +346,29 @@ describe('cloud-config settings embedded in an OS upgrade image', () => {
 
   it('are merged into the machine’s cloud-config, and survive a later upgrade whose image embeds no settings', () => {
     bootSystem(1, CARL)
-    keepCarried(files.directory)
+    commitEmbeddedSettings(files.directory)
     expect(written(OEM)).toEqual({ muster: { token: TOKEN, address: '192.0.2.10' }, ...CARL })
     expect(statSync(files.path(OEM)).mode & 0o777).toBe(0o600)
     expect(bootSystem(2, null)).toEqual(['carl'])
-    undoCarried(files.directory)
+    revertEmbeddedSettings(files.directory)
     expect(bootSystem(2, null, 'passive')).toEqual(['carl'])
   })
 
   it('are overridden by a later edit of the machine’s cloud-config, until the next upgrade with embedded settings', () => {
     bootSystem(1, CARL)
-    keepCarried(files.directory)
+    commitEmbeddedSettings(files.directory)
     files.write(OEM, textOf(OEM).replace('carl', 'dora'))
-    keepCarried(files.directory)
+    commitEmbeddedSettings(files.directory)
     expect(bootSystem(1, CARL)).toEqual(['dora'])
     expect(bootSystem(2, CARL)).toEqual(['carl'])
   })
 
   it('are undone by an OS rollback, even if a power cut interrupted saving the settings', () => {
     bootSystem(1, CARL)
-    keepCarried(files.directory)
+    commitEmbeddedSettings(files.directory)
     files.write('oem/carried.json', JSON.stringify({ ...written('oem/carried.json'), isWritten: false }))
-    keepCarried(files.directory)
-    undoCarried(files.directory)
+    commitEmbeddedSettings(files.directory)
+    revertEmbeddedSettings(files.directory)
     expect(parse(textOf(OEM))).toEqual(parse(THREE_MACHINES))
     expect(bootSystem(1, CARL)).toEqual(['carl'])
   })
@@ -372,13 +376,13 @@ describe('cloud-config settings embedded in an OS upgrade image', () => {
   it('are not merged into the machine’s own cloud-config file if that file is invalid YAML', () => {
     bootSystem(1, CARL)
     files.write(OEM, `${HEAD}[`)
-    expect(() => keepCarried(files.directory)).toThrow('not valid YAML')
+    expect(() => commitEmbeddedSettings(files.directory)).toThrow('not valid YAML')
     expect(textOf(OEM)).toBe(`${HEAD}[`)
   })
 
   it('fail the trial boot if they change the network configuration and the machine then reaches no other member', () => {
     const error = (...peersAlive: boolean[]) =>
-      carriedError(
+      embeddedNetworkError(
         files.directory,
         peersAlive.map((alive) => ({ alive })),
       )

@@ -1,18 +1,18 @@
 import { expect, it } from 'vitest'
-import { changesBetween, outlineOf } from '../../../src/config/machine/outline.ts'
+import { describeOutlineChanges, summarizeMachineConfig } from '../../../src/config/machine/outline.ts'
 import { SSH_KEY } from './examples.ts'
 
 it('the summary of cloud-config changes in an upgrade hides passwords and ignores key order', () => {
-  const before = outlineOf({
+  const before = summarizeMachineConfig({
     users: [{ name: 'anna', passwd: 's3cret', ssh_authorized_keys: [SSH_KEY] }],
     ntp: { pools: [], servers: [] },
   })
-  const after = outlineOf({
+  const after = summarizeMachineConfig({
     users: [{ name: 'anna', passwd: 'other' }],
     ntp: { servers: [], pools: [] },
     write_files: [{ path: '/etc/a', content: Buffer.from('s3cret') }],
   })
-  expect(changesBetween(before, after)).toEqual([
+  expect(describeOutlineChanges(before, after)).toEqual([
     'takes out the SSH key …dGFsbDEy anna@laptop of anna',
     'changes the account anna',
     'adds the file /etc/a',

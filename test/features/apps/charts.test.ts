@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import { packTar } from 'modern-tar'
 import { beforeEach, describe, expect, it, vi } from 'vitest'
-import { takeManifests } from '../../../src/config/image/disk-manifests.ts'
+import { extractManifests } from '../../../src/config/image/disk-manifests.ts'
 import { chartManifest } from '../../../src/config/manifest/chart-manifest.ts'
-import { readManifest, valuesOf } from '../../../src/config/manifest/read-manifest.ts'
+import { parseManifestValues, readManifest } from '../../../src/config/manifest/read-manifest.ts'
 import { CHART_ROUTES } from '../../../src/features/apps/api.ts'
 import type { ReleaseReport } from '../../../src/features/apps/app-report.ts'
 import { noKubernetesApiError } from '../../../src/features/apps/apps.ts'
@@ -87,7 +87,7 @@ describe('on a computer without Helm,', () => {
     await apply(file('till.tgz', ARCHIVE), '--timeout', '30m')
     const { text = '' } = lab().daemon.receivedManifests[0] ?? {}
     expect(text).toContain(btoa('password: old'))
-    expect(valuesOf(text)[1]).toHaveProperty('spec.timeout', '1800000ms')
+    expect(parseManifestValues(text)[1]).toHaveProperty('spec.timeout', '1800000ms')
   })
 
   it('`muster config add distribution.manifests` refuses a chart that would move a Helm release to another namespace', async () => {
@@ -273,7 +273,7 @@ describe('a Helm chart in a cloud-config', () => {
   it('is embedded in a built disk image as one manifest that contains the chart and its values', () => {
     file('till-1.5.0.tgz', ARCHIVE)
     const entry = '{file: till-1.5.0.tgz, values: "a: 1"}'
-    const { files, text } = takeManifests(configText(entry), read(config(entry)).manifests)
+    const { files, text } = extractManifests(configText(entry), read(config(entry)).manifests)
     expect([...files]).toEqual([
       ['manifests/till.manifest', chartManifest('till', 'default', { source: ARCHIVE, values: ['a: 1'] })],
     ])
@@ -282,7 +282,7 @@ describe('a Helm chart in a cloud-config', () => {
 
   it('produces a manifest with a fixed checksum, so that different muster releases generate the same manifest', () => {
     const [manifest] = read(config('{chart: till, repo: "https://charts.example", version: 1.5.0}')).manifests
-    expect(valuesOf(manifest?.text ?? '')[1]).toMatchObject({
+    expect(parseManifestValues(manifest?.text ?? '')[1]).toMatchObject({
       spec: { chart: 'till', version: '1.5.0', failurePolicy: 'retry' },
     })
     expect(manifest?.sha256).toMatchInlineSnapshot(

@@ -4,7 +4,7 @@ import { readFileSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { chartOfManifest } from '../../../src/config/manifest/chart-manifest.ts'
-import { valuesOf } from '../../../src/config/manifest/read-manifest.ts'
+import { parseManifestValues } from '../../../src/config/manifest/read-manifest.ts'
 import { readConfig } from '../../../src/config.ts'
 import { CHART_ROUTES } from '../../../src/features/apps/api.ts'
 import type { ReleaseReport } from '../../../src/features/apps/app-report.ts'
@@ -101,14 +101,19 @@ function encryptedFiles(): void {
   ])('`app apply` decrypts a Secret in %s, and does not print it', async ([, content]) => {
     const result = await apply([file('secret.yaml', content())])
     expect(result).toEqual({ code: 0, stdout: 'till is applied: 1 object\n', stderr: WAITING })
-    expect(valuesOf(sent())).toEqual([OBJECT])
+    expect(parseManifestValues(sent())).toEqual([OBJECT])
   })
 
   it('`app apply -` decrypts concatenated files, and warns about a decrypted ConfigMap', async () => {
     const plain = MAP.replace('menu', 'drinks').replace('lentil', 'tea')
     const stdin = [encrypt('a.yaml', `${SECRET}---\n${MAP}`, ONLY_DATA), plain, encrypt('b.yaml', SECRET)]
     const { stderr } = await apply(['-'], { stdin: stdin.join('---\n') })
-    expect(valuesOf(sent())).toEqual([OBJECT, ...valuesOf(MAP), ...valuesOf(plain), OBJECT])
+    expect(parseManifestValues(sent())).toEqual([
+      OBJECT,
+      ...parseManifestValues(MAP),
+      ...parseManifestValues(plain),
+      OBJECT,
+    ])
     expect(stderr).toContain('has decrypted values in ConfigMap menu, which read-only keys can read')
   })
 
@@ -116,7 +121,7 @@ function encryptedFiles(): void {
     file('app/.sops.yaml', `creation_rules: [{age: ${recipient}}]`)
     file('app/secret.yaml', encrypt('a.yaml', SECRET, ONLY_DATA))
     await apply([path('app')])
-    expect(valuesOf(sent())).toEqual([OBJECT])
+    expect(parseManifestValues(sent())).toEqual([OBJECT])
   })
 
   it('`app apply` decrypts a kustomization’s resources, and the dotenv and INI files of its secretGenerator', async () => {
@@ -129,7 +134,7 @@ function encryptedFiles(): void {
     )
     expect(await apply([path('app')])).toMatchObject({ code: 0, stderr: WAITING })
     const data = { PASSWORD: btoa(PASSWORD), EMPTY: '', 'db.ini': btoa(`[db]\npassword = ${PASSWORD}\n`) }
-    expect(valuesOf(sent())).toEqual([
+    expect(parseManifestValues(sent())).toEqual([
       { ...OBJECT, metadata: { name: 'db', namespace: 'shop' } },
       expect.objectContaining({ data }),
     ])
@@ -203,7 +208,7 @@ function encryptedFiles(): void {
     expect(preview.stdout + preview.stderr).not.toContain(PASSWORD)
     expect(preview.stderr).toContain('read-only keys can read the cluster’s settings')
     await muster(['config', 'apply', settings, '--yes'])
-    expect(valuesOf(sent())).toEqual([OBJECT])
+    expect(parseManifestValues(sent())).toEqual([OBJECT])
   })
 
   it('`config apply` does not quote a decrypted value that is invalid', async () => {

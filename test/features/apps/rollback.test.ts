@@ -2,7 +2,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
-import { valuesOf } from '../../../src/config/manifest/read-manifest.ts'
+import { parseManifestValues } from '../../../src/config/manifest/read-manifest.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { LEADER_TIMEOUT_ANSWER, yes } from '../../../src/core/plan/commands.ts'
 import { HISTORY_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
@@ -146,7 +146,7 @@ it('`muster app apply` keeps the labels and annotations of a Namespace that the 
   const file = join(testDirectory(), 'till.yaml')
   writeFileSync(file, manifestOf('new'))
   expect((await app('apply', file)).code).toBe(0)
-  expect(valuesOf(lab().daemon.receivedManifests[0]?.text ?? '')[0]).toEqual(namespace)
+  expect(parseManifestValues(lab().daemon.receivedManifests[0]?.text ?? '')[0]).toEqual(namespace)
   expect((await app('apply', file, '--dry-run')).stdout).toContain('is unchanged')
 })
 

@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Context } from '../../../src/cli/framework/context.ts'
-import { valuesOf } from '../../../src/config/manifest/read-manifest.ts'
+import { parseManifestValues } from '../../../src/config/manifest/read-manifest.ts'
 import { appSourceOf, type SourceOptions } from '../../../src/features/apps/cli/app-source.ts'
 import { loadManifest } from '../../../src/features/apps/cli/manifest-source.ts'
 import { parseNamespaceName, setManifestNamespace } from '../../../src/features/apps/cli/namespace.ts'
@@ -39,7 +39,7 @@ describe('a folder passed to `app apply`', () => {
 
   it('becomes one app that consists of the manifests that `kubectl apply -f` would read there', async () => {
     const { fileName, text, notes } = await read(FILES)
-    expect(valuesOf(text)).toEqual(['a', 'b', 'c'].map((name) => JSON.parse(json(name))))
+    expect(parseManifestValues(text)).toEqual(['a', 'b', 'c'].map((name) => JSON.parse(json(name))))
     expect([fileName, notes]).toEqual(['shop', [expect.stringContaining('--recursive')]])
   })
 
@@ -143,7 +143,9 @@ describe('app apply --namespace', () => {
     ['a List of two objects', `apiVersion: v1\nkind: List\nitems:\n- ${json('a')}\n- ${json('a')}`],
   ] as const)('sets metadata.namespace, and changes no other field, in a manifest with %s', ([, text]) => {
     const expected = { apiVersion: 'v1', kind: 'ConfigMap', metadata: { name: 'a', namespace: 'no' } }
-    expect(valuesOf(setManifestNamespace(text, 'no').text)).toEqual(valuesOf(text).map(() => expected))
+    expect(parseManifestValues(setManifestNamespace(text, 'no').text)).toEqual(
+      parseManifestValues(text).map(() => expected),
+    )
   })
 
   it('leaves octal numbers and comments in a YAML manifest unchanged, and keeps a JSON manifest valid JSON', () => {

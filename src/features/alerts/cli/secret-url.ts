@@ -3,7 +3,7 @@ import type { Command } from 'commander'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { promptUser } from '../../../cli/terminal/confirm.ts'
-import { bareValue, secretOf } from '../../../config/reading/pasted-text.ts'
+import { extractSecret, stripAssignmentAndQuotes } from '../../../config/reading/pasted-text.ts'
 import { readSecretFile } from '../../sealed-settings/cli/secret-file.ts'
 
 const URL_SOURCES = {
@@ -45,7 +45,8 @@ export async function readSecretUrl(
   file: string | undefined,
   context: Context,
 ): Promise<string> {
-  if (file !== undefined) return bareValue(await readSecretLine(file, `the ${name}’s URL`, context))
+  if (file !== undefined)
+    return stripAssignmentAndQuotes(await readSecretLine(file, `the ${name}’s URL`, context))
 
   const { variable } = URL_SOURCES[name]
   const url = context.io.env[variable]?.trim()
@@ -60,9 +61,9 @@ export async function readSecretUrl(
 /** Reads a secret from a file that must contain a single line. `description` names the secret in error messages. */
 export async function readSecretLine(file: string, description: string, context: Context): Promise<string> {
   const { label, text, wasEncrypted } = await readSecretFile(file, description, context)
-  const line = secretOf(text)
+  const line = extractSecret(text)
   if (line === null)
     throw new UsageError(`${label} has several lines`, `keep only ${description} in the file`)
   // SOPS encrypts values that have a name, such as `key: …`.
-  return wasEncrypted && /^[\w-]+(: |=[^=])/.test(line) ? bareValue(line) : line
+  return wasEncrypted && /^[\w-]+(: |=[^=])/.test(line) ? stripAssignmentAndQuotes(line) : line
 }

@@ -10,10 +10,10 @@ import { UsageError } from '../../../cli/framework/errors.ts'
 import { EVENT_FORMATS, SIGNING_KEY_LENGTH_MIN, webhookError } from '../../../config/local/event-keys.ts'
 import {
   type EventFormat,
-  endpointAt,
-  formatAt,
+  inferWebhookFormat,
   isNtfyTopicMissing,
-  unsupportedAt,
+  unsupportedServiceHint,
+  webhookEndpoint,
 } from '../../../config/local/events.ts'
 import { percentDecoded } from '../../../host/base/percent-decoded.ts'
 import { changeSetting, settingChangeHelp } from '../../sealed-settings/cli/change.ts'
@@ -93,7 +93,7 @@ export const readWebhook = async (input: WebhookInput, context: Context): Promis
 /** Moves the user name and password of an ntfy URL into `?auth=`, which is the Authorization header in base64url. */
 function withNtfyAuth(pastedUrl: string, format: EventFormat | undefined): string {
   const url = URL.parse(pastedUrl)
-  if (url === null || url.password === '' || (format ?? formatAt(pastedUrl, false)) !== 'ntfy')
+  if (url === null || url.password === '' || (format ?? inferWebhookFormat(pastedUrl, false)) !== 'ntfy')
     return pastedUrl
 
   const login = Buffer.from(`${percentDecoded(url.username)}:${percentDecoded(url.password)}`)
@@ -121,7 +121,7 @@ async function buildWebhookSetting(
     input.keyFile === undefined
       ? context.io.env.MUSTER_WEBHOOK_KEY?.trim() || null
       : await readSecretLine(input.keyFile, 'the webhook’s key', context)
-  const format = input.format ?? formatAt(url, key !== null)
+  const format = input.format ?? inferWebhookFormat(url, key !== null)
   if (isNtfyTopicMissing(url, format)) {
     throw new UsageError(
       'the webhook’s URL has no ntfy topic after the host name',
@@ -129,7 +129,7 @@ async function buildWebhookSetting(
     )
   }
 
-  const unsupportedReason = unsupportedAt(url)
+  const unsupportedReason = unsupportedServiceHint(url)
   if (key === null && format === 'json') {
     throw new UsageError(
       'a webhook in the format json needs a key that signs the events',
@@ -145,5 +145,5 @@ async function buildWebhookSetting(
   }
 
   if (unsupportedReason !== null) context.printNote(`warning: ${unsupportedReason}`)
-  return { url: endpointAt(url, format), key, format }
+  return { url: webhookEndpoint(url, format), key, format }
 }

@@ -1,7 +1,7 @@
 /** Derives an app name from a file name. The version is ignored, so shop-1.5.yaml updates the app of shop-1.4.yaml. */
 
 import { UsageError } from '../../../cli/framework/errors.ts'
-import { manifestName } from '../../../config/cluster/manifests.ts'
+import { normalizeManifestName } from '../../../config/cluster/manifests.ts'
 import { omissionInOldReason } from '../../../core/old-formats/legacy-text.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { type AppObject, type AppReport, formatAppObject } from '../app-report.ts'
@@ -17,14 +17,14 @@ export function appNameOf(
   installedNames: readonly string[],
 ): string {
   if (providedName !== undefined) {
-    if (providedName !== '' && manifestName(providedName) === providedName) return providedName
+    if (providedName !== '' && normalizeManifestName(providedName) === providedName) return providedName
     throw new UsageError(
       `an app cannot be named ${JSON.stringify(providedName)}`,
-      `use up to 40 lowercase letters, digits and dashes, such as ${manifestName(providedName) || 'shop'}`,
+      `use up to 40 lowercase letters, digits and dashes, such as ${normalizeManifestName(providedName) || 'shop'}`,
     )
   }
 
-  const fullName = manifestName(fileName ?? '')
+  const fullName = normalizeManifestName(fileName ?? '')
   // Require --name if the file name makes no sense as an app name, as with /dev/stdin or /dev/fd/63 from `<(…)`.
   if (/^(\d*|stdin)$/.test(fullName)) {
     throw new UsageError('the app needs a name', 'add --name, such as --name shop')
@@ -32,7 +32,7 @@ export function appNameOf(
   if (installedNames.includes(fullName)) return fullName
 
   const withoutVersion = (fileName ?? '').replace(/\.(ya?ml|json)$/i, '').replace(VERSION_SUFFIX, '')
-  const stem = manifestName(withoutVersion) || fullName
+  const stem = normalizeManifestName(withoutVersion) || fullName
   if (installedNames.includes(stem)) return stem
 
   // If exactly one installed app has this name plus a version suffix (shop-1-4 for shop), update that app. Apps that

@@ -5,7 +5,7 @@ import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { retryIfOutdated } from '../../../cli/framework/outdated.ts'
-import { manifestName } from '../../../config/cluster/manifests.ts'
+import { normalizeManifestName } from '../../../config/cluster/manifests.ts'
 import { appNameOf } from './app-name.ts'
 import { withAppOptions } from './app-options.ts'
 import { appSourceOf, type SourceOptions } from './app-source.ts'
@@ -106,7 +106,7 @@ async function apply(args: readonly string[], options: ApplyOptions, context: Co
             options.name,
             apps.map((app) => app.name),
           )
-        : appNameOf(null, options.name ?? manifestName(source.name), [])
+        : appNameOf(null, options.name ?? normalizeManifestName(source.name), [])
     await deploy({ name, source, apps, isNameDerived: options.name === undefined }, options, context)
   })
 }

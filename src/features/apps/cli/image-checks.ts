@@ -1,7 +1,7 @@
 /** Checks, container by container, that the pods of a manifest can start from the archives passed with `--image`. */
 import { UsageError } from '../../../cli/framework/errors.ts'
-import { at, containersOf } from '../../../config/manifest/object-checks.ts'
-import { valuesOf } from '../../../config/manifest/read-manifest.ts'
+import { containersOf, valueAtPath } from '../../../config/manifest/object-checks.ts'
+import { parseManifestValues } from '../../../config/manifest/read-manifest.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { fullImageName } from '../../../core/status/apps/images.ts'
 import type { OpenedArchive } from './image-archive.ts'
@@ -62,11 +62,11 @@ export function checkImages(
 }
 
 function containersIn(manifest: string): Container[] {
-  return valuesOf(manifest).flatMap((object) =>
+  return parseManifestValues(manifest).flatMap((object) =>
     containersOf(object).map((container) => ({
-      label: `the container ${at(container, 'name')} of ${at(object, 'kind')} ${at(object, 'metadata', 'name')}`,
-      image: fullImageName(String(at(container, 'image'))),
-      policy: at(container, 'imagePullPolicy') || null,
+      label: `the container ${valueAtPath(container, 'name')} of ${valueAtPath(object, 'kind')} ${valueAtPath(object, 'metadata', 'name')}`,
+      image: fullImageName(String(valueAtPath(container, 'image'))),
+      policy: valueAtPath(container, 'imagePullPolicy') || null,
     })),
   )
 }

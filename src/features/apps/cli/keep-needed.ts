@@ -1,6 +1,6 @@
 /** Prevents a change from deleting objects that its own result needs. */
 import { CliError } from '../../../cli/framework/errors.ts'
-import { at } from '../../../config/manifest/object-checks.ts'
+import { valueAtPath } from '../../../config/manifest/object-checks.ts'
 import type { AppObject } from '../app-report.ts'
 import { type DefinedObject, explainNeededObjects, neededObjects } from '../needed-objects.ts'
 import { objectKey, withoutObjects } from '../object-identity.ts'
@@ -64,7 +64,7 @@ const unknownLabelsWarning = (app: string, namespaces: readonly AppObject[]): st
 function namespaceManifest({ name }: AppObject, definition: unknown): string {
   const fields = [`name: ${JSON.stringify(name)}`]
   for (const key of ['labels', 'annotations']) {
-    const value = at(definition, 'metadata', key)
+    const value = valueAtPath(definition, 'metadata', key)
     if (value != null) fields.push(`${key}: ${JSON.stringify(value)}`)
   }
   return `# Kept by muster, because the app has objects in it.\napiVersion: v1\nkind: Namespace\nmetadata: {${fields.join(', ')}}\n`

@@ -6,7 +6,7 @@ import { downloaderEnvironment } from '../../../cli/config/release-downloads.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { yamlDocuments } from '../../../config/manifest/kubernetes-yaml.ts'
-import { at } from '../../../config/manifest/object-checks.ts'
+import { valueAtPath } from '../../../config/manifest/object-checks.ts'
 import { type DecryptOptions, encryptedWith } from '../../../config/reading/sops.ts'
 import { readConfig } from '../../../config.ts'
 import { otherEncryption } from '../../../host/base/files/encrypted-file.ts'
@@ -82,8 +82,8 @@ async function refuseEncryptedFiles(folder: string, error: string): Promise<void
 function decryptedObject(text: string, folder: string, env: Context['io']['env']): UserFile {
   const [document] = yamlDocuments(text)
   const object = document !== undefined && 'value' in document ? document.value : null
-  const label = `${at(object, 'kind')} ${at(object, 'metadata', 'name')} of ${folder}`
-  const isGenerated = at(object, 'kind') === 'Secret' && at(object, 'sops') === undefined
+  const label = `${valueAtPath(object, 'kind')} ${valueAtPath(object, 'metadata', 'name')} of ${folder}`
+  const isGenerated = valueAtPath(object, 'kind') === 'Secret' && valueAtPath(object, 'sops') === undefined
   if (!isGenerated || !isRecord(object) || !isRecord(object.data)) {
     return decryptedFile(label, Buffer.from(text), { env, isRewritten: true })
   }

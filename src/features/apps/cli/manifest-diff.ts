@@ -4,7 +4,7 @@
  */
 import { diffArrays } from 'diff'
 import microdiff from 'microdiff'
-import { valuesOf } from '../../../config/manifest/read-manifest.ts'
+import { parseManifestValues } from '../../../config/manifest/read-manifest.ts'
 import { REDACTED, redactSecrets } from '../../../core/base/redact.ts'
 import { isRecord } from '../../../host/base/files/json.ts'
 import { formatAppObject } from '../app-report.ts'
@@ -40,7 +40,7 @@ export function discardedValuesLines(
   hidden: HiddenValues,
   showsValues: boolean,
 ): string[] {
-  const changes = changedFields(deployed.flatMap(valuesOf), desired.flatMap(valuesOf))
+  const changes = changedFields(deployed.flatMap(parseManifestValues), desired.flatMap(parseManifestValues))
   // Helm merges maps, so an empty one sets no value.
   const lostValues = changes.filter(({ from }) => from !== undefined && !isRecord(from))
   if (lostValues.length === 0) return []

@@ -3,15 +3,15 @@
 import { basename, resolve } from 'node:path'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
-import { readableByK3s } from '../../../config/manifest/kubernetes-yaml.ts'
+import { rewriteForK3s } from '../../../config/manifest/kubernetes-yaml.ts'
 import type { ManifestObject } from '../../../config/manifest/read-manifest.ts'
 import {
-  exposureWarnings,
+  identifyManifestObject,
   MANIFEST_BYTES_MAX,
   MANIFEST_TOO_LARGE,
-  objectOf,
+  parseManifestValues,
   readManifest,
-  valuesOf,
+  secretExposureWarnings,
 } from '../../../config/manifest/read-manifest.ts'
 import { decodeYaml } from '../../../host/base/files/text-encoding.ts'
 import { type AppObject, apiGroupOf } from '../app-report.ts'
@@ -57,9 +57,12 @@ export async function loadManifest(
     if ('isInFolder' in part && !/^[ \t]*(?!---)[^#\s]/m.test(text ?? 'binary')) continue
 
     const isReadable = text !== null && bytes.length <= MANIFEST_BYTES_MAX
-    const parsed = readManifest(isReadable ? Buffer.from(readableByK3s(text)) : bytes, label)
+    const parsed = readManifest(isReadable ? Buffer.from(rewriteForK3s(text)) : bytes, label)
     if (parsed.kind === 'error') throw new UsageError(parsed.message, parsed.hint)
-    for (const { message, hint } of [...parsed.warnings, ...exposureWarnings(parsed.text, secrets, label)]) {
+    for (const { message, hint } of [
+      ...parsed.warnings,
+      ...secretExposureWarnings(parsed.text, secrets, label),
+    ]) {
       context.printNote(`warning: ${message} (${hint})`)
     }
 
@@ -110,7 +113,7 @@ export const appObjectOf = ({
 })
 
 export const definitionsIn = (text: string): DefinedObject[] =>
-  valuesOf(text).flatMap((value) => {
-    const object = objectOf(value)
+  parseManifestValues(text).flatMap((value) => {
+    const object = identifyManifestObject(value)
     return object === null ? [] : { ...appObjectOf(object), value }
   })

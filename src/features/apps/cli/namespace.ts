@@ -3,8 +3,12 @@
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import { insertNamespace } from '../../../config/manifest/kubernetes-yaml.ts'
-import { at } from '../../../config/manifest/object-checks.ts'
-import { type ManifestObject, objectOf, valuesOf } from '../../../config/manifest/read-manifest.ts'
+import { valueAtPath } from '../../../config/manifest/object-checks.ts'
+import {
+  identifyManifestObject,
+  type ManifestObject,
+  parseManifestValues,
+} from '../../../config/manifest/read-manifest.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { WORKLOAD_ROUTES } from '../api.ts'
 import {
@@ -52,20 +56,22 @@ export function setManifestNamespace(
   namespace: string,
   kinds: readonly ServedKind[] = [],
 ): { text: string; objects: ManifestObject[] } {
-  const clusterScopedKinds = valuesOf(text)
+  const clusterScopedKinds = parseManifestValues(text)
     .filter(
-      (value) => at(value, 'kind') === 'CustomResourceDefinition' && at(value, 'spec', 'scope') === 'Cluster',
+      (value) =>
+        valueAtPath(value, 'kind') === 'CustomResourceDefinition' &&
+        valueAtPath(value, 'spec', 'scope') === 'Cluster',
     )
-    .map((value) => `${at(value, 'spec', 'group')}/${at(value, 'spec', 'names', 'kind')}`)
+    .map((value) => `${valueAtPath(value, 'spec', 'group')}/${valueAtPath(value, 'spec', 'names', 'kind')}`)
 
   const isNamespaced = (value: unknown): boolean => {
-    const group = apiGroupOf(String(at(value, 'apiVersion')))
-    const kind = String(at(value, 'kind'))
+    const group = apiGroupOf(String(valueAtPath(value, 'apiVersion')))
+    const kind = String(valueAtPath(value, 'kind'))
     return hasNamespace(group, kind, kinds) && !clusterScopedKinds.includes(`${group}/${kind}`)
   }
 
   const namespacedText = insertNamespace(text, namespace, isNamespaced)
-  const objects = valuesOf(namespacedText).flatMap((value) => objectOf(value) ?? [])
+  const objects = parseManifestValues(namespacedText).flatMap((value) => identifyManifestObject(value) ?? [])
   const mismatch = objects.find((object) => isNamespaced(object) && object.namespace !== namespace)
   if (mismatch === undefined) return { text: namespacedText, objects }
   throw new UsageError(

@@ -7,7 +7,7 @@ import {
 } from '../../../cli/framework/cluster-command.ts'
 import { type Context, withJson, withSocket } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
-import { bucketUrlError, regionOf } from '../../../config/local/backup-keys.ts'
+import { bucketUrlError, defaultBucketRegion } from '../../../config/local/backup-keys.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { isTemporary, keyIdEnd, parseKeys } from '../../../host/base/s3/s3-keys.ts'
 import { changeSetting, type DesiredSetting, settingChangeHelp } from '../../sealed-settings/cli/change.ts'
@@ -107,7 +107,7 @@ export async function readBucket(
     )
   }
 
-  return { url: url.replace(/\/+$/, ''), region: region ?? regionOf(url), keys, source }
+  return { url: url.replace(/\/+$/, ''), region: region ?? defaultBucketRegion(url), keys, source }
 }
 
 export function desiredBucketSetting(bucket: SourcedBucket | null, options: TemporaryOption): DesiredSetting {

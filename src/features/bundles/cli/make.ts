@@ -7,7 +7,7 @@ import { EXIT, UsageError } from '../../../cli/framework/errors.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { RELEASE_ARCHITECTURES } from '../../../config/cluster/k3s.ts'
-import { inManual } from '../../../config/manual.ts'
+import { manualPath } from '../../../config/manual.ts'
 import { type NodeConfig, originOptionsOf, readConfig } from '../../../config.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import type { ReleaseArchitecture } from '../../../core/kubernetes/k3s-release.ts'
@@ -206,7 +206,7 @@ function partsToBundle(
     return { parts: allParts, remarks: [...configured.remarks, ...charts.remarks, ...muster.remarks] }
   throw new UsageError(
     'there is nothing to put into a bundle: the configuration lists no downloads, and --os was not specified',
-    `add --k3s, or set version, download and images in the distribution section; see ${inManual('config/offline.yaml')} for an example`,
+    `add --k3s, or set version, download and images in the distribution section; see ${manualPath('config/offline.yaml')} for an example`,
   )
 }
 

@@ -1,7 +1,7 @@
 /** Parses fleet.yaml, and reports each mistake with its line. */
 import * as z from 'zod'
 import { didYouMeanHint } from '../../../cli/framework/did-you-mean.ts'
-import { manifestName } from '../../../config/cluster/manifests.ts'
+import { normalizeManifestName } from '../../../config/cluster/manifests.ts'
 import { ConfigError, type ConfigIssue, REPORTED_KEYS_MAX } from '../../../config/config-error.ts'
 import { EVENT_FORMATS } from '../../../config/local/event-keys.ts'
 import { EXACT_VERSION } from '../../../config/manifest/chart-manifest.ts'
@@ -27,7 +27,7 @@ const duration = text
   .transform(durationMs)
   .pipe(z.number('must be a duration such as 90s, 5m or 1h').min(0).max(86_400_000, 'must be at most 24h'))
 const appName = text.refine(
-  (name) => manifestName(name) === name,
+  (name) => normalizeManifestName(name) === name,
   'is not a valid name: use up to 40 lowercase letters, digits and dashes',
 )
 const publicKey = text

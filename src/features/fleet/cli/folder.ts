@@ -10,8 +10,8 @@ import {
   readSignatures,
 } from '../../../cli/rollout/image-arguments.ts'
 import type { ClusterContexts } from '../../../cli/sites/contexts-file.ts'
-import { ConfigError, keyText } from '../../../config/config-error.ts'
-import { decrypting } from '../../../config/reading/decrypting.ts'
+import { ConfigError, formatKeyPath } from '../../../config/config-error.ts'
+import { withDecryption } from '../../../config/reading/decrypting.ts'
 import type { KeyPath } from '../../../config/reading/written-yaml.ts'
 import { type ClusterFiles, readClusterFiles } from '../../../config.ts'
 import { type NodeId, nodeId } from '../../../core/base/ids.ts'
@@ -57,7 +57,7 @@ export async function readFleetFolder(
   contexts: ClusterContexts,
   context: Context,
 ): Promise<FleetFolder> {
-  const file = decrypting(context.io.env, () => readFleetFile(fleetFileIn(path)))
+  const file = withDecryption(context.io.env, () => readFleetFile(fleetFileIn(path)))
   const reader = new FolderReader(file.result, file.secrets, context)
   const layout = buildLayout(reader, contexts)
   const unmatched = checkLayout(layout, reader, contexts)
@@ -92,7 +92,10 @@ async function loadFolder(layout: Layout, reader: FolderReader): Promise<FleetFo
   const { context } = reader
   const { env } = context.io
   const allSites = layout.waves.flatMap(({ sites }) => sites)
-  const settings = decrypting(env, () => new Map(allSites.map((site) => [site, loadSettings(site, reader)])))
+  const settings = withDecryption(
+    env,
+    () => new Map(allSites.map((site) => [site, loadSettings(site, reader)])),
+  )
   warnAboutSettings([...new Set(settings.result.values())], context)
 
   const secrets = [...reader.secrets, ...settings.secrets]
@@ -137,7 +140,7 @@ function loadSettings({ layers }: LayoutSite, reader: FolderReader): ClusterFile
     entry.settings.map((item, index) => {
       const path = written.itemPath([...layerPath, 'settings'], index)
       if (typeof item === 'string') return reader.resolvePath(path, item)
-      const name = `${document.file} (${keyText(path)})`
+      const name = `${document.file} (${formatKeyPath(path)})`
       inlinePaths.set(name, written.keysAt(path).join() === 'muster' ? [...path, 'muster'] : path)
       return name
     }),

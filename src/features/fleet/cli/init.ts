@@ -10,7 +10,7 @@ import { readContexts } from '../../../cli/sites/contexts-file.ts'
 import { existingContextsPath } from '../../../cli/sites/contexts-path.ts'
 import { clusterKeys } from '../../../config/cluster/cluster-keys.ts'
 import { chartOfManifest } from '../../../config/manifest/chart-manifest.ts'
-import { holdsSecrets } from '../../../config/reading/secrecy.ts'
+import { containsSecrets } from '../../../config/reading/secrecy.ts'
 import { readClusterFiles } from '../../../config.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { withDefaults } from '../../../core/base/setting-keys.ts'
@@ -130,7 +130,7 @@ async function snapshotSite(name: string, files: FolderFiles, context: Context):
 
   const { distribution, ...otherSettings } = clusterKeys(settings, (value) => value)
   const { manifests: _, ...distributionSettings }: YamlMap = Object(distribution)
-  const hasSecrets = settings.k3s !== null && [settings.k3s.server, settings.k3s.agent].some(holdsSecrets)
+  const hasSecrets = settings.k3s !== null && [settings.k3s.server, settings.k3s.agent].some(containsSecrets)
   if (!hasSecrets) {
     return {
       name,

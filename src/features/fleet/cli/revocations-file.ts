@@ -2,7 +2,7 @@
 import { parse } from 'yaml'
 import * as z from 'zod'
 import { NO_LOCATION } from '../../../config/config-error.ts'
-import { CONFIG_BYTES_MAX, readBytes } from '../../../config/reading/config-files.ts'
+import { CONFIG_BYTES_MAX, readLimitedFile } from '../../../config/reading/config-files.ts'
 import { YAML_ALIASES_MAX } from '../../../config/reading/document.ts'
 import { decrypt, type Environment } from '../../../config/reading/sops.ts'
 import { decodeText } from '../../../host/base/files/text-encoding.ts'
@@ -27,7 +27,7 @@ const withoutOtherKeys = (content: string): string =>
 
 /** Returns a file with only the revoked keys and the sites, null if it revokes nothing, or `unreadable`. */
 export function readRevocationsFile(file: string, env: Environment): FleetFile | 'unreadable' | null {
-  const storedFile = readBytes(file, [], NO_LOCATION, CONFIG_BYTES_MAX, { message: '', hint: '' })
+  const storedFile = readLimitedFile(file, [], NO_LOCATION, CONFIG_BYTES_MAX, { message: '', hint: '' })
   if (storedFile === null) return null
 
   // Without the key, the values that SOPS has left in plain text are still readable.

@@ -12,9 +12,13 @@ import {
   extraValuesFiles,
 } from '../../../../config/manifest/chart-archive.ts'
 import { type Chart, chartError, EXACT_VERSION } from '../../../../config/manifest/chart-manifest.ts'
-import { markDecrypted, valuesError, valuesWarnings } from '../../../../config/manifest/helm-values.ts'
+import {
+  helmValuesError,
+  helmValuesWarnings,
+  markDecrypted,
+} from '../../../../config/manifest/helm-values.ts'
 import { MANIFEST_BYTES_MAX } from '../../../../config/manifest/read-manifest.ts'
-import { notText } from '../../../../config/reading/config-files.ts'
+import { describeNonTextFile } from '../../../../config/reading/config-files.ts'
 import { joinNames } from '../../../../core/base/join-names.ts'
 import { decodeYaml } from '../../../../host/base/files/text-encoding.ts'
 import {
@@ -89,13 +93,13 @@ export async function loadValuesFile(source: FileSource, context: Context): Prom
 
   const { text, brokenLine } = decodeYaml(bytes)
   if (text === null) {
-    const [message, hint] = notText(bytes, brokenLine)
+    const [message, hint] = describeNonTextFile(bytes, brokenLine)
     throw new UsageError(`${label} ${message}`, hint)
   }
 
-  const error = valuesError(text, label)
+  const error = helmValuesError(text, label)
   if (error !== null) throw new UsageError(error.message, error.hint)
-  for (const { message, hint } of valuesWarnings(text, label)) {
+  for (const { message, hint } of helmValuesWarnings(text, label)) {
     context.printNote(`warning: ${message} (${hint})`)
   }
 

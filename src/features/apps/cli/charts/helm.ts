@@ -6,7 +6,7 @@ import { downloaderEnvironment } from '../../../../cli/config/release-downloads.
 import type { Context } from '../../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
 import type { Chart, ChartReference } from '../../../../config/manifest/chart-manifest.ts'
-import { isDecrypted, withoutDecrypted } from '../../../../config/manifest/helm-values.ts'
+import { isDecrypted, redactDecryptedValues } from '../../../../config/manifest/helm-values.ts'
 import { errorCode } from '../../../../core/base/error-text.ts'
 import { memoryFile, SHARED_MEMORY_DIRECTORY } from '../../../../host/base/files/anonymous-file.ts'
 import {
@@ -65,7 +65,7 @@ async function runHelm(
   if (NO_SPACE_ERROR.test(errorOutput) && errorOutput.includes(runOptions.folder)) {
     throw new TemporaryDirectoryError('ENOSPC')
   }
-  const reason = withoutDecrypted(
+  const reason = redactDecryptedValues(
     errorOutput.replace(/^Error: |\s*Use --debug flag.*/gm, ''),
     runOptions.values ?? [],
   )

@@ -1,7 +1,7 @@
 /** Predicts which objects Helm adds and deletes, from the locally rendered chart. */
 
-import { at } from '../../../../config/manifest/object-checks.ts'
-import { objectOf, valuesOf } from '../../../../config/manifest/read-manifest.ts'
+import { valueAtPath } from '../../../../config/manifest/object-checks.ts'
+import { identifyManifestObject, parseManifestValues } from '../../../../config/manifest/read-manifest.ts'
 import type { AppObject, ReleaseReport, ServedKind } from '../../app-report.ts'
 import { withoutObjects } from '../../object-identity.ts'
 import { deletionLines, formatAppObjects } from '../deletions.ts'
@@ -22,9 +22,11 @@ export interface ChartPreview {
 }
 
 const objectsIn = (rendered: string) =>
-  valuesOf(rendered).flatMap((value) => {
-    const object = objectOf(value)
-    return object === null ? [] : { object, hook: at(value, 'metadata', 'annotations', 'helm.sh/hook') }
+  parseManifestValues(rendered).flatMap((value) => {
+    const object = identifyManifestObject(value)
+    return object === null
+      ? []
+      : { object, hook: valueAtPath(value, 'metadata', 'annotations', 'helm.sh/hook') }
   })
 
 const withReleaseNamespace = ({ namespace }: ReleaseReport, object: AppObject): AppObject => ({

@@ -4,7 +4,7 @@ import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
 import { queryDaemon } from '../../../../cli/framework/query-daemon.ts'
 import { isDaemonUnavailable } from '../../../../cli/status/daemon-unavailable.ts'
 import { CHARTS_NEED_K3S } from '../../../../config/manifest/chart-manifest.ts'
-import { withoutDecrypted } from '../../../../config/manifest/helm-values.ts'
+import { redactDecryptedValues } from '../../../../config/manifest/helm-values.ts'
 import type { DaemonClient } from '../../../../host/api/client.ts'
 import { CHART_ROUTES } from '../../api.ts'
 import type { AppObject, AppReport, ReleaseReport, ReleaseRequest } from '../../app-report.ts'
@@ -23,7 +23,7 @@ export async function fetchRelease(request: ReleaseRequest, client: DaemonClient
   const reply = await queryDaemon(() => client.routes(CHART_ROUTES).release(request))
   if (reply.kind === 'answered') {
     const { error, values } = reply.value
-    return { ...reply.value, error: error && withoutDecrypted(error, values) }
+    return { ...reply.value, error: error && redactDecryptedValues(error, values) }
   }
 
   const failure = `cannot read the Helm release ${request.name}`

@@ -4,8 +4,8 @@ import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
 import { parseDuration } from '../../../../cli/terminal/duration.ts'
 import { CHARTS_NEED_K3S, chartManifest } from '../../../../config/manifest/chart-manifest.ts'
 import { ciphertextError } from '../../../../config/manifest/ciphertext.ts'
-import { hasValues, secretsIn } from '../../../../config/manifest/helm-values.ts'
-import { exposureWarnings, valuesOf } from '../../../../config/manifest/read-manifest.ts'
+import { decryptedValuesIn, hasValues } from '../../../../config/manifest/helm-values.ts'
+import { parseManifestValues, secretExposureWarnings } from '../../../../config/manifest/read-manifest.ts'
 import { errorText } from '../../../../core/base/error-text.ts'
 import { sha256Hex } from '../../../../host/base/files/checksum.ts'
 import type { ReleaseReport, ServedKind } from '../../app-report.ts'
@@ -99,11 +99,15 @@ export async function chartTarget(
 
 /** Refuses a chart that renders an encrypted value, and warns if it shows a decrypted value to read-only keys. */
 function checkRendered(rendered: string, values: readonly string[], context: Context): void {
-  for (const object of valuesOf(rendered)) {
+  for (const object of parseManifestValues(rendered)) {
     const error = ciphertextError(object, rendered, 'the chart’s output')
     if (error !== null) throw new UsageError(error.message, 'move the secrets to an encrypted values file')
   }
-  for (const { message, hint } of exposureWarnings(rendered, secretsIn(values), 'the chart’s output')) {
+  for (const { message, hint } of secretExposureWarnings(
+    rendered,
+    decryptedValuesIn(values),
+    'the chart’s output',
+  )) {
     context.printNote(`warning: ${message} (${hint})`)
   }
 }
