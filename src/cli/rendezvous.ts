@@ -4,7 +4,12 @@ import { type Command, InvalidArgumentError } from 'commander'
 import { CONFIG_DEFAULTS } from '../config/merging/schema.ts'
 import { errorText } from '../core/base/error-text.ts'
 import { REMOTE_RELAY_PORT } from '../host/base/host-port.ts'
-import { DEFAULT_LIMITS, flagOf, type LimitName, type Limits } from '../tools/rendezvous-server/limits.ts'
+import {
+  DEFAULT_LIMITS,
+  type LimitName,
+  type Limits,
+  limitFlagName,
+} from '../tools/rendezvous-server/limits.ts'
 import { type Context, collectValues } from './framework/context.ts'
 import { CliError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
@@ -85,7 +90,7 @@ export function addRendezvous(program: Command, context: Context): void {
 
   for (const name of Object.keys(LIMIT_HELP) as LimitName[]) {
     command.option(
-      `${flagOf(name)} <n>`,
+      `${limitFlagName(name)} <n>`,
       LIMIT_HELP[name],
       wholeNumberParser(1, 1_000_000),
       DEFAULT_LIMITS[name],

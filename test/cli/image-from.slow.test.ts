@@ -9,7 +9,7 @@ import { sha256Hex } from '../../src/host/base/files/checksum.ts'
 import { KAIROS_PATHS, layoutOf } from '../../src/host/os/engines/kairos/layout.ts'
 import { readBootSettings, SLOTS_SCRIPT } from '../../src/host/os/images/boot-settings.ts'
 import { filesInImage } from '../../src/host/os/images/image-files.ts'
-import { measure, openImageFile } from '../../src/tools/disk-images/image-file.ts'
+import { measureImage, openImageFile } from '../../src/tools/disk-images/image-file.ts'
 import { readDiskImage } from '../../src/tools/pxe/disk-image.ts'
 import { writeOciArchive } from '../../src/tools/system/oci-archive.ts'
 import { TOKEN } from '../config/config-files.ts'
@@ -75,7 +75,7 @@ it('disks from one archive or one disk image report the digest that a fleet meas
     const { code, stderr } = await build(name, { hostname: name, image: { from, ...SETTINGS } })
     expect(code, stderr).toBe(0)
     digests.add(JSON.parse(await textOn(name, 'state', '/muster/slots.json')).images[0].digest)
-    digests.add((await measure(await openImageFile(at(`${name}.img`)))).sha256)
+    digests.add((await measureImage(await openImageFile(at(`${name}.img`)))).sha256)
   }
   expect([...digests]).toHaveLength(1)
   const changed = await build('four', { image: { from: 'one.img', persistent: ['/other'] } })
@@ -100,7 +100,7 @@ it('a disk records its container image only if the build has added nothing, so t
   await pack()
   const muster = { distribution: { version: 'v1.36.3+k3s1' } }
   await build('same', { image: { from: 'os.tar' }, muster })
-  const { sha256 } = await measure(await openImageFile(at('same.img')))
+  const { sha256 } = await measureImage(await openImageFile(at('same.img')))
   expect(JSON.parse(await textOn('same', 'state', CONVERSION))).toMatchObject({ digest: sha256 })
   await build('changed', { image: { from: 'os.tar', ...SETTINGS }, muster })
   expect(await textOn('changed', 'state', CONVERSION)).toBe('')

@@ -2,7 +2,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { afterAll, expect, it } from 'vitest'
-import { copyOut } from '../../src/tools/pxe/copy-out.ts'
+import { extractFromImage } from '../../src/tools/pxe/copy-out.ts'
 import { copyCloudConfig, readDiskImage } from '../../src/tools/pxe/disk-image.ts'
 import { makeFiles, read, TOKEN } from '../config/config-files.ts'
 import { machineTree } from '../host/os/images/containers.ts'
@@ -41,7 +41,7 @@ it('`image make` includes the configured Kubernetes manifests in the disk image,
   expect(made.code, made.stderr).toBe(0)
   const image = await readDiskImage(files.path('fine.img'))
   const [path, copy] = ['/oem/manifests/install.manifest', files.path('copy')]
-  await copyOut(`${image.path}?offset=${image.partitionOffsets.get('oem')}`, [
+  await extractFromImage(`${image.path}?offset=${image.partitionOffsets.get('oem')}`, [
     [path.replace('/oem', ''), copy],
   ])
   const inImage = new Map([

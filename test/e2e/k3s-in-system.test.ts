@@ -3,7 +3,7 @@ import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { staticBusybox } from '../../lab/machines/busybox.ts'
-import { checkKubernetes } from '../../src/tools/system/kubernetes.ts'
+import { probeKubernetesVersion } from '../../src/tools/system/kubernetes.ts'
 import { testDirectory } from '../directories.ts'
 
 const VERSION = 'echo "k3s version v1.36.3+k3s1 (469d009f)"'
@@ -13,7 +13,7 @@ function check(program: string): Promise<string> {
   for (const folder of ['bin', 'usr/bin', 'proc']) mkdirSync(join(root, folder), { recursive: true })
   copyFileSync(staticBusybox(), join(root, 'bin/sh'))
   writeFileSync(join(root, 'usr/bin/k3s'), program, { mode: 0o755 })
-  return checkKubernetes(root, 'k3s', new AbortController().signal)
+  return probeKubernetesVersion(root, 'k3s', new AbortController().signal)
 }
 
 it('the OS image build accepts a k3s binary that prints its version when run inside the image', async () => {

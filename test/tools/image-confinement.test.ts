@@ -7,9 +7,9 @@ import { changeImage, findInode } from '../../src/host/os/images/debugfs.ts'
 import { makeFileSystem } from '../../src/host/os/images/file-system.ts'
 import { filesInRoot } from '../../src/host/os/images/image-files.ts'
 import { copyTree } from '../../src/tools/disk-images/copy-tree.ts'
-import { copyOut } from '../../src/tools/pxe/copy-out.ts'
+import { extractFromImage } from '../../src/tools/pxe/copy-out.ts'
 import { addDrivers } from '../../src/tools/pxe/drivers.ts'
-import { newFileIn } from '../../src/tools/system/add-boot-settings.ts'
+import { prepareFileInImage } from '../../src/tools/system/add-boot-settings.ts'
 import { putFile, useEmptyDirectory } from '../directories.ts'
 
 const work = useEmptyDirectory()
@@ -66,7 +66,7 @@ it('the installer skips firmware whose path leaves the image', async () => {
 })
 
 it.each(['/a\nb', '/a"b'])('copying a file out of an image refuses the path %j', async (path) => {
-  await expect(copyOut(image, [[path, join(copy, 'a')]])).rejects.toThrow(/invalid path/)
+  await expect(extractFromImage(image, [[path, join(copy, 'a')]])).rejects.toThrow(/invalid path/)
 })
 
 it('an absolute symlink in a file system image leads to the image’s own file', async () => {
@@ -79,8 +79,8 @@ it('an absolute symlink in a file system image leads to the image’s own file',
 it('adding a file to an image replaces a symlink, and refuses a symlink as its parent', async () => {
   symlinkSync(outside, join(root, 'file'))
   symlinkSync(work, join(root, 'parent'))
-  writeFileSync(await newFileIn(root, '/file'), 'new')
-  await expect(newFileIn(root, '/parent/outside')).rejects.toThrow(/symbolic link/)
+  writeFileSync(await prepareFileInImage(root, '/file'), 'new')
+  await expect(prepareFileInImage(root, '/parent/outside')).rejects.toThrow(/symbolic link/)
 })
 
 it('reading an unpacked image ignores special files', async () => {

@@ -10,11 +10,11 @@ import { RECIPE_KEYS, readSystemRecipe, type SystemRecipe } from '../../config/i
 import { readReleaseSource } from '../../config/local/k3s-release.ts'
 import { hasValidator, validateWithImageTools } from '../../config/machine/image-validators.ts'
 import { DiskError } from '../../tools/disk-images/errors.ts'
-import { needDiskTools } from '../../tools/disk-images/make.ts'
-import { makeSiblingWorkDirectory, refuseAllButDisk } from '../../tools/disk-images/output.ts'
+import { requireDiskTools } from '../../tools/disk-images/make.ts'
+import { makeSiblingWorkDirectory, refuseUnlessDiskImage } from '../../tools/disk-images/output.ts'
 import type { UnpackedSystem } from '../../tools/disk-images/system-source.ts'
 import { CPU_ARCHITECTURES, hostDebianArchitecture } from '../../tools/system/architectures.ts'
-import { buildTools, missingEmulator, missingKeyring, withSystem } from '../../tools/system/build.ts'
+import { buildTools, missingEmulator, missingKeyring, withBuiltSystem } from '../../tools/system/build.ts'
 import { type CompleteOptions, completeSystem } from '../../tools/system/complete.ts'
 import { EXPORTED_IMAGE_NAME, writeOciArchive } from '../../tools/system/oci-archive.ts'
 import type { Context } from '../framework/context.ts'
@@ -152,7 +152,7 @@ async function buildImage(file: string, options: BuildOptions, context: Context)
   const { from } = recipe
   if (from !== null) return await run.runAndReport(() => run.makeDisk(from, diskSpec))
   await run.runAndReport(() =>
-    withSystem(systemOptions, async (root) => {
+    withBuiltSystem(systemOptions, async (root) => {
       const diskImage = await run.makeDisk(root, diskSpec)
       if (archive === null) return diskImage
       run.step(`exporting ${EXPORTED_IMAGE_NAME} to ${archive}`)
@@ -172,13 +172,13 @@ async function checkPrerequisites(
 ): Promise<void> {
   const { node } = CPU_ARCHITECTURES[arch]
   if (recipe.from === null) {
-    needDiskTools(node, buildTools(arch), [...missingKeyring(), ...missingEmulator(arch)])
+    requireDiskTools(node, buildTools(arch), [...missingKeyring(), ...missingEmulator(arch)])
   } else {
-    needDiskTools(node, { unshare: 'util-linux' }, missingEmulator(arch))
+    requireDiskTools(node, { unshare: 'util-linux' }, missingEmulator(arch))
   }
 
   refuseWithoutRoot(context)
-  await refuseAllButDisk(output)
+  await refuseUnlessDiskImage(output)
   await rm(await makeSiblingWorkDirectory(output), { recursive: true })
 }
 

@@ -9,7 +9,7 @@ import { MANIFEST_BYTES_MAX } from '../../config/manifest/read-manifest.ts'
 import type { NodeConfig } from '../../config.ts'
 import { shellQuotedIfNeeded } from '../../core/base/shell-quoted.ts'
 import { encryptionFiles } from '../../host/os/encrypted-layout/paths.ts'
-import { type MadeDisk, makeDisk } from '../../tools/disk-images/make.ts'
+import { type BuiltDisk, makeDisk } from '../../tools/disk-images/make.ts'
 import type { SourceOptions } from '../../tools/disk-images/system-source.ts'
 import { CPU_ARCHITECTURES } from '../../tools/system/architectures.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
@@ -109,7 +109,7 @@ export class DiskBuild {
   async makeDisk(
     system: string,
     { text, arch, shouldOverwrite: replaces, recovery, customize }: DiskSpec,
-  ): Promise<MadeDisk> {
+  ): Promise<BuiltDisk> {
     const { config, blocks, otherTopKeys: others, files, oemFiles, manifests, checkManifests } = this.#disk
     const diskImage = await makeDisk(system, {
       output: this.output,
@@ -146,7 +146,7 @@ export class DiskBuild {
   }
 
   /** Runs the build, then prints the result and the next steps. */
-  async runAndReport(build: () => Promise<MadeDisk>): Promise<void> {
+  async runAndReport(build: () => Promise<BuiltDisk>): Promise<void> {
     const { print, printJson, printNote, setExitCode: end } = this.#context
     const { signal, output } = this
     const diskImage = await build()

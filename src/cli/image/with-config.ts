@@ -17,7 +17,7 @@ import { containsToken } from '../../config/reading/secrecy.ts'
 import { readConfig } from '../../config.ts'
 import { temporaryDirectory } from '../../host/base/files/temporary-directory.ts'
 import { DiskError } from '../../tools/disk-images/errors.ts'
-import { carriesConfig, type ImageFile } from '../../tools/disk-images/image-file.ts'
+import { type ImageFile, supportsEmbeddedConfig } from '../../tools/disk-images/image-file.ts'
 import { copyCloudConfig, readDiskImage } from '../../tools/pxe/disk-image.ts'
 import type { FileToken } from '../framework/foreign-token.ts'
 
@@ -28,7 +28,7 @@ export interface ImageWithConfig extends ImageFile, FileToken {
 export async function withConfig(system: ImageFile): Promise<ImageWithConfig> {
   const { name } = system
   const disk = system.isInDisk ? await readDiskImage(resolve(name)) : null
-  if (disk === null || !(await carriesConfig(disk))) {
+  if (disk === null || !(await supportsEmbeddedConfig(disk))) {
     throw new DiskError(
       'MUSTER_E_DISK_FILE',
       `${name} is not a disk image that supports --with-config`,

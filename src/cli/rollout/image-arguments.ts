@@ -3,14 +3,14 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { errorText } from '../../core/base/error-text.ts'
 import { imageOf, type OsRelease } from '../../core/plan/os.ts'
-import { type ImageFile, type measure, openImageFile } from '../../tools/disk-images/image-file.ts'
+import { type ImageFile, type measureImage, openImageFile } from '../../tools/disk-images/image-file.ts'
 import { UsageError } from '../framework/errors.ts'
 import type { StartOptions, UpgradeOptions } from './upgrade-options.ts'
 
 type Image = OsRelease['images'][number]
 
 export interface FileToSend {
-  readonly measured?: Awaited<ReturnType<typeof measure>>
+  readonly measured?: Awaited<ReturnType<typeof measureImage>>
   readonly file: ImageFile
   readonly architectures: readonly string[]
   readonly signature: string | null

@@ -7,7 +7,7 @@ import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
 import { inMebibytes } from '../../host/base/files/free-space.ts'
 import { UPLOAD_CHUNK_BYTES } from '../../host/os/sources/upload-requests.ts'
-import { type ImageFile, measure, rechunk } from '../../tools/disk-images/image-file.ts'
+import { type ImageFile, measureImage, rechunk } from '../../tools/disk-images/image-file.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import { pollDaemon, queryDaemon, tooOldError } from '../framework/query-daemon.ts'
@@ -28,7 +28,7 @@ export async function sendFile(
   { isSigned, arch = null }: { readonly isSigned: boolean; readonly arch?: string | null },
   client: DaemonClient,
   context: Context,
-  measured?: Awaited<ReturnType<typeof measure>>,
+  measured?: Awaited<ReturnType<typeof measureImage>>,
 ): Promise<string> {
   context.printNote(
     file.isInDisk
@@ -36,7 +36,7 @@ export async function sendFile(
       : `reading ${file.name}`,
   )
 
-  const { sha256, size } = measured ?? (await measure(file))
+  const { sha256, size } = measured ?? (await measureImage(file))
   if (file.form === 'file-system') {
     // This check only saves the upload. Without an answer, the daemon checks the size afterwards.
     const reply = await queryDaemon(() => client.checkImageSize({ digest: sha256, size, arch }))

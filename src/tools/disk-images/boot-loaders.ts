@@ -9,7 +9,7 @@ import { debugfs, findInode, headOf } from '../../host/os/images/debugfs.ts'
 import { kernelArchitecture } from '../../host/os/images/inspect-image.ts'
 import { copyTree } from './copy-tree.ts'
 import { DiskError } from './errors.ts'
-import { GRUB_MODULES, needTools } from './tools.ts'
+import { GRUB_MODULES, requireTools } from './tools.ts'
 
 /** Maps each Node.js architecture name to its GRUB platform (`uefi`) and the suffix of its EFI file names. */
 export const BOOT_ARCHITECTURES = {
@@ -76,7 +76,7 @@ export async function extractBootLoaders(systemImage: string, workDirectory: str
     modules.set(platform, join(copyDirectory, platform))
   }
 
-  needTools(platforms.filter((platform) => !modules.has(platform)))
+  requireTools(platforms.filter((platform) => !modules.has(platform)))
   return {
     arch,
     modules,
@@ -93,7 +93,7 @@ async function readSignedBootLoaders(
   const { uefi, suffix } = BOOT_ARCHITECTURES[arch]
 
   const readSigned = async (path: string): Promise<Buffer | null> => {
-    const binary = await readOut(systemImage, path, copyDirectory)
+    const binary = await readFileFromImage(systemImage, path, copyDirectory)
     return binary !== null && hasSignature(binary) ? binary : null
   }
 
@@ -109,7 +109,7 @@ async function readSignedBootLoaders(
 }
 
 /** Reads a file from a file system image. Returns null if the file does not exist. */
-export async function readOut(
+export async function readFileFromImage(
   systemImage: string,
   path: string,
   workDirectory: string,

@@ -17,7 +17,7 @@ const BASE_MODULES =
  */
 const SERIAL_CONSOLE_COMMANDS = 'serial --unit=0 --speed=115200\nterminal_output console serial\n'
 
-export interface Grub {
+export interface GrubBuildOptions {
   /**
    * The GRUB commands that load the main configuration file. Unlike that file, they cannot be changed by an OS upgrade.
    */
@@ -34,7 +34,7 @@ export interface GrubLocations {
 }
 
 /** Returns the name of the fallback boot loader in EFI/BOOT (UEFI specification, section 3.5.1.1). */
-export const uefiFileOf = (arch: Architecture): string =>
+export const uefiBootFileName = (arch: Architecture): string =>
   `BOOT${BOOT_ARCHITECTURES[arch].suffix.toUpperCase()}.EFI`
 
 export async function installGrub(
@@ -42,7 +42,7 @@ export async function installGrub(
   workDirectory: string,
   { core: coreSector, efi }: GrubLocations,
   bootLoaders: BootLoaders,
-  grub: Grub,
+  grub: GrubBuildOptions,
 ): Promise<void> {
   const stagingDirectory = await mkdtemp(join(workDirectory, 'grub-'))
   await writeUefiFiles(join(stagingDirectory, 'EFI'), bootLoaders, grub)
@@ -58,15 +58,19 @@ export async function installGrub(
   await installForBios(disk, modulesFor(BIOS_PLATFORM, bootLoaders), coreImagePath, coreSector)
 }
 
-async function writeUefiFiles(folder: string, bootLoaders: BootLoaders, grub: Grub): Promise<void> {
+async function writeUefiFiles(
+  folder: string,
+  bootLoaders: BootLoaders,
+  grub: GrubBuildOptions,
+): Promise<void> {
   const { arch, signed } = bootLoaders
   const { uefi, suffix } = BOOT_ARCHITECTURES[arch]
   const bootDirectory = join(folder, 'BOOT')
   await mkdir(bootDirectory, { recursive: true })
-  if (signed === null) return makeGrub(join(bootDirectory, uefiFileOf(arch)), uefi, bootLoaders, grub)
+  if (signed === null) return makeGrub(join(bootDirectory, uefiBootFileName(arch)), uefi, bootLoaders, grub)
 
   // shim looks for GRUB and MokManager in its own directory, under these names.
-  await writeFile(join(bootDirectory, uefiFileOf(arch)), signed.shim)
+  await writeFile(join(bootDirectory, uefiBootFileName(arch)), signed.shim)
   await writeFile(join(bootDirectory, `grub${suffix}.efi`), signed.grub)
   if (signed.mokManager !== null) await writeFile(join(bootDirectory, `mm${suffix}.efi`), signed.mokManager)
 
@@ -82,7 +86,7 @@ export async function makeGrub(
   path: string,
   format: string,
   bootLoaders: BootLoaders,
-  grub: Grub,
+  grub: GrubBuildOptions,
 ): Promise<void> {
   const platform = format.replace(/-pxe$/, '')
   const configPath = `${path}.cfg`

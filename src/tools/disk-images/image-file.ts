@@ -35,7 +35,7 @@ export interface ImageFile {
  */
 export const EMBEDDED_CONFIG_MARKER = '.carries-config'
 
-export const carriesConfig = ({ path, partitionOffsets }: DiskImage): Promise<boolean> =>
+export const supportsEmbeddedConfig = ({ path, partitionOffsets }: DiskImage): Promise<boolean> =>
   hasName(`${path}?offset=${partitionOffsets.get('oem')}`, EMBEDDED_CONFIG_MARKER)
 
 const READ_CHUNK_BYTES = 1024 ** 2
@@ -153,7 +153,10 @@ function toReadError(name: string, error: unknown): Error {
   )
 }
 
-export async function measure({ name, read }: ImageFile): Promise<Pick<UploadRequest, 'sha256' | 'size'>> {
+export async function measureImage({
+  name,
+  read,
+}: ImageFile): Promise<Pick<UploadRequest, 'sha256' | 'size'>> {
   const hash = createHash('sha256')
   let size = 0
   for await (const chunk of read()) {

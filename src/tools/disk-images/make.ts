@@ -18,9 +18,9 @@ import { EMBEDDED_CONFIG_MARKER } from './image-file.ts'
 import {
   makeSiblingWorkDirectory,
   OUTPUT_LOCATION_HINT,
-  refuseAllButDisk,
+  outputWriteError,
   refuseExisting,
-  unwritten,
+  refuseUnlessDiskImage,
 } from './output.ts'
 import {
   diskBytes,
@@ -30,10 +30,10 @@ import {
   writeDiskImage,
 } from './partitions.ts'
 import { sealActive } from './reproducible.ts'
-import { architectureOf } from './system-architecture.ts'
+import { detectSystemArchitecture } from './system-architecture.ts'
 import { checkSystemRequirements, type SystemRequirements } from './system-requirements.ts'
-import { type SourceOptions, slotImageOf, sourceOf } from './system-source.ts'
-import { type MissingDependency, needTools } from './tools.ts'
+import { buildSlotImage, resolveSystemSource, type SourceOptions } from './system-source.ts'
+import { type MissingDependency, requireTools } from './tools.ts'
 
 const MIB = 1024 * 1024
 /** The default slot size relative to the OS image, because later versions tend to be larger. */
@@ -68,7 +68,7 @@ export interface MakeDiskOptions extends SourceOptions {
   onWarning(text: string): void
 }
 
-export interface MadeDisk {
+export interface BuiltDisk {
   readonly version: string | null
   readonly digest: string
   /** Minimum size of a machine's disk. */
@@ -80,20 +80,20 @@ export interface MadeDisk {
  * @param system docker://REGISTRY/NAME:TAG, or the path of an archive, OCI layout, root directory, file system image
  * or disk image
  */
-export async function makeDisk(system: string, options: MakeDiskOptions): Promise<MadeDisk> {
+export async function makeDisk(system: string, options: MakeDiskOptions): Promise<BuiltDisk> {
   const { output, signal, onStep } = options
-  const checkOutputIsFree = options.replaces ? refuseAllButDisk : refuseExisting
+  const checkOutputIsFree = options.replaces ? refuseUnlessDiskImage : refuseExisting
   await checkOutputIsFree(output)
   refuseWithoutRoot()
 
   const workDirectory = await makeSiblingWorkDirectory(output)
   try {
-    const source = await sourceOf(system, workDirectory)
-    const arch = options.arch ?? (await architectureOf(source)) ?? process.arch
-    needDiskTools(arch)
+    const source = await resolveSystemSource(system, workDirectory)
+    const arch = options.arch ?? (await detectSystemArchitecture(source)) ?? process.arch
+    requireDiskTools(arch)
 
     onStep(source.startsWith('dir:') ? 'making the file system' : 'unpacking the operating system')
-    const image = await slotImageOf(source, arch, join(workDirectory, 'system'), options)
+    const image = await buildSlotImage(source, arch, join(workDirectory, 'system'), options)
 
     for (const warning of await checkSystemRequirements(image.path, options.requirements, arch)) {
       options.onWarning(warning)
@@ -123,13 +123,13 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
   } catch (error) {
     signal.throwIfAborted()
     if (error instanceof SlotError) throw toDiskError(error)
-    throw error instanceof Error && 'syscall' in error ? unwritten(output, error) : error
+    throw error instanceof Error && 'syscall' in error ? outputWriteError(output, error) : error
   } finally {
     await rm(workDirectory, { recursive: true, force: true })
   }
 }
 
-export function needDiskTools(
+export function requireDiskTools(
   arch: string,
   extraTools: Readonly<Record<string, string>> = {},
   missingDependencies: readonly MissingDependency[] = [],
@@ -141,7 +141,7 @@ export function needDiskTools(
       'use an OS image for x86-64 or arm64',
     )
   }
-  needTools([], extraTools, missingDependencies)
+  requireTools([], extraTools, missingDependencies)
 }
 
 function refuseWithoutRoot(): void {

@@ -10,7 +10,7 @@ export const OUTPUT_LOCATION_HINT =
   'choose another location with --output: an existing directory with enough free space, on a Linux file system such as ext4'
 
 /** Prevents overwriting unrelated files: throws if the output path exists and is not a disk image built by muster. */
-export async function refuseAllButDisk(output: string): Promise<void> {
+export async function refuseUnlessDiskImage(output: string): Promise<void> {
   const isFile = lstatSync(output, { throwIfNoEntry: false })?.isFile() === true
   if (!isFile || (await readDiskImage(output).catch(() => null)) === null) refuseExisting(output)
 }
@@ -25,11 +25,11 @@ export async function makeSiblingWorkDirectory(output: string): Promise<string> 
   try {
     return await mkdtemp(`${output}.parts-`)
   } catch (error) {
-    throw unwritten(output, error)
+    throw outputWriteError(output, error)
   }
 }
 
-export const unwritten = (output: string, cause: unknown): DiskError =>
+export const outputWriteError = (output: string, cause: unknown): DiskError =>
   new DiskError(
     'MUSTER_E_DISK_FILE',
     `cannot write to the directory that contains ${output}: ${errorText(cause)}`,

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { GRUB_CONFIG } from '../../host/os/engines/kairos/grub-config.ts'
 import { formatEnvBlock } from '../../host/os/engines/kairos/grub-env.ts'
 import type { BootLoaders } from './boot-loaders.ts'
-import { type Grub, installGrub } from './grub.ts'
+import { type GrubBuildOptions, installGrub } from './grub.ts'
 import { runDiskTool } from './tools.ts'
 
 const MIB = 1024 * 1024
@@ -62,7 +62,7 @@ const JOURNAL_MIB: Readonly<Record<Ext4Partition, number>> = {
 /** The mke2fs option that reserves enough metadata to grow the data file system to 8 TiB while it is mounted. */
 const ONLINE_RESIZE_OPTION = `,resize=${2 ** 31}`
 
-const GRUB_OPTIONS: Grub = {
+const GRUB_OPTIONS: GrubBuildOptions = {
   early: 'search --no-floppy --set=root --label COS_STATE\nconfigfile /grub.cfg\n',
   modules: '',
 }

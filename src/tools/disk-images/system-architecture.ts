@@ -12,7 +12,7 @@ const KERNEL_HEADER_BYTES = 4_096
  * Detects an OS image's CPU architecture from its kernel, as a `process.arch` value. Returns null if the source is a
  * container image or has no readable kernel.
  */
-export async function architectureOf(source: string): Promise<string | null> {
+export async function detectSystemArchitecture(source: string): Promise<string | null> {
   const [, kind, path = ''] = /^(dir|file):(.*)$/s.exec(source) ?? []
   if (kind === undefined) return null
 

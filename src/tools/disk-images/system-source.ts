@@ -29,7 +29,7 @@ export interface SourceOptions extends Pick<PrepareOptions, 'registries' | 'env'
 }
 
 /** Returns the system in the notation of upgrade sources. A disk image or compressed file is unpacked first. */
-export async function sourceOf(system: string, workDirectory: string): Promise<string> {
+export async function resolveSystemSource(system: string, workDirectory: string): Promise<string> {
   if (/^(docker|oci):/.test(system)) return system
 
   let path = resolve(system)
@@ -53,7 +53,7 @@ export async function sourceOf(system: string, workDirectory: string): Promise<s
 }
 
 /** @param arch the machines' architecture, as Node.js names it */
-export async function slotImageOf(
+export async function buildSlotImage(
   source: string,
   arch: string,
   directory: string,

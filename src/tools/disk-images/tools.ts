@@ -36,7 +36,7 @@ export interface MissingDependency {
  * @param extraTools additional required binaries, mapped to their packages
  * @param missingDependencies dependencies that the caller has already found missing
  */
-export function needTools(
+export function requireTools(
   platforms: readonly string[],
   extraTools: Readonly<Record<string, string>> = {},
   missingDependencies: readonly MissingDependency[] = [],

@@ -20,7 +20,7 @@ const REQUEST_TIMEOUT_MS = 10_000
 const RESPONSE_BYTES_MAX = 1_048_576
 const RETRY_TIMEOUT_MS = 10 * 60_000
 
-export interface Fetched {
+export interface FetchedCloudConfig {
   readonly config: CloudConfig
   /** The part of the cloud-config that was downloaded from `config_url`, or null if that is unknown. */
   readonly fromUrl: CloudConfig | null
@@ -38,7 +38,7 @@ export async function withConfigUrl(
   cached: CloudConfig | null,
   root: string,
   retryTimeoutMs = RETRY_TIMEOUT_MS,
-): Promise<Fetched> {
+): Promise<FetchedCloudConfig> {
   const localConfig = readLocalFiles(root)
   const url = localConfig.config_url ?? merged.config_url
   const downloadedByKairos = difference(merged, localConfig)

@@ -27,7 +27,13 @@ import {
   otherProvider,
   otherProviderProblem,
 } from '../../host/os/kairos/other-provider.ts'
-import { clusterConfigText, type Fetched, hasToken, parseCloudConfig, withConfigUrl } from './config-url.ts'
+import {
+  clusterConfigText,
+  type FetchedCloudConfig,
+  hasToken,
+  parseCloudConfig,
+  withConfigUrl,
+} from './config-url.ts'
 
 export interface ProviderMachine {
   readonly root: string
@@ -144,7 +150,10 @@ async function startIfConfigured(blocks: CloudConfig, machine: ProviderMachine):
 }
 
 /** Resolves `config_url`, and saves the result for the daemon, because Kairos does not keep what it downloads. */
-async function resolveConfigUrl(received: CloudConfig, machine: ProviderMachine): Promise<Fetched> {
+async function resolveConfigUrl(
+  received: CloudConfig,
+  machine: ProviderMachine,
+): Promise<FetchedCloudConfig> {
   if (!('config_url' in received)) return { config: received, fromUrl: null }
 
   const { root, retryTimeoutMs: patienceMs } = machine

@@ -27,7 +27,7 @@ const END_OF_DEVICE_PATH = Buffer.from([0x7f, 0xff, 4, 0])
  * Encodes a UEFI boot entry that starts a boot loader from the given partition.
  * @param file the path of the boot loader, with backslashes as separators
  */
-export function bootEntry(name: string, { number, id, start, size }: Partition, file: string): Buffer {
+export function encodeBootEntry(name: string, { number, id, start, size }: Partition, file: string): Buffer {
   const partitionFields = [
     uint32(number),
     uint64(start),

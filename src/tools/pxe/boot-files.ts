@@ -24,7 +24,7 @@ const BOOT_FILES = { bios: 'bios.0', uefi: 'uefi.efi', unsigned: 'unsigned.efi' 
 const BIOS_CLIENT_TYPE = 0
 const UEFI_CLIENT_TYPES: Readonly<Record<Architecture, readonly number[]>> = { x64: [7, 9], arm64: [11] }
 
-export interface Offer {
+export interface BootOffer {
   readonly files: BootFiles
   /** Why Secure Boot must be disabled and what to do about it, or null if Secure Boot works. */
   readonly unsignedBecause: string | null
@@ -42,7 +42,7 @@ export async function writeBootLoaders(
   tftpRoot: string,
   { kernel, initrd, bootLoaders }: Installer,
   network: BootNetwork,
-): Promise<Offer> {
+): Promise<BootOffer> {
   const { arch, signed } = bootLoaders
   const { uefi, suffix, hasBios } = BOOT_ARCHITECTURES[arch]
   const inTftpRoot = (name: string): string => join(tftpRoot, name)
@@ -102,7 +102,7 @@ interface GrubConfigOptions {
 }
 
 /** Writes the GRUB configuration to the TFTP root. The boot loaders must have been written first. */
-export async function writeBootFiles(
+export async function writeGrubConfig(
   tftpRoot: string,
   { image, nic, url, wipe, mark, consoles }: GrubConfigOptions,
 ): Promise<void> {

@@ -12,7 +12,7 @@ export const isPlainPath = (path: string): boolean =>
  * Extracts files from an ext4 image, and creates their parent directories. Skips symlinks and missing files.
  * @param image a path, with `?offset=` for a partition inside a disk image
  */
-export async function copyOut(
+export async function extractFromImage(
   image: string,
   files: readonly (readonly [from: string, to: string])[],
   signal?: AbortSignal,

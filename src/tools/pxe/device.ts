@@ -6,7 +6,7 @@ import { errorCode } from '../../core/base/error-text.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import { MIB } from './disk-image.ts'
 
-export const isDevice = async (path: string): Promise<boolean> =>
+export const isBlockDevice = async (path: string): Promise<boolean> =>
   (await stat(path).catch(() => null))?.isBlockDevice() === true
 
 /** Opens the device exclusively. @param mayOverwrite the user agreed to erase the device @throws DiskError */
@@ -67,7 +67,7 @@ async function isBlank(device: FileHandle, size: number): Promise<boolean> {
   return true
 }
 
-export async function copyTo(device: FileHandle, path: string, signal: AbortSignal): Promise<void> {
+export async function copyFileToDevice(device: FileHandle, path: string, signal: AbortSignal): Promise<void> {
   await using file = await open(path)
   for (let position = 0; ; ) {
     signal.throwIfAborted()

@@ -7,7 +7,7 @@ import { runProgram } from '../../host/base/run-program.ts'
 import { readSuperblock } from '../../host/os/engines/kairos/superblock.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { Partition } from './boot-entry.ts'
-import { copyOut } from './copy-out.ts'
+import { extractFromImage } from './copy-out.ts'
 
 const SECTOR_BYTES = 512
 export const MIB = 1024 * 1024
@@ -87,7 +87,7 @@ export async function copyCloudConfig(
   workDirectory: string,
 ): Promise<string> {
   const copyPath = join(workDirectory, 'cloud-config.yaml')
-  await copyOut(`${path}?offset=${partitionOffsets.get('oem')}`, [['/90_custom.yaml', copyPath]])
+  await extractFromImage(`${path}?offset=${partitionOffsets.get('oem')}`, [['/90_custom.yaml', copyPath]])
   return copyPath
 }
 

@@ -11,7 +11,7 @@ import type { BootInterface } from './network-interface.ts'
 /** Boot file names by PXE client architecture type. Type 7 is x86-64 (RFC 4578, section 2.1, and its errata). */
 export type BootFiles = ReadonlyMap<number, string>
 
-export interface Seen {
+export interface BootEvent {
   readonly kind: 'asked' | 'offered' | 'loaded'
   /** The client's MAC address, or null if only its IP address is known. */
   readonly card: string | null
@@ -36,7 +36,7 @@ interface DnsmasqOptions {
   readonly leases: string
   /** The working directory, whose subdirectory `tftp` is the TFTP root. */
   readonly directory: string
-  onBootEvent(event: Seen): void
+  onBootEvent(event: BootEvent): void
 }
 
 export function startDnsmasq({ onBootEvent: onSeen, ...options }: DnsmasqOptions): Dnsmasq {
@@ -51,7 +51,7 @@ export function startDnsmasq({ onBootEvent: onSeen, ...options }: DnsmasqOptions
     },
   )
 
-  const parseLine = reader()
+  const parseLine = createDnsmasqLogParser()
   const lines = createInterface({ input: child.output })
   lines.on('line', (line) => {
     lastLines.push(line)
@@ -144,7 +144,7 @@ export function chooseDhcpRange(address: string, netmask: string): readonly [str
 const LEASES_MAX = 1_000
 
 /** Returns a parser that converts dnsmasq log lines to boot events. */
-export function reader(): (line: string) => Seen | null {
+export function createDnsmasqLogParser(): (line: string) => BootEvent | null {
   /** The PXE architecture type of each client, by DHCP transaction ID. */
   const clientTypes = new Map<string, string>()
   return (line) => {

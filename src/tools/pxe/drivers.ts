@@ -4,7 +4,7 @@ import { basename, join } from 'node:path'
 import { gunzipSync, zstdDecompressSync } from 'node:zlib'
 import { findInode, namesIn } from '../../host/os/images/debugfs.ts'
 import { runDiskTool } from '../disk-images/tools.ts'
-import { copyOut, isPlainPath } from './copy-out.ts'
+import { extractFromImage, isPlainPath } from './copy-out.ts'
 
 /**
  * Matches the kernel modules for the installer. Many arm64 boards need the platform drivers (phy, clk, …) to see disks.
@@ -35,14 +35,14 @@ export async function addDrivers(systemImage: string, root: string, kernel: stri
   const sourceDirectory = `/lib/modules/${release}`
   const targetDirectory = join(root, 'lib/modules', release)
   const indexFiles = ['modules.dep', 'modules.alias', 'modules.softdep']
-  await copyOut(
+  await extractFromImage(
     systemImage,
     indexFiles.map((name) => [`${sourceDirectory}/${name}`, join(targetDirectory, name)]),
   )
 
   const readIndex = (name: string): Promise<string> =>
     readFile(join(targetDirectory, name), 'utf8').catch(() => '')
-  const dependenciesByModule = needsIn(
+  const dependenciesByModule = parseModuleDependencies(
     await readIndex('modules.dep'),
     await readIndex('modules.softdep'),
     await readIndex('modules.alias'),
@@ -54,7 +54,7 @@ export async function addDrivers(systemImage: string, root: string, kernel: stri
     }
   }
 
-  await copyOut(
+  await extractFromImage(
     systemImage,
     [...selectedModules].map((path) => [`${sourceDirectory}/${path}`, join(targetDirectory, path)]),
   )
@@ -100,7 +100,11 @@ const moduleName = (path: string): string =>
  * them and some drivers need them (r8169 needs realtek). A soft dependency may be an alias: libcrc32c needs crc32c,
  * which resolves to crc32c_generic.
  */
-export function needsIn(dep: string, softdep: string, alias: string): ReadonlyMap<string, readonly string[]> {
+export function parseModuleDependencies(
+  dep: string,
+  softdep: string,
+  alias: string,
+): ReadonlyMap<string, readonly string[]> {
   const hardDependencies = new Map(
     dep.split('\n').flatMap((line) => {
       const [path = '', dependencies = ''] = line.split(':')
@@ -168,7 +172,7 @@ async function addFirmware(systemImage: string, root: string, names: ReadonlySet
 
   const targetDirectory = join(root, 'lib/firmware')
   const suffixes = ['', '.xz', '.zst']
-  await copyOut(
+  await extractFromImage(
     systemImage,
     [...names].flatMap((name) =>
       suffixes.map((suffix) => [`/lib/firmware/${name}${suffix}`, join(targetDirectory, name + suffix)]),

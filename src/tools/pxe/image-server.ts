@@ -19,7 +19,7 @@ const BOOT_ID = /^[\da-f-]{36}$/
 /** The largest chunk of the disk image that an installer may request, in MiB. */
 const CHUNK_MIB_MAX = 64
 
-export interface Report {
+export interface InstallerReport {
   readonly card: string
   readonly address: string
   readonly state: string
@@ -30,7 +30,7 @@ interface ImageServerOptions {
   readonly address: string
   readonly image: DiskImage
   readonly wipe: readonly string[]
-  onReport(report: Report): void
+  onReport(report: InstallerReport): void
   answerTo(question: Question): Answer
 }
 

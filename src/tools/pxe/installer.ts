@@ -11,14 +11,14 @@ import {
   type Architecture,
   type BootLoaders,
   extractBootLoaders,
-  readOut,
+  readFileFromImage,
 } from '../disk-images/boot-loaders.ts'
 import { DiskError } from '../disk-images/errors.ts'
-import { uefiFileOf } from '../disk-images/grub.ts'
-import { INSTALLER_TOOLS, needTools } from '../disk-images/tools.ts'
-import { bootEntry } from './boot-entry.ts'
+import { uefiBootFileName } from '../disk-images/grub.ts'
+import { INSTALLER_TOOLS, requireTools } from '../disk-images/tools.ts'
+import { encodeBootEntry } from './boot-entry.ts'
 import type { ImageChunk } from './chunks.ts'
-import { copyOut } from './copy-out.ts'
+import { extractFromImage } from './copy-out.ts'
 import type { DiskImage } from './disk-image.ts'
 import { addDrivers } from './drivers.ts'
 import { INSTALLER } from './texts.ts'
@@ -52,17 +52,17 @@ export async function makeInstaller(
   workDirectory: string,
   signal: AbortSignal,
 ): Promise<Installer> {
-  needTools([], INSTALLER_TOOLS)
+  requireTools([], INSTALLER_TOOLS)
 
   const systemImage = join(workDirectory, 'system.img')
   const statePartition = `${image.path}?offset=${image.partitionOffsets.get('state')}`
-  await copyOut(statePartition, [['/cOS/active.img', systemImage]], signal)
+  await extractFromImage(statePartition, [['/cOS/active.img', systemImage]], signal)
   const bootLoaders = await extractBootLoaders(systemImage, workDirectory)
   const busybox = await readBusybox(systemImage, bootLoaders.arch, workDirectory)
   const { kernelArguments } = await readBootSettings(filesInImage(systemImage))
   const kernel = join(workDirectory, 'vmlinuz')
   const kernelPath = (await findInode(systemImage, KERNEL_PATH))?.path ?? KERNEL_PATH
-  await copyOut(systemImage, [[kernelPath, kernel]])
+  await extractFromImage(systemImage, [[kernelPath, kernel]])
 
   const root = join(workDirectory, 'installer')
   await mkdir(join(root, 'bin'), { recursive: true })
@@ -75,7 +75,7 @@ export async function makeInstaller(
 
   await writeFile(
     join(root, 'boot-entry'),
-    bootEntry('muster', image.efi, `\\EFI\\BOOT\\${uefiFileOf(bootLoaders.arch)}`),
+    encodeBootEntry('muster', image.efi, `\\EFI\\BOOT\\${uefiBootFileName(bootLoaders.arch)}`),
   )
 
   const mark = randomBytes(4)
@@ -120,7 +120,7 @@ function formatChunkRows(chunks: readonly ImageChunk[]): readonly string[] {
 async function readBusybox(systemImage: string, arch: Architecture, workDirectory: string): Promise<Buffer> {
   const hostPaths = (process.env.PATH ?? '').split(delimiter).map((folder) => join(folder, 'busybox'))
   const candidates = await Promise.all([
-    readOut(systemImage, '/usr/bin/busybox', workDirectory),
+    readFileFromImage(systemImage, '/usr/bin/busybox', workDirectory),
     ...hostPaths.map((path) => readFile(path).catch(() => null)),
   ])
 

@@ -1,7 +1,7 @@
 /** Tracks the boot and installation progress of each machine during `muster image serve`. */
 import { readFileSync } from 'node:fs'
-import type { Seen } from './dnsmasq.ts'
-import type { Report } from './image-server.ts'
+import type { BootEvent } from './dnsmasq.ts'
+import type { InstallerReport } from './image-server.ts'
 import type { ClusterMembership } from './members.ts'
 
 export interface Machine {
@@ -125,7 +125,7 @@ const CLIENT_TYPE_NAMES: Readonly<Record<string, string>> = {
   11: 'UEFI, arm64',
 }
 
-export class Machines {
+export class MachineTracker {
   readonly all = new Map<string, Machine>()
   readonly #onChange: (machine: Machine) => void
   readonly #supportedClientTypes: readonly number[]
@@ -139,7 +139,7 @@ export class Machines {
     this.#onChange = onChange
   }
 
-  recordBootEvent({ kind, card, address, what: detail }: Seen, now: number): void {
+  recordBootEvent({ kind, card, address, what: detail }: BootEvent, now: number): void {
     const knownMac = card ?? [...this.all.values()].find((candidate) => candidate.address === address)?.card
     const mac = knownMac ?? macAddressOf(address)
     // Ignore ordinary DHCP clients.
@@ -168,7 +168,7 @@ export class Machines {
     else this.#setState(machine, 'unfit', `${WRONG_HARDWARE_TEXT} (${hardware})`, now)
   }
 
-  recordReport({ card, address, state, text }: Report, now: number): void {
+  recordReport({ card, address, state, text }: InstallerReport, now: number): void {
     const reportedState = REPORTED_STATES.find((candidate) => candidate === state)
     if (reportedState === undefined) return
 

@@ -45,7 +45,7 @@ const PROMPT_TTL_MS = 45_000
 /** The maximum number of pending prompts. */
 const PENDING_PROMPTS_MAX = 512
 
-export class Questions {
+export class InstallPrompts {
   readonly #confirm: ConfirmInstall | null
   readonly #byMac = new Map<string, PendingQuestion>()
 

@@ -7,15 +7,15 @@ import { errorCode } from '../../core/base/error-text.ts'
 import type { Token } from '../../core/base/token.ts'
 import { TemporaryDirectoryError } from '../../host/base/files/temporary-directory.ts'
 import { makeSiblingWorkDirectory } from '../disk-images/output.ts'
-import { INSTALLER_TOOLS, needTools } from '../disk-images/tools.ts'
-import { type Offer, writeBootFiles, writeBootLoaders } from './boot-files.ts'
+import { INSTALLER_TOOLS, requireTools } from '../disk-images/tools.ts'
+import { type BootOffer, writeBootLoaders, writeGrubConfig } from './boot-files.ts'
 import { splitIntoChunks } from './chunks.ts'
 import { copyCloudConfig, type DiskImage, readDiskImage } from './disk-image.ts'
 import { startDnsmasq } from './dnsmasq.ts'
 import { ServeError } from './errors.ts'
 import { startImageServer } from './image-server.ts'
 import { type Installer, makeInstaller } from './installer.ts'
-import { type Machine, Machines, SKIP_LIST_FILE } from './machines.ts'
+import { type Machine, MachineTracker, SKIP_LIST_FILE } from './machines.ts'
 import type { ClusterMembership } from './members.ts'
 import {
   type BootInterface,
@@ -23,7 +23,7 @@ import {
   findDhcpServer,
   sharedAddressWarning,
 } from './network-interface.ts'
-import { type ConfirmInstall, Questions } from './questions.ts'
+import { type ConfirmInstall, InstallPrompts } from './questions.ts'
 
 /** The cluster that the installed machines will form, according to the image's cloud-config. */
 export interface ClusterOnDisk {
@@ -69,7 +69,7 @@ const EXPIRY_CHECK_INTERVAL_MS = 5_000
 export async function serveImage(path: string, options: ServeOptions): Promise<void> {
   const { isDhcp, wipe, signal } = options
   refuseWithoutRoot()
-  needTools([], {
+  requireTools([], {
     ...INSTALLER_TOOLS,
     dnsmasq: 'dnsmasq-base',
     setpriv: 'util-linux',
@@ -97,8 +97,8 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   if (offer.unsignedBecause !== null) options.onStep(offer.unsignedBecause)
 
   const tftpRoot = join(directory, 'tftp')
-  const questions = new Questions(options.ask)
-  const machines = new Machines([...offer.files.keys()], (machine) => {
+  const questions = new InstallPrompts(options.ask)
+  const machines = new MachineTracker([...offer.files.keys()], (machine) => {
     if (machine.state !== 'waits') questions.withdraw(machine.card)
     writeSkipList(tftpRoot, machines)
     options.onMachine(machine)
@@ -112,7 +112,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
     answerTo: (question) => questions.answerTo(question, performance.now()),
   })
   cleanup.defer(() => server.stop())
-  await writeBootFiles(tftpRoot, { image, nic, url: server.url, wipe, mark, consoles })
+  await writeGrubConfig(tftpRoot, { image, nic, url: server.url, wipe, mark, consoles })
 
   const dnsmasq = startDnsmasq({
     nic,
@@ -137,7 +137,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
 }
 
 /** Writes the list of machines that skip the installer. The write is atomic, because GRUB may read at any time. */
-function writeSkipList(tftpRoot: string, machines: Machines): void {
+function writeSkipList(tftpRoot: string, machines: MachineTracker): void {
   const lines = [...machines.all.values()]
     .filter(({ skipsInstaller: leaves }) => leaves !== 'no')
     .map(({ card: mac }) => `if [ "$net_default_mac" = "${mac}" ]; then set leave=yes; fi\n`)
@@ -151,7 +151,7 @@ function writeSkipList(tftpRoot: string, machines: Machines): void {
 /** Reports machines as they join the cluster. Returns a function that stops the reporting. */
 async function followCluster(
   token: Token,
-  machines: Machines,
+  machines: MachineTracker,
   { onStep, onMember, onClusterComplete: onWhole }: ServeOptions,
 ): Promise<() => Promise<void>> {
   // Import lazily, because this module loads libp2p, which other commands do not need.
@@ -209,7 +209,11 @@ async function prepareInstaller(
   directory: string,
   nic: BootInterface,
   { signal, readCluster, isDhcp, isUnsigned }: ServeOptions,
-): Promise<{ readonly offer: Offer; readonly cluster: ClusterOnDisk | null; readonly installer: Installer }> {
+): Promise<{
+  readonly offer: BootOffer
+  readonly cluster: ClusterOnDisk | null
+  readonly installer: Installer
+}> {
   const workDirectory = await makeSiblingWorkDirectory(image.path)
   try {
     const chunks = await splitIntoChunks(image.path, image.size, signal)

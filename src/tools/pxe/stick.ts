@@ -4,10 +4,10 @@ import { join } from 'node:path'
 import { moveDurably } from '../../host/base/files/durable-file.ts'
 import { NEEDS_SECURE_BOOT_OFF } from '../disk-images/boot-loaders.ts'
 import { installGrub } from '../disk-images/grub.ts'
-import { makeSiblingWorkDirectory, refuseExisting, unwritten } from '../disk-images/output.ts'
+import { makeSiblingWorkDirectory, outputWriteError, refuseExisting } from '../disk-images/output.ts'
 import { runDiskTool } from '../disk-images/tools.ts'
 import { type ImageChunk, splitIntoChunks } from './chunks.ts'
-import { copyTo, isDevice, openStick } from './device.ts'
+import { copyFileToDevice, isBlockDevice, openStick } from './device.ts'
 import { type DiskImage, MIB, readDiskImage } from './disk-image.ts'
 import { type Installer, installerModules, makeInstaller } from './installer.ts'
 import { INSTALLER_GRUB } from './texts.ts'
@@ -36,7 +36,7 @@ configfile /muster/grub.cfg
  */
 export async function makeStick(path: string, options: StickOptions): Promise<number> {
   const { output, signal, onStep } = options
-  const isStick = await isDevice(output)
+  const isStick = await isBlockDevice(output)
   if (!isStick) refuseExisting(output)
 
   const image = await readDiskImage(path)
@@ -61,7 +61,7 @@ export async function makeStick(path: string, options: StickOptions): Promise<nu
     if (isStick) {
       const device = await openStick(output, size, options.overwrite)
       onStep('writing the stick')
-      await copyTo(device, stickImage, signal).finally(() => device.close())
+      await copyFileToDevice(device, stickImage, signal).finally(() => device.close())
     } else {
       refuseExisting(output)
       await moveDurably(stickImage, output)
@@ -69,7 +69,7 @@ export async function makeStick(path: string, options: StickOptions): Promise<nu
     return size
   } catch (error) {
     signal.throwIfAborted()
-    throw error instanceof Error && 'syscall' in error ? unwritten(output, error) : error
+    throw error instanceof Error && 'syscall' in error ? outputWriteError(output, error) : error
   } finally {
     await rm(workDirectory, { recursive: true, force: true })
   }

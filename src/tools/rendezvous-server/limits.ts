@@ -26,7 +26,7 @@ const GUARANTEED_SHARE = 0.05
 const GUARANTEED_BURST_SECONDS = 60
 
 /** Returns a rate limiter for CPU-heavy requests. The limiter returns true if it admits a request from `address`. */
-export function connectionRate({ maxConnectionRate: rate }: Limits): (address: string) => boolean {
+export function createConnectionLimiter({ maxConnectionRate: rate }: Limits): (address: string) => boolean {
   const sharedLimit = new RateLimit(rate, rate * BURST_SECONDS, performance.now())
   const guaranteedLimits = new KeyedRateLimits(
     rate * GUARANTEED_SHARE,
@@ -36,17 +36,17 @@ export function connectionRate({ maxConnectionRate: rate }: Limits): (address: s
     guaranteedLimits.take(networkOf(address), performance.now()) || sharedLimit.take(1, performance.now())
 }
 
-export const flagOf = (name: string): string => `--${name.replace(/[A-Z]/g, '-$&').toLowerCase()}`
+export const limitFlagName = (name: string): string => `--${name.replace(/[A-Z]/g, '-$&').toLowerCase()}`
 
 /** Logs that a limit was reached, and returns the limit's name and value for the client. */
-export type Refuse = (name: LimitName) => string
+export type ReportLimit = (name: LimitName) => string
 
 const WARNING_INTERVAL_MS = 60_000
 
-export function refusalsOf(limits: Limits, warn: (message: string) => void): Refuse {
+export function createLimitReporter(limits: Limits, warn: (message: string) => void): ReportLimit {
   const warnedAt = new Map<LimitName, number>()
   return (name) => {
-    const limit = `${flagOf(name)} ${limits[name]}`
+    const limit = `${limitFlagName(name)} ${limits[name]}`
     if (performance.now() - (warnedAt.get(name) ?? -WARNING_INTERVAL_MS) >= WARNING_INTERVAL_MS) {
       warnedAt.set(name, performance.now())
       warn(`refused a client because of the limit ${limit}`)

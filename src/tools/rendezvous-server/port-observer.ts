@@ -58,7 +58,7 @@ export class PortObserver {
     // Avoid an unhandled rejection if the promise fails before it is awaited.
     observedEndpoint.promise.catch(() => undefined)
 
-    const request = { client, matchesInitiation: initiationFor(key), answer: observedEndpoint.resolve }
+    const request = { client, matchesInitiation: initiationMatcher(key), answer: observedEndpoint.resolve }
     this.#requests.add(request)
     try {
       await channel.send('yes')
@@ -110,7 +110,7 @@ export const isHandshakeInitiation = (datagram: Uint8Array): boolean =>
   datagram.length === INITIATION_BYTES &&
   Buffer.from(datagram.subarray(0, 4)).readUInt32LE() === INITIATION_MESSAGE_TYPE
 
-export function initiationFor(publicKey: Uint8Array): (initiation: Uint8Array) => boolean {
+export function initiationMatcher(publicKey: Uint8Array): (initiation: Uint8Array) => boolean {
   const key = blake2s(Buffer.concat([MAC_LABEL, publicKey]))
   return (initiation) => {
     const mac = blake2s(initiation.subarray(0, MAC_OFFSET), { key, dkLen: MAC_BYTES })

@@ -7,13 +7,13 @@ import type { NodeId } from '../../core/base/ids.ts'
 import { MultiMap } from '../../host/base/multi-map.ts'
 import { RateLimit } from '../../host/base/rate-limit.ts'
 import type { RelayShare } from '../../host/net/p2p/relay/relay-budget.ts'
-import type { LimitName, Limits, Refuse } from './limits.ts'
+import type { LimitName, Limits, ReportLimit } from './limits.ts'
 
 /** The rendezvous server's limits, which apply both to traffic between machines and to operators' connections. */
 export interface RelayPolicy {
   readonly limits: Limits
   readonly quotas: RelayQuotas
-  readonly refuse: Refuse
+  readonly refuse: ReportLimit
   /** The keys from `--operator`. The servers that these keys connect to do not share limits with other servers. */
   readonly operators: readonly NodeId[]
 }

@@ -16,7 +16,7 @@ import {
 import { TCP_KEEP_ALIVE_DELAY_MS } from '../../host/api/remote/sockets.ts'
 import { networkOf, rateLimitKey } from '../../host/base/rate-limit.ts'
 import { peerIdOf } from '../../host/state/identity/peer-id.ts'
-import { connectionRate } from './limits.ts'
+import { createConnectionLimiter } from './limits.ts'
 import type { RelayPolicy } from './quotas.ts'
 import { RemoteRelay } from './remote-relay.ts'
 
@@ -29,7 +29,7 @@ export async function serveRemoteRelay(
   policy: RelayPolicy,
 ): Promise<() => void> {
   const relay = new RemoteRelay(policy)
-  const mayConnect = connectionRate(policy.limits)
+  const mayConnect = createConnectionLimiter(policy.limits)
   const sockets = new Set<Socket>()
   const handshakes = new Handshakes(PENDING_HANDSHAKES_MAX)
 

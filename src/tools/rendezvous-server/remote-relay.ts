@@ -22,7 +22,7 @@ import { isSiteProof } from '../../host/api/remote/site-key.ts'
 import { joinSockets } from '../../host/api/tunnel.ts'
 import { MultiMap } from '../../host/base/multi-map.ts'
 import { RateLimit } from '../../host/base/rate-limit.ts'
-import { connectionRate, type LimitName } from './limits.ts'
+import { createConnectionLimiter, type LimitName } from './limits.ts'
 import { type RelayPolicy, type RelayQuota, RelayQuotas } from './quotas.ts'
 import { ServerPool } from './server-pool.ts'
 
@@ -74,7 +74,7 @@ export class RemoteRelay {
     this.#policy = policy
     this.#publicPool = new ServerPool(policy.limits, policy.quotas)
     this.#reservedPool = new ServerPool(policy.limits, new RelayQuotas(policy.limits))
-    this.#mayVerify = connectionRate(policy.limits)
+    this.#mayVerify = createConnectionLimiter(policy.limits)
   }
 
   async serve(caller: Caller, request: RelayRequest): Promise<void> {

@@ -19,7 +19,7 @@ import { confirmedListenAddresses } from '../../host/net/p2p/addresses/local-add
 import { startPublicNode } from '../../host/net/rendezvous/public-node.ts'
 import { readIfThere } from '../../host/state/store.ts'
 import { storeErrorOf } from '../../host/state/store-errors.ts'
-import { type Limits, refusalsOf } from './limits.ts'
+import { createLimitReporter, type Limits } from './limits.ts'
 import { RelayQuotas } from './quotas.ts'
 import { serveRelayGroups } from './relay-group-server.ts'
 import { serveRemoteRelay } from './remote-listener.ts'
@@ -54,7 +54,7 @@ export async function startRendezvousServer(options: {
     limits,
     operators,
     quotas: new RelayQuotas(limits),
-    refuse: refusalsOf(limits, options.warn),
+    refuse: createLimitReporter(limits, options.warn),
   }
 
   const listen = options.listen.map((address) => parseAddress(address, RENDEZVOUS_PORT))

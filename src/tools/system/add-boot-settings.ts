@@ -59,13 +59,13 @@ export async function addBootSettings(root: string, desiredSettings: BootSetting
 }
 
 async function writeFileInImage(root: string, path: string, text: string): Promise<void> {
-  const file = await newFileIn(root, path)
+  const file = await prepareFileInImage(root, path)
   await writeFile(file, text)
   await chmod(file, 0o644)
 }
 
 /** Clears the way for a file in the image, and returns its path on this computer. */
-export async function newFileIn(root: string, path: string): Promise<string> {
+export async function prepareFileInImage(root: string, path: string): Promise<string> {
   await makeDirectoryInImage(root, dirname(path))
   await rm(join(root, path), { force: true })
   return join(root, path)

@@ -6,12 +6,12 @@ import { errorText } from '../../core/base/error-text.ts'
 import { freeBytes, inMebibytes } from '../../host/base/files/free-space.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { MissingDependency } from '../disk-images/tools.ts'
-import { newFileIn } from './add-boot-settings.ts'
+import { prepareFileInImage } from './add-boot-settings.ts'
 import { CPU_ARCHITECTURES, type DebianArchitecture, hostDebianArchitecture } from './architectures.ts'
 import { installBinary, installMuster } from './install-muster.ts'
-import { checkKubernetes, type KubernetesSource, kubernetesFor } from './kubernetes.ts'
+import { fetchKubernetesBinary, type KubernetesSource, probeKubernetesVersion } from './kubernetes.ts'
 import { DEBIAN_KEYRING, type DebianOptions, makeDebian } from './mmdebstrap.ts'
-import { hasNodeFor, nodeFor } from './node.ts'
+import { canReuseRunningNode, provideNodeBinary } from './node.ts'
 
 /** The temporary space for a build: the root file system, downloaded packages, and copies of muster and k3s. */
 const WORK_DIRECTORY_BYTES = 2.5 * 1024 ** 3
@@ -30,7 +30,7 @@ export interface SystemOptions extends Omit<DebianOptions, 'added'> {
 export const buildTools = (arch: DebianArchitecture): Readonly<Record<string, string>> => ({
   mmdebstrap: 'mmdebstrap',
   unshare: 'util-linux',
-  ...(!hasNodeFor(arch) && { npm: 'npm' }),
+  ...(!canReuseRunningNode(arch) && { npm: 'npm' }),
 })
 
 export const missingKeyring = (): MissingDependency[] =>
@@ -47,21 +47,25 @@ export function missingEmulator(arch: DebianArchitecture): MissingDependency[] {
 }
 
 /** Builds a root file system, passes its path to `use`, and deletes it afterwards. */
-export function withSystem<T>(options: SystemOptions, use: (root: string) => Promise<T>): Promise<T> {
+export function withBuiltSystem<T>(options: SystemOptions, use: (root: string) => Promise<T>): Promise<T> {
   const { arch, kubernetes, signal, onStep } = options
   return withWorkDirectory(options.temporaryDirectory, WORK_DIRECTORY_BYTES, async (workDirectory) => {
     const addedFiles = join(workDirectory, 'added')
     // Download Kubernetes before the slow Debian build, so that a failed download is reported without a long wait.
-    const binary = kubernetes && (await kubernetesFor(arch, kubernetes, { ...options, work: workDirectory }))
+    const binary =
+      kubernetes && (await fetchKubernetesBinary(arch, kubernetes, { ...options, work: workDirectory }))
     if (binary) await installBinary(binary, join(addedFiles, 'usr/bin', kubernetes.cluster.distribution))
 
-    onStep(hasNodeFor(arch) ? 'taking muster from this computer' : `downloading Node for ${arch}`)
-    await installBinary(await nodeFor(arch, workDirectory, signal), join(addedFiles, 'usr/lib/muster/node'))
+    onStep(canReuseRunningNode(arch) ? 'taking muster from this computer' : `downloading Node for ${arch}`)
+    await installBinary(
+      await provideNodeBinary(arch, workDirectory, signal),
+      join(addedFiles, 'usr/lib/muster/node'),
+    )
     await installMuster(options.entryScript, join(addedFiles, 'usr'), signal)
 
     const root = join(workDirectory, 'root')
     await makeDebian(root, { ...options, added: addedFiles })
-    if (binary) await checkKubernetes(root, kubernetes.cluster.distribution, signal)
+    if (binary) await probeKubernetesVersion(root, kubernetes.cluster.distribution, signal)
 
     await rm(addedFiles, { recursive: true })
     return await use(root)
@@ -77,11 +81,11 @@ export function addKubernetes(
   const { distribution } = source.cluster
   // The download checks its own space.
   return withWorkDirectory(options.temporaryDirectory, 0, async (workDirectory) => {
-    const binary = await kubernetesFor(options.arch, source, { ...options, work: workDirectory })
+    const binary = await fetchKubernetesBinary(options.arch, source, { ...options, work: workDirectory })
     if (binary === null) return false
 
-    await installBinary(binary, await newFileIn(root, `/usr/bin/${distribution}`))
-    await checkKubernetes(root, distribution, options.signal)
+    await installBinary(binary, await prepareFileInImage(root, `/usr/bin/${distribution}`))
+    await probeKubernetesVersion(root, distribution, options.signal)
     return true
   })
 }

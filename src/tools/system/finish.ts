@@ -18,7 +18,7 @@ const SERVICE_MANAGER_MARKERS = ['run/systemd/system', 'run/openrc/softlevel']
 
 /** @param version the image's version, or null to use the time */
 export async function finishImage(version: string | null, settings: BootSettings): Promise<void> {
-  await checkBase('/')
+  await checkBaseImage('/')
 
   const { ok } = await runProgram('/bin/sh', [FINISH_SCRIPT, version ?? ''], {
     // Leave out the tools that muster's tarball brings, which cannot run in an initrd.
@@ -48,7 +48,7 @@ export async function finishWarnings(root: string, variables: readonly string[])
 }
 
 /** Throws unless the root is a container build that has everything for a bootable image. Changes nothing. */
-export async function checkBase(root: string): Promise<void> {
+export async function checkBaseImage(root: string): Promise<void> {
   const hasFile = (path: string): boolean => existsSync(join(root, path))
   const namespace = await readlink(join(root, 'proc/self/ns/pid')).catch(() => null)
   if (namespace === null || namespace === HOST_PID_NAMESPACE || SERVICE_MANAGER_MARKERS.some(hasFile)) {

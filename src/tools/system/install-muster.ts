@@ -4,7 +4,7 @@ import { chmod, copyFile, mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { runProgram } from '../../host/base/run-program.ts'
 import { DiskError } from '../disk-images/errors.ts'
-import { INSTALLED_FILE_PATTERNS, prefixOf } from './installed-files.ts'
+import { INSTALLED_FILE_PATTERNS, installationPrefix } from './installed-files.ts'
 import { type PackageFile, packageFiles } from './package-files.ts'
 
 /**
@@ -19,7 +19,7 @@ const EXCLUDED_PATHS = ['lib/muster/carried', 'lib/muster/carried/**', 'lib/must
  * @param prefix the directory that becomes /usr in the image
  */
 export async function installMuster(entryScript: string, prefix: string, signal: AbortSignal): Promise<void> {
-  const installedPrefix = prefixOf(entryScript)
+  const installedPrefix = installationPrefix(entryScript)
   const files =
     installedPrefix === null
       ? await projectFiles(dirname(dirname(entryScript)), signal)

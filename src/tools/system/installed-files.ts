@@ -17,7 +17,7 @@ export const INSTALLED_FILE_PATTERNS = [
   'share/fish/vendor_completions.d/muster.fish',
 ]
 
-export function prefixOf(entryScript: string): string | null {
+export function installationPrefix(entryScript: string): string | null {
   const prefix = dirname(dirname(dirname(entryScript)))
   const isPackaged =
     entryScript === join(prefix, 'lib/muster/muster.mjs') && existsSync(join(prefix, 'bin/muster'))

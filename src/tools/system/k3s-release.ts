@@ -11,7 +11,7 @@ const DEFAULT_ARCHITECTURES: readonly ReleaseArchitecture[] = ['amd64', 'arm64']
  * Adds the official k3s download to cluster settings that specify no download.
  * @param architectures the target architectures, or an empty list for amd64 and arm64 @throws ContentError
  */
-export async function withRelease(
+export async function withOfficialK3sRelease(
   settings: ClusterSettings,
   architectures: readonly ReleaseArchitecture[],
   source: ReleaseSource,

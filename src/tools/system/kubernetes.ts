@@ -14,7 +14,7 @@ import type { OriginOptions } from '../../host/downloads/origin.ts'
 import { filesInRoot, findProgram } from '../../host/os/images/image-files.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { DebianArchitecture } from './architectures.ts'
-import { withRelease } from './k3s-release.ts'
+import { withOfficialK3sRelease } from './k3s-release.ts'
 
 export interface KubernetesSource {
   readonly cluster: ClusterSettings
@@ -36,13 +36,14 @@ interface DownloadContext {
  * or runs k0s without a configured download.
  * @throws ContentError
  */
-export async function kubernetesFor(
+export async function fetchKubernetesBinary(
   arch: DebianArchitecture,
   { cluster, releases, origin, folder }: KubernetesSource,
   { work: workDirectory, signal, onStep, onBytes }: DownloadContext,
 ): Promise<string | null> {
   const { distribution: kind } = cluster
-  const { k3s } = kind === 'k3s' ? await withRelease(cluster, [arch], releases, origin, signal) : cluster
+  const { k3s } =
+    kind === 'k3s' ? await withOfficialK3sRelease(cluster, [arch], releases, origin, signal) : cluster
   if (k3s === null || k3s.artefacts.length === 0) return null
 
   const name = `${kind} ${k3s.version ?? ''}`.trim()
@@ -122,14 +123,14 @@ export async function hasDesiredKubernetes(
   const artefact = k3s?.artefacts.find((candidate) => candidate.arch === arch)
   if (artefact !== undefined) return (await sha256Of(join(root, path))) === artefact.sha256
   if (k3s === null || k3s.version === null) return true
-  return (await checkKubernetes(root, kind, signal, path)) === k3s.version
+  return (await probeKubernetesVersion(root, kind, signal, path)) === k3s.version
 }
 
 /**
  * Test-runs k3s or k0s in the new OS image, where it cannot be replaced after the build, and returns its version.
  * @throws DiskError
  */
-export async function checkKubernetes(
+export async function probeKubernetesVersion(
   root: string,
   kind: ClusterSettings['distribution'],
   signal: AbortSignal,

@@ -20,16 +20,16 @@ export const PINNED_NODE = {
  * Whether the running Node.js binary can be copied into an OS image. It must have the image's architecture and the
  * version in PINNED_NODE, because other builds may need shared libraries that the image lacks.
  */
-export const hasNodeFor = (arch: DebianArchitecture): boolean =>
+export const canReuseRunningNode = (arch: DebianArchitecture): boolean =>
   CPU_ARCHITECTURES[arch].node === process.arch && process.versions.node === PINNED_NODE.version
 
 /** Returns the path of a Node.js binary for the architecture, downloading it if necessary. */
-export async function nodeFor(
+export async function provideNodeBinary(
   arch: DebianArchitecture,
   workDirectory: string,
   signal: AbortSignal,
 ): Promise<string> {
-  if (hasNodeFor(arch)) return process.execPath
+  if (canReuseRunningNode(arch)) return process.execPath
 
   const name = `node-linux-${CPU_ARCHITECTURES[arch].node}`
   const { version, integrity } = PINNED_NODE

@@ -33,7 +33,11 @@ import { siteIdOf, siteProofOf } from '../../../src/host/api/remote/site-key.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { TokenHistory } from '../../../src/host/net/p2p/admission/token-history.ts'
 import { peerIdOf } from '../../../src/host/state/identity/peer-id.ts'
-import { DEFAULT_LIMITS, type Limits, refusalsOf } from '../../../src/tools/rendezvous-server/limits.ts'
+import {
+  createLimitReporter,
+  DEFAULT_LIMITS,
+  type Limits,
+} from '../../../src/tools/rendezvous-server/limits.ts'
 import { RelayQuotas } from '../../../src/tools/rendezvous-server/quotas.ts'
 import { serveRemoteRelay } from '../../../src/tools/rendezvous-server/remote-listener.ts'
 import { laptop, startMember } from '../../cli/remote-member.ts'
@@ -58,7 +62,7 @@ async function setUp(limits: Partial<Limits> = {}) {
   const operators: NodeId[] = []
   const startRendezvous = async (changed: Partial<Limits> = {}) => {
     const all = { ...DEFAULT_LIMITS, ...changed }
-    const refuse = refusalsOf(all, (text) => warnings.push(text))
+    const refuse = createLimitReporter(all, (text) => warnings.push(text))
     const stop = await serveRemoteRelay([at.host], at.port, {
       limits: all,
       quotas: new RelayQuotas(all),

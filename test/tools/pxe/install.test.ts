@@ -4,10 +4,10 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { splitIntoChunks } from '../../../src/tools/pxe/chunks.ts'
-import { chooseDhcpRange, dnsmasqArguments, reader } from '../../../src/tools/pxe/dnsmasq.ts'
-import { needsIn } from '../../../src/tools/pxe/drivers.ts'
+import { chooseDhcpRange, createDnsmasqLogParser, dnsmasqArguments } from '../../../src/tools/pxe/dnsmasq.ts'
+import { parseModuleDependencies } from '../../../src/tools/pxe/drivers.ts'
 import { startImageServer } from '../../../src/tools/pxe/image-server.ts'
-import { type Machine, Machines } from '../../../src/tools/pxe/machines.ts'
+import { type Machine, MachineTracker } from '../../../src/tools/pxe/machines.ts'
 import { sharedAddressWarning } from '../../../src/tools/pxe/network-interface.ts'
 import { useEmptyDirectory } from '../../directories.ts'
 
@@ -51,7 +51,7 @@ it('the OS installer’s dependency list for a kernel module includes both modul
     'kernel/drivers/net/libphy.ko.xz:',
     '',
   ].join('\n')
-  const needs = needsIn(dep, '# soft\nsoftdep r8169 pre: realtek_phy post: none\n', '')
+  const needs = parseModuleDependencies(dep, '# soft\nsoftdep r8169 pre: realtek_phy post: none\n', '')
   expect(needs.get('kernel/drivers/net/ethernet/r8169.ko.xz')).toEqual([
     'kernel/drivers/net/libphy.ko.xz',
     'kernel/drivers/net/phy/realtek-phy.ko.xz',
@@ -61,7 +61,7 @@ it('the OS installer’s dependency list for a kernel module includes both modul
 
 it('the OS installer resolves a kernel module alias such as crc32c to the generic module, not to a CPU-specific module', () => {
   const dep = 'net/bnx2x.ko: lib/libcrc32c.ko\nlib/libcrc32c.ko:\ncrc32c_generic.ko:\ncrc32c-intel.ko:\n'
-  const needs = needsIn(
+  const needs = parseModuleDependencies(
     dep,
     'softdep libcrc32c pre: crc32c\n',
     'alias crc32c crc32c_intel\nalias crc32c crc32c_generic\n',
@@ -105,10 +105,10 @@ it.each([
 describe('the PXE install server', () => {
   const follow = () => {
     const updates: Pick<Machine, 'state' | 'address' | 'percent'>[] = []
-    const machines = new Machines([0, 7, 9], ({ state, address, percent }) =>
+    const machines = new MachineTracker([0, 7, 9], ({ state, address, percent }) =>
       updates.push({ state, address, percent }),
     )
-    const read = reader()
+    const read = createDnsmasqLogParser()
     const hear = (now: number, ...lines: readonly string[]): void => {
       for (const line of lines) {
         const seen = read(line)

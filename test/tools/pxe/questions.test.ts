@@ -7,7 +7,7 @@ import { setImmediate } from 'node:timers/promises'
 import { stripVTControlCharacters } from 'node:util'
 import { expect, it, vi } from 'vitest'
 import { QuestionLine } from '../../../src/cli/terminal/question-line.ts'
-import { type Question, Questions } from '../../../src/tools/pxe/questions.ts'
+import { InstallPrompts, type Question } from '../../../src/tools/pxe/questions.ts'
 
 const FIRST = {
   card: '52:54:00:00:00:07',
@@ -25,7 +25,7 @@ function laptop() {
     written += String(bytes)
   })
   const line = new QuestionLine({ input, output, isDumb: false, interrupt, now: () => now })
-  const questions = new Questions(({ text }, withdrawn, answer) => line.ask(text, withdrawn, answer))
+  const questions = new InstallPrompts(({ text }, withdrawn, answer) => line.ask(text, withdrawn, answer))
   return {
     interrupt,
     print: (text: string) => line.printAbove(() => output.write(`${text}\n`)),
@@ -100,5 +100,5 @@ it('the install server’s disk erase prompt ignores invalid input, exits on Ctr
 })
 
 it('`muster image serve` tells the installer that nobody can confirm a disk erase if the command runs without a terminal', () => {
-  expect(new Questions(null).answerTo(FIRST, 0)).toBe('nobody')
+  expect(new InstallPrompts(null).answerTo(FIRST, 0)).toBe('nobody')
 })

@@ -1,20 +1,23 @@
 import { expect, it } from 'vitest'
-import { initiationFor, isHandshakeInitiation } from '../../../src/tools/rendezvous-server/port-observer.ts'
+import {
+  initiationMatcher,
+  isHandshakeInitiation,
+} from '../../../src/tools/rendezvous-server/port-observer.ts'
 import { INITIATION, initiationTo, RECEIVER } from '../../host/net/mesh/initiation.ts'
 
 it('the rendezvous matches a WireGuard handshake initiation packet to the recipient’s public key and to no other key', () => {
   expect(isHandshakeInitiation(INITIATION)).toBe(true)
-  expect(initiationFor(RECEIVER)(INITIATION)).toBe(true)
+  expect(initiationMatcher(RECEIVER)(INITIATION)).toBe(true)
   const other = Buffer.from(RECEIVER).fill(1, 31)
-  expect(initiationFor(other)(INITIATION)).toBe(false)
-  expect(initiationFor(other)(initiationTo(other))).toBe(true)
+  expect(initiationMatcher(other)(INITIATION)).toBe(false)
+  expect(initiationMatcher(other)(initiationTo(other))).toBe(true)
 })
 
 it('the rendezvous does not match a WireGuard handshake initiation packet to the recipient’s public key if a bit is flipped', () => {
   for (const at of [4, 60, 115, 116, 131]) {
     const changed = Buffer.from(INITIATION)
     changed[at] = (changed[at] ?? 0) ^ 1
-    expect(initiationFor(RECEIVER)(changed), `byte ${at}`).toBe(false)
+    expect(initiationMatcher(RECEIVER)(changed), `byte ${at}`).toBe(false)
   }
 })
 

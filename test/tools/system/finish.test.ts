@@ -12,7 +12,7 @@ import { contentFindings, upgradeWarnings } from '../../../src/host/os/images/co
 import { makeFileSystem } from '../../../src/host/os/images/file-system.ts'
 import { filesInImage, filesInRoot } from '../../../src/host/os/images/image-files.ts'
 import { addBootSettings } from '../../../src/tools/system/add-boot-settings.ts'
-import { checkBase, finishWarnings } from '../../../src/tools/system/finish.ts'
+import { checkBaseImage, finishWarnings } from '../../../src/tools/system/finish.ts'
 import { putFile, useEmptyDirectory } from '../../directories.ts'
 
 const SLOTS = readFileSync(
@@ -46,7 +46,7 @@ it.each([
 ])('`image finish` refuses %s', async (_, namespace, files, message) => {
   const root = rootWith('root', 'proc/self/ns/net', ...files)
   if (namespace !== null) symlinkSync(namespace, join(root, 'proc/self/ns/pid'))
-  await expect(checkBase(root)).rejects.toThrow(message)
+  await expect(checkBaseImage(root)).rejects.toThrow(message)
 })
 
 describe('persistent directories and kernel arguments', () => {

@@ -9,7 +9,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { readDiskConfig } from '../../../src/config/image/disk-config.ts'
 import { encodeToken, makeToken } from '../../../src/core/base/token.ts'
 import { installMuster } from '../../../src/tools/system/install-muster.ts'
-import { kubernetesFor } from '../../../src/tools/system/kubernetes.ts'
+import { fetchKubernetesBinary } from '../../../src/tools/system/kubernetes.ts'
 import { PINNED_NODE } from '../../../src/tools/system/node.ts'
 import { putFile, useEmptyDirectory } from '../../directories.ts'
 
@@ -83,7 +83,12 @@ describe('the k3s binary for an OS image', () => {
       folder: directory,
     }
     const quiet = (): void => undefined
-    const path = await kubernetesFor(arch, source, { work: directory, signal, onStep: quiet, onBytes: quiet })
+    const path = await fetchKubernetesBinary(arch, source, {
+      work: directory,
+      signal,
+      onStep: quiet,
+      onBytes: quiet,
+    })
     return path === null ? null : readFileSync(path, 'utf8')
   }
 

@@ -12,7 +12,7 @@ import { fullImageName } from '../../../core/status/apps/images.ts'
 import { otherEncryption } from '../../../host/base/files/encrypted-file.ts'
 import { imagesIn, readImageArchive } from '../../../host/base/files/image-archive.ts'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
-import { type ImageFile, measure, unpackedReader } from '../../../tools/disk-images/image-file.ts'
+import { type ImageFile, measureImage, unpackedReader } from '../../../tools/disk-images/image-file.ts'
 
 export interface OpenedArchive {
   readonly file: ImageFile
@@ -71,7 +71,7 @@ export async function openArchive(name: string): Promise<OpenedArchive> {
     images: [...platforms.keys()],
     architectures: [...new Set([...platforms.values()].flat())],
   }
-  const archive = archiveSchema.safeParse({ ...content, ...(await measure(file)) }).data
+  const archive = archiveSchema.safeParse({ ...content, ...(await measureImage(file)) }).data
   if (archive === undefined) {
     throw archiveError(`has more than ${ARCHIVE_IMAGES_MAX} images, or a name that is not valid`)
   }

@@ -11,7 +11,7 @@ import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'
 import { packTar, type TarSource } from 'modern-tar/fs'
 import { hostArchitecture } from '../../../host/distribution/kubernetes/program/elf.ts'
-import { INSTALLED_FILE_PATTERNS, prefixOf } from '../../../tools/system/installed-files.ts'
+import { INSTALLED_FILE_PATTERNS, installationPrefix } from '../../../tools/system/installed-files.ts'
 import type { BundlePart } from './parts.ts'
 
 /** Maps GOARCH names to the architecture names of muster's tarballs. */
@@ -51,7 +51,7 @@ export function musterParts({ version, architectures, folders, program: binary }
     parts.push(...packages)
     if (packages.length > 0) continue
 
-    const prefix = arch === hostArchitecture() ? prefixOf(binary) : null
+    const prefix = arch === hostArchitecture() ? installationPrefix(binary) : null
     if (prefix === null) {
       warnings.push(
         `muster itself is missing for ${arch}: put ${tarball} beside the configuration file, or specify its folder with --from`,

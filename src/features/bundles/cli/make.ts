@@ -11,7 +11,7 @@ import { manualPath } from '../../../config/manual.ts'
 import { type NodeConfig, originOptionsOf, readConfig } from '../../../config.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import type { ReleaseArchitecture } from '../../../core/kubernetes/k3s-release.ts'
-import { withRelease } from '../../../tools/system/k3s-release.ts'
+import { withOfficialK3sRelease } from '../../../tools/system/k3s-release.ts'
 import { makeBundle } from '../build/make.ts'
 import { musterParts, type PackageSearch } from '../build/muster-packages.ts'
 import {
@@ -97,7 +97,7 @@ async function make(files: readonly string[], options: Options, context: Context
   }
 
   const cluster = options.k3s
-    ? await withRelease(
+    ? await withOfficialK3sRelease(
         config.settings.cluster,
         architectures,
         config.origin.k3s.reveal(),

@@ -17,7 +17,7 @@ import { type ClusterFiles, readClusterFiles } from '../../../config.ts'
 import { type NodeId, nodeId } from '../../../core/base/ids.ts'
 import type { KeyLabels } from '../../../core/plan/key-labels.ts'
 import { imageOf, type OsRelease } from '../../../core/plan/os.ts'
-import { measure } from '../../../tools/disk-images/image-file.ts'
+import { measureImage } from '../../../tools/disk-images/image-file.ts'
 import { type HeartbeatSetting, readHeartbeat } from '../../alerts/cli/heartbeat.ts'
 import { readWebhook, type WebhookSetting } from '../../alerts/cli/webhook.ts'
 import { readBucket, type SourcedBucket } from '../../backups/cli/bucket.ts'
@@ -286,7 +286,7 @@ async function loadSystemImage({ layers }: LayoutSite, reader: FolderReader): Pr
     const opened = await openFilesToSend(resolved, signatures, {})
     if (opened.some(({ file }) => file.form === 'container')) throw unknownDigestError()
     const files = await Promise.all(
-      opened.map(async (openedFile) => ({ ...openedFile, measured: await measure(openedFile.file) })),
+      opened.map(async (openedFile) => ({ ...openedFile, measured: await measureImage(openedFile.file) })),
     )
 
     const images = files.map(({ measured: { sha256, size }, architectures: [arch = null], signature }) => ({

@@ -13,7 +13,7 @@ import type { MeshSpec, ObservedMeshState } from '../../../../src/core/plan/spec
 import { type Mesh, startMesh } from '../../../../src/host/net/mesh/mesh.ts'
 import { keyText, wireguardKeys } from '../../../../src/host/state/identity/wireguard-keys.ts'
 import {
-  initiationFor,
+  initiationMatcher,
   isHandshakeInitiation,
 } from '../../../../src/tools/rendezvous-server/port-observer.ts'
 
@@ -110,7 +110,7 @@ if (process.argv[1] === import.meta.filename) {
   process.stdout.write(
     JSON.stringify({
       port: from.port,
-      isMeant: isHandshakeInitiation(datagram) && initiationFor(key)(datagram),
+      isMeant: isHandshakeInitiation(datagram) && initiationMatcher(key)(datagram),
       isThere: during.peers.includes(keyText(key)),
       counted: during.traffic.length,
       seen: during.endpoints.length,
