@@ -4,19 +4,19 @@ import { readManifest } from '../../src/config/manifest/read-manifest.ts'
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
-import { plainKubernetes, withManifests } from '../../src/core/kubernetes/settings.ts'
-import { fromOldChange } from '../../src/core/old-formats/settings.ts'
+import { defaultKubernetesSettings, withManifests } from '../../src/core/kubernetes/settings.ts'
+import { fromOldSettingsChange } from '../../src/core/old-formats/settings.ts'
 import type { FailedImage } from '../../src/core/os/repeated-upgrade.ts'
 import { settingsBasisError } from '../../src/core/plan/basis.ts'
 import { isRefusal } from '../../src/core/plan/changes/refusal.ts'
 import { changeRevokedKeys } from '../../src/core/plan/changes/revoked-keys.ts'
 import {
+  acceptedAnswer,
+  applySettingsChange,
   type Command,
   type CommandAnswer,
-  changedSettings,
   levelOfCommand,
-  no,
-  yes,
+  refusedAnswer,
 } from '../../src/core/plan/commands.ts'
 import { labelsOfKeys } from '../../src/core/plan/key-labels.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
@@ -84,20 +84,20 @@ export class FakeSite {
     const manifests = [...this.#apps.values()].map(({ name, sha256 }) => ({ name, sha256, url: null }))
     this.settings = {
       ...this.settings,
-      k3s: withManifests(this.settings.k3s ?? plainKubernetes(), manifests),
+      k3s: withManifests(this.settings.k3s ?? defaultKubernetesSettings(), manifests),
     }
   }
 
   /** Returns a refusal, or null after it has applied the command. */
   #order(command: Command): CommandAnswer | null {
-    if (levelOfCommand(command) > this.level) return no('the format level is too low', 'raise it')
+    if (levelOfCommand(command) > this.level) return refusedAnswer('the format level is too low', 'raise it')
     if (command.verb === 'raise' && command.level > this.supportedLevel)
-      return no('muster on till is too old', 'update it')
+      return refusedAnswer('muster on till is too old', 'update it')
     if ('dryRun' in command) return null
     if (command.verb === 'config') {
-      const settings = changedSettings(this.settings, fromOldChange(command.settings))
+      const settings = applySettingsChange(this.settings, fromOldSettingsChange(command.settings))
       const revoked = changeRevokedKeys(this.#keys, settings, command)
-      if (isRefusal(revoked)) return no(revoked.refused, revoked.hint)
+      if (isRefusal(revoked)) return refusedAnswer(revoked.refused, revoked.hint)
       this.#keys = {
         ...revoked,
         labels: labelsOfKeys(settings, [...(this.#keys.labels ?? []), ...(command.labels ?? [])]),
@@ -170,7 +170,7 @@ export class FakeSite {
         return { ok: true, sha256: sha256Hex(text) }
       },
       order: async (command, { basis }) =>
-        settingsBasisError(this.settings, basis ?? {}) ?? this.#order(command) ?? yes('done'),
+        settingsBasisError(this.settings, basis ?? {}) ?? this.#order(command) ?? acceptedAnswer('done'),
       featureRoutes: () => [
         ...(this.extension?.routes ?? []),
         ...bindRoutes(

@@ -5,7 +5,7 @@
 import type { IncomingMessage } from 'node:http'
 import * as z from 'zod'
 import { errorText } from '../../src/core/base/error-text.ts'
-import { releasesWith } from '../../src/core/kubernetes/releases.ts'
+import { releasesWithMissingFeature } from '../../src/core/kubernetes/releases.ts'
 import { type Caller, isOneOf, NODE } from '../kubernetes/access.ts'
 import { apiServers } from '../kubernetes/api-servers.ts'
 import { buildInfo, isBefore } from '../kubernetes/build-info.ts'
@@ -33,7 +33,7 @@ export async function supervise(
   // Old releases forward these paths to the API server, which does not know them.
   const isMissing =
     (path === '/v1-k3s/readyz' && isBefore(22)) ||
-    (path === '/v1-k3s/token' && releasesWith('token-rotation', buildInfo.version) !== null)
+    (path === '/v1-k3s/token' && releasesWithMissingFeature('token-rotation', buildInfo.version) !== null)
   if (needed === undefined || isMissing) return null
   const isLocal = request.socket.remoteAddress?.endsWith('127.0.0.1') === true
   const caller = callerOf(request, state.passwords)

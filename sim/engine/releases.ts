@@ -8,7 +8,7 @@ import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import type { Effect, Event } from '../../src/core/events.ts'
 import type { SavedDowntime } from '../../src/core/membership/state.ts'
 import { nextDeadline, start, step } from '../../src/core/node.ts'
-import { settingsAt } from '../../src/core/old-formats/settings.ts'
+import { settingsAtLevel } from '../../src/core/old-formats/settings.ts'
 import { messageSchema } from '../../src/core/protocol.ts'
 import { durableSchema } from '../../src/core/state.ts'
 import { statusOf } from '../../src/core/status/report.ts'
@@ -80,7 +80,7 @@ function load(release: Release): Core {
       level,
       start: (crypto, now, given) => {
         // The release's own daemon reads the configuration in the format of its level.
-        const settings = { ...given.settings, cluster: settingsAt(level, given.settings.cluster) }
+        const settings = { ...given.settings, cluster: settingsAtLevel(level, given.settings.cluster) }
         const earlier = { ...given, settings, silence: given.downtime }
         const { state, effects } = core.start(crypto, now, earlier)
         return { state, effects: effects.map(currentEffect) }

@@ -1,7 +1,7 @@
 /** Builds a schedule from a short scenario description. The defaults are identical machines on a reliable network. */
 
 import type { ClusterSettings, ServerTarget } from '../../src/core/base/settings.ts'
-import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings, type KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import type { ByzantinePlan } from '../actors/byzantine-node.ts'
 import type { Fault } from '../faults/list.ts'
 import type { NetworkPlan } from '../network/network.ts'
@@ -72,7 +72,7 @@ export function scheduleOf(scenario: Scenario): Schedule {
       ...CLUSTER,
       servers,
       distribution,
-      k3s: distribution === 'k3s' ? { ...plainKubernetes(), ...scenario.k3s } : null,
+      k3s: distribution === 'k3s' ? { ...defaultKubernetesSettings(), ...scenario.k3s } : null,
       ...scenario.membership,
     },
     settleMs: scenario.settleMs ?? 3_000,

@@ -5,7 +5,7 @@
 
 import { millis } from '../../src/core/base/ids.ts'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
-import { startReplication } from '../../src/core/consensus/roles.ts'
+import { initialReplicationState } from '../../src/core/consensus/roles.ts'
 import type { Genesis } from '../../src/core/plan/genesis.ts'
 import type { NodeState } from '../../src/core/state.ts'
 import { CLUSTER } from '../engine/defaults.ts'
@@ -75,7 +75,7 @@ export function bootstrapModel(
       // Before another candidacy, a machine writes a new term and so gets new random numbers.
       if (founding.candidacy === null) state.derivedSecretCount = 0
       if (durable.genesis === null) return
-      state.replication = startReplication(millis(NOW))
+      state.replication = initialReplicationState(millis(NOW))
       state.staleDiskCheck.until = null
     },
     isOver: ({ sender, message }, receiver, from) => {

@@ -1,11 +1,11 @@
 /** An operator pauses, resumes or otherwise controls an OS rollout. */
-import type { SteeringCommand } from '../../src/core/plan/changes/rollout-control.ts'
+import type { RolloutControlCommand } from '../../src/core/plan/changes/rollout-control.ts'
 import type { FaultType } from './fault.ts'
 import { commandOnServer } from './operator-command.ts'
 
 export interface SteerOs {
   readonly kind: 'steer-os'
-  readonly to: SteeringCommand
+  readonly to: RolloutControlCommand
   readonly restoreSnapshot?: true
 }
 

@@ -1,6 +1,6 @@
 /** An operator revokes a key, or an old job applies settings that still list it. */
 import { nodeId } from '../../src/core/base/ids.ts'
-import { has } from '../../src/core/base/levels.ts'
+import { supportsField } from '../../src/core/base/levels.ts'
 import type { FaultType } from './fault.ts'
 import { commandOnServer } from './operator-command.ts'
 
@@ -15,7 +15,7 @@ export const stolenKey: FaultType<StolenKey> = {
   counters: ['keys revoked'],
   inject: ({ world }, { machine, action }) =>
     commandOnServer(world, machine, (plan) => {
-      if (!has(plan, 'plan.revokedKeys')) return null
+      if (!supportsField(plan, 'plan.revokedKeys')) return null
       const others = plan.settings.operators.filter((key) => key !== STOLEN_KEY)
       const command = { verb: 'config', acceptDowntime: false } as const
       return action === 'revoke'

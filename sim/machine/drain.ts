@@ -1,7 +1,7 @@
 /** Simulates the host's part of a drain. The production code decides which pods it evicts. */
 import { DRAIN_ANSWER_TTL_MS } from '../../src/core/base/timing.ts'
-import { type DrainPass, drainPass } from '../../src/core/rollouts/drain-pass.ts'
-import { holdsOn } from '../../src/core/status/apps/disruption.ts'
+import { type DrainPass, planDrainPass } from '../../src/core/rollouts/drain-pass.ts'
+import { evictionHoldsOn } from '../../src/core/status/apps/disruption.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
 import { checkEviction } from '../oracles/evictions.ts'
@@ -34,8 +34,8 @@ export function createDrain(world: World, machine: Machine): (attempt: number) =
     if (drain.pending === null) {
       const voters = machine.state?.durable.certified?.plan.voters ?? []
       const servers = voters.flatMap((id) => world.machineOf(id) ?? [])
-      const holds = pods.observe(servers, (index) => holdsOn(machine.name, index, []))
-      const pass = drainPass(holds, { machine: machine.name, waitedMs, timeoutMs: 0 })
+      const holds = pods.observe(servers, (index) => evictionHoldsOn(machine.name, index, []))
+      const pass = planDrainPass(holds, { machine: machine.name, waitedMs, timeoutMs: 0 })
       drain.pending = { askedAt: now, dueAt: now + random.pick(DELAYS_MS), pass }
     }
     const { askedAt, dueAt, pass } = drain.pending

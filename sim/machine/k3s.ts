@@ -4,7 +4,7 @@
  */
 
 import type { HostProblem } from '../../src/core/base/problem.ts'
-import { k3sVersion } from '../../src/core/kubernetes/settings.ts'
+import { parseK3sVersion } from '../../src/core/kubernetes/settings.ts'
 import type { KubernetesSpec, ObservedDistributionState } from '../../src/core/plan/specs.ts'
 import { memoize } from '../engine/memoize.ts'
 import { randomFrom } from '../engine/random.ts'
@@ -382,7 +382,7 @@ function nodesOf(world: World, order: K3sOrder): ObservedDistributionState['node
 
 /** Oracles use the core only to parse versions. */
 export function minorsBetween(from: string, to: string): number {
-  const [a, b] = [k3sVersion(from), k3sVersion(to)]
+  const [a, b] = [parseK3sVersion(from), parseK3sVersion(to)]
   if (a === null || b === null || a.major !== b.major) return Number.NaN
   return b.minor - a.minor
 }

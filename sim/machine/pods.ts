@@ -4,7 +4,7 @@
  */
 
 import type { DegradedApps } from '../../src/core/rollouts/state.ts'
-import { shortWorkloads } from '../../src/core/status/apps/disruption.ts'
+import { degradedWorkloads } from '../../src/core/status/apps/disruption.ts'
 import { type Observation, WorkloadIndex } from '../../src/core/status/apps/workloads.ts'
 import { mayRebalance, NOT_SPREADING, spreadApps } from '../../src/features/placement/core/spreading.ts'
 import { CORDONED_ANNOTATION } from '../../src/host/distribution/kubernetes/nodes/drain.ts'
@@ -200,7 +200,7 @@ export class Pods {
 
 export function lackingApps({ pods }: World, leader: Machine): Observation<DegradedApps> {
   if (pods === null) return { state: 'known', value: { short: [], starting: [], rebuilding: [] } }
-  return pods.observe([leader], (index) => ({ ...shortWorkloads(index), rebuilding: [] }))
+  return pods.observe([leader], (index) => ({ ...degradedWorkloads(index), rebuilding: [] }))
 }
 
 const condition = (type: string, isTrue: boolean): object => ({ type, status: isTrue ? 'True' : 'False' })

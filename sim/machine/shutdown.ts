@@ -6,12 +6,12 @@ import type { NodeId } from '../../src/core/base/ids.ts'
 import { isAlive } from '../../src/core/consensus/heartbeats.ts'
 import { planOf } from '../../src/core/consensus/voters.ts'
 import {
-  holdOf,
+  advanceShutdownRecord,
   mergeShutdownRequest,
-  recordAt,
   type ShutdownHold,
   type ShutdownRecord,
   type ShutdownRequestMessage,
+  shutdownHoldOf,
   type Uptime,
 } from '../../src/core/shutdown/request.ts'
 import type { NodeState } from '../../src/core/state.ts'
@@ -63,9 +63,9 @@ export class ShutdownPart {
   /** Called when the daemon starts. */
   start(): ShutdownHold {
     this.#poweredAt ??= this.#world.now
-    this.#keep(this.#record && recordAt(this.#record, this.#uptime()))
+    this.#keep(this.#record && advanceShutdownRecord(this.#record, this.#uptime()))
     this.#beginPhase()
-    return holdOf(this.#record)
+    return shutdownHoldOf(this.#record)
   }
 
   stopped(power: boolean): void {
@@ -113,7 +113,7 @@ export class ShutdownPart {
   #answer(order: ShutdownRequestMessage | null, from: NodeId): ShutdownReport {
     const isFromServer = this.#isServer(from)
     if (order !== null && isFromServer) {
-      this.#change(this.#record && recordAt(this.#record, this.#uptime()))
+      this.#change(this.#record && advanceShutdownRecord(this.#record, this.#uptime()))
       const alive = this.#members().flatMap(({ id, alive }) => (alive ? id : []))
       const record = mergeShutdownRequest(this.#record, order, this.#uptime(), alive)
       if (record !== this.#record) this.#world.oracles.shutdowns.taken(this.#machine, from, order.ids)
@@ -136,9 +136,9 @@ export class ShutdownPart {
   }
 
   #change(record: ShutdownRecord | null): void {
-    const before = holdOf(this.#record)
+    const before = shutdownHoldOf(this.#record)
     this.#keep(record)
-    const hold = holdOf(record)
+    const hold = shutdownHoldOf(record)
     if (hold === before) return
     if (hold === null) this.#world.counters.add('shutdowns completed')
     this.#beginPhase()
@@ -147,11 +147,11 @@ export class ShutdownPart {
 
   #beginPhase(): void {
     this.#work = { callees: new Map(), begun: new Set() }
-    const hold = holdOf(this.#record)
+    const hold = shutdownHoldOf(this.#record)
     if (hold === null) return
     const poll = (record: ShutdownRecord, state: NodeState): void => {
       this.#after(POLL_INTERVAL_MS[hold], poll)
-      const aged = recordAt(record, this.#uptime())
+      const aged = advanceShutdownRecord(record, this.#uptime())
       if (aged.phase !== hold) this.#change(aged)
       else if (hold === 'going') this.#goDown(aged, state)
       else this.#change(this.#isOver(aged, state) ? { ...aged, phase: 'over' } : aged)
@@ -161,7 +161,7 @@ export class ShutdownPart {
 
   #isOver(record: ShutdownRecord, state: NodeState): boolean {
     const isGoing = (other: Machine): boolean =>
-      other.state !== null && holdOf(other.shutdown.#record) === 'going'
+      other.state !== null && shutdownHoldOf(other.shutdown.#record) === 'going'
     return (
       !this.#world.machines.some(isGoing) &&
       areAllBack(record, this.#machine.core.statusOf(state, this.#machine.clock()))

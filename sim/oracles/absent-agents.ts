@@ -1,6 +1,6 @@
 /** Checks rule 32: unreachable agents block no work, and miss nothing. */
 import type { NodeId } from '../../src/core/base/ids.ts'
-import { has } from '../../src/core/base/levels.ts'
+import { supportsField } from '../../src/core/base/levels.ts'
 import { runAllError } from '../../src/core/plan/changes/command-rollout.ts'
 import { type CommandRollout, UNFINISHED_COMMANDS_MAX } from '../../src/core/plan/command-rollout.ts'
 import type { CommittedPlan, Plan } from '../../src/core/plan/plan.ts'
@@ -60,7 +60,7 @@ export function createAbsentAgentOracle(violate: Violate, world: () => World, co
 /** Describes the work that agents which are off still block after the faults have ended, or returns null. */
 export function workBlockedByAbsence(world: World): string | null {
   const plan = world.oracles.plans.newest()?.plan
-  if (plan === undefined || !has(plan, 'cause.defer') || plan.act !== null) return null
+  if (plan === undefined || !supportsField(plan, 'cause.defer') || plan.act !== null) return null
   const { rollout, os, members, datastore } = plan
   const isOff = (id: NodeId): boolean => (world.machineOf(id)?.state ?? null) === null
   const absent = members.filter(({ id }) => isOff(id))

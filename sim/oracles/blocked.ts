@@ -3,7 +3,7 @@
  * as a copied disk. A machine's own report excuses nothing by itself.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
-import { mayComeBack } from '../../src/core/plan/changes/admission.ts'
+import { mayRejoin } from '../../src/core/plan/changes/admission.ts'
 import { departedOf, type GenerationRoot, memberOf } from '../../src/core/plan/plan.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
@@ -52,7 +52,7 @@ function isKeptOut(world: World, id: NodeId, root: GenerationRoot | null): boole
   if (plan === undefined || memberOf(plan, id) !== undefined) return false
   const isDropped = root?.id !== plan.era || departedOf(root.first.plan, id) !== undefined
   if (departedOf(plan, id) === undefined) return plan.settings.admission === 'approve'
-  return isDropped || !mayComeBack(plan, id)
+  return isDropped || !mayRejoin(plan, id)
 }
 
 const OPERATOR_PROBLEMS: ReadonlySet<string> = new Set([

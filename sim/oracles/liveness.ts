@@ -5,7 +5,7 @@
 
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { type DisruptionLock, memberOf, type Plan } from '../../src/core/plan/plan.ts'
-import { asksForDowntime } from '../../src/core/plan/revisions.ts'
+import { rolloutDowntimeError } from '../../src/core/plan/revisions.ts'
 import { type RolloutKind, rolloutOf } from '../../src/core/plan/rollout.ts'
 import { stageOf } from '../../src/core/rollouts/node-stage.ts'
 import type { World } from '../engine/world.ts'
@@ -29,7 +29,7 @@ export function whyNotReady(world: World, machine: Machine, up: ReadonlyMap<stri
   if (member.role === 'server' && kind !== 'none') {
     if (!members.includes(id) || !machine.datastore.serves(clusterId)) return 'its datastore is unhealthy'
   }
-  const isRequired = areAllMembersUp(world, certified.plan) && !asksForDowntime(certified.plan)
+  const isRequired = areAllMembersUp(world, certified.plan) && !rolloutDowntimeError(certified.plan)
   const isDue = (kind: RolloutKind): boolean => mayProceed(world, certified.plan, kind)
   if (isRequired && isDue('settings')) return 'the rollout is not over'
   const { errand, voters } = certified.plan

@@ -3,7 +3,7 @@
  * only the token. Any of these machines may form the cluster.
  */
 import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../src/core/base/settings.ts'
-import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings, type KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { CLUSTER } from '../engine/defaults.ts'
 import type { Random } from '../engine/random.ts'
 import type { ScheduleExtension } from '../engine/schedule.ts'
@@ -80,7 +80,7 @@ export const withDifferingFiles: ScheduleExtension = (schedule, random) => {
 function tokenOnly({ k3s }: ClusterSettings): OwnFile {
   const { servers, admission, maxNodes } = CLUSTER
   const { promote, replaceAfterMs } = MEMBERSHIP_DEFAULTS
-  return { servers, admission, maxNodes, promote, replaceAfterMs, k3s: k3s && plainKubernetes() }
+  return { servers, admission, maxNodes, promote, replaceAfterMs, k3s: k3s && defaultKubernetesSettings() }
 }
 
 /** Generates a later file, in which each key is unchanged, changed or removed. */
@@ -94,6 +94,6 @@ function later(initial: ClusterSettings, random: Random): OwnFile {
   }
   return {
     ...edited<Drawn>(initial, tokenOnly(initial), OF_CLUSTER),
-    k3s: initial.k3s && edited<Written>(initial.k3s, plainKubernetes(), OF_KUBERNETES),
+    k3s: initial.k3s && edited<Written>(initial.k3s, defaultKubernetesSettings(), OF_KUBERNETES),
   }
 }

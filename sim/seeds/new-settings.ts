@@ -2,7 +2,7 @@
  * Adds k3s, and settings changes at bad moments: valid and invalid versions, and broken settings. The last change
  * usually works.
  */
-import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings, type KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import type { Random } from '../engine/random.ts'
 import type { ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
@@ -15,7 +15,10 @@ const QUIET_MS = 40_000
 export const withNewSettings: ScheduleExtension = (schedule, random) => {
   const isLarge = schedule.machines.length > 9
   if (schedule.cluster.distribution !== 'etcd' || isLarge || !random.perMille(330)) return schedule
-  const k3s: KubernetesSettings = { ...plainKubernetes(), version: random.perMille(800) ? BASE : null }
+  const k3s: KubernetesSettings = {
+    ...defaultKubernetesSettings(),
+    version: random.perMille(800) ? BASE : null,
+  }
   // Machines that expect different cluster sizes never form one cluster.
   const isSameExpect = schedule.machines.every(({ expect }) => expect === schedule.machines[0]?.expect)
   const isLong = random.perMille(700)
@@ -54,7 +57,11 @@ function drawRollouts(random: Random, count: number, calmAt: number): Fault[] {
   for (const to of ['pause', 'resume', 'resume'] as const) {
     if (random.perMille(200)) faults.push({ kind: 'steer', at: when(), machine: random.below(count), to })
   }
-  const fixed = { server: plainKubernetes().server, agent: plainKubernetes().agent, artefacts: [] }
+  const fixed = {
+    server: defaultKubernetesSettings().server,
+    agent: defaultKubernetesSettings().agent,
+    artefacts: [],
+  }
   if (random.perMille(700)) {
     faults.push({ kind: 'configure', at: calmAt, machine: 0, k3s: fixed, acceptDowntime: true })
   }

@@ -3,7 +3,7 @@
 import { mkdir, writeFile } from 'node:fs/promises'
 import type { Command } from 'commander'
 import { errorText } from '../core/base/error-text.ts'
-import type { StandIn } from '../core/state.ts'
+import type { FallbackBoot } from '../core/state.ts'
 import { runProgram } from '../host/base/run-program.ts'
 import { readStandIn } from '../host/os/boots/fallback-boot.ts'
 import { KairosEngine } from '../host/os/engines/kairos/engine.ts'
@@ -87,7 +87,7 @@ async function markBootSuccessful({ print }: Context): Promise<void> {
 }
 
 /** Shows above the login prompt and in the MOTD that the machine has booted its recovery system. Needs no daemon. */
-async function showRecoveryNotice({ message, hint }: StandIn): Promise<void> {
+async function showRecoveryNotice({ message, hint }: FallbackBoot): Promise<void> {
   const lines = [
     ...wrapText('RECOVERY: ', message, SCREEN_COLUMNS),
     ...wrapText('    hint: ', hint, SCREEN_COLUMNS),

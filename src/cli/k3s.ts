@@ -5,7 +5,7 @@ import { resolve } from 'node:path'
 import type { Command as CliCommand } from 'commander'
 import { applyEdits, type SettingEdit } from '../config/cluster/cluster-edits.ts'
 import type { ClusterSettings, KubernetesKind } from '../core/base/settings.ts'
-import { k3sVersion, needsRollout } from '../core/kubernetes/settings.ts'
+import { needsRollout, parseK3sVersion } from '../core/kubernetes/settings.ts'
 import { type StatusDocument, type StatusRollout, settingsRolloutOf } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { type BinaryFile, inspectBinaryFile } from '../host/distribution/kubernetes/program/inspect.ts'
@@ -85,7 +85,8 @@ async function upgrade(
 
   const [firstArg = ''] = args
   const request = { kind, client, settings, status: await client.status(), options, context }
-  if (args.length === 1 && k3sVersion(firstArg) !== null) return await upgradeToRelease(firstArg, request)
+  if (args.length === 1 && parseK3sVersion(firstArg) !== null)
+    return await upgradeToRelease(firstArg, request)
 
   if (RELEASE_LIKE_PATTERN.test(firstArg) && !existsSync(firstArg)) {
     throw incompleteReleaseError(kind, firstArg)

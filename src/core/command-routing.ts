@@ -3,9 +3,9 @@
 import { statement } from './base/codec.ts'
 import type { Statement } from './base/crypto.ts'
 import { assertNever, type Digest, millis, type NodeId } from './base/ids.ts'
-import { has } from './base/levels.ts'
+import { supportsField } from './base/levels.ts'
 import { redactedText } from './base/redact.ts'
-import { after, type Deadline, log, refuse, type Step, send } from './base/step.ts'
+import { type Deadline, deadlineAfter, log, logRejectedMessage, type Step, send } from './base/step.ts'
 import { COMMAND_ANSWER_TIMEOUT_MS, COMMAND_RETRY_INTERVAL_MS } from './base/timing.ts'
 import { commandTargets, resolveHostNames } from './command-targets.ts'
 import { isAlive, isReporting, reportedStatusOf } from './consensus/heartbeats.ts'
@@ -15,7 +15,7 @@ import type { Event } from './events.ts'
 import { GENERATION_FULL } from './generations/generation-problems.ts'
 import { recordOf } from './gossip/gossip.ts'
 import { commandLockError } from './guarded-commands/queue.ts'
-import { releasesWith } from './kubernetes/releases.ts'
+import { releasesWithMissingFeature } from './kubernetes/releases.ts'
 import { olderMembersError, olderSlotsError, raiseError } from './membership/level-checks.ts'
 import { rotatedSecrets, sealServerSecret } from './membership/secrets.ts'
 import { isCaughtUp, promotionError, removalObstacle } from './membership/server-replacement.ts'
@@ -24,12 +24,13 @@ import { type Basis, basisError } from './plan/basis.ts'
 import type { CommandChange } from './plan/change-schema.ts'
 import { firstIndexForCommand } from './plan/changes/commands.ts'
 import { levelRefusal } from './plan/changes/level.ts'
-import { isCounted, pendingName } from './plan/changes/membership.ts'
+import { countsTowardsQuorum, pendingName } from './plan/changes/membership.ts'
 import { isRefusal } from './plan/changes/refusal.ts'
-import { change } from './plan/changes.ts'
+import { applyChangeOrRefuse } from './plan/changes.ts'
 import { authorityError } from './plan/command-authority.ts'
 import { formatRedactedCommand } from './plan/command-rollout.ts'
 import {
+  acceptedAnswer,
   type Command,
   type CommandAnswer,
   type CommandRequest,
@@ -37,8 +38,7 @@ import {
   LEADER_TIMEOUT_ANSWER,
   levelOfCommand,
   NO_LEADER_ANSWER,
-  no,
-  yes,
+  refusedAnswer,
 } from './plan/commands.ts'
 import { isDeferred } from './plan/deferral.ts'
 import {
@@ -52,17 +52,21 @@ import {
 import type { MessageOf } from './protocol.ts'
 import { imageArchitectureError } from './rollouts/architecture-check.ts'
 import { downgradeError } from './rollouts/downgrade-check.ts'
-import { osOutlook } from './rollouts/os-rollout.ts'
-import { restoreErrorNow, rollbackError, servingVersions } from './rollouts/rollback.ts'
+import { describeUpgradeObstacles } from './rollouts/os-rollout.ts'
+import {
+  imageKubernetesVersions,
+  osRollbackError,
+  snapshotRestorePreconditionError,
+} from './rollouts/rollback.ts'
 import { settingsError } from './rollouts/settings-check.ts'
 import type { CommandState, NodeState, PendingCommand } from './state.ts'
-import { doneText } from './status/command-text.ts'
+import { commandConfirmationText } from './status/command-text.ts'
 import { latencyText } from './status/latency-problems.ts'
 import { rolloutsOf } from './status/rollout-status.ts'
 
 type CommandEvent = Extract<Event, { kind: 'command' }>
 
-export const startCommands = (): CommandState => ({
+export const initialCommandState = (): CommandState => ({
   receivedCount: 0,
   waiting: new Map(),
   serverCursor: 0,
@@ -70,7 +74,7 @@ export const startCommands = (): CommandState => ({
 
 // --- on the node that receives the command ----------------------------------------------------------------
 
-export function takeCommand(step: Step, event: CommandEvent): void {
+export function submitCommand(step: Step, event: CommandEvent): void {
   const refusal = queueCommand(step, event)
   if (refusal !== null) answerLocally(step, event.request, refusal)
 }
@@ -83,15 +87,21 @@ function queueCommand(step: Step, event: CommandEvent): CommandAnswer | null {
   const committed = committedOf(state)
 
   if (committed === null) {
-    return no('this node is not in a cluster yet', '`muster status` shows what the node is waiting for')
+    return refusedAnswer(
+      'this node is not in a cluster yet',
+      '`muster status` shows what the node is waiting for',
+    )
   }
   if (commands.waiting.size >= RECENT_COMMANDS_MAX) {
-    return no('too many commands are pending', 'wait for earlier commands to finish, then try again')
+    return refusedAnswer(
+      'too many commands are pending',
+      'wait for earlier commands to finish, then try again',
+    )
   }
   // A node that is excluded from the cluster (`blocked`) refuses commands, unless they are signed with an operator key.
   // A machine that has booted its recovery OS refuses signed commands too, because it must not send them to peers.
   if (state.blocked !== null && (operator === null || state.blocked.code === 'boot.recovery')) {
-    return no(state.blocked.message, state.blocked.hint)
+    return refusedAnswer(state.blocked.message, state.blocked.hint)
   }
 
   // Host names in a signed command are not resolved, because any change would invalidate the signature.
@@ -111,14 +121,14 @@ function queueCommand(step: Step, event: CommandEvent): CommandAnswer | null {
   }
 
   const authError = authorityError(step.crypto, committed.plan, ordered)
-  if (authError !== null) return no(authError.message, authError.hint)
+  if (authError !== null) return refusedAnswer(authError.message, authError.hint)
   const levelFailure = levelError(state, committed.plan, command)
   if (levelFailure !== null) return levelFailure
   if (commands.waiting.has(ordered.id)) {
-    return no('the same command is already under way', 'wait for that command to finish')
+    return refusedAnswer('the same command is already under way', 'wait for that command to finish')
   }
 
-  const until = after(step, COMMAND_ANSWER_TIMEOUT_MS)
+  const until = deadlineAfter(step, COMMAND_ANSWER_TIMEOUT_MS)
   commands.waiting.set(ordered.id, { request, ordered, basis, until, nextSendAt: step.now, sentTo: null })
   log(step, 'info', 'command.given', { verb: command.verb, who: ordered.who })
   return null
@@ -131,7 +141,7 @@ function queueCommand(step: Step, event: CommandEvent): CommandAnswer | null {
 function levelError(state: NodeState, plan: Plan, command: Command): CommandAnswer | null {
   if (command.verb === 'raise') return olderMembersError(state, plan, command.level)
   const refusal = levelRefusal(plan, levelOfCommand(command))
-  return refusal && no(refusal.refused, refusal.hint)
+  return refusal && refusedAnswer(refusal.refused, refusal.hint)
 }
 
 /** How many characters of a `muster run --all` command go into the cluster history, leaving room for the --why text. */
@@ -183,7 +193,7 @@ function forwardToLeader(step: Step, pendingCommand: PendingCommand): void {
   const isNewLeader = leader !== null && leader !== pendingCommand.sentTo
   if (now < pendingCommand.nextSendAt && !isNewLeader) return
 
-  pendingCommand.nextSendAt = after(step, COMMAND_RETRY_INTERVAL_MS)
+  pendingCommand.nextSendAt = deadlineAfter(step, COMMAND_RETRY_INTERVAL_MS)
 
   // If no leader is known, a server waits for the election, but an agent sends the command to each server in turn.
   if (leader === null) state.commands.serverCursor += 1
@@ -245,7 +255,12 @@ export function handleCommand(step: Step, from: NodeId, message: MessageOf<'comm
   if (plan === null || message.era !== plan.era || !isLeader(state)) return
 
   if (ordered.operator === null && (ordered.origin !== from || !isServer(plan, from))) {
-    refuse(step, from, 'command', 'the command was neither run on a server nor signed by an operator')
+    logRejectedMessage(
+      step,
+      from,
+      'command',
+      'the command was neither run on a server nor signed by an operator',
+    )
     return
   }
   executeCommand(step, from, ordered, message.basis)
@@ -289,7 +304,7 @@ function executeCommand(step: Step, replyTo: NodeId, ordered: CommandRequest, ba
   }
 
   if (plan.commands.some(({ id }) => id === ordered.id)) {
-    sendAnswer(step, replyTo, ordered.id, yes('this command was already carried out'))
+    sendAnswer(step, replyTo, ordered.id, acceptedAnswer('this command was already carried out'))
     return
   }
 
@@ -325,7 +340,7 @@ function executeCommand(step: Step, replyTo: NodeId, ordered: CommandRequest, ba
     ordered.command.verb === 'promote' && firstTarget !== undefined
       ? latencyText(state, plan, firstTarget)
       : ''
-  const successText = `${doneText(plan, ordered.command, planChange)}${latencyWarning}`
+  const successText = `${commandConfirmationText(plan, ordered.command, planChange)}${latencyWarning}`
   proposals.set(ordered.id, {
     what: planChange,
     basis,
@@ -355,7 +370,7 @@ function buildCommandChange(
 
   if (verb === 'rollout') return { ...baseChange, ...displayedRollout(step, plan, ordered.command) }
   if (verb === 'config') return { ...baseChange, manifestsAtOnce: true }
-  if (verb === 'upgrade') return { ...baseChange, before: servingVersions(step, plan)[0] ?? null }
+  if (verb === 'upgrade') return { ...baseChange, before: imageKubernetesVersions(step, plan)[0] ?? null }
   if (verb === 'rotate') {
     return { ...baseChange, rotated: rotatedSecrets(step, plan) ?? [], ...absentMembers(step, plan) }
   }
@@ -379,7 +394,7 @@ function displayedRollout(step: Step, plan: Plan, command: Command): Pick<Comman
 
 /** Lists the members that would miss a token rotation. A member counts as present only once it has reported. */
 function absentMembers({ state, now }: Step, plan: Plan): Pick<CommandChange, 'absent'> {
-  if (!has(plan, 'cause.command.absent')) return {}
+  if (!supportsField(plan, 'cause.command.absent')) return {}
 
   const isPresent = (id: NodeId): boolean =>
     id === state.id || (isAlive(state, id, now) && reportedStatusOf(state, id) !== undefined)
@@ -390,8 +405,8 @@ function absentMembers({ state, now }: Step, plan: Plan): Pick<CommandChange, 'a
 /** Returns the answer to a valid dry run, or null if the command is not a dry run. */
 function dryRunAnswer(step: Step, plan: Plan, command: Command): CommandAnswer | null {
   if (!('dryRun' in command) || command.dryRun !== true) return null
-  if (command.verb === 'upgrade') return yes(osOutlook(step, plan, command.policy))
-  return yes('the cluster would accept the command')
+  if (command.verb === 'upgrade') return acceptedAnswer(describeUpgradeObstacles(step, plan, command.policy))
+  return acceptedAnswer('the cluster would accept the command')
 }
 
 /** Applies the command to the committed plan on trial. Returns the refusal, or null if the command would succeed. */
@@ -400,7 +415,7 @@ function trialRefusal(step: Step, committed: CommittedPlan, planChange: CommandC
   const { plan } = committed
   const index = Math.max(committed.index + 1, firstIndexForCommand(plan))
 
-  const result = change(crypto, plan, {
+  const result = applyChangeOrRefuse(crypto, plan, {
     what: planChange,
     by: state.id,
     term: state.durable.voting.term,
@@ -408,12 +423,12 @@ function trialRefusal(step: Step, committed: CommittedPlan, planChange: CommandC
     at: 0,
   })
   if (result === null) {
-    return no(
+    return refusedAnswer(
       'the command cannot be applied in the cluster’s current state',
       'check `muster status`, then repeat the command',
     )
   }
-  return isRefusal(result) ? no(result.refused, result.hint, result.later) : null
+  return isRefusal(result) ? refusedAnswer(result.refused, result.hint, result.later) : null
 }
 
 /**
@@ -428,7 +443,7 @@ function answerProposals(step: Step): void {
   for (const [id, { what: planChange, basis, done: successText, to: replyTo, term }] of state.proposals) {
     if (committed.plan.commands.some((applied) => applied.id === id)) {
       state.proposals.delete(id)
-      sendAnswer(step, replyTo, id, yes(successText))
+      sendAnswer(step, replyTo, id, acceptedAnswer(successText))
     } else if (!isLeader(state) || state.replication.leaderTerm !== term) {
       state.proposals.delete(id)
     } else if (!isProposed(state, (queued) => queued.kind === 'command' && queued.ordered.id === id)) {
@@ -439,7 +454,7 @@ function answerProposals(step: Step): void {
         replyTo,
         id,
         refusal ??
-          no(
+          refusedAnswer(
             'the command was not applied, because a concurrent change was committed first',
             'check `muster status`, then repeat the command',
             true,
@@ -479,7 +494,7 @@ function renameRefusal(plan: Plan, command: Command): CommandAnswer | null {
   for (const { id, name } of plan.members) {
     const newName = pendingName(plan, id)
     if (newName !== null && ([name, newName].includes(command.node) || id.startsWith(command.node))) {
-      return no(
+      return refusedAnswer(
         `${name} is about to be renamed to ${newName}, and cannot be promoted until then`,
         `another node still uses the name ${newName}. Repeat the command when that node has left the cluster and \`kubectl get nodes\` no longer lists it`,
         true,
@@ -535,10 +550,10 @@ function upgradeErrorNow(
   { target }: Extract<Command, { verb: 'upgrade' }>,
 ): CommandAnswer | null {
   const mismatch = imageArchitectureError(state, plan, target)
-  if (mismatch !== null) return no(mismatch.message, mismatch.hint)
+  if (mismatch !== null) return refusedAnswer(mismatch.message, mismatch.hint)
 
   if (plan.members.some(({ id }) => reportedStatusOf(state, id)?.os != null)) return null
-  return no(
+  return refusedAnswer(
     'no machine in this cluster has A/B slots to upgrade',
     'set `os.slots` in each machine’s configuration; if it is set already, the machine’s log shows why muster cannot read the slots',
   )
@@ -553,11 +568,11 @@ function configError(
   if (k3s == null) return null
 
   const settingsFailure = settingsError(step, plan, k3s)
-  if (settingsFailure !== null) return no(settingsFailure.message, settingsFailure.hint)
+  if (settingsFailure !== null) return refusedAnswer(settingsFailure.message, settingsFailure.hint)
 
   if (command.allowDowngrade === true) return null
   const downgrade = downgradeError(step, plan, k3s)
-  return downgrade === null ? null : no(downgrade.message, downgrade.hint)
+  return downgrade === null ? null : refusedAnswer(downgrade.message, downgrade.hint)
 }
 
 function rollbackErrorNow(
@@ -569,8 +584,10 @@ function rollbackErrorNow(
   if (slotsError !== null) return slotsError
   if (command.keepDatastore === true) return null
 
-  const error = command.restoreSnapshot ? restoreErrorNow(step, plan) : rollbackError(step, plan)
-  return error === null ? null : no(error.message, error.hint)
+  const error = command.restoreSnapshot
+    ? snapshotRestorePreconditionError(step, plan)
+    : osRollbackError(step, plan)
+  return error === null ? null : refusedAnswer(error.message, error.hint)
 }
 
 /** Checks a command that takes a node out of the cluster, or out of the set of servers. */
@@ -583,21 +600,21 @@ export function removalErrorNow(
   const name = nameOf(plan, id)
   const isVoter = plan.voters.includes(id)
 
-  if (isVoter && isGenerationFull(state)) return no(GENERATION_FULL.message, GENERATION_FULL.hint)
+  if (isVoter && isGenerationFull(state)) return refusedAnswer(GENERATION_FULL.message, GENERATION_FULL.hint)
   // A revoked server can no longer sign. With two servers, the remaining one could never commit the removal.
   if (verb === 'revoke' && isVoter && plan.voters.length === 2) {
-    return no(
+    return refusedAnswer(
       `${name} is one of two servers, and the remaining server would lose its majority without it`,
       `first run \`muster node demote ${name}\`; if that server is permanently lost, run \`muster recover\``,
     )
   }
 
   const isUnderWay = plan.act?.kind === 'remove' && plan.act.node === id
-  if (isUnderWay || !isCounted(plan, id)) return null
+  if (isUnderWay || !countsTowardsQuorum(plan, id)) return null
 
   const obstacle = removalObstacle(state, plan, id, now)
   if (obstacle === null) return null
-  return no(
+  return refusedAnswer(
     `${name} cannot be taken out of service now: ${obstacle.message}`,
     'bring the other servers back online, then repeat the command',
     obstacle.isLearnerPending === true || obstacle.isRecovering === true || plan.act !== null,
@@ -605,11 +622,11 @@ export function removalErrorNow(
 }
 
 function promotionErrorNow({ state, now }: Step, plan: Plan, id: NodeId): CommandAnswer | null {
-  if (isGenerationFull(state)) return no(GENERATION_FULL.message, GENERATION_FULL.hint)
+  if (isGenerationFull(state)) return refusedAnswer(GENERATION_FULL.message, GENERATION_FULL.hint)
 
   const error = promotionError(state, plan, now)
   if (error !== null) {
-    return no(
+    return refusedAnswer(
       `no node can be promoted now: ${error}`,
       'resolve that problem or wait until it clears, then repeat the command',
       plan.act !== null,
@@ -617,14 +634,14 @@ function promotionErrorNow({ state, now }: Step, plan: Plan, id: NodeId): Comman
   }
 
   if (recordOf(state, id)?.claim.serverPreference === 'never') {
-    return no(
+    return refusedAnswer(
       `${nameOf(plan, id)} is configured never to be a server`,
       'change `role` in that machine’s configuration first',
     )
   }
 
   if (memberOf(plan, id)?.role !== 'agent' || isCaughtUp(state, id, now)) return null
-  return no(
+  return refusedAnswer(
     `${nameOf(plan, id)} is not ready, or has not received the latest cluster state yet`,
     'check `muster status`, and repeat the command in a moment',
     isAlive(state, id, now),
@@ -634,9 +651,9 @@ function promotionErrorNow({ state, now }: Step, plan: Plan, id: NodeId): Comman
 function rotationError({ state }: Step, plan: Plan): CommandAnswer | null {
   for (const { id, name } of plan.members.filter(({ role }) => role === 'server')) {
     const version = reportedStatusOf(state, id)?.distribution?.version ?? null
-    const releases = releasesWith('token-rotation', version)
+    const releases = releasesWithMissingFeature('token-rotation', version)
     if (releases !== null) {
-      return no(
+      return refusedAnswer(
         `${name} runs k3s ${version}, which cannot change its tokens`,
         `upgrade k3s first: ${releases} can rotate tokens`,
       )
@@ -653,7 +670,7 @@ function guardedCommandErrorNow(
   node: NodeId,
 ): CommandAnswer | null {
   const error = commandLockError(step, plan, command, node)
-  return error === null ? null : no(error.message, error.hint, error.later)
+  return error === null ? null : refusedAnswer(error.message, error.hint, error.later)
 }
 
 export function commandDeadlines({ commands }: NodeState): Deadline[] {

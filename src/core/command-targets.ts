@@ -7,7 +7,7 @@ import { sortedBy } from './base/codec.ts'
 import { assertNever, compareText, type NodeId } from './base/ids.ts'
 import type { SignedRecord } from './base/record.ts'
 import { planOf } from './consensus/voters.ts'
-import { type Command, type CommandAnswer, no } from './plan/commands.ts'
+import { type Command, type CommandAnswer, refusedAnswer } from './plan/commands.ts'
 import { departedOf, memberOf, type Plan } from './plan/plan.ts'
 import type { NodeState } from './state.ts'
 
@@ -94,9 +94,9 @@ export function commandTargets(
   for (const arg of nodeArguments(command)) {
     const matches = matchingNodes(state, plan, arg)
     const [id] = matches
-    if (id === undefined) return no(`no node is called ${arg}`, unknownNodeHint(state, plan, arg))
+    if (id === undefined) return refusedAnswer(`no node is called ${arg}`, unknownNodeHint(state, plan, arg))
     if (matches.length > 1) {
-      return no(
+      return refusedAnswer(
         `${arg} is ambiguous: it could mean the node ${matches.join(' or ')}`,
         'use a longer prefix of the node ID',
       )

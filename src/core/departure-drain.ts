@@ -16,13 +16,13 @@ import type { CommandChange } from './plan/change-schema.ts'
 import { firstIndexForCommand } from './plan/changes/commands.ts'
 import { pendingName } from './plan/changes/membership.ts'
 import { isRefusal } from './plan/changes/refusal.ts'
-import { change } from './plan/changes.ts'
+import { applyChangeOrRefuse } from './plan/changes.ts'
 import {
   type Command,
   type CommandAnswer,
   commandStatement,
   drainsFirst,
-  no,
+  refusedAnswer,
   type SignedCommand,
 } from './plan/commands.ts'
 import type { Member } from './plan/genesis.ts'
@@ -81,7 +81,7 @@ export function previewDeparture(step: Step, request: DepartureCommand): Departu
   }
 
   const nextIndex = Math.max(committed.index + 1, firstIndexForCommand(plan))
-  const nextPlan = change(crypto, plan, {
+  const nextPlan = applyChangeOrRefuse(crypto, plan, {
     what: planChange,
     by: state.id,
     term: committed.term,
@@ -98,7 +98,8 @@ export function previewDeparture(step: Step, request: DepartureCommand): Departu
 
   const obstacle = removalErrorNow(step, plan, command, target)
   if (obstacle !== null) return previewOfRefusal(obstacle)
-  if (isRefusal(nextPlan)) return previewOfRefusal(no(nextPlan.refused, nextPlan.hint, nextPlan.later))
+  if (isRefusal(nextPlan))
+    return previewOfRefusal(refusedAnswer(nextPlan.refused, nextPlan.hint, nextPlan.later))
 
   // An agent that takes over the departing machine's name loses its own Node too.
   const isRenamed = (member: NodeId): boolean =>

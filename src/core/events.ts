@@ -33,7 +33,7 @@ import type { Message } from './protocol.ts'
 import type { DegradedApps } from './rollouts/state.ts'
 import type { ServingEvent, ServingSpec } from './serving/types.ts'
 import type { ShutdownHold } from './shutdown/request.ts'
-import type { Durable, StandIn } from './state.ts'
+import type { Durable, FallbackBoot } from './state.ts'
 import type { Observation } from './status/apps/workloads.ts'
 
 export interface NodeStart {
@@ -59,7 +59,7 @@ export interface NodeStart {
   /** The reason why the state directory does not survive a reboot, or null if it does. */
   readonly ephemeral: string | null
   /** Set if the machine booted its previous OS image or its recovery OS (a fallback boot). */
-  readonly standIn?: StandIn | null
+  readonly standIn?: FallbackBoot | null
   /** The problem to report if the state file was unreadable, and null otherwise. */
   readonly damaged: { readonly message: string; readonly hint: string } | null
   /** 32 random bytes, new at every start. */

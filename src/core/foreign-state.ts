@@ -3,14 +3,14 @@
  * survive a reboot, the node is blocked until an operator intervenes or the cause goes away.
  */
 
-import { has } from './base/levels.ts'
+import { supportsField } from './base/levels.ts'
 import { log, persist, type Step } from './base/step.ts'
 import { beginReplication } from './consensus/election.ts'
 import { blockIfRemoved } from './consensus/removed.ts'
 import { beginStaleDiskCheck, STALE_DISK_BLOCK } from './consensus/stale-disk-check.ts'
-import { isOldCopy } from './consensus/voters.ts'
+import { hasStaleDisk } from './consensus/voters.ts'
 import type { NodeStart } from './events.ts'
-import { leavingBlock } from './generations/enter-generation.ts'
+import { pendingRecoveryBlock } from './generations/enter-generation.ts'
 import { cloneBlock, isCloneGone } from './gossip/clones.ts'
 import {
   type HardwareIds,
@@ -46,8 +46,8 @@ export function blockIfForeign(step: Step, startInfo: NodeStart): void {
       hint: 'if this is the same machine, or if the disk was moved, run `muster adopt`; if the disk was copied, run `muster reset`, and this machine becomes a new node',
     }
   } else if (state.durable.consent !== null) {
-    state.blocked = leavingBlock(state)
-  } else if (isOldCopy(state)) {
+    state.blocked = pendingRecoveryBlock(state)
+  } else if (hasStaleDisk(state)) {
     state.blocked = STALE_DISK_BLOCK
   } else {
     // Keep a stored fingerprint, because a fallback to the previous OS image can bring it back.
@@ -73,7 +73,7 @@ function saveHardwareIds({ state, effects }: Step, hardwareIds: HardwareIds): vo
 
 /** Whether to store hardware IDs in the main state file: the format level allows it, or the file already has them. */
 const isHardwareInState = ({ hardware, certified: committed }: Durable): boolean =>
-  hardware !== undefined || has(committed?.plan, 'state.hardware')
+  hardware !== undefined || supportsField(committed?.plan, 'state.hardware')
 
 /** Saves this machine's hardware IDs, which reveal a moved disk, unless the format level has no field for them. */
 export function storeHardware(step: Step): void {
@@ -97,8 +97,8 @@ export function adoptMachine(step: Step): void {
 /** Lets the node take part in the cluster again after a problem with its state is resolved, unless another remains. */
 function resumeNode(step: Step): void {
   const { state } = step
-  const staleDiskBlock = isOldCopy(state) ? STALE_DISK_BLOCK : null
-  state.blocked = leavingBlock(state) ?? staleDiskBlock ?? cloneBlock(state, step.now)
+  const staleDiskBlock = hasStaleDisk(state) ? STALE_DISK_BLOCK : null
+  state.blocked = pendingRecoveryBlock(state) ?? staleDiskBlock ?? cloneBlock(state, step.now)
   blockIfRemoved(step)
 
   if (state.durable.certified === null) return

@@ -1,16 +1,16 @@
 /** Derives the desired state (spec) of this machine's services, and sends it to the host layer. */
 
-import { asText, sameItems } from './base/codec.ts'
+import { sameItems, toComparableText } from './base/codec.ts'
 import type { Step } from './base/step.ts'
 import { isCheckingForStaleDisk } from './consensus/stale-disk-check.ts'
-import { committedOf, isLeader, isOldCopy, mayConfigureHost } from './consensus/voters.ts'
+import { committedOf, hasStaleDisk, isLeader, mayConfigureHost } from './consensus/voters.ts'
 import { buildDistributionSpec } from './datastore/distribution.ts'
 import { buildGuardedCommandSpec } from './guarded-commands/guarded-command.ts'
 import { isRestartPermitted } from './guarded-commands/phase.ts'
 import { isPermitted, localLock } from './locks/permits.ts'
 import { disconnectRevoked } from './membership/departure.ts'
 import { passNetworkSecret } from './membership/secrets.ts'
-import { removalUnderWay } from './membership/server-replacement.ts'
+import { safeRemovalLockId } from './membership/server-replacement.ts'
 import { buildMeshSpec, meshSpecText } from './mesh-spec.ts'
 import { buildOsSpec } from './os/os-rollout-step.ts'
 import type { CommittedPlan } from './plan/plan.ts'
@@ -41,7 +41,7 @@ function emitMeshSpec(step: Step, { plan, term, index }: CommittedPlan): void {
     plan.era,
     term,
     index,
-    isOldCopy(state),
+    hasStaleDisk(state),
     isCheckingForStaleDisk(state),
     state.gossip.endpointChanges,
   ]
@@ -66,13 +66,13 @@ function emitDistributionSpec(step: Step, { plan, term, index }: CommittedPlan):
     plan.era,
     term,
     index,
-    isOldCopy(state),
+    hasStaleDisk(state),
     isCheckingForStaleDisk(state),
     awaitsBaseline(state),
     mayRestart,
     isLeader(state),
     state.locks.permittedLockId,
-    removalUnderWay(state),
+    safeRemovalLockId(state),
     dataEpoch,
     revision,
     voter,
@@ -88,7 +88,7 @@ function emitDistributionSpec(step: Step, { plan, term, index }: CommittedPlan):
     lastSent.permittedRevision = spec.revision
   }
 
-  const specText = asText(spec)
+  const specText = toComparableText(spec)
   if (spec === null || specText === lastSent.distribution) return
 
   lastSent.distribution = specText

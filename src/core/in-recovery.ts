@@ -20,7 +20,7 @@ const isRecoveryBoot = ({ fallbackBoot }: NodeState): boolean => fallbackBoot?.c
  * Drops all messages while this machine runs its recovery OS, and tracks which peers run theirs. Returns true if the
  * message needs no further handling.
  */
-export function isAboutRecovery(step: Step, from: NodeId, message: Message): boolean {
+export function interceptRecoveryMessage(step: Step, from: NodeId, message: Message): boolean {
   const { state, now } = step
   if (isRecoveryBoot(state)) return true
 
@@ -44,7 +44,7 @@ export function announceRecovery({ state, now }: Step): boolean {
 }
 
 /** Drops the effects that a recovery system must not have: DHT records, and all messages except problem reports. */
-export const onlyReports = (state: NodeState, effects: Effect[]): Effect[] =>
+export const restrictEffectsInRecovery = (state: NodeState, effects: Effect[]): Effect[] =>
   isRecoveryBoot(state) ? effects.filter(isReport) : effects
 
 const isReport = (effect: Effect): boolean =>

@@ -20,58 +20,63 @@ import { assertNever, type Millis, term } from './base/ids.ts'
 import { FIRST_LEVEL } from './base/levels.ts'
 import { type Deadline, log, NEVER, persist, type Step, send } from './base/step.ts'
 import { MESH_CONNECT_TIMEOUT_MS } from './base/timing.ts'
-import { bootstrapDeadlines, startBootstrap, tickBootstrap } from './bootstrap/bootstrap.ts'
-import { startJoining } from './bootstrap/joining.ts'
+import { bootstrapDeadlines, initialBootstrapState, tickBootstrap } from './bootstrap/bootstrap.ts'
+import { initialJoiningState } from './bootstrap/joining.ts'
 import { blocksBootstrap } from './bootstrap/refusal.ts'
 import { tickServerLatency } from './bootstrap/server-latency.ts'
-import { commandDeadlines, startCommands, takeCommand, tickCommands } from './command-routing.ts'
+import { commandDeadlines, initialCommandState, submitCommand, tickCommands } from './command-routing.ts'
 import { handleLeaderRecords } from './consensus/dht.ts'
-import { beginReplication, leaderDisconnected } from './consensus/election.ts'
+import { beginReplication, handleLeaderDisconnect } from './consensus/election.ts'
 import {
+  handleNodeDisconnect,
+  handleVoterConnect,
   heartbeatDeadlines,
   type LocalStatusBuilder,
-  nodeDisconnected,
   tickHeartbeats,
-  voterConnected,
 } from './consensus/heartbeats.ts'
 import { farServers } from './consensus/latencies.ts'
 import { storeBootstrapLevels } from './consensus/level.ts'
-import { isAnyUnreachable } from './consensus/mesh-paths.ts'
+import { isAnyPeerMeshUnreachable } from './consensus/mesh-paths.ts'
 import { blockIfRemoved } from './consensus/removed.ts'
 import { replicationDeadlines, tickReplication } from './consensus/replication.ts'
 import { becomeLeaderless } from './consensus/roles.ts'
 import {
   beginStaleDiskCheck,
-  keepSignatures,
+  rememberSignatures,
   requestStaleDiskProof,
   staleDiskCheckDeadlines,
   tickStaleDiskCheck,
 } from './consensus/stale-disk-check.ts'
 import { committedOf, isMember, planOf } from './consensus/voters.ts'
 import { distributionStatus, localRole } from './datastore/distribution.ts'
-import { manifestDeadlines, startManifests, tickManifests } from './datastore/manifest-lease.ts'
+import { initialManifestState, manifestDeadlines, tickManifests } from './datastore/manifest-lease.ts'
 import type { Effect, Event, NodeStart } from './events.ts'
-import { failoverDeadlines, noteDirectPaths, startFailover, tickFailover } from './failover/lost-machines.ts'
-import { handleProbe, takeProbed } from './failover/witness.ts'
+import {
+  failoverDeadlines,
+  initialFailoverState,
+  recordLostDirectPaths,
+  tickFailover,
+} from './failover/lost-machines.ts'
+import { handleProbe, handleProbeResult } from './failover/witness.ts'
 import { adoptMachine, blockIfForeign, storeHardware, tickClone } from './foreign-state.ts'
 import { generationDeadlines, tickGenerations } from './generations/enter-generation.ts'
-import { startOfGeneration } from './generations/fresh-state.ts'
+import { initialStateOfGeneration } from './generations/fresh-state.ts'
 import { rootOnDisk } from './generations/generations.ts'
 import {
+  handleRecoverConfirmation,
+  initialRecoverState,
   recoverDeadlines,
-  startRecover,
   startRecoveryScan,
-  takeRecover,
   tickRecover,
 } from './generations/recover.ts'
-import { cloneFound, startClones } from './gossip/clones.ts'
+import { handleCloneFound, initialCloneState } from './gossip/clones.ts'
 import {
-  announce,
+  announceState,
   gossipDeadlines,
   handleConnected,
-  mayPromise,
+  initialGossipState,
+  mayTakePartInBootstrap,
   renewRecord,
-  startGossip,
   tickGossip,
 } from './gossip/gossip.ts'
 import { isCompatibleMessage, levelOfPeer } from './gossip/release-compatibility.ts'
@@ -79,46 +84,50 @@ import {
   beginGuardedCommand,
   cancelGuardedCommand,
   guardedCommandDeadlines,
-  noteGuardedCommandExit,
-  noteGuardedCommandVerdict,
+  recordGuardedCommandExit,
+  recordGuardedCommandVerdict,
   rememberBoot,
   resumeGuardedCommand,
   tickGuardedCommand,
 } from './guarded-commands/guarded-command.ts'
-import { startGuardedCommand } from './guarded-commands/phase.ts'
+import { initialGuardedCommandState } from './guarded-commands/phase.ts'
 import { emitHostSpecs } from './host-specs.ts'
-import { announceRecovery, isAboutRecovery, onlyReports } from './in-recovery.ts'
+import { announceRecovery, interceptRecoveryMessage, restrictEffectsInRecovery } from './in-recovery.ts'
 import { lockResultReport } from './locks/lock-result.ts'
 import { admissionDeadlines, tickAdmission } from './membership/admission.ts'
 import { acceptsMessageFrom, disconnectRevoked, notifyRemoved, requestLeave } from './membership/departure.ts'
 import { restoreDowntime } from './membership/downtime.ts'
 import { NO_HARDWARE_IDS } from './membership/hardware-ids.ts'
-import { secretDeadlines, startSecrets, tickSecrets } from './membership/secrets.ts'
-import { membershipDeadlines, startMembership, tickMembership } from './membership/server-replacement.ts'
+import { initialSecretsState, secretDeadlines, tickSecrets } from './membership/secrets.ts'
+import {
+  initialMembershipState,
+  membershipDeadlines,
+  tickMembership,
+} from './membership/server-replacement.ts'
 import { fromOldMessage, toOldMessage } from './old-formats/messages.ts'
-import { startOs } from './os/os-phase.ts'
-import { osReport, reportedProgress } from './os/os-report.ts'
+import { initialOsState } from './os/os-phase.ts'
+import { buildOsReport, reportedDownloadProgress } from './os/os-report.ts'
 import { handleObservedOsState, osDeadlines, tickOsRolloutStep } from './os/os-rollout-step.ts'
-import { signedResult } from './plan/change-schema.ts'
-import { hasDamage } from './plan/datastore-alarms.ts'
+import { signedLockResult } from './plan/change-schema.ts'
+import { hasDamagedData } from './plan/datastore-alarms.ts'
 import { genesisIdOf } from './plan/genesis.ts'
 import { genesisRoot } from './plan/plan.ts'
 import type { NodeStatusReport } from './protocol.ts'
-import { handleMessage, noteAlive } from './receive.ts'
-import { appsWaitDeadlines, takeApps, tickAppsWait } from './rollouts/apps-wait.ts'
+import { handleMessage, recordPeerSeen } from './receive.ts'
+import { appsWaitDeadlines, handleAppsStatus, tickAppsWait } from './rollouts/apps-wait.ts'
 import { declineDeadlines, tickDecline } from './rollouts/decline.ts'
 import { heldLockDeadlines, tickHeldLock } from './rollouts/held-lock.ts'
 import { stageOf } from './rollouts/node-stage.ts'
 import { tickPriorities } from './rollouts/priorities.ts'
-import { startRolloutStepTimes } from './rollouts/rollout-steps.ts'
+import { initialRolloutStepTimes } from './rollouts/rollout-steps.ts'
 import { tickServingSpec } from './rollouts/serving-spec.ts'
 import { tickSelfRestart } from './self-restart.ts'
-import { servingReport, startServing, takeServingEvent } from './serving/state.ts'
-import { addressDeadlines, startAddress, tickAddress } from './shared-address/lease.ts'
+import { handleServingEvent, initialServingState, servingReport } from './serving/state.ts'
+import { addressDeadlines, initialAddressState, tickAddress } from './shared-address/lease.ts'
 import { freshDurable, type NodeState } from './state.ts'
 import { problemDeadlines, tickProblems } from './status/problems.ts'
 import { trackRestore } from './status/restore-status.ts'
-import { startSharedProblems } from './status/shared-problems.ts'
+import { initialSharedProblems } from './status/shared-problems.ts'
 
 /** Creates a node's state when the daemon starts, and returns it with the first effects. */
 export function start(
@@ -138,7 +147,7 @@ export function start(
   log(step, 'info', 'node.started', { id: state.id, name: state.claim.name, version: state.version })
   if (state.durable.certified !== null) {
     becomeLeaderless(step, term(state.durable.certified.term))
-    keepSignatures(step, state.durable.certified)
+    rememberSignatures(step, state.durable.certified)
     beginStaleDiskCheck(step)
     beginReplication(step, false)
   }
@@ -170,38 +179,41 @@ function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): No
     addressesText: '',
     durable,
     genesisId: durable.genesis === null ? null : genesisIdOf(crypto, durable.genesis.genesis),
-    ...startOfGeneration(now, rootOnDisk(crypto, durable)),
+    ...initialStateOfGeneration(now, rootOnDisk(crypto, durable)),
     blocked: null,
     shutdown: startInfo.shutdown ?? null,
     fallbackBoot: startInfo.standIn ?? null,
     links: new Map(),
     latencies: new Map(),
     lastSeen: new Map(),
-    gossip: startGossip(now, durable.seq),
-    founding: { ...startBootstrap(now), problems: (startInfo.preflight ?? []).filter(blocksBootstrap) },
+    gossip: initialGossipState(now, durable.seq),
+    founding: {
+      ...initialBootstrapState(now),
+      problems: (startInfo.preflight ?? []).filter(blocksBootstrap),
+    },
     bootstrapLevels: new Map(startInfo.bootstrapLevels),
-    recover: startRecover(),
-    joining: startJoining(now),
-    membership: startMembership(now),
+    recover: initialRecoverState(),
+    joining: initialJoiningState(now),
+    membership: initialMembershipState(now),
     downtime: restoreDowntime(now, startInfo.downtime ?? null, startInfo.wallMs),
     restoring: new Map(),
-    commands: startCommands(),
-    guardedCommand: startGuardedCommand(),
+    commands: initialCommandState(),
+    guardedCommand: initialGuardedCommandState(),
     lockQueue: new Map(),
-    clones: startClones(),
-    sharedProblems: startSharedProblems(now),
-    secrets: startSecrets(now),
+    clones: initialCloneState(),
+    sharedProblems: initialSharedProblems(now),
+    secrets: initialSecretsState(now),
     rollouts: {
-      settings: startRolloutStepTimes(),
-      image: startRolloutStepTimes(),
-      command: startRolloutStepTimes(),
+      settings: initialRolloutStepTimes(),
+      image: initialRolloutStepTimes(),
+      command: initialRolloutStepTimes(),
     },
     heartbeatChange: null,
-    os: startOs(startInfo.reachedMembers ?? null),
-    serving: startServing(startInfo.hasServingChecks === true),
-    address: startAddress(now),
-    manifests: startManifests(now),
-    failover: startFailover(),
+    os: initialOsState(startInfo.reachedMembers ?? null),
+    serving: initialServingState(startInfo.hasServingChecks === true),
+    address: initialAddressState(now),
+    manifests: initialManifestState(now),
+    failover: initialFailoverState(),
     probing: null,
     appsWaits: new Map(),
     mesh: { up: false, peers: [], problems: [] },
@@ -246,8 +258,8 @@ function handleEvent(step: Step, event: Event): void {
       return
     case 'message': {
       const message = fromOldMessage(event.message)
-      if (isAboutRecovery(step, event.from, message)) return
-      noteAlive(step, event.from)
+      if (interceptRecoveryMessage(step, event.from, message)) return
+      recordPeerSeen(step, event.from)
       if (isCompatibleMessage(state, event.from, message) && acceptsMessageFrom(step, event.from, message)) {
         handleMessage(step, event.from, message, buildLocalStatus)
       }
@@ -256,18 +268,18 @@ function handleEvent(step: Step, event: Event): void {
     case 'connected':
       state.links.set(event.peer, now)
       if (announceRecovery(step)) return
-      noteAlive(step, event.peer)
+      recordPeerSeen(step, event.peer)
       state.heartbeats.sentStatus = ''
       handleConnected(step, event.peer)
-      voterConnected(step, event.peer)
+      handleVoterConnect(step, event.peer)
       requestStaleDiskProof(step, event.peer)
       notifyRemoved(step, event.peer)
       disconnectRevoked(step, event.peer)
       return
     case 'disconnected':
-      nodeDisconnected(step, event.peer)
+      handleNodeDisconnect(step, event.peer)
       state.links.delete(event.peer)
-      leaderDisconnected(step, event.peer)
+      handleLeaderDisconnect(step, event.peer)
       return
     case 'addresses':
       state.addresses = event.addresses
@@ -283,13 +295,13 @@ function handleEvent(step: Step, event: Event): void {
       state.latencies = new Map(event.peers.map(({ id, ms }) => [id, ms]))
       return
     case 'probed':
-      takeProbed(step, event)
+      handleProbeResult(step, event)
       return
     case 'apps':
-      takeApps(step, event)
+      handleAppsStatus(step, event)
       return
     case 'mesh':
-      noteDirectPaths(step, event.facts)
+      recordLostDirectPaths(step, event.facts)
       state.mesh = event.facts
       state.meshUpAt = event.facts.up ? (state.meshUpAt ?? now) : null
       return
@@ -312,7 +324,7 @@ function handleEvent(step: Step, event: Event): void {
     case 'serving.drain':
     case 'serving.result':
     case 'serving.entry-point':
-      takeServingEvent(state, event)
+      handleServingEvent(state, event)
       return
     case 'preflight':
       state.founding.problems = event.codes.filter(blocksBootstrap)
@@ -321,7 +333,7 @@ function handleEvent(step: Step, event: Event): void {
       handleLeaderRecords(step, event.records)
       return
     case 'command':
-      takeCommand(step, event)
+      submitCommand(step, event)
       return
     case 'errand.begin':
       beginGuardedCommand(step, event)
@@ -333,16 +345,16 @@ function handleEvent(step: Step, event: Event): void {
       cancelGuardedCommand(step, event)
       return
     case 'errand.verdict':
-      noteGuardedCommandVerdict(step, event)
+      recordGuardedCommandVerdict(step, event)
       return
     case 'errand.over':
-      noteGuardedCommandExit(step, event)
+      recordGuardedCommandExit(step, event)
       return
     case 'survey':
       startRecoveryScan(step, event)
       return
     case 'recover':
-      takeRecover(step, event)
+      handleRecoverConfirmation(step, event)
       return
     case 'shutdown':
       state.shutdown = event.hold
@@ -351,7 +363,7 @@ function handleEvent(step: Step, event: Event): void {
       requestLeave(step)
       return
     case 'clone':
-      cloneFound(step, event.address)
+      handleCloneFound(step, event.address)
       return
     case 'adopt':
       adoptMachine(step)
@@ -400,7 +412,7 @@ function finishStep(step: Step): Effect[] {
   storeBootstrapLevels(step)
 
   if (step.dirty) step.effects.unshift({ kind: 'persist', durable: step.state.durable })
-  return onlyReports(step.state, step.effects).map((effect) => forReceiver(step.state, effect))
+  return restrictEffectsInRecovery(step.state, step.effects).map((effect) => forReceiver(step.state, effect))
 }
 
 /** Converts an outgoing message to the old format if the receiver runs 0.2.0. @until 15 */
@@ -475,7 +487,7 @@ function enterCluster(step: Step): void {
   }
 
   renewRecord(step)
-  announce(step)
+  announceState(step)
 
   // The node that proposed the cluster starts the first election at once. If that node is an agent, the first server
   // does.
@@ -501,7 +513,7 @@ function publishRecordChanges(step: Step): void {
   const recordInputs = [
     state.genesisId,
     dataPresent,
-    mayPromise(state),
+    mayTakePartInBootstrap(state),
     state.addressesText,
     lanAddress,
     name,
@@ -515,14 +527,14 @@ function publishRecordChanges(step: Step): void {
 function isMeshedNow(step: Step): boolean {
   const { state, now } = step
   if (!isMember(state) || state.meshUpAt === null) return false
-  return now >= state.meshUpAt + MESH_CONNECT_TIMEOUT_MS || !isAnyUnreachable(state, now)
+  return now >= state.meshUpAt + MESH_CONNECT_TIMEOUT_MS || !isAnyPeerMeshUnreachable(state, now)
 }
 
 function buildLocalStatus(step: Step): NodeStatusReport {
   const { state, now } = step
   const { outcome, decline, landing, ran } = lockResultReport(state)
   const farServerLatencies = farServers(state)
-  const osStatus = osReport(state, now)
+  const osStatus = buildOsReport(state, now)
   const serving = servingReport(state)
   const { unready } = state.distribution
 
@@ -535,7 +547,7 @@ function buildLocalStatus(step: Step): NodeStatusReport {
     distribution: distributionStatus(state),
     outcome,
     decline,
-    os: osStatus && { ...osStatus, fetched: reportedProgress(osStatus, planOf(state)), landing },
+    os: osStatus && { ...osStatus, fetched: reportedDownloadProgress(osStatus, planOf(state)), landing },
     slotless: state.os.hasNoSlots,
     ran,
     unguarded: state.durable.boot?.unguarded ?? null,
@@ -546,7 +558,7 @@ function buildLocalStatus(step: Step): NodeStatusReport {
 
 function localDatastoreStatus({ distribution }: NodeState): NodeStatusReport['datastore'] {
   const { running, version, healthy, members, problems } = distribution
-  if (!healthy && hasDamage(problems)) return { version: null, healthy, members: [], damaged: true }
+  if (!healthy && hasDamagedData(problems)) return { version: null, healthy, members: [], damaged: true }
   return running ? { version, healthy, members: members.slice(0, 16).map((member) => ({ ...member })) } : null
 }
 
@@ -555,7 +567,7 @@ const LOCAL_STATUS: LocalStatusBuilder = {
   buildUrgent: (step) => {
     const { result } = step.state.locks
     const stage = stageOf(step.state, step.now)
-    return result === null ? stage : `${stage} ${result.kind} ${signedResult(result).attempt}`
+    return result === null ? stage : `${stage} ${result.kind} ${signedLockResult(result).attempt}`
   },
 }
 

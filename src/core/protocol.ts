@@ -30,7 +30,12 @@ import {
 } from './base/timing.ts'
 import { generationSchema } from './generations/generation.ts'
 import { basisSchema } from './plan/basis.ts'
-import { declineSchema, outcomeSchema, planChangeSchema, ranSchema } from './plan/change-schema.ts'
+import {
+  declineSchema,
+  guardedCommandResultSchema,
+  lockOutcomeSchema,
+  planChangeSchema,
+} from './plan/change-schema.ts'
 import { commandRequestSchema } from './plan/commands.ts'
 import {
   acceptanceSchema,
@@ -102,7 +107,7 @@ const osSummarySchema = osReportSchema.pick({
   problem: true,
   levels: true,
 })
-export type OsSeen = z.infer<typeof osSummarySchema>
+export type OsSummary = z.infer<typeof osSummarySchema>
 
 const nodeViewSchema = z.object({
   id: nodeIdSchema,
@@ -143,13 +148,13 @@ const nodeReportSchema = z.object({
     })
     .nullable(),
   /** The signed result of the node's work under the disruption lock. It is resent until the plan records it. */
-  outcome: outcomeSchema.nullable(),
+  outcome: lockOutcomeSchema.nullable(),
   decline: declineSchema.nullable(),
   os: osReportSchema.nullable(),
   /** Whether the node lacks A/B slots. OS image rollouts do not wait for such a node. */
   slotless: z.boolean(),
   /** The signed result of the node's `muster run` command. */
-  ran: ranSchema.nullable(),
+  ran: guardedCommandResultSchema.nullable(),
   serving: servingReportSchema.optional(),
   /**
    * Set if the node rebooted without the disruption lock: the index of the cluster state at that time. It is sent until

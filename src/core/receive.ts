@@ -22,15 +22,15 @@ import {
   handleLeaderHeartbeat,
   handleMemberHeartbeat,
 } from './consensus/heartbeats.ts'
-import { handlePlanPatch, handlePlanPull, handlePlanShare, pullNewer } from './consensus/plan-sync.ts'
+import { handlePlanPatch, handlePlanPull, handlePlanShare, pullPlanIfNewer } from './consensus/plan-sync.ts'
 import { handleAppend, handleAppended, handleCommit } from './consensus/replication.ts'
-import { handleRecalled, handleStaleDiskQuery } from './consensus/stale-disk-check.ts'
+import { handleStaleDiskAnswer, handleStaleDiskQuery } from './consensus/stale-disk-check.ts'
 import { checkTerm } from './consensus/terms.ts'
 import { committedOf, generationOf } from './consensus/voters.ts'
 import { handleProbeAnswer } from './failover/lost-machines.ts'
 import { handleProbe } from './failover/witness.ts'
 import { handleGenerationShare } from './generations/enter-generation.ts'
-import { handleGenerationPull, seeGeneration } from './generations/generations.ts'
+import { handleGenerationPull, handlePeerGeneration } from './generations/generations.ts'
 import { handleScanAnswer, handleScanQuery } from './generations/recover.ts'
 import { handleDigest, handleInventory, handleRecords, handleSummary } from './gossip/gossip.ts'
 import { handlePermit, handlePermitRequest } from './locks/permits.ts'
@@ -44,7 +44,7 @@ import { handleSharedProblem } from './status/shared-problems.ts'
  * Records when a peer was last seen. The map is bounded by evicting non-members, because anyone with the token can
  * create any number of peer IDs.
  */
-export function noteAlive(step: Step, from: NodeId): void {
+export function recordPeerSeen(step: Step, from: NodeId): void {
   const { lastSeen, links, durable } = step.state
   if (!lastSeen.has(from) && lastSeen.size >= RECORDS_MAX) {
     const memberIds = new Set(durable.certified?.plan.members.map((member) => member.id))
@@ -121,7 +121,7 @@ export function handleMessage(
       handlePlanPull(step, from, message)
       return
     case 'plan.share':
-      if (isOfAnotherGeneration(step, message)) seeGeneration(step, from, message.certified.plan.era)
+      if (isOfAnotherGeneration(step, message)) handlePeerGeneration(step, from, message.certified.plan.era)
       else handlePlanShare(step, from, message)
       return
     case 'plan.patch':
@@ -173,7 +173,7 @@ export function handleMessage(
       handleStaleDiskQuery(step, from, message)
       return
     case 'recalled':
-      handleRecalled(step, from, message)
+      handleStaleDiskAnswer(step, from, message)
       return
     case 'command':
       handleCommand(step, from, message)
@@ -217,6 +217,6 @@ function compareGeneration(
   if (committed === null || genesis === null || genesis !== genesisId) return
 
   const peerGenerationId = generationId ?? genesis
-  seeGeneration(step, from, peerGenerationId)
-  if (peerGenerationId === committed.plan.era && plan !== null) pullNewer(step, from, plan.index)
+  handlePeerGeneration(step, from, peerGenerationId)
+  if (peerGenerationId === committed.plan.era && plan !== null) pullPlanIfNewer(step, from, plan.index)
 }

@@ -4,8 +4,8 @@
  * As after any guarded command, the lock is released once the server is healthy.
  */
 import { backOffMs } from './base/back-off.ts'
-import { after, type Step } from './base/step.ts'
-import { takeCommand } from './command-routing.ts'
+import { deadlineAfter, type Step } from './base/step.ts'
+import { submitCommand } from './command-routing.ts'
 import { planOf } from './consensus/voters.ts'
 import { beginGuardedCommand } from './guarded-commands/guarded-command.ts'
 import { guardedCommandDecision, isRestartLock, SELF_RESTART_REQUEST } from './guarded-commands/phase.ts'
@@ -52,12 +52,16 @@ function requestLock(step: Step, plan: Plan): void {
   if (leader === null) return
 
   if (commandState.restart?.leader !== leader) {
-    commandState.restart = { leader, tries: 0, askAt: after(step, leader === id ? LEADER_DELAY_MS : 0) }
+    commandState.restart = {
+      leader,
+      tries: 0,
+      askAt: deadlineAfter(step, leader === id ? LEADER_DELAY_MS : 0),
+    }
   }
   if (step.now < commandState.restart.askAt) return
 
   commandState.restart.tries += 1
-  commandState.restart.askAt = after(
+  commandState.restart.askAt = deadlineAfter(
     step,
     backOffMs(commandState.restart.tries, RETRY_BACKOFF_MS.min, RETRY_BACKOFF_MS.max),
   )
@@ -65,5 +69,5 @@ function requestLock(step: Step, plan: Plan): void {
   // One of two servers is no majority, but it suffices here: muster and the external database keep running.
   const acceptDowntime = plan.voters.length < HIGH_AVAILABILITY_SERVERS_MIN
   const command = { verb: 'act-run', node: id, acceptDowntime } as const
-  takeCommand(step, { kind: 'command', ...SELF_RESTART_REQUEST, command, operator: null })
+  submitCommand(step, { kind: 'command', ...SELF_RESTART_REQUEST, command, operator: null })
 }

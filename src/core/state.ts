@@ -2,7 +2,7 @@
 
 import * as z from 'zod'
 import { type Digest, type Millis, type NodeId, term } from './base/ids.ts'
-import { levelNeeded, levelOf } from './base/levels.ts'
+import { levelOf, requiredFormatLevel } from './base/levels.ts'
 import type { Explanation } from './base/problem.ts'
 import {
   bytesSchema,
@@ -20,7 +20,7 @@ import {
   type StaleDiskCheckState,
   votingSchema,
 } from './consensus/state.ts'
-import type { FailoverState, Probing } from './failover/state.ts'
+import type { FailoverState, RunningProbe } from './failover/state.ts'
 import { GENERATIONS_MAX, generationSchema } from './generations/generation.ts'
 import type { GenerationsState, RecoverState } from './generations/state.ts'
 import type { CloneState, GossipState } from './gossip/state.ts'
@@ -124,7 +124,7 @@ export const levelOfState = ({
   ...otherFields
 }: Durable): number =>
   Math.max(
-    levelNeeded('state', otherFields),
+    requiredFormatLevel('state', otherFields),
     ...[committed, voting.accepted, consent?.start.base, ...generations.map(({ start }) => start.base)].map(
       (entry) => levelOf(entry?.plan),
     ),
@@ -148,7 +148,7 @@ export const freshDurable = (fingerprint: Digest | null): Durable => ({
 })
 
 /** Reports that the machine booted its previous OS image or its recovery OS, although no rollout asked for that. */
-export interface StandIn extends Explanation {
+export interface FallbackBoot extends Explanation {
   readonly code: 'boot.passive' | 'boot.recovery'
 }
 
@@ -180,7 +180,7 @@ export interface StateOfGeneration {
   readonly admission: AdmissionState
   readonly locks: LockState
   /** The commands that this leader has proposed, and whose result is not in the plan yet. */
-  readonly proposals: Proposals
+  readonly proposals: CommandProposals
 }
 
 /** A node's complete in-memory state. The inherited fields are reset for each new cluster generation. */
@@ -215,7 +215,7 @@ export interface NodeState extends StateOfGeneration {
   blocked: Blocked | null
   shutdown: ShutdownHold
   /** Set if the machine booted its previous OS image or its recovery OS. The value is fixed until the next boot. */
-  readonly fallbackBoot: StandIn | null
+  readonly fallbackBoot: FallbackBoot | null
   /** The connected peers, with the time when each one connected. */
   readonly links: Map<NodeId, Millis>
   latencies: ReadonlyMap<NodeId, number | null>
@@ -246,7 +246,7 @@ export interface NodeState extends StateOfGeneration {
   readonly address: AddressState
   readonly manifests: ManifestState
   readonly failover: FailoverState
-  probing: Probing | null
+  probing: RunningProbe | null
   readonly appsWaits: Map<RolloutKind, AppsWait>
   mesh: ObservedMeshState
   distribution: ObservedDistributionState
@@ -292,7 +292,7 @@ export interface CommandState {
   serverCursor: number
 }
 
-export type Proposals = Map<
+export type CommandProposals = Map<
   Digest,
   {
     readonly what: CommandChange
@@ -305,7 +305,7 @@ export type Proposals = Map<
   }
 >
 
-export interface Lease {
+export interface ManifestLease {
   /** Since when this server has continuously held the lease that allows it to apply manifests. */
   readonly since: Millis
   renewedAt: Millis
@@ -316,7 +316,7 @@ export interface Lease {
 }
 
 export interface ManifestState {
-  lease: Lease | null
+  lease: ManifestLease | null
   /** The state that was last sent to the manifest reconciler. It is kept so that only changes are sent. */
   lastSpecInputs: readonly unknown[]
   lastSpecUntil: Millis

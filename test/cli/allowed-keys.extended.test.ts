@@ -1,7 +1,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
-import { type AuthorizedKeys, readKeys } from '../../src/core/base/settings.ts'
+import { type AuthorizedKeys, parseAuthorizedKeys } from '../../src/core/base/settings.ts'
 import { eventually } from '../eventually.ts'
 import { useDaemon } from './daemon.ts'
 import { laptop, startMember } from './remote-member.ts'
@@ -17,7 +17,8 @@ async function withOperators() {
   member.daemon.onOrder = () => {
     const command = member.daemon.orders.at(-1)?.command
     const { operators } = command?.verb === 'config' ? command.settings : {}
-    if (operators !== undefined) member.authorize({ readers: [], ...readKeys(operators) } as AuthorizedKeys)
+    if (operators !== undefined)
+      member.authorize({ readers: [], ...parseAuthorizedKeys(operators) } as AuthorizedKeys)
   }
   for (const [name, { file }] of [
     ['boss', admin],

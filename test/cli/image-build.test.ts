@@ -8,7 +8,7 @@ import { readContexts } from '../../src/cli/sites/contexts-file.ts'
 import { findInvokingUser, type InvokingUser } from '../../src/cli/sites/invoking-user.ts'
 import { readDiskConfig } from '../../src/config/image/disk-config.ts'
 import { readSystemRecipe } from '../../src/config/image/system-recipe.ts'
-import { writtenKeys } from '../../src/core/base/settings.ts'
+import { formatAuthorizedKeys } from '../../src/core/base/settings.ts'
 import { encodeToken, makeToken } from '../../src/core/base/token.ts'
 import { putFile, useEmptyDirectory } from '../directories.ts'
 import { run } from './run.ts'
@@ -34,7 +34,12 @@ async function admitted(text: string, who = person) {
   const result = await grantOperatorAccess(who, disk.config, disk.text)
   const { config } = readDiskConfig(saved(result.text, 'copy.yaml'), false, {})
   const { operator } = readOperatorKey(result.keyFile)
-  return { ...result, operator, operators: writtenKeys(config.settings.cluster), port: config.remote.port }
+  return {
+    ...result,
+    operator,
+    operators: formatAuthorizedKeys(config.settings.cluster),
+    port: config.remote.port,
+  }
 }
 
 describe('`muster image build`', () => {

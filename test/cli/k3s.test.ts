@@ -2,8 +2,8 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { CLUSTER } from '../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
-import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import { no } from '../../src/core/plan/commands.ts'
+import { defaultKubernetesSettings, type KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
+import { refusedAnswer } from '../../src/core/plan/commands.ts'
 import type { StatusRollout } from '../../src/core/status/status.ts'
 import { hostArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import { putFile } from '../directories.ts'
@@ -12,7 +12,12 @@ import { useDaemon } from './daemon.ts'
 import { type CommandResult, run } from './run.ts'
 
 const lab = useDaemon()
-const settings: ClusterSettings = { ...CLUSTER, maxNodes: 1_000, distribution: 'k3s', k3s: plainKubernetes() }
+const settings: ClusterSettings = {
+  ...CLUSTER,
+  maxNodes: 1_000,
+  distribution: 'k3s',
+  k3s: defaultKubernetesSettings(),
+}
 
 async function muster(...words: readonly string[]): Promise<CommandResult> {
   lab().daemon.planSettings ??= { index: 4, settings }
@@ -39,13 +44,13 @@ describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s up
     ]
     expect(lab().daemon.orders[0]?.command).toEqual({
       verb: 'config',
-      settings: { k3s: { ...plainKubernetes(), version: 'v1.36.3+k3s1', artefacts } },
+      settings: { k3s: { ...defaultKubernetesSettings(), version: 'v1.36.3+k3s1', artefacts } },
       acceptDowntime: false,
     })
   })
 
   it('mentions `muster rollout rollback` for a patch-version upgrade, but not for a minor-version upgrade', async () => {
-    const k3s = { ...plainKubernetes(), version: 'v1.36.1+k3s1' }
+    const k3s = { ...defaultKubernetesSettings(), version: 'v1.36.1+k3s1' }
     const back = '`muster rollout rollback --settings` undoes it'
     lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s } }
     const patch = await muster('k3s', 'upgrade', file('k3s', program('v1.36.3+k3s1')), '--yes')
@@ -78,7 +83,7 @@ describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s up
     }
     lab().daemon.planSettings = {
       index: 4,
-      settings: { ...settings, k3s: { ...plainKubernetes(), version } },
+      settings: { ...settings, k3s: { ...defaultKubernetesSettings(), version } },
     }
     const { stdout } = await muster('k3s', 'upgrade', file('k3s', program(version)), '--yes')
     expect(stdout).toContain(`the machines run k3s ${version} already: nothing to change`)
@@ -129,7 +134,7 @@ describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s up
       const status = readyStatus()
       const nodes = status.nodes.map((node) => ({ ...node, distributionVersion }))
       lab().daemon.current = { ...status, nodes, rollout }
-      const k3s = { ...plainKubernetes(), version, artefacts }
+      const k3s = { ...defaultKubernetesSettings(), version, artefacts }
       lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s } }
     }
 
@@ -169,7 +174,7 @@ describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s up
   })
 
   it('requires --allow-downgrade for an older patch version, and always refuses an older minor version', async () => {
-    const k3s = { ...plainKubernetes(), version: 'v1.36.4+k3s1' }
+    const k3s = { ...defaultKubernetesSettings(), version: 'v1.36.4+k3s1' }
     lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s } }
     const back = (version: string, ...flags: string[]) =>
       muster('k3s', 'upgrade', file('k3s', program(version)), '--yes', ...flags)
@@ -215,7 +220,7 @@ describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s up
   it('requires a binary for every architecture in the cluster', async () => {
     const other = hostArchitecture() === 'arm64' ? 'amd64' : 'arm64'
     const artefacts = [{ arch: other, url: null, sha256: 'ab'.repeat(32) }] as const
-    const k3s = { ...plainKubernetes(), version: 'v1.35.1+k3s1', artefacts: [...artefacts] }
+    const k3s = { ...defaultKubernetesSettings(), version: 'v1.35.1+k3s1', artefacts: [...artefacts] }
     lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s } }
     const { stderr } = await muster('k3s', 'upgrade', file('k3s', program('v1.36.3+k3s1')), '--yes')
     expect(stderr).toContain(`the cluster has machines with ${other}`)
@@ -245,7 +250,7 @@ describe('muster rollout rollback', () => {
   const rollout = (kind: StatusRollout['kind'], state: StatusRollout['state']): StatusRollout => ({
     ...{ kind, state, number: 2, reason: null, target: null, isBack: false, nodes: [] },
   })
-  const before = { ...plainKubernetes(), version: 'v1.36.3+k3s1' }
+  const before = { ...defaultKubernetesSettings(), version: 'v1.36.3+k3s1' }
 
   it.each(['halted', 'done'] as const)(
     'restores the previous k3s settings if the last settings rollout has the state "%s"',
@@ -265,7 +270,7 @@ describe('muster rollout rollback', () => {
     lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s }, before }
     const order = lab().daemon.order.bind(lab().daemon)
     lab().daemon.order = async (command, by) =>
-      'allowDowngrade' in command ? order(command, by) : no('it is older', 'add --allow-downgrade')
+      'allowDowngrade' in command ? order(command, by) : refusedAnswer('it is older', 'add --allow-downgrade')
     const { code, stderr } = await muster('rollout', 'rollback', '--settings', '--yes')
     expect([code, stderr]).toEqual([0, '`muster rollout status --watch` shows the progress.\n'])
     expect(lab().daemon.orders).toMatchObject([

@@ -1,8 +1,8 @@
 import { beforeEach, expect, it } from 'vitest'
 import { CLUSTER } from '../../sim/engine/defaults.ts'
 import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import { no } from '../../src/core/plan/commands.ts'
+import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
+import { refusedAnswer } from '../../src/core/plan/commands.ts'
 import { useDaemon } from './daemon.ts'
 import { run } from './run.ts'
 
@@ -25,7 +25,7 @@ function atLevel(level: number, failoverAfterMs?: number): void {
   const failover = failoverAfterMs === undefined ? {} : { failoverAfterMs }
   daemon.planSettings = {
     index: 4,
-    settings: { ...CLUSTER, distribution: 'k3s', k3s: plainKubernetes(), ...failover },
+    settings: { ...CLUSTER, distribution: 'k3s', k3s: defaultKubernetesSettings(), ...failover },
   }
 }
 
@@ -46,7 +46,7 @@ it('`level raise` warns in its confirmation prompt about machines whose passive 
 })
 
 it('`level raise` does not ask for confirmation if the leader would refuse the change or the cluster already has the newest format level', async () => {
-  lab().daemon.answer = no('muster on rack-3 is too old', 'update it')
+  lab().daemon.answer = refusedAnswer('muster on rack-3 is too old', 'update it')
   expect(await muster('level raise', 'y\n')).toMatchObject({
     code: 1,
     stderr: expect.not.stringContaining('cannot be undone'),

@@ -1,18 +1,26 @@
 import { expect, it, vi } from 'vitest'
-import { LEADER_TIMEOUT_ANSWER, NO_LEADER_ANSWER, no, yes } from '../../src/core/plan/commands.ts'
+import {
+  acceptedAnswer,
+  LEADER_TIMEOUT_ANSWER,
+  NO_LEADER_ANSWER,
+  refusedAnswer,
+} from '../../src/core/plan/commands.ts'
 import { node } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
 import { run } from './run.ts'
 
 const lab = useDaemon({ isStarted: true })
 const at = (...words: string[]): string[] => ['node', ...words, '--yes', '--socket', lab().socket]
-const BUSY = no('another server is leaving', 'wait', true)
+const BUSY = refusedAnswer('another server is leaving', 'wait', true)
 
 it.each([
   ['remove', 'identifies the machine by its node ID in the retry', node(0).id],
   ['promote', 'identifies the machine by its name in the retry', 'rack-1'],
 ])('`node %s NAME` retries if another cluster change is in progress, and %s', async (verb, _, target) => {
-  const order = vi.spyOn(lab().daemon, 'order').mockResolvedValueOnce(BUSY).mockResolvedValue(yes('done'))
+  const order = vi
+    .spyOn(lab().daemon, 'order')
+    .mockResolvedValueOnce(BUSY)
+    .mockResolvedValue(acceptedAnswer('done'))
   const stderr = 'Waiting (at most 5 min): another server is leaving\n'
   expect(await run(at(verb, 'rack-1'))).toEqual({ code: 0, stdout: 'done\n', stderr })
   expect(order.mock.lastCall?.[0]).toEqual({ verb, node: target })
@@ -20,9 +28,9 @@ it.each([
 
 it('`node reset` waits for a cluster change that has begun during its drain', async () => {
   vi.spyOn(lab().daemon, 'order')
-    .mockResolvedValueOnce({ ...no('waits for web', 'repeat', true), draining: true })
+    .mockResolvedValueOnce({ ...refusedAnswer('waits for web', 'repeat', true), draining: true })
     .mockResolvedValueOnce(BUSY)
-    .mockResolvedValue(yes('done'))
+    .mockResolvedValue(acceptedAnswer('done'))
   expect(await run(at('reset', 'rack-1'))).toMatchObject({
     code: 0,
     stderr: expect.stringContaining('Waiting (at most 5 min): another server is leaving\n'),

@@ -6,7 +6,7 @@ import { listenOnLoopback } from '../../lab/machines/free-port.ts'
 import { CLUSTER } from '../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { encodeToken, makeToken } from '../../src/core/base/token.ts'
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { fromOldSettings, toOldSettings } from '../../src/core/old-formats/settings.ts'
 import { putFile } from '../directories.ts'
 import { useDaemon } from './daemon.ts'
@@ -17,7 +17,7 @@ const SUM = 'ab'.repeat(32)
 const OTHER = 'cd'.repeat(32)
 
 const k3s = {
-  ...plainKubernetes(),
+  ...defaultKubernetesSettings(),
   version: 'v1.35.1+k3s1',
   artefacts: [{ arch: 'amd64' as const, url: null, sha256: SUM }],
   server: {
@@ -27,7 +27,7 @@ const k3s = {
     replaceEnv: false,
   },
 }
-const BINARY_ONLY = { ...plainKubernetes(), version: k3s.version, artefacts: k3s.artefacts }
+const BINARY_ONLY = { ...defaultKubernetesSettings(), version: k3s.version, artefacts: k3s.artefacts }
 const settings: ClusterSettings = { ...CLUSTER, maxNodes: 1_000, distribution: 'k3s', k3s }
 
 async function config(
@@ -351,7 +351,7 @@ describe('muster config apply', () => {
 
   it('clears `distribution.version` if --allow-downgrade is given and the configuration file names no version', async () => {
     await config(['apply', '--yes', '--allow-downgrade', file('')])
-    expect(ordered()).toMatchObject({ settings: { k3s: plainKubernetes() } })
+    expect(ordered()).toMatchObject({ settings: { k3s: defaultKubernetesSettings() } })
   })
 
   it('keeps the download source of the k3s binary if the configuration file names the k3s version that the cluster already runs', async () => {
@@ -368,7 +368,11 @@ describe('muster config apply', () => {
     const manifests = [{ name: 'shop-1-4', url: null, sha256: SUM }]
     await config(['apply', '--yes', file('')], {}, { ...settings, k3s: { ...k3s, manifests } })
     expect(ordered()).toMatchObject({ settings: { k3s: { manifests } } })
-    const k0s = { ...settings, distribution: 'k0s', k3s: { ...plainKubernetes(), manifests } } as const
+    const k0s = {
+      ...settings,
+      distribution: 'k0s',
+      k3s: { ...defaultKubernetesSettings(), manifests },
+    } as const
     const renamed = file(`, kind: k0s, manifests: [{name: shop-1-5, checksum: ${OTHER}}]`)
     const { stderr } = await config(['apply', renamed], { isInteractive: true, stdin: 'n\n' }, k0s)
     expect(stderr).toContain('The manifest shop-1-4 is removed, and k0s deletes its objects')

@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url'
 import { describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { musterKeys } from '../../src/config/merging/schema.ts'
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { read } from './config-files.ts'
 
 const DIRECTORY = join(dirname(fileURLToPath(import.meta.url)), '../../config')
@@ -62,7 +62,7 @@ const EXPECTED: Readonly<Record<string, unknown>> = {
   },
   'kairos/cloud-config.yaml': { settings: { expect: 3 } },
   'mesh-only.yaml': { settings: { cluster: { distribution: 'none' } } },
-  'minimal.yaml': { settings: { cluster: { distribution: 'k3s', k3s: plainKubernetes() } } },
+  'minimal.yaml': { settings: { cluster: { distribution: 'k3s', k3s: defaultKubernetesSettings() } } },
   'offline.yaml': {
     settings: {
       cluster: { k3s: { artefacts: [{ arch: 'amd64' }], images: [{}, { name: 'shop.tar', url: null }] } },

@@ -1,6 +1,6 @@
 import { afterAll, describe, expect, it } from 'vitest'
 import { type NodeConfig, printableConfig } from '../../src/config.ts'
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { errorAt, errorsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
 
 const files = makeFiles()
@@ -26,7 +26,7 @@ const errorsIn = (...lines: readonly string[]): readonly string[] => errorsOf([w
 describe('the k0s configuration', () => {
   it('defaults to the preinstalled binary and k0s’ own data directory', () => {
     const { settings, k3s } = withKeys()
-    expect(settings.cluster).toMatchObject({ distribution: 'k0s', k3s: plainKubernetes() })
+    expect(settings.cluster).toMatchObject({ distribution: 'k0s', k3s: defaultKubernetesSettings() })
     expect(k3s.dataDirectory).toBeNull()
   })
 

@@ -1,8 +1,8 @@
 import { afterAll, describe, expect, it } from 'vitest'
 import { applyEdits } from '../../src/config/cluster/cluster-edits.ts'
 import { type NodeConfig, printableConfig, printablePlan } from '../../src/config.ts'
-import { reservedFlag } from '../../src/core/kubernetes/reserved-flags.ts'
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { firstReservedFlag } from '../../src/core/kubernetes/reserved-flags.ts'
+import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { errorAt, errorsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
 
 const files = makeFiles()
@@ -24,7 +24,7 @@ const errorsIn = (...lines: readonly string[]): readonly string[] => errorsOf([w
 
 describe('the k3s configuration', () => {
   it('defaults to the preinstalled binary and k3s’ own defaults', () => {
-    expect(k3sOf()).toEqual(plainKubernetes())
+    expect(k3sOf()).toEqual(defaultKubernetesSettings())
   })
 
   it('is parsed with every value preserved from a `distribution` block that sets many k3s keys at once', () => {
@@ -223,7 +223,7 @@ describe('validation of the configured k3s arguments', () => {
       `4 muster.distribution.args.0: --hostname-override ${why}`,
     ])
     // The check before k3s starts accepts this argument, because existing clusters may already use it.
-    expect(reservedFlag('k3s', ['--kubelet-arg=node-ip=10.0.0.1'])).toBeNull()
+    expect(firstReservedFlag('k3s', ['--kubelet-arg=node-ip=10.0.0.1'])).toBeNull()
   })
 
   it('rejects a list item that contains a flag and its value separated by a space', () => {

@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { describe, expect, it } from 'vitest'
 import { KAIROS_TABLE } from '../../src/config/kairos/kairos.ts'
 import { ConfigError, type NodeConfig } from '../../src/config.ts'
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import {
   EDGEVPN,
   EDGEVPN_YAML,
@@ -65,7 +65,7 @@ function effect(key: string, value: string): Readonly<Record<string, unknown>> {
   }
 }
 
-const PLAIN = plainKubernetes().server
+const PLAIN = defaultKubernetesSettings().server
 const IGNORED = { warns: 'config.ignored' }
 const SAMPLE_VALUES = {
   enabled: 'true',
@@ -377,7 +377,7 @@ describe('reading a Kairos cloud-config with a `p2p:` block', () => {
 
   it('selects k3s with default settings if there is no `muster:` block', () => {
     const { settings } = readText(`p2p: {network_token: ${EDGEVPN}}`)
-    expect(settings.cluster).toMatchObject({ distribution: 'k3s', k3s: plainKubernetes() })
+    expect(settings.cluster).toMatchObject({ distribution: 'k3s', k3s: defaultKubernetesSettings() })
   })
 
   it('fails if no network token is configured', () => {
@@ -490,7 +490,7 @@ describe('translating the Kubernetes settings of a Kairos cloud-config', () => {
 
   it('warns and ignores the `k3s-agent:` block if k3s-agent.enabled is not set', () => {
     const { settings, warnings } = readText(`${p2p}\nk3s-agent: {env: {K3S_NODE_NAME: foo}, args: --x}`)
-    expect(settings.cluster.k3s).toEqual(plainKubernetes())
+    expect(settings.cluster.k3s).toEqual(defaultKubernetesSettings())
     expect(warnings.filter(({ code }) => code === 'config.ignored')).toHaveLength(2)
   })
 

@@ -18,7 +18,7 @@ import type { Command } from '../../src/core/plan/commands.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { DistributionSpec, ObservedDistributionState } from '../../src/core/plan/specs.ts'
 import type { Message, MessageOf } from '../../src/core/protocol.ts'
-import type { Durable, NodeState, StandIn } from '../../src/core/state.ts'
+import type { Durable, FallbackBoot, NodeState } from '../../src/core/state.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { defined } from '../defined.ts'
 
@@ -77,7 +77,7 @@ export interface WorldOptions {
   readonly architecture?: (index: number) => string
   readonly ephemeral?: (index: number) => string | null
   /** Reports whether the machine booted its passive slot or recovery system. It is called at every start. */
-  readonly standIn?: (index: number) => StandIn | null
+  readonly standIn?: (index: number) => FallbackBoot | null
   readonly distribution?: (index: number) => ObservedDistributionState
   /** Returns the boot ID for the n-th power-on. By default, the boot ID is unknown. */
   readonly boot?: (index: number, boots: number) => string

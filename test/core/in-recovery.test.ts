@@ -1,7 +1,11 @@
 import { describe, expect, test } from 'vitest'
 import { isInRecovery } from '../../src/core/consensus/heartbeats.ts'
-import { announceRecovery, isAboutRecovery, onlyReports } from '../../src/core/in-recovery.ts'
-import type { StandIn } from '../../src/core/state.ts'
+import {
+  announceRecovery,
+  interceptRecoveryMessage,
+  restrictEffectsInRecovery,
+} from '../../src/core/in-recovery.ts'
+import type { FallbackBoot } from '../../src/core/state.ts'
 import { clusterEventsOf, PROBLEM_EVENT_DELAY_MS } from '../../src/core/status/cluster-events.ts'
 import { handleSharedProblem } from '../../src/core/status/shared-problems.ts'
 import { copyOf } from './detached-node.ts'
@@ -17,8 +21,8 @@ import {
 } from './harness.ts'
 
 /** Returns a cluster in which one server has just booted its passive slot or its recovery system. */
-async function withFallbackBoot(code: StandIn['code'], count = 3) {
-  const slots = new Map<number, StandIn>()
+async function withFallbackBoot(code: FallbackBoot['code'], count = 3) {
+  const slots = new Map<number, FallbackBoot>()
   const world = await formed({
     count,
     cluster: { replaceAfterMs: 120_000 },
@@ -62,7 +66,7 @@ describe('a machine that has booted its recovery system', async () => {
 
   test('announces that state to its peers, and ignores the leader’s heartbeats', () => {
     const steps = [machine, other].map((actor) => copyOf(actor, world.now).step())
-    expect(steps.map((step) => isAboutRecovery(step, leader.id, heartbeat))).toEqual([true, false])
+    expect(steps.map((step) => interceptRecoveryMessage(step, leader.id, heartbeat))).toEqual([true, false])
     expect(steps.map(announceRecovery)).toEqual([true, false])
   })
 
@@ -73,10 +77,10 @@ describe('a machine that has booted its recovery system', async () => {
       problem: { code: 'boot.passive', message: 'it fell', hint: '' },
     } as const
     expect(isInRecovery(state, machine.id, world.now)).toBe(true)
-    expect(isAboutRecovery(step(), machine.id, trouble)).toBe(false)
+    expect(interceptRecoveryMessage(step(), machine.id, trouble)).toBe(false)
     expect(isInRecovery(state, machine.id, world.now)).toBe(false)
     handleSharedProblem(step(), machine.id, trouble)
-    isAboutRecovery(step(), machine.id, heartbeat)
+    interceptRecoveryMessage(step(), machine.id, heartbeat)
     expect(state.sharedProblems.byPeer.has(machine.id)).toBe(true)
   })
 
@@ -84,7 +88,7 @@ describe('a machine that has booted its recovery system', async () => {
     const effects = ['log', 'publish'].map(
       (kind) => leader.effects.find((each) => each.kind === kind) ?? expect.fail(`no ${kind}`),
     )
-    expect(onlyReports(machine.state, effects)).toMatchObject([{ kind: 'log' }])
+    expect(restrictEffectsInRecovery(machine.state, effects)).toMatchObject([{ kind: 'log' }])
   })
 })
 

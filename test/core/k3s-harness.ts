@@ -1,7 +1,7 @@
 /** A test cluster whose fake k3s reaches its desired state immediately, unless a test delays it. */
 import { NO_DATASTORE } from '../../sim/engine/defaults.ts'
 import type { KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import type { KubernetesSpec, ObservedDistributionState } from '../../src/core/plan/specs.ts'
 import { type Actor, formed, planIn, sendCommand, type TestWorld, type WorldOptions } from './harness.ts'
 
@@ -83,7 +83,7 @@ export async function running(
   options: WorldOptions,
   k3s: Partial<KubernetesSettings> = { version: 'v1.30.0+k3s1' },
 ): Promise<TestWorld> {
-  const cluster = { distribution: 'k3s', k3s: { ...plainKubernetes(), ...k3s } } as const
+  const cluster = { distribution: 'k3s', k3s: { ...defaultKubernetesSettings(), ...k3s } } as const
   const world = await formed({ ...options, cluster: { ...cluster, ...options.cluster } })
   reconcileUntil(world, () => {
     const { plan } = planIn(world.actor(0))

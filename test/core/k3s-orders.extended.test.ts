@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import type { HostProblem } from '../../src/core/base/problem.ts'
 import { K3S_STARTUP_TIMEOUT_MS, UPGRADE_ERROR_GRACE_MS } from '../../src/core/base/timing.ts'
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { agentSecretFrom } from '../../src/core/membership/secrets.ts'
 import type { ObservedDistributionState } from '../../src/core/plan/specs.ts'
 import { atLeast, defined } from '../defined.ts'
@@ -18,7 +18,7 @@ import {
 } from './k3s-harness.ts'
 
 const action = (actor: Actor): string => (actor.order?.kind === 'k3s' ? actor.order.action : 'none')
-const K3S = { distribution: 'k3s', k3s: plainKubernetes() } as const
+const K3S = { distribution: 'k3s', k3s: defaultKubernetesSettings() } as const
 
 describe('k3s servers', () => {
   test('stay out of the datastore until they have downloaded the k3s binary, while servers that have the binary proceed', async () => {

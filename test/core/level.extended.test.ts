@@ -6,9 +6,9 @@ import { type Core, CURRENT_CORE, coreOf, RELEASES } from '../../sim/engine/rele
 import { encode } from '../../src/core/base/codec.ts'
 import { nodeId } from '../../src/core/base/ids.ts'
 import { FIELD_LEVELS, levelOf, MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
-import { heartbeatIn } from '../../src/core/kubernetes/etcd-heartbeat.ts'
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import { RESET_ID_UNKNOWN, resetMarkOf } from '../../src/core/membership/factory-reset.ts'
+import { effectiveHeartbeatInterval } from '../../src/core/kubernetes/etcd-heartbeat.ts'
+import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
+import { factoryResetIdOf, RESET_ID_UNKNOWN } from '../../src/core/membership/factory-reset.ts'
 import { settingsOf } from '../../src/core/old-formats/plan.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
 import { DATA_DAMAGED } from '../../src/core/plan/datastore-alarms.ts'
@@ -241,7 +241,7 @@ describe('a cluster formed by muster 0.2.0', () => {
   test.each(['etcd', 'k3s'] as const)(
     'lengthens the etcd heartbeat interval on a high-latency network if its machines run %s and a mix of muster releases',
     async (distribution) => {
-      const k3s = distribution === 'k3s' ? plainKubernetes() : null
+      const k3s = distribution === 'k3s' ? defaultKubernetesSettings() : null
       const world = await createWorld({
         count: 3,
         cluster: { ...LEVEL_16_SETTINGS, servers: 3, distribution, k3s },
@@ -252,7 +252,7 @@ describe('a cluster formed by muster 0.2.0', () => {
           kind: 'latencies',
           peers: world.actors.filter((other) => other !== actor).map(({ id }) => ({ id, ms: 700 })),
         })
-      world.until(() => isFormed(world) && heartbeatIn(settingsOf(planOf(world))) === 1_000)
+      world.until(() => isFormed(world) && effectiveHeartbeatInterval(settingsOf(planOf(world))) === 1_000)
       const operators = ['reader:guest', 'chief'].map(nodeId)
       expect(resultOf(world, { verb: 'config', settings: { operators, k3s }, acceptDowntime: true })).toBe(
         'ok',
@@ -261,7 +261,7 @@ describe('a cluster formed by muster 0.2.0', () => {
       install(world, world.actors)
       expect(resultOf(world, RAISE)).toBe('ok')
       expect(planOf(world).settings).toMatchObject({ operators: ['chief'], readers: ['guest'] })
-      expect(heartbeatIn(planOf(world).settings)).toBe(1_000)
+      expect(effectiveHeartbeatInterval(planOf(world).settings)).toBe(1_000)
     },
   )
 
@@ -326,7 +326,7 @@ describe('the record that a machine was removed for a factory reset', () => {
     expect(resultOf(world, { verb: 'remove', node: id, reset: MARK })).toBe('ok')
     world.pass(10_000)
     overflowHistory(world)
-    expect(resetMarkOf(planOf(world), id)).toBe(MARK)
+    expect(factoryResetIdOf(planOf(world), id)).toBe(MARK)
   })
 
   test.each([
@@ -337,10 +337,10 @@ describe('the record that a machine was removed for a factory reset', () => {
     const [{ id } = world.actor(0)] = agentsOf(world)
     resultOf(world, { verb: 'remove', node: id }, `factory reset ${MARK}: full`)
     install(world, world.actors)
-    expect(resetMarkOf(planOf(world), id)).toBe(MARK)
+    expect(factoryResetIdOf(planOf(world), id)).toBe(MARK)
     if (isRaised) resultOf(world, RAISE)
     overflowHistory(world)
-    expect(resetMarkOf(planOf(world), id)).toBe(mark)
+    expect(factoryResetIdOf(planOf(world), id)).toBe(mark)
   })
 })
 

@@ -3,7 +3,7 @@ import { digest, millis } from '../../src/core/base/ids.ts'
 import { STALE_DISK_CHECK_TIMEOUT_MS } from '../../src/core/base/timing.ts'
 import { bootstrapRefusal } from '../../src/core/bootstrap/refusal.ts'
 import type { NodeStart } from '../../src/core/events.ts'
-import { mayPromise } from '../../src/core/gossip/gossip.ts'
+import { mayTakePartInBootstrap } from '../../src/core/gossip/gossip.ts'
 import { type HardwareIds, NO_HARDWARE_IDS } from '../../src/core/membership/hardware-ids.ts'
 import { start, step } from '../../src/core/node.ts'
 import { stageOf } from '../../src/core/rollouts/node-stage.ts'
@@ -201,7 +201,7 @@ describe('a node with a damaged state file', () => {
     const damaged = { message: 'torn', hint: 'reset' }
     const first = start(a.keys.crypto, millis(0), { ...startOf(a), damaged, durable: null })
     expect(first.state.blocked).toMatchObject({ code: 'state.damaged', message: 'torn' })
-    expect(mayPromise(first.state)).toBe(false)
+    expect(mayTakePartInBootstrap(first.state)).toBe(false)
     expect(bootstrapRefusal(first.state, millis(0))).toBe('blocked')
   })
 })

@@ -7,11 +7,11 @@ import {
   signDecline,
   signRebootResult,
 } from '../../src/core/plan/change-schema.ts'
-import { beginOs, upgradeError } from '../../src/core/plan/changes/os.ts'
+import { beginOsRollout, osUpgradeError } from '../../src/core/plan/changes/os.ts'
 import { applyChange } from '../../src/core/plan/changes.ts'
 import { DEFAULT_ROLLOUT_POLICY, type RolloutPolicy } from '../../src/core/plan/os.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
-import { withoutNode } from '../../src/core/plan/rollout.ts'
+import { rolloutsWithoutNode } from '../../src/core/plan/rollout.ts'
 import { atLeast, defined } from '../defined.ts'
 import { type Actor, leaderOf, planIn } from './harness.ts'
 import { rolloutAfter, slotCluster, target } from './os-harness.ts'
@@ -22,7 +22,7 @@ async function setUp(policy: Partial<RolloutPolicy> = {}) {
   const { plan } = planIn(world.actor(0))
   const { crypto } = world.actor(0).keys
   const given = { target: target('good-1'), policy: { ...DEFAULT_ROLLOUT_POLICY, ...policy } }
-  const started: Plan = { ...plan, os: beginOs(plan, given, null) }
+  const started: Plan = { ...plan, os: beginOsRollout(plan, given, null) }
   const leader = leaderOf(world)
   const apply = (to: Plan, what: PlanChange['what'], by = leader.id): Plan | null =>
     applyChange(crypto, to, { what, by, term: 1, index: 90, at: 3 })
@@ -41,7 +41,7 @@ describe('in an OS rollout,', () => {
     const { plan } = await setUp()
     const begin = (on: Plan, digest: string, before: string): Plan => ({
       ...on,
-      os: beginOs(on, { target: target(digest), policy: DEFAULT_ROLLOUT_POLICY }, before),
+      os: beginOsRollout(on, { target: target(digest), policy: DEFAULT_ROLLOUT_POLICY }, before),
     })
     const half = begin(plan, 'good-1', 'v1.30')
     expect(begin(half, 'good-1', 'v1.31').os?.before).toBe('v1.30')
@@ -191,8 +191,8 @@ describe('in an OS rollout,', () => {
     const after = defined(apply(agentUpgrading, failed))
     const { os } = after
     expect(os?.failed).toMatchObject([{ node: agent.id }])
-    expect(withoutNode(after, other.id).os).toEqual(os)
-    expect(withoutNode(after, agent.id).os).toEqual({ ...os, failed: [] })
+    expect(rolloutsWithoutNode(after, other.id).os).toEqual(os)
+    expect(rolloutsWithoutNode(after, agent.id).os).toEqual({ ...os, failed: [] })
   })
 
   test('an agent cannot be promoted to server while that agent is being upgraded', async () => {
@@ -219,12 +219,12 @@ describe('in an OS rollout,', () => {
 
   test('a second upgrade command is refused while a machine is still upgrading', async () => {
     const { begun: started, apply, first, given, plan } = await setUp()
-    expect(upgradeError(plan, given)).toBeNull()
-    expect(upgradeError(defined(apply(started, { kind: 'reboot', node: first.id })), given)).toMatch(
+    expect(osUpgradeError(plan, given)).toBeNull()
+    expect(osUpgradeError(defined(apply(started, { kind: 'reboot', node: first.id })), given)).toMatch(
       /changing to another image/,
     )
     const image = defined(given.target.images[0])
-    expect(upgradeError(plan, { ...given, target: { version: null, images: [image, image] } })).toMatch(
+    expect(osUpgradeError(plan, { ...given, target: { version: null, images: [image, image] } })).toMatch(
       /the same digest/,
     )
   })

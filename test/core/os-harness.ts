@@ -1,8 +1,8 @@
 /** A test cluster whose machines have fake A/B slots and carry out OS actions immediately. */
 
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { isRefusal } from '../../src/core/plan/changes/refusal.ts'
-import { type SteeringCommand, steer } from '../../src/core/plan/changes/rollout-control.ts'
+import { controlRollout, type RolloutControlCommand } from '../../src/core/plan/changes/rollout-control.ts'
 import type { Command, CommandAnswer } from '../../src/core/plan/commands.ts'
 import {
   DEFAULT_ROLLOUT_POLICY,
@@ -259,7 +259,11 @@ export async function k3sSlotCluster(
   first: string | null = OLD,
   settings: { readonly address?: string; readonly servers?: 3 } = {},
 ): Promise<SlotWorld> {
-  const cluster = { ...settings, distribution: 'k3s', k3s: { ...plainKubernetes(), version } } as const
+  const cluster = {
+    ...settings,
+    distribution: 'k3s',
+    k3s: { ...defaultKubernetesSettings(), version },
+  } as const
   const world = await slotCluster({ count, cluster }, first)
   reconcileAllUntil(world, () => {
     const { act, datastore } = planIn(world.actor(0)).plan
@@ -285,11 +289,16 @@ export function reconcileAllUntil(
 /** Returns the rollout after an operator's command, or the reason for the refusal. */
 export function rolloutAfter(
   plan: Plan,
-  to: SteeringCommand,
+  to: RolloutControlCommand,
   limits: Partial<RolloutPolicy> = {},
   restoresSnapshot = false,
 ): OsRollout | string {
-  const changes = steer(plan, { to, kind: 'os', limits, ...(restoresSnapshot && { restoreSnapshot: true }) })
+  const changes = controlRollout(plan, {
+    to,
+    kind: 'os',
+    limits,
+    ...(restoresSnapshot && { restoreSnapshot: true }),
+  })
   if (isRefusal(changes)) return changes.refused
   if (changes.os == null) throw new Error('it changes no rollout of an image')
   return changes.os

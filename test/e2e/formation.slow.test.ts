@@ -25,7 +25,7 @@ async function make({ onTestFinished }: TestContext, options: ClusterOptions): P
 const waitsFor = (status: StatusDocument | undefined, text: string): boolean =>
   status?.waitingFor.some((item) => item.includes(text)) ?? false
 
-/** Returns the start time of the `waitingFor` entry that contains `text`, or null if there is no such entry. */
+/** Returns the start time of the `listPendingWaits` entry that contains `text`, or null if there is no such entry. */
 function waitingSince(status: StatusDocument | undefined, text: string): Date | null {
   const item = status?.waitingFor.find((line) => line.includes(text))
   const since = /\(since (\S+)\)/.exec(item ?? '')?.[1]

@@ -13,7 +13,7 @@ import { CLUSTER } from '../../sim/engine/defaults.ts'
 import { digest } from '../../src/core/base/ids.ts'
 import type { ProblemRow, ReportedProblem } from '../../src/core/base/problem.ts'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import type { KubernetesSpec } from '../../src/core/plan/specs.ts'
 import { problemOf } from '../../src/host/distribution/datastore-problems.ts'
 import { etcdVersion } from '../../src/host/distribution/etcd/process.ts'
@@ -88,7 +88,7 @@ const SETTINGS: ClusterSettings = {
   maxNodes: 10,
   vpnMode: 'none',
   distribution: 'k3s',
-  k3s: plainKubernetes(),
+  k3s: defaultKubernetesSettings(),
 }
 
 const PREFLIGHT_CONFIG: PreflightConfig = {
@@ -122,7 +122,7 @@ const wrongProgram =
       searchPath: '/usr/bin:/bin',
     }
     const getting = { signal: new AbortController().signal, onProblem: () => undefined }
-    const settings = { ...plainKubernetes(), version: VERSION, artefacts }
+    const settings = { ...defaultKubernetesSettings(), version: VERSION, artefacts }
     return {
       problems: () => refusal(() => findBinary(settings, sources, getting)),
       follow: () => put(root, 'usr/local/bin/k3s', script(VERSION)),
@@ -220,7 +220,7 @@ export const MACHINE_SCENARIOS: HintScenarios = {
     const own = Object.values(networkInterfaces())
       .flat()
       .find((info) => info?.family === 'IPv4' && !info.internal)
-    const settings = plainKubernetes()
+    const settings = defaultKubernetesSettings()
     let args = [`--cluster-cidr=${own?.address}/30`]
     const problems = async () => {
       const k3s = { ...settings, server: { ...settings.server, args } }

@@ -8,7 +8,7 @@ import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
 import { createLab, type Lab } from '../../lab/machines/lab.ts'
 import { DISK_PATH, signal } from '../../lab/machines/lab-machine.ts'
 import { until } from '../../lab/machines/until.ts'
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { readTextOrNull } from '../../src/host/base/files/read.ts'
 import { DistributionNode, type ManagedProgram } from '../k3s/distribution-node.ts'
 import { etcdMembers, type ListedMember, TIMEOUT_MS } from '../k3s/machines.ts'
@@ -24,7 +24,7 @@ const managedK0s = (sharedDir: string): ManagedProgram => ({
   binary: K0S,
   sharedDir,
   settings() {
-    const plain = plainKubernetes()
+    const plain = defaultKubernetesSettings()
     return {
       ...plain,
       server: { ...plain.server, args: [...testedK0s.serverArguments] },

@@ -7,7 +7,7 @@ import { DISK_PATH, signal } from '../../lab/machines/lab-machine.ts'
 import { until } from '../../lab/machines/until.ts'
 import { digest, nodeId } from '../../src/core/base/ids.ts'
 import type { KubernetesKind } from '../../src/core/base/settings.ts'
-import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings, type KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import type { DatastoreMember, KubernetesSpec, ObservedDistributionState } from '../../src/core/plan/specs.ts'
 import type { ServiceManager } from '../../src/host/distribution/service/service.ts'
 import { k3sOrder } from '../host/distribution/k3s/fixtures.ts'
@@ -22,7 +22,7 @@ export const STATE = `${DISK_PATH}/muster`
 
 /** Returns the default settings for tests, merged with `more`. */
 export function settings(more: Partial<KubernetesSettings> = {}): KubernetesSettings {
-  const plain = plainKubernetes()
+  const plain = defaultKubernetesSettings()
   const args = [...testedK3s.serverArguments]
   return { ...plain, server: { ...plain.server, args }, ...more }
 }

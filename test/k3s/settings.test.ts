@@ -2,8 +2,8 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import * as z from 'zod'
-import { releasesWith } from '../../src/core/kubernetes/releases.ts'
-import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { releasesWithMissingFeature } from '../../src/core/kubernetes/releases.ts'
+import { defaultKubernetesSettings, type KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { sha256Of } from '../../src/host/base/files/checksum.ts'
 import { DistributionNode, MANAGED_K3S, serverArguments } from './distribution-node.ts'
 import { createMachines, type K3sMachines } from './machines.ts'
@@ -74,7 +74,7 @@ describe('on a k3s server,', () => {
     [],
     'muster enables the embedded registry mirror, or reports k3s.old-release if the k3s version lacks that feature',
     async () => {
-      if (releasesWith('registry', await a.machine.version()) !== null) {
+      if (releasesWithMissingFeature('registry', await a.machine.version()) !== null) {
         expect(await a.untilProblem('k3s.old-release')).toContain('no embedded registry')
         expect(await config()).not.toContain('embedded-registry')
         return
@@ -163,7 +163,7 @@ describe('on a k3s server,', () => {
     [],
     '`replace_args` removes muster’s optional k3s settings, such as flannel-iface, but keeps node-ip and token-file',
     async () => {
-      const plain = plainKubernetes()
+      const plain = defaultKubernetesSettings()
       const server = { ...settings().server, replaceArgs: true, replaceEnv: true }
       const clusterId = a.facts?.clusterId ?? null
       a.apply('run', { settings: { ...plain, server }, revision: 3, clusterId })

@@ -7,7 +7,7 @@ import { constants } from 'node:fs'
 import { describe, it, type TestContext } from 'vitest'
 import { DISABLE_ADD_ONS, withoutKubelet } from '../../lab/k3s/without-kubelet.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
-import { releasesWith } from '../../src/core/kubernetes/releases.ts'
+import { releasesWithMissingFeature } from '../../src/core/kubernetes/releases.ts'
 import { leaveOut } from '../left-out.ts'
 import { TEST_LONG } from '../options.ts'
 
@@ -74,7 +74,7 @@ export function testedProgram(
   const next = fileIn(env, `${name}_BIN_NEXT`)
   const nextMinor = fileIn(env, `${name}_BIN_NEXT_MINOR`)
   const output = execFileSync(binary, [name === 'K3S' ? '--version' : 'version'], { encoding: 'utf8' })
-  const isOld = releasesWith('token-rotation', /v1\.\S+/.exec(output)?.[0] ?? null) !== null
+  const isOld = releasesWithMissingFeature('token-rotation', /v1\.\S+/.exec(output)?.[0] ?? null) !== null
   const more: Capability[] = [
     'real',
     ...(next === null ? [] : (['versions'] as const)),

@@ -5,7 +5,7 @@
 import { describe, expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import type { Fault } from '../../sim/faults/list.ts'
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { statusOf } from '../../src/core/status/report.ts'
 import type { StatusRollout } from '../../src/core/status/status.ts'
 import {
@@ -21,7 +21,7 @@ import {
 
 const three: Scenario = { expect: 3, machines: machines(3), distribution: 'k3s' }
 const five: Scenario = { ...three, expect: 5, machines: machines(5), k3s: { version: 'v1.30.0+k3s1' } }
-const CRASHES = { ...plainKubernetes().server, args: ['crash'] }
+const CRASHES = { ...defaultKubernetesSettings().server, args: ['crash'] }
 
 const configure = (at: number, k3s: Extract<Fault, { kind: 'configure' }>['k3s'], more = {}): Fault => ({
   kind: 'configure',
@@ -186,7 +186,7 @@ describe('a simulated k3s rollout', () => {
   })
 
   test('with corrected settings repairs the server that the previous rollout made crash', async () => {
-    const fixed = configure(300_000, { server: { ...plainKubernetes().server, args: ['--fine'] } })
+    const fixed = configure(300_000, { server: { ...defaultKubernetesSettings().server, args: ['--fine'] } })
     const run = await simulate({
       ...five,
       faults: [configure(90_000, { server: CRASHES }), fixed],

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
-import { heartbeatIn } from '../../src/core/kubernetes/etcd-heartbeat.ts'
+import { effectiveHeartbeatInterval } from '../../src/core/kubernetes/etcd-heartbeat.ts'
 import { crash, expectReady, planOf, simulate } from './run-scenario.ts'
 
 const sites = (of: readonly number[], apartMs: number): Pick<Scenario, 'network'> => ({
@@ -42,7 +42,7 @@ describe('servers on three continents', () => {
         calmAt: 90_000,
       })
       expectReady(run)
-      expect(heartbeatIn(planOf(run.machine(0)).settings)).toBe(500)
+      expect(effectiveHeartbeatInterval(planOf(run.machine(0)).settings)).toBe(500)
     }
   })
 })

@@ -7,7 +7,7 @@ import { withDecryption } from '../../config/reading/decrypting.ts'
 import { withoutSecrets } from '../../config/reading/secrecy.ts'
 import { type ClusterFiles, readClusterFiles } from '../../config.ts'
 import { settingsWhere } from '../../core/base/setting-keys.ts'
-import { type ClusterSettings, writtenKeys } from '../../core/base/settings.ts'
+import { type ClusterSettings, formatAuthorizedKeys } from '../../core/base/settings.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
 import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
 import { isRecord } from '../../host/base/files/json.ts'
@@ -265,7 +265,7 @@ function plannedChanges(
   // in `operators`, and `failoverAfterMs` is nested under `k3s`.
   const toLegacyLayout = ({ k3s, failoverAfterMs, readers, ...otherSettings }: ClusterSettings): object => ({
     ...otherSettings,
-    operators: writtenKeys({ ...otherSettings, readers }),
+    operators: formatAuthorizedKeys({ ...otherSettings, readers }),
     k3s: k3s && { ...k3s, failoverAfterMs: failoverAfterMs ?? null },
   })
 

@@ -9,8 +9,8 @@ import type { ClusterSettings } from '../../core/base/settings.ts'
 import { needsRollout } from '../../core/kubernetes/settings.ts'
 import { DOWNGRADE_FLAG } from '../../core/kubernetes/version-change.ts'
 import { toOldSettings } from '../../core/old-formats/settings.ts'
-import { type Command, settingsChange } from '../../core/plan/commands.ts'
-import { isStepBack } from '../../core/plan/revisions.ts'
+import { buildSettingsChange, type Command } from '../../core/plan/commands.ts'
+import { isMinorDowngrade } from '../../core/plan/revisions.ts'
 import {
   confirmAndSend,
   describeRequiredLevel,
@@ -172,7 +172,7 @@ async function isIrreversible(
 
   const currentVersion =
     current.k3s?.version ?? (await context.connect(options).status()).distribution.version
-  return currentVersion !== null && isStepBack(targetVersion, currentVersion)
+  return currentVersion !== null && isMinorDowngrade(targetVersion, currentVersion)
 }
 
 /** Describes the effects of a change for the prompt. Throws for a downgrade without --allow-downgrade. */
@@ -259,7 +259,7 @@ export async function sendSettings(
   context: Context,
 ): Promise<string> {
   // The reverse change adds the settings that were absent.
-  const basis = { settings: { ...current, ...settingsChange(desired, current) } }
+  const basis = { settings: { ...current, ...buildSettingsChange(desired, current) } }
   const reason = buildHistoryReason(diffSettings(current, desired, options.secrets), options)
   return await confirmAndSend(
     await buildSettingsCommand(current, desired, options, context),
@@ -314,8 +314,8 @@ export async function buildSettingsCommand(
 ): Promise<Extract<Command, { verb: 'config' }>> {
   const isFirstFormatLevel = levelOf((await context.connect(options).status()).cluster) === FIRST_LEVEL
   const settings = isFirstFormatLevel
-    ? settingsChange(toOldSettings(current), toOldSettings(desired))
-    : settingsChange(current, desired)
+    ? buildSettingsChange(toOldSettings(current), toOldSettings(desired))
+    : buildSettingsChange(current, desired)
   return {
     verb: 'config',
     settings,

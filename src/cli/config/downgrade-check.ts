@@ -5,8 +5,8 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import type { ClusterSettings } from '../../core/base/settings.ts'
-import { downgradeIn } from '../../core/kubernetes/version-change.ts'
-import { isStepBack } from '../../core/plan/revisions.ts'
+import { findDowngrade } from '../../core/kubernetes/version-change.ts'
+import { isMinorDowngrade } from '../../core/plan/revisions.ts'
 import { serverVersionsIn, settingsRolloutOf } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { CliError } from '../framework/errors.ts'
@@ -46,7 +46,7 @@ export async function checkVersionChange(
   ].filter((version) => version !== null)
 
   const newerMinorVersion = runningVersions.find(
-    (version) => desired.version !== null && isStepBack(version, desired.version),
+    (version) => desired.version !== null && isMinorDowngrade(version, desired.version),
   )
   if (newerMinorVersion !== undefined) {
     throw new CliError(
@@ -56,7 +56,7 @@ export async function checkVersionChange(
     )
   }
 
-  const downgrade = downgradeIn(current, desired, runningVersions)
+  const downgrade = findDowngrade(current, desired, runningVersions)
   if (downgrade !== null && !isDowngradeAllowed) {
     throw new CliError('MUSTER_E_REFUSED', downgrade.message, downgrade.hint)
   }

@@ -9,7 +9,7 @@ import { defaultFiles } from '../../config/reading/config-files.ts'
 import { originOptionsOf, readConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
-import { type KubernetesSettings, k3sVersion } from '../../core/kubernetes/settings.ts'
+import { type KubernetesSettings, parseK3sVersion } from '../../core/kubernetes/settings.ts'
 import { machineEnvironment } from '../../host/base/environment/machine-environment.ts'
 import { checksumIn } from '../../host/base/files/checksum-list.ts'
 import { temporaryCaBundle } from '../../host/base/outbound/ca-bundle.ts'
@@ -40,7 +40,7 @@ export async function deriveDownloadEdits(
   const version = versionEdit.value.trim()
   // Leave the download settings alone if the Kubernetes version is unchanged or invalid. An invalid version is reported
   // later, when the settings are validated.
-  if (version === oldVersion || k3sVersion(version)?.kind !== distribution) return NO_EDITS
+  if (version === oldVersion || parseK3sVersion(version)?.kind !== distribution) return NO_EDITS
 
   if (distribution === 'k3s' && k3s.artefacts.every(({ url }) => url === null)) {
     // The k3s version is changing, so remove any configured checksums. They would not match the new binaries.

@@ -1,7 +1,7 @@
 /** Predicts which machines restart k3s or k0s after a settings change. Each machine makes the real decision itself. */
 import { isDeepStrictEqual } from 'node:util'
 import type { ClusterSettings } from '../../core/base/settings.ts'
-import { type KubernetesSettings, withSharedOf } from '../../core/kubernetes/settings.ts'
+import { type KubernetesSettings, withManifestsFrom } from '../../core/kubernetes/settings.ts'
 
 /**
  * Describes which machines restart Kubernetes, for the confirmation prompt. Manifest and image changes restart nothing.
@@ -13,7 +13,7 @@ export function restartLines(
   runningVersion: string | null,
 ): string[] {
   const { k3s: to, distribution } = desired
-  const from = current.k3s && withSharedOf(current.k3s, to)
+  const from = current.k3s && withManifestsFrom(current.k3s, to)
   if (from === null || to === null) return []
 
   const differs = (key: keyof KubernetesSettings): boolean => !isDeepStrictEqual(from[key], to[key])

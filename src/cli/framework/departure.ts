@@ -5,7 +5,11 @@
 import { departureRefusal } from '../../core/membership/vetoes.ts'
 import type { CommandAnswer } from '../../core/plan/commands.ts'
 import type { Departure } from '../../core/status/apps/volumes.ts'
-import { departureLines, lastReplicaVeto, unknownVolumesVeto } from '../../core/status/apps/volumes.ts'
+import {
+  lastReplicaVeto,
+  unknownVolumesVeto,
+  volumeDepartureWarnings,
+} from '../../core/status/apps/volumes.ts'
 import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { sanitizeText } from '../terminal/sanitize.ts'
@@ -59,5 +63,5 @@ export async function previewDeparture(
     if (answer?.ok === false) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint ?? '')
   }
 
-  return volumes === null ? [VOLUMES_UNKNOWN] : departureLines(volumes, name, kind)
+  return volumes === null ? [VOLUMES_UNKNOWN] : volumeDepartureWarnings(volumes, name, kind)
 }

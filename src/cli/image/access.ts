@@ -6,7 +6,7 @@ import { withOperators } from '../../config/image/disk-operator.ts'
 import { CONFIG_DEFAULTS } from '../../config/merging/schema.ts'
 import type { NodeConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
-import { writtenKeys } from '../../core/base/settings.ts'
+import { formatAuthorizedKeys } from '../../core/base/settings.ts'
 import { memberAddressText } from '../../host/api/remote/https-client.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { makeOperatorKey, readOperatorKey } from '../operator/operator-key.ts'
@@ -65,7 +65,7 @@ export async function grantOperatorAccess(
   const needsNewKey = savedKeyFile === undefined && !existsSync(keyFile)
   const { operator } = needsNewKey ? createUserKey(user, keyFile) : readOperatorKey(keyFile)
 
-  const updatedText = withOperators(text, [operator, ...writtenKeys(cluster)])
+  const updatedText = withOperators(text, [operator, ...formatAuthorizedKeys(cluster)])
   if (updatedText === null) {
     throw new UsageError(
       'cannot add your operator key to the `muster:` block automatically, because of the block’s YAML layout',

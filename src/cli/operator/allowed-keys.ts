@@ -3,13 +3,13 @@
 import type { Command as CliCommand } from 'commander'
 import { distance } from 'fastest-levenshtein'
 import { type NodeId, nodeId } from '../../core/base/ids.ts'
-import { has } from '../../core/base/levels.ts'
+import { supportsField } from '../../core/base/levels.ts'
 import { redactedText } from '../../core/base/redact.ts'
 import {
   AUTHORIZED_KEYS_MAX,
   type AuthorizedKeys,
+  formatAuthorizedKeys,
   KEY_LABEL_LENGTH_MAX,
-  writtenKeys,
 } from '../../core/base/settings.ts'
 import { labelsInHistory } from '../../core/old-formats/key-labels.ts'
 import type { Basis } from '../../core/plan/basis.ts'
@@ -133,7 +133,7 @@ async function addKey(key: NodeId, options: AddOptions, context: Context): Promi
     operators: readOnly ? operators.filter((other) => other !== key) : [...operators, key],
     readers: readOnly ? [...readers, key] : readers.filter((other) => other !== key),
   }
-  if (writtenKeys(after).length > AUTHORIZED_KEYS_MAX) {
+  if (formatAuthorizedKeys(after).length > AUTHORIZED_KEYS_MAX) {
     throw new CliError(
       'MUSTER_E_REFUSED',
       `the cluster already has the maximum of ${AUTHORIZED_KEYS_MAX} operator and read-only keys`,
@@ -157,7 +157,7 @@ async function addKey(key: NodeId, options: AddOptions, context: Context): Promi
 }
 
 const planStoresLabels = async (options: SocketOption, context: Context): Promise<boolean> =>
-  has((await context.connect(options).status()).cluster, 'plan.labels')
+  supportsField((await context.connect(options).status()).cluster, 'plan.labels')
 
 /** Returns the labels and the revocations in a cluster's plan. Lower format levels have none. */
 export async function fetchKeyRecords(
@@ -165,7 +165,9 @@ export async function fetchKeyRecords(
   status?: StatusDocument,
 ): Promise<{ labels: KeyLabels; revoked: readonly NodeId[] }> {
   const { cluster } = status ?? (await client.status())
-  const { labels = [], revoked = [] } = has(cluster, 'plan.labels') ? await client.redactedSettings() : {}
+  const { labels = [], revoked = [] } = supportsField(cluster, 'plan.labels')
+    ? await client.redactedSettings()
+    : {}
   return { labels, revoked }
 }
 
@@ -246,7 +248,7 @@ async function sendKeyChange(
   context: Context,
 ): Promise<void> {
   const reason = `…${key.slice(-8)} ${action}${reasonSuffix(options)}`
-  const settings = { operators: writtenKeys(after) }
+  const settings = { operators: formatAuthorizedKeys(after) }
   await confirmSendAndPrint(
     {
       verb: 'config',
@@ -272,7 +274,7 @@ async function fetchAuthorizedKeys(options: SocketOption, context: Context): Pro
   return { operators, readers }
 }
 
-const basisOf = (keys: AuthorizedKeys): Basis => ({ settings: { operators: writtenKeys(keys) } })
+const basisOf = (keys: AuthorizedKeys): Basis => ({ settings: { operators: formatAuthorizedKeys(keys) } })
 
 async function printUnchanged(
   keys: AuthorizedKeys,

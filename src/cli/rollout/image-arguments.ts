@@ -2,7 +2,7 @@
 
 import { existsSync, readFileSync } from 'node:fs'
 import { errorText } from '../../core/base/error-text.ts'
-import { imageOf, type OsRelease } from '../../core/plan/os.ts'
+import { type OsRelease, parseImageReference } from '../../core/plan/os.ts'
 import { type ImageFile, type measureImage, openImageFile } from '../../tools/disk-images/image-file.ts'
 import { UsageError } from '../framework/errors.ts'
 import type { StartOptions, UpgradeOptions } from './upgrade-options.ts'
@@ -98,7 +98,7 @@ const needsDaemon = (arg: string): boolean =>
 const KUBERNETES_VERSION_PATTERN = /^v?\d+\.\d+(\.\d+)?(\+k[03]s\S*)?$/
 
 export function parseImage(arg: string, signature: string | null): Image {
-  const image = imageOf(arg, signature)
+  const image = parseImageReference(arg, signature)
   if (image !== null) return image
 
   if (KUBERNETES_VERSION_PATTERN.test(arg)) {

@@ -3,7 +3,7 @@
 import type { Command as CliCommand } from 'commander'
 import type { z } from 'zod'
 import { OS_ROLLOUT_STEP_TIMEOUT_MS } from '../../core/base/timing.ts'
-import { limitsSchema } from '../../core/plan/os.ts'
+import { rolloutLimitsSchema } from '../../core/plan/os.ts'
 import { rolloutKind, type StatusDocument } from '../../core/status/status.ts'
 import {
   COMMAND_HELP,
@@ -105,7 +105,7 @@ export function addRollout(program: CliCommand, context: Context): CliCommand {
 const rolloutKindOption = ({ os }: Pick<LimitOptions, 'os'>): { readonly kind?: 'os' } =>
   os ? { kind: 'os' } : {}
 
-function parseLimits(options: LimitOptions): z.infer<typeof limitsSchema> {
+function parseLimits(options: LimitOptions): z.infer<typeof rolloutLimitsSchema> {
   const { maxUnavailable, healthDeadline, window, acceptDowntime } = options
   const providedLimits = {
     ...(maxUnavailable !== undefined && { maxUnavailable }),
@@ -121,7 +121,7 @@ function parseLimits(options: LimitOptions): z.infer<typeof limitsSchema> {
     )
   }
 
-  const limits = limitsSchema.safeParse(providedLimits)
+  const limits = rolloutLimitsSchema.safeParse(providedLimits)
   if (limits.success) return limits.data
   throw outOfRangeError(limits.error)
 }

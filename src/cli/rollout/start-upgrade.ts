@@ -1,6 +1,6 @@
 /** Starts an OS upgrade or its dry run, and waits for the rollout. */
 
-import { answerToRepeat } from '../../core/os/repeated-upgrade.ts'
+import { answerRepeatedUpgrade } from '../../core/os/repeated-upgrade.ts'
 import { isImageOf, type OsRelease } from '../../core/plan/os.ts'
 import { rolloutOutcome, runsImage } from '../../core/status/rollout-outcome.ts'
 import { countDone, osRolloutOf } from '../../core/status/status.ts'
@@ -66,7 +66,7 @@ async function checkRepeatedUpgrade(
     return null
   }
 
-  const answer = answerToRepeat(historyReply.value, planned, options.retry === true)
+  const answer = answerRepeatedUpgrade(historyReply.value, planned, options.retry === true)
   const { order, target } = planned
   if (answer?.ok === false) throw refusedError(answer, { order, target, needsRetry: answer.needsRetry })
   return answer && { message: answer.message, changed: false }

@@ -1,7 +1,7 @@
 import { InvalidArgumentError } from 'commander'
 import type { ZodError } from 'zod'
 import type { RolloutPolicy } from '../../core/plan/os.ts'
-import { OS_VERSION_LENGTH_MAX, policySchema } from '../../core/plan/os-schema.ts'
+import { OS_VERSION_LENGTH_MAX, rolloutPolicySchema } from '../../core/plan/os-schema.ts'
 import type { CommandOptions } from '../framework/cluster-command.ts'
 import { UsageError } from '../framework/errors.ts'
 import { parseDuration } from '../terminal/duration.ts'
@@ -41,7 +41,7 @@ export function parseVersionName(version: string): string {
 }
 
 export function parseRolloutPolicy(options: UpgradeOptions): RolloutPolicy {
-  const policy = policySchema.safeParse({
+  const policy = rolloutPolicySchema.safeParse({
     canary: options.canary,
     maxUnavailable: options.maxUnavailable,
     acceptDowntime: options.acceptDowntime === true,

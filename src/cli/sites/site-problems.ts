@@ -1,6 +1,6 @@
 /** Combines a cluster's status and health into the problems that `muster sites` shows. */
 import { DATA_AT_RISK_PATTERN } from '../../core/status/cluster-events.ts'
-import { type ClusterHealth, isDown, problemsElsewhere } from '../../core/status/health.ts'
+import { type ClusterHealth, isAppDown, problemsOfOtherMachines } from '../../core/status/health.ts'
 import { hasKubernetes, type StatusDocument, type StatusProblem } from '../../core/status/status.ts'
 
 export type SiteProblem = Pick<StatusProblem, 'severity' | 'message' | 'hint'>
@@ -17,7 +17,7 @@ export function siteProblems(
   const reportedProblems = [
     ...status.problems,
     ...unreportedBackupProblems,
-    ...problemsElsewhere(status, health),
+    ...problemsOfOtherMachines(status, health),
   ].flatMap(({ code, severity, message, hint }): SiteProblem | [] =>
     severity === 'info'
       ? []
@@ -26,7 +26,7 @@ export function siteProblems(
 
   const hint = `see \`muster --cluster ${name} status\``
   const appProblems = (health?.apps ?? [])
-    .filter((app) => isDown(app) || app.isCrashing)
+    .filter((app) => isAppDown(app) || app.isCrashing)
     .map(
       ({ namespace, name: app, why: reason, isStarting, isCrashing }): SiteProblem => ({
         severity: isStarting ? 'warning' : 'error',

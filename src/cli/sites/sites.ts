@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { levelOf } from '../../core/base/levels.ts'
-import { appsBy, type ClusterHealth, isUp } from '../../core/status/health.ts'
+import { type ClusterHealth, groupAppsByOwner, isAppUp } from '../../core/status/health.ts'
 import {
   countDone,
   hasKubernetes,
@@ -204,7 +204,7 @@ function summarizeStatus(
   const { cluster, nodes, rollout, beside } = status
   const members = nodes.filter(({ role }) => role !== 'pending')
   const problems = siteProblems(name, status, health)
-  const apps = health && appsBy(health)?.people
+  const apps = health && groupAppsByOwner(health)?.people
 
   const rollouts = [rollout, beside].filter((candidate) => candidate !== null)
   const activeRollout = rollouts.find((candidate) => !['done', 'aborted'].includes(candidate.state))
@@ -223,7 +223,7 @@ function summarizeStatus(
     seenAt,
     fault: null,
     level: cluster.era === null ? null : levelOf(cluster),
-    apps: apps ? { up: apps.filter(isUp).length, all: apps.length } : null,
+    apps: apps ? { up: apps.filter(isAppUp).length, all: apps.length } : null,
     versions: {
       system: distinct(members.map(({ os }) => os.version ?? os.digest?.slice(0, 12))),
       kubernetes: distinct(hasKubernetes(status) ? [status.distribution.version] : []),

@@ -3,11 +3,11 @@
 import { lockLabel, UNREADY_REASONS } from '../../core/plan/vocabulary.ts'
 import {
   type ClusterHealth,
+  describeOverloads,
   heavyPodLines,
-  isDown,
-  isUp,
-  overloads,
-  problemsElsewhere,
+  isAppDown,
+  isAppUp,
+  problemsOfOtherMachines,
 } from '../../core/status/health.ts'
 import {
   countDone,
@@ -52,7 +52,7 @@ export function statusText(
     ),
     nodesTable(status, terminal, isRemote),
     detailLines(status, now, terminal, healthLines(status, health, now, terminal)),
-    [...status.problems, ...problemsElsewhere(status, health)]
+    [...status.problems, ...problemsOfOtherMachines(status, health)]
       .sort(bySeverity)
       .flatMap((problem) => problemLines(problem, now, terminal)),
   ]
@@ -212,7 +212,7 @@ export function healthLines(
   const unknownAppsLines = areAppsUnknown
     ? [['apps up', warn('unknown: Kubernetes has not responded yet')] as const]
     : []
-  const appsNotUp = (health.apps ?? []).filter((app) => !isUp(app))
+  const appsNotUp = (health.apps ?? []).filter((app) => !isAppUp(app))
   const {
     unanswered = [],
     risks = [],
@@ -231,7 +231,7 @@ export function healthLines(
       const text = `${app.namespace}/${app.name}, ${app.ready} of ${app.wanted}`
       return [
         'not up',
-        `${(isDown(app) ? bad : warn)(text)}${app.why === null ? '' : `: ${app.why}`}`,
+        `${(isAppDown(app) ? bad : warn)(text)}${app.why === null ? '' : `: ${app.why}`}`,
       ] as const
     }),
     ...(appsNotUp.length > LISTED_APPS_MAX
@@ -245,7 +245,9 @@ export function healthLines(
     ...risks.map((text) => ['at risk', text] as const),
     ...health.machines.flatMap((machine) => {
       const name = status.nodes.find(({ id }) => id === machine.id)?.name ?? machine.id
-      return overloads(machine).map((overload) => ['overloaded', warn(`${name}: ${overload}`)] as const)
+      return describeOverloads(machine).map(
+        (overload) => ['overloaded', warn(`${name}: ${overload}`)] as const,
+      )
     }),
   ]
 }

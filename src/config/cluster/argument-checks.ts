@@ -7,13 +7,13 @@ import type { HostProblem } from '../../core/base/problem.ts'
 import type { KubernetesKind } from '../../core/base/settings.ts'
 import { refusedKubeletArguments } from '../../core/kubernetes/kubelet-arguments.ts'
 import {
+  firstReservedFlag,
+  firstReservedVariable,
   parseFlags,
   RESERVED_NAMES,
   type ReservedName,
-  reservedFlag,
-  reservedOfKubelet,
+  reservedKubeletFlag,
   reservedReason,
-  reservedVariable,
 } from '../../core/kubernetes/reserved-flags.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
 import { type ConfigIssue, type ConfigLocation, describeValue, formatLocation } from '../config-error.ts'
@@ -69,7 +69,7 @@ export function startArgumentErrors(
     errors.push({ ...location, message, hint: 'remove it' })
   }
 
-  const variable = reservedVariable(kind, env)
+  const variable = firstReservedVariable(kind, env)
   if (variable !== null) {
     const message = `cannot be set here: ${variable.why}`
     errors.push({ ...locations.variable(variable.name), message, hint: 'remove it' })
@@ -141,12 +141,12 @@ function findReservedFlag(
   // Reject the kubelet flags that muster sets itself. This check is not repeated when k3s starts, so that existing
   // clusters with such a flag keep working.
   if (kind === 'k3s' && flag?.name === 'kubelet-arg') {
-    return reservedOfKubelet(flag.value ?? nextArgument ?? '')
+    return reservedKubeletFlag(flag.value ?? nextArgument ?? '')
   }
   const reason = flag === undefined ? null : reservedReason(kind, flag.name)
   return flag !== undefined && reason !== null
     ? { name: flag.name, why: reason }
-    : reservedFlag(kind, flagArgs)
+    : firstReservedFlag(kind, flagArgs)
 }
 
 /** Returns the value and index of the last occurrence of a flag, or null if the flag is absent. */

@@ -1,6 +1,6 @@
 /** Converts the cluster's settings back to configuration keys under `muster:`. */
 
-import { PLAIN_SETTINGS, SETTINGS, writtenValue } from '../../core/base/setting-keys.ts'
+import { configValueOf, PLAIN_SETTINGS, SETTINGS } from '../../core/base/setting-keys.ts'
 import type { ClusterSettings, DistributionKind } from '../../core/base/settings.ts'
 import type { K3sArguments, KubernetesSettings } from '../../core/kubernetes/settings.ts'
 
@@ -28,7 +28,7 @@ const plainSettingKeys = (cluster: ClusterSettings, section: string): object =>
   Object.fromEntries(
     PLAIN_SETTINGS.flatMap((name) => {
       const [key] = SETTINGS[name].keys
-      const value = writtenValue(cluster, name)
+      const value = configValueOf(cluster, name)
       const relativeKey = key.slice(section.length)
       return key.startsWith(section) && !relativeKey.includes('.') && value !== undefined
         ? [[relativeKey, value]]

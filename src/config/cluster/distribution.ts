@@ -4,7 +4,7 @@ import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import type { DistributionKind } from '../../core/base/settings.ts'
 import { isLabelName, isLabelValue, isTaint, TAINT_SYNTAX } from '../../core/kubernetes/labels.ts'
-import { FILE_NAME_PATTERN, k3sVersion } from '../../core/kubernetes/settings.ts'
+import { FILE_NAME_PATTERN, parseK3sVersion } from '../../core/kubernetes/settings.ts'
 import { describeValue } from '../config-error.ts'
 import { externalDbError } from '../local/addresses.ts'
 import { withoutQuotes } from '../reading/shell-words.ts'
@@ -86,7 +86,7 @@ export function distributionKeys() {
   const distribution = {
     kind: oneOf(DISTRIBUTION_KINDS, 'k3s, k0s, etcd or none'),
     version: checkedString('a release such as v1.33.10+k3s1', (value) =>
-      k3sVersion(value) === null
+      parseK3sVersion(value) === null
         ? `must be a release such as v1.33.10+k3s1 or v1.36.1+k0s.0, not ${describeValue(value)}`
         : null,
     ),

@@ -1,6 +1,6 @@
 /** Reads the cluster-wide k0s settings from `muster.distribution:`. */
 import type { VpnMode } from '../../core/base/settings.ts'
-import { type KubernetesSettings, plainKubernetes } from '../../core/kubernetes/settings.ts'
+import { defaultKubernetesSettings, type KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { NO_LOCATION } from '../config-error.ts'
 import {
   checkKubernetesArguments,
@@ -45,7 +45,7 @@ export function readK0sSettings(
   }
 
   const settings: KubernetesSettings = {
-    ...plainKubernetes(),
+    ...defaultKubernetesSettings(),
     version: distribution.version ?? null,
     artefacts: readArtefacts(inputs, (arch) => `k0s-${distribution.version ?? ''}-${arch}`),
     images: readImageArchives(inputs),

@@ -3,13 +3,13 @@ import ipaddr from 'ipaddr.js'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { KubernetesKind, VpnMode } from '../../core/base/settings.ts'
 import { K3S_FILES, type ReleaseArchitecture } from '../../core/kubernetes/k3s-release.ts'
-import { releasesWith } from '../../core/kubernetes/releases.ts'
+import { releasesWithMissingFeature } from '../../core/kubernetes/releases.ts'
 import {
+  defaultKubernetesSettings,
   type K3sArguments,
   type KubernetesSettings,
-  k3sVersion,
   kubernetesSettingsSchema,
-  plainKubernetes,
+  parseK3sVersion,
 } from '../../core/kubernetes/settings.ts'
 import { parseAddress, portOf } from '../../host/net/p2p/addresses/addresses.ts'
 import {
@@ -49,7 +49,7 @@ export function readK3sSettings(
   const errorCountBefore = errors.length
 
   const settings: KubernetesSettings = {
-    ...plainKubernetes(),
+    ...defaultKubernetesSettings(),
     version: distribution.version ?? null,
     artefacts: readArtefacts(inputs, (arch) => K3S_FILES[arch]),
     images: readImageArchives(inputs),
@@ -181,7 +181,7 @@ type IssueText = Pick<ConfigIssue, 'message' | 'hint'>
 const EXAMPLE_VERSIONS = { k3s: 'v1.33.10+k3s1', k0s: 'v1.36.1+k0s.0' } as const
 
 const releaseError = (version: string, kind: KubernetesKind): IssueText | null =>
-  k3sVersion(version)?.kind === kind
+  parseK3sVersion(version)?.kind === kind
     ? null
     : {
         message: `the version must be a release of ${kind} such as ${EXAMPLE_VERSIONS[kind]}, not ${describeValue(version)}`,
@@ -193,8 +193,8 @@ const releaseError = (version: string, kind: KubernetesKind): IssueText | null =
  * member, which runs the version in the plan instead of the version in its configuration file.
  */
 function ageError(version: string): IssueText | null {
-  const releases = releasesWith('settings', version)
-  const example = EXAMPLE_VERSIONS[k3sVersion(version)?.kind ?? 'k0s']
+  const releases = releasesWithMissingFeature('settings', version)
+  const example = EXAMPLE_VERSIONS[parseK3sVersion(version)?.kind ?? 'k0s']
   if (releases === null) return null
   return {
     message: `this version is too old: muster needs ${releases}`,

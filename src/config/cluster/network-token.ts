@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
-import { foreignToken, parseToken, type Token, TokenError } from '../../core/base/token.ts'
+import { parseToken, type Token, TokenError, tokenFromEdgeVpn } from '../../core/base/token.ts'
 import { type ConfigIssue, type ConfigLocation, formatLocation } from '../config-error.ts'
 import type { ParsedKairosConfig } from '../kairos/kairos-blocks.ts'
 import type { MusterBlock } from '../merging/muster-block.ts'
@@ -206,7 +206,7 @@ function convertEdgevpnToken(
   // original ID when deriving the token's secret, so that such networks still form separate clusters.
   const extraMaterial = networkId === null || network === networkId ? [] : [networkId]
   const deriveToken = ({ material }: EdgevpnToken): Token =>
-    foreignToken([...material, ...extraMaterial], null, network)
+    tokenFromEdgeVpn([...material, ...extraMaterial], null, network)
   const truncatedTokens = [rawText.split('\n')[0]?.trim() ?? '', tokenAsWritten(rawText)]
     .flatMap((part) => readEdgevpnToken(part) ?? [])
     .filter(({ material }) => !isDeepStrictEqual(material, edgevpnToken.material))

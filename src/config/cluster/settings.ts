@@ -5,7 +5,7 @@ import {
   type DistributionKind,
   isKubernetes,
   MEMBERSHIP_DEFAULTS,
-  readKeys,
+  parseAuthorizedKeys,
   type Settings,
 } from '../../core/base/settings.ts'
 import { deriveKeys } from '../../core/base/token.ts'
@@ -115,7 +115,7 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
     k3s,
     promote: values.promote ?? MEMBERSHIP_DEFAULTS.promote,
     replaceAfterMs: values.replace_after ?? MEMBERSHIP_DEFAULTS.replaceAfterMs,
-    ...readKeys(values.operators ?? MEMBERSHIP_DEFAULTS.operators),
+    ...parseAuthorizedKeys(values.operators ?? MEMBERSHIP_DEFAULTS.operators),
     ...readVerbatimSettings(values),
     ...readSharedAddress(inputs, { kind, vpnCidr, k3s }),
   }

@@ -3,10 +3,10 @@
  * settings, or dropped with a warning.
  */
 import {
+  firstReservedVariable,
   parseFlags,
   RESERVED_NAMES,
   reservedReason,
-  reservedVariable,
 } from '../../core/kubernetes/reserved-flags.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { isRecord } from '../../host/base/files/json.ts'
@@ -154,7 +154,7 @@ export const kairosEnvironmentEntry = (
 
     const userVariables: Record<string, string> = {}
     for (const [name, text] of Object.entries(stringifyValues(value))) {
-      const reserved = reservedVariable('k3s', { [name]: text })
+      const reserved = firstReservedVariable('k3s', { [name]: text })
       if (reserved === null) userVariables[name] = text
       else if (text === '') continue
       else if (name === 'K3S_DATASTORE_ENDPOINT') setExternalDb(text, key, k3s)

@@ -1,6 +1,6 @@
 /** Reads the k3s download mirror and the default k3s release from environment variables. */
 import { OFFICIAL_K3S, type ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
-import { k3sVersion } from '../../core/kubernetes/settings.ts'
+import { parseK3sVersion } from '../../core/kubernetes/settings.ts'
 import type { MachineEnvironment } from '../../host/base/environment/machine-environment.ts'
 import { type ConfigIssue, type ConfigLocation, NO_LOCATION } from '../config-error.ts'
 
@@ -42,7 +42,7 @@ function readTestedRelease(
 ): ReleaseSource['tested'] {
   const [version = '', ...checksumArgs] = text.split(/\s+/)
   const pins = checksumArgs.map((arg) => /^(amd64|arm64|arm)=([0-9a-f]{64})$/.exec(arg))
-  if (k3sVersion(version)?.kind === 'k3s' && pins.every((pin) => pin !== null)) {
+  if (parseK3sVersion(version)?.kind === 'k3s' && pins.every((pin) => pin !== null)) {
     return { version, sha256: Object.fromEntries(pins.map(([, arch, sha256]) => [arch, sha256])) }
   }
 

@@ -1,7 +1,7 @@
 /** Defines the value types of the configuration schema, with readable error messages. */
 import { isAbsolute } from 'node:path'
 import * as z from 'zod'
-import { durationMs } from '../../core/base/duration.ts'
+import { parseDurationMs } from '../../core/base/duration.ts'
 import { describeValue } from '../config-error.ts'
 import { containsToken } from './secrecy.ts'
 
@@ -100,7 +100,7 @@ export const stringMap = (description: string, nameError: (name: string) => stri
 export function duration(maxMs: number, maxText: string, zeroKeyword?: string) {
   const description = `a duration such as 10s, 2m or 1h30m${zeroKeyword === undefined ? '' : `, or ${zeroKeyword}`}`
   const parseMs = (value: string): number | null =>
-    value.toLowerCase() === zeroKeyword ? 0 : durationMs(value)
+    value.toLowerCase() === zeroKeyword ? 0 : parseDurationMs(value)
   return checkedString(description, (value) => {
     const ms = parseMs(value)
     if (ms === null) return `must be ${description}, not ${describeValue(value)}`

@@ -25,7 +25,7 @@ export const sameItems = <T>(a: readonly T[], b: readonly T[]): boolean =>
   a.length === b.length && a.every((item, i) => item === b[i])
 
 /** Serialises a value for equality checks. This is cheaper than encoding it as CBOR. */
-export const asText = (value: unknown): string => JSON.stringify(value, bytesAsText)
+export const toComparableText = (value: unknown): string => JSON.stringify(value, bytesAsText)
 
 const bytesAsText = (_key: string, value: unknown): unknown =>
   value instanceof Uint8Array ? [...value].join() : value

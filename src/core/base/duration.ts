@@ -13,7 +13,7 @@ const UNITS: readonly (readonly [name: RegExp, ms: number])[] = [
 const NUMBER_WITH_UNIT = /(\d{1,9}(?:\.\d{1,3})?) ?([a-z]{1,7}) ?/gi
 
 /** @returns milliseconds, or null if the text is not a duration. A non-zero duration is never rounded to 0. */
-export function durationMs(text: string): number | null {
+export function parseDurationMs(text: string): number | null {
   if (text === '' || text.replace(NUMBER_WITH_UNIT, '') !== '') return null
 
   let totalMs = 0

@@ -93,20 +93,22 @@ export const FIELD_LEVELS = {
 } as const satisfies Record<string, number>
 
 /** An object with a format level: a plan, or the `cluster` part of a status. */
-export interface Levelled {
+export interface HasFormatLevel {
   readonly level?: number | undefined
 }
 
-export const levelOf = (cluster: Levelled | null | undefined): number => cluster?.level ?? FIRST_LEVEL
+export const levelOf = (cluster: HasFormatLevel | null | undefined): number => cluster?.level ?? FIRST_LEVEL
 
 /** Whether the cluster's format level allows the field at `path`. */
-export const has = (cluster: Levelled | null | undefined, path: keyof typeof FIELD_LEVELS): boolean =>
-  levelOf(cluster) >= FIELD_LEVELS[path]
+export const supportsField = (
+  cluster: HasFormatLevel | null | undefined,
+  path: keyof typeof FIELD_LEVELS,
+): boolean => levelOf(cluster) >= FIELD_LEVELS[path]
 
 const FIELD_LEVEL_ENTRIES = Object.entries(FIELD_LEVELS)
 
 /** Returns the lowest format level that can represent `value`. `root` is its path, such as `command.remove`. */
-export function levelNeeded(root: string, value: unknown): number {
+export function requiredFormatLevel(root: string, value: unknown): number {
   const isUsed = (path: string): boolean =>
     path === root || (path.startsWith(`${root}.`) && withoutPath(value, keysBelow(root, path)) !== value)
 
@@ -117,7 +119,7 @@ export function levelNeeded(root: string, value: unknown): number {
 }
 
 /** Removes the keys that are newer than format level `level`. They are all optional, so the type is unchanged. */
-export const upToLevel = <T>(level: number, root: string, value: T): T =>
+export const stripFieldsAboveLevel = <T>(level: number, root: string, value: T): T =>
   FIELD_LEVEL_ENTRIES.filter(
     ([path, fieldLevel]) => fieldLevel > level && path.startsWith(`${root}.`),
   ).reduce<unknown>((stripped, [path]) => withoutPath(stripped, keysBelow(root, path)), value) as T

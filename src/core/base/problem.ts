@@ -49,5 +49,5 @@ export const isRootCause = ({ code }: ReportedProblem): boolean =>
   code === 'token.other-cluster' || code === 'cluster.servers-wiped'
 
 /** Builds the code under which this machine displays a problem reported by the machine `name`. */
-export const codeOfNeighbour = (code: string, name: string): ProblemCode =>
+export const peerProblemCode = (code: string, name: string): ProblemCode =>
   `${code}.${name}` as CodesOf<'CODE.NAME'>

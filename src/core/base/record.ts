@@ -65,7 +65,7 @@ export const recordSchema = z.strictObject({
   pin: digestSchema.nullable(),
   /** Whether the node has datastore files on its disk. */
   datastore: z.boolean(),
-  /** Whether the node can take part in bootstrap (see `mayPromise` in gossip.ts). */
+  /** Whether the node can take part in bootstrap (see `mayTakePartInBootstrap` in gossip.ts). */
   founding: z.boolean(),
   claim: claimSchema,
   /** The node's libp2p multiaddresses. */

@@ -5,7 +5,7 @@
  */
 import type { K3sArguments, KubernetesSettings } from '../kubernetes/settings.ts'
 import type { ClusterSettings } from './settings.ts'
-import { writtenKeys } from './settings.ts'
+import { formatAuthorizedKeys } from './settings.ts'
 import { DEFAULT_FAILOVER_AFTER_MS, DEFAULT_VOLUME_BACKUP_INTERVAL_MS } from './timing.ts'
 import { withoutUndefined } from './without-undefined.ts'
 
@@ -56,8 +56,8 @@ const PLAIN_SETTING_ROWS: Readonly<Record<PlainSetting, SettingRow>> = {
     keys: ['replace_after'],
     toConfigValue: (cluster) => durationOrNever(cluster.replaceAfterMs),
   },
-  operators: { keys: ['operators'], whenOmitted: 'stays', toConfigValue: writtenKeys },
-  readers: { keys: ['operators'], whenOmitted: 'stays', toConfigValue: writtenKeys },
+  operators: { keys: ['operators'], whenOmitted: 'stays', toConfigValue: formatAuthorizedKeys },
+  readers: { keys: ['operators'], whenOmitted: 'stays', toConfigValue: formatAuthorizedKeys },
   maxNodes: { keys: ['max_nodes'] },
   address: { keys: ['address'] },
   failoverAfterMs: {
@@ -114,7 +114,7 @@ export const keysWhere = (predicate: (row: SettingRow) => boolean): string[] => 
 ]
 
 /** Returns a setting's value in configuration syntax, or undefined if it is not set. */
-export const writtenValue = (cluster: ClusterSettings, name: PlainSetting): unknown =>
+export const configValueOf = (cluster: ClusterSettings, name: PlainSetting): unknown =>
   SETTINGS[name].toConfigValue?.(cluster) ?? cluster[name]
 
 /** Fills in the new-cluster default for each named setting that is absent. */

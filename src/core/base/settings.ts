@@ -31,7 +31,7 @@ export interface AuthorizedKeys {
 type KeySettings = Pick<ClusterSettings, 'operators' | 'readers'>
 
 /** Splits the configuration's `operators` list into operator keys and read-only keys. */
-export function readKeys(entries: readonly NodeId[]): KeySettings {
+export function parseAuthorizedKeys(entries: readonly NodeId[]): KeySettings {
   const readers = entries.flatMap((entry) =>
     entry.startsWith(READER_PREFIX) && entry !== READER_PREFIX
       ? [nodeId(entry.slice(READER_PREFIX.length))]
@@ -44,7 +44,7 @@ export function readKeys(entries: readonly NodeId[]): KeySettings {
 }
 
 /** Joins operator keys and read-only keys into the configuration's `operators` list. */
-export const writtenKeys = ({ operators, readers = [] }: KeySettings): readonly NodeId[] => [
+export const formatAuthorizedKeys = ({ operators, readers = [] }: KeySettings): readonly NodeId[] => [
   ...operators,
   ...readers.map((key) => nodeId(`${READER_PREFIX}${key}`)),
 ]

@@ -51,7 +51,7 @@ export function log(
 }
 
 /** Logs that a peer's message was rejected as invalid. The peer is not penalised. */
-export function refuse(step: Step, from: NodeId, messageKind: string, reason: string): void {
+export function logRejectedMessage(step: Step, from: NodeId, messageKind: string, reason: string): void {
   step.effects.push({
     kind: 'log',
     level: 'warn',
@@ -73,7 +73,7 @@ export function jitter(state: NodeState, bound: number): number {
 }
 
 /** Derives a new 32-byte secret from the entropy supplied at startup and a counter. */
-export function drawSecret(step: Step, label: string): Uint8Array {
+export function deriveSecret(step: Step, label: string): Uint8Array {
   const { state } = step
   state.derivedSecretCount += 1
 
@@ -82,7 +82,7 @@ export function drawSecret(step: Step, label: string): Uint8Array {
 }
 
 /** Returns the time `ms` milliseconds after the current step. */
-export const after = (step: Step, ms: number): Millis => millis(step.now + ms)
+export const deadlineAfter = (step: Step, ms: number): Millis => millis(step.now + ms)
 
 /** Returns Unix time in milliseconds, for display. Never compare it with another machine's clock. */
 export const wallNow = ({ now, state }: Step): number => Math.max(0, Math.round(now + state.wallOffsetMs))

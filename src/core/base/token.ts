@@ -190,7 +190,7 @@ export function pinToken(token: Token, genesis: string): Token {
 }
 
 /** Derives a muster token from the key material of an EdgeVPN token, as used by Kairos. */
-export function foreignToken(material: readonly string[], expect: number | null, network: string): Token {
+export function tokenFromEdgeVpn(material: readonly string[], expect: number | null, network: string): Token {
   const secret = sha256(utf8ToBytes(JSON.stringify(['muster edgevpn token', ...material])))
   return makeToken(secret, expect, network, null)
 }
@@ -204,7 +204,7 @@ export const rendezvousKey = ({ secret, network }: Token, day: number): Uint8Arr
   hkdf(sha256, secret.reveal(), utf8ToBytes(network), utf8ToBytes(`muster rendezvous ${day}`), 32)
 
 /** Derives the opaque name under which the network, or the given node in it, is known at a rendezvous server. */
-export const tableName = ({ secret, network }: Token, node: NodeId | null): string =>
+export const rendezvousName = ({ secret, network }: Token, node: NodeId | null): string =>
   bytesToHex(
     hkdf(
       sha256,

@@ -10,7 +10,17 @@ import { nextBackOffMs } from '../base/back-off.ts'
 import { sortedBy } from '../base/codec.ts'
 import { compareText, type Digest, type Millis, type NodeId, type Term, term } from '../base/ids.ts'
 import { BOOTSTRAP_MEMBERS_MAX, type NodeRecord } from '../base/record.ts'
-import { after, type Deadline, jitter, log, NEVER, persist, refuse, type Step, send } from '../base/step.ts'
+import {
+  type Deadline,
+  deadlineAfter,
+  jitter,
+  log,
+  logRejectedMessage,
+  NEVER,
+  persist,
+  type Step,
+  send,
+} from '../base/step.ts'
 import {
   BOOTSTRAP_BACKOFF_MAX_MS,
   BOOTSTRAP_BACKOFF_MS,
@@ -21,27 +31,27 @@ import {
   TERM_JUMP_MAX,
 } from '../base/timing.ts'
 import { latencyKnownAt } from '../consensus/latencies.ts'
-import { isFresh, mayPromise } from '../gossip/gossip.ts'
+import { isRecordFresh, mayTakePartInBootstrap } from '../gossip/gossip.ts'
 import type { KnownRecord } from '../gossip/state.ts'
 import { acceptanceStatement, bootstrapQuorum, genesisIdOf } from '../plan/genesis.ts'
 import type { BootstrapPromise, MessageOf, Proposal, ProposalLayer } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-import { noteCandidacy, noteRepeat, rivalUntil, termToExceed } from './candidates.ts'
+import { recordCandidacy, recordRetransmission, rivalCandidateDeadline, termToExceed } from './candidates.ts'
 import { discoveryEndsAt, votesNeeded } from './extra-machines.ts'
 import {
   highestAccepted,
-  isExhausted,
+  isProposalExhausted,
+  isValidPromise,
   newGenesis,
   promiseStatement,
   proposalError,
   proposalStatement,
   provesAccepted,
-  validPromise,
 } from './proposal.ts'
 import { type BootstrapRefusal, bootstrapRefusal } from './refusal.ts'
 import type { BootstrapState, Candidacy } from './state.ts'
 
-export const startBootstrap = (now: Millis): BootstrapState => ({
+export const initialBootstrapState = (now: Millis): BootstrapState => ({
   candidacy: null,
   nextCandidacyAt: now,
   backoffMs: BOOTSTRAP_BACKOFF_MS,
@@ -55,17 +65,17 @@ export const startBootstrap = (now: Millis): BootstrapState => ({
 })
 
 /** Returns the records of the nodes that may form the cluster, in the order in which they become candidates. */
-export function eligibleFounders(state: NodeState, now: Millis): NodeRecord[] {
+export function eligibleBootstrapMembers(state: NodeState, now: Millis): NodeRecord[] {
   const { expect, founders: allowedMembers } = state.settings
   const eligible: KnownRecord[] = []
 
   for (const knownRecord of state.gossip.records.values()) {
     const { record } = knownRecord.signed
     const isEligible =
-      (record.id === state.id ? mayPromise(state) : record.founding) &&
+      (record.id === state.id ? mayTakePartInBootstrap(state) : record.founding) &&
       record.expect === expect &&
       (allowedMembers === null || allowedMembers.includes(record.id)) &&
-      isFresh(state, knownRecord, now)
+      isRecordFresh(state, knownRecord, now)
     if (isEligible) eligible.push(knownRecord)
   }
 
@@ -112,7 +122,7 @@ const SETTLE_MULTIPLE_MAX = 6
 /** Returns when this node should propose a new cluster, or null if it cannot do so yet. */
 function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
   const { founding: bootstrap, settings } = state
-  const eligible = eligibleFounders(state, now)
+  const eligible = eligibleBootstrapMembers(state, now)
   const rank = eligible.findIndex((record) => record.id === state.id)
   const quorum = bootstrapQuorum(settings.expect)
   if (rank < 0 || eligible.length < quorum || !mayPropose(state)) {
@@ -127,7 +137,7 @@ function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
 
   // If another node is trying to form the cluster, wait for its attempt to time out. The nodes then start at staggered
   // times, so that their attempts do not collide.
-  const rivalEndsAt = rivalUntil(bootstrap, state.durable.founding.accepted?.layers.length ?? 0)
+  const rivalEndsAt = rivalCandidateDeadline(bootstrap, state.durable.founding.accepted?.layers.length ?? 0)
   const rankedAt = Math.max(bootstrap.readySince, settledAt, rivalEndsAt) + rank * CANDIDATE_STAGGER_DELAY_MS
   return Math.max(rankedAt, bootstrap.nextCandidacyAt, Math.min(latencyKnownAt(state), latestAt)) as Millis
 }
@@ -138,7 +148,7 @@ function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
  */
 function mayPropose({ claim, durable }: NodeState): boolean {
   const { accepted } = durable.founding
-  return accepted === null ? claim.serverPreference !== 'never' : !isExhausted(accepted)
+  return accepted === null ? claim.serverPreference !== 'never' : !isProposalExhausted(accepted)
 }
 
 function startCandidacy(step: Step): void {
@@ -169,7 +179,7 @@ function startCandidacy(step: Step): void {
 /** Moves to the next Paxos phase if enough peers have answered, and resends the current requests when they are due. */
 function advanceCandidacy(step: Step, candidacy: Candidacy): void {
   const { state, now } = step
-  const eligibleIds = eligibleFounders(state, now).map((record) => record.id)
+  const eligibleIds = eligibleBootstrapMembers(state, now).map((record) => record.id)
 
   // The number of votes needed changes during a candidacy, as machines appear and vanish.
   if (candidacy.proposal !== null) {
@@ -183,7 +193,7 @@ function advanceCandidacy(step: Step, candidacy: Candidacy): void {
   }
 
   if (state.founding.candidacy === null || now < candidacy.retryAt) return
-  candidacy.retryAt = after(step, candidacy.retryMs)
+  candidacy.retryAt = deadlineAfter(step, candidacy.retryMs)
   // Back off once this node has accepted a proposal for the new cluster, because the Paxos messages then carry that
   // large proposal. Resending it every 400 ms would congest a 32 kbit/s link until all replies arrive too late.
   if (state.durable.founding.accepted !== null) {
@@ -228,7 +238,10 @@ function backOff(step: Step): void {
   if (bootstrap.candidacy === null) return
 
   bootstrap.candidacy = null
-  bootstrap.nextCandidacyAt = after(step, bootstrap.backoffMs + jitter(step.state, bootstrap.backoffMs))
+  bootstrap.nextCandidacyAt = deadlineAfter(
+    step,
+    bootstrap.backoffMs + jitter(step.state, bootstrap.backoffMs),
+  )
   bootstrap.backoffMs = nextBackOffMs(bootstrap.backoffMs, BOOTSTRAP_BACKOFF_MAX_MS)
 }
 
@@ -272,7 +285,7 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
     return
   }
   if ((persisted.accepted?.layers.at(-1)?.term ?? -1) >= message.term) {
-    noteRepeat(state.founding, from, step.now)
+    recordRetransmission(state.founding, from, step.now)
     return
   }
 
@@ -283,7 +296,7 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
   }
 
   if (!isRetransmission) {
-    if (!noteCandidacy(state.founding.candidacyCounts, from, step.now)) return
+    if (!recordCandidacy(state.founding.candidacyCounts, from, step.now)) return
     backOff(step)
     state.founding.rivalAttemptAt = step.now
   }
@@ -330,7 +343,7 @@ export function handleRefused(step: Step, from: NodeId, message: MessageOf<'foun
 
   if (message.reason === 'term' && message.promised >= candidacy.term) {
     candidacy.refusals.set(from, message.promised)
-    const eligibleIds = eligibleFounders(state, step.now).map((record) => record.id)
+    const eligibleIds = eligibleBootstrapMembers(state, step.now).map((record) => record.id)
     const elapsedMs = step.now - candidacy.startedAt
     const quorum = votesNeeded(state, eligibleIds.length, step.now)
     const blockingTerm = termToExceed(eligibleIds, candidacy.refusals, quorum, elapsedMs)
@@ -367,12 +380,12 @@ export function handlePromise(step: Step, from: NodeId, message: MessageOf<'prom
   // A genesis has room for only this many members. The other machines join afterwards.
   if (candidacy.promises.size >= BOOTSTRAP_MEMBERS_MAX) return
 
-  if (promise.node !== from || !validPromise(step, promise, candidacy.term, step.state.id)) {
-    refuse(step, from, 'promise', 'not a valid promise for this term and candidate')
+  if (promise.node !== from || !isValidPromise(step, promise, candidacy.term, step.state.id)) {
+    logRejectedMessage(step, from, 'promise', 'not a valid promise for this term and candidate')
     return
   }
   if (promise.accepted !== null && !provesAccepted(step, promise.accepted, proposal)) {
-    refuse(step, from, 'promise', 'names an accepted genesis without proof')
+    logRejectedMessage(step, from, 'promise', 'names an accepted genesis without proof')
     return
   }
 
@@ -406,7 +419,7 @@ function propose(step: Step, candidacy: Candidacy): void {
   const highestProposal = highestAccepted(promises)
   const adopted = highestProposal === null ? null : candidacy.proposals.get(highestProposal.genesis)
   if (adopted === undefined) return
-  if (isExhausted(adopted)) {
+  if (isProposalExhausted(adopted)) {
     backOff(step)
     return
   }
@@ -462,17 +475,17 @@ export function handlePropose(step: Step, from: NodeId, message: MessageOf<'prop
     // Accept only one cluster proposal per term (rule 2 of docs/protocol.md). A retransmitted proposal gets the same
     // answer.
     if (genesisIdOf(step.crypto, acceptedProposal.genesis) !== genesisId) {
-      refuse(step, from, 'propose', 'a second genesis in one term')
+      logRejectedMessage(step, from, 'propose', 'a second genesis in one term')
       return
     }
-    noteRepeat(state.founding, from, step.now)
+    recordRetransmission(state.founding, from, step.now)
   } else {
     const error =
       lastLayer?.term !== message.term || lastLayer.candidate !== from
         ? 'it is not this candidate’s for this term'
         : proposalError(step, proposal)
     if (error !== null) {
-      refuse(step, from, 'propose', error)
+      logRejectedMessage(step, from, 'propose', error)
       sendRefusal(step, from, message.term, 'invalid')
       return
     }
@@ -509,7 +522,7 @@ export function handleAccepted(step: Step, from: NodeId, message: MessageOf<'acc
   const signedData = acceptanceStatement(networkId, expect, candidacy.term, candidacy.proposal.id)
   const { node, signature } = message.acceptance
   if (node !== from || !step.crypto.verify(node, signedData, signature)) {
-    refuse(step, from, 'accepted', 'not signed over the proposed genesis')
+    logRejectedMessage(step, from, 'accepted', 'not signed over the proposed genesis')
     return
   }
 
@@ -519,7 +532,7 @@ export function handleAccepted(step: Step, from: NodeId, message: MessageOf<'acc
 
 function commitIfAccepted(step: Step, candidacy: Candidacy): void {
   const { state, now } = step
-  const quorum = votesNeeded(state, eligibleFounders(state, now).length, now)
+  const quorum = votesNeeded(state, eligibleBootstrapMembers(state, now).length, now)
   if (candidacy.proposal === null || candidacy.acceptances.size < quorum) return
 
   const acceptances = sortedBy(candidacy.acceptances, ([id]) => id).map(([id, signature]) => ({
@@ -544,7 +557,9 @@ export function bootstrapDeadlines(state: NodeState, now: Millis): Deadline[] {
   const deadlines = [{ at: candidacy.retryAt, why: 'asking founders again' }]
   const { quorumAt, promises, proposal } = candidacy
   if (quorumAt !== null && proposal === null) {
-    const unansweredIds = eligibleFounders(state, now).flatMap(({ id }) => (promises.has(id) ? [] : [id]))
+    const unansweredIds = eligibleBootstrapMembers(state, now).flatMap(({ id }) =>
+      promises.has(id) ? [] : [id],
+    )
     deadlines.push({
       at: promiseDeadline(state, quorumAt, unansweredIds) as Millis,
       why: 'the last founders',

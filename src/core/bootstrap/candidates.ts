@@ -18,7 +18,11 @@ import type { BootstrapState, CandidacyCount } from './state.ts'
 const TRACKED_CANDIDATES_MAX = 1_024
 
 /** Records a bootstrap attempt. Returns false if it comes sooner than an honest candidate's backoff allows. */
-export function noteCandidacy(counts: Map<NodeId, CandidacyCount>, candidate: NodeId, now: Millis): boolean {
+export function recordCandidacy(
+  counts: Map<NodeId, CandidacyCount>,
+  candidate: NodeId,
+  now: Millis,
+): boolean {
   const previous = counts.get(candidate)
   const attempts = previous?.attempts ?? 0
   const pauseMs = attempts === 0 ? 0 : backOffMs(attempts, BOOTSTRAP_BACKOFF_MS, CANDIDACY_BACKOFF_MAX_MS)
@@ -29,7 +33,7 @@ export function noteCandidacy(counts: Map<NodeId, CandidacyCount>, candidate: No
 }
 
 /** Records that a candidate still collects signatures. The pause before its next attempt starts again. */
-export function noteRepeat(bootstrap: BootstrapState, candidate: NodeId, now: Millis): void {
+export function recordRetransmission(bootstrap: BootstrapState, candidate: NodeId, now: Millis): void {
   bootstrap.rivalAttemptAt ??= now
   bootstrap.rivalRetransmittedAt = now
 
@@ -42,7 +46,7 @@ export function noteRepeat(bootstrap: BootstrapState, candidate: NodeId, now: Mi
  * rounds, so the wait doubles with each round for as long as that candidate keeps repeating its requests. If all its
  * replies are lost for a year, there are 24 rounds.
  */
-export function rivalUntil(
+export function rivalCandidateDeadline(
   { rivalAttemptAt: othersAt, rivalRetransmittedAt: repeatedAt }: BootstrapState,
   rounds: number,
 ): number {

@@ -6,20 +6,20 @@
 import { setBounded } from '../base/bounded-map.ts'
 import type { Digest, Millis, NodeId } from '../base/ids.ts'
 import type { NodeRecord } from '../base/record.ts'
-import { after, log, persist, refuse, type Step, send } from '../base/step.ts'
+import { deadlineAfter, log, logRejectedMessage, persist, type Step, send } from '../base/step.ts'
 import {
   GENESIS_PROOF_TIMEOUT_MS,
   GENESIS_REQUEST_INTERVAL_MS,
   ORPHAN_DATA_TIMEOUT_MS,
   REFUSED_GENESIS_RETRY_INTERVAL_MS,
 } from '../base/timing.ts'
-import { isPresent } from '../gossip/gossip.ts'
+import { isNodePresent } from '../gossip/gossip.ts'
 import { type CommittedGenesis, genesisIdOf, verifyCommittedGenesis } from '../plan/genesis.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import type { JoiningState } from './state.ts'
 
-export const startJoining = (now: Millis): JoiningState => ({
+export const initialJoiningState = (now: Millis): JoiningState => ({
   nextRequestAt: now,
   lastRefusal: '',
   proven: new Map(),
@@ -38,12 +38,12 @@ const CLAIMED_CLUSTERS_MAX = 64
 const TRUSTED_CLAIMS_MAX = 3
 
 /** Whether this node believes that the cluster exists: it is proven, or the time for proving it has not run out. */
-export function isSeen({ genesisId, joining }: NodeState, id: Digest, now: Millis): boolean {
+export function isClusterBelieved({ genesisId, joining }: NodeState, id: Digest, now: Millis): boolean {
   return id === genesisId || joining.proven.has(id) || now < (joining.claimed.get(id) ?? now)
 }
 
 /** Whether bootstrap should still wait because of a peer that has datastore files but no cluster. */
-export const isDataSeen = ({ joining }: NodeState, now: Millis): boolean =>
+export const isOrphanDataBelieved = ({ joining }: NodeState, now: Millis): boolean =>
   now < (joining.orphanDataSeenAt ?? now) + ORPHAN_DATA_TIMEOUT_MS
 
 export function considerRecord(step: Step, from: NodeId, { genesis, datastore }: NodeRecord): void {
@@ -54,10 +54,10 @@ export function considerRecord(step: Step, from: NodeId, { genesis, datastore }:
 /** Returns the IDs of this node's cluster and of the credible clusters that its present peers belong to. */
 export function visibleGeneses(state: NodeState, now: Millis): Digest[] {
   const genesisIds = [...state.gossip.records.values()]
-    .filter((knownRecord) => isPresent(state, knownRecord, now))
+    .filter((knownRecord) => isNodePresent(state, knownRecord, now))
     .map(({ signed }) => signed.record.genesis)
     .filter((id) => id !== null)
-    .filter((id) => isSeen(state, id, now))
+    .filter((id) => isClusterBelieved(state, id, now))
   return [...new Set(state.genesisId === null ? genesisIds : [state.genesisId, ...genesisIds])].sort()
 }
 
@@ -76,7 +76,7 @@ export function considerGenesis(step: Step, from: NodeId, advertisedId: Digest |
   if ((isProven && !mayJoin) || now < joining.nextRequestAt) return
   if (genesisId === null && settings.pin !== null && settings.pin !== advertisedId) return
 
-  joining.nextRequestAt = after(
+  joining.nextRequestAt = deadlineAfter(
     step,
     joining.lastRefusal === '' || !isProven ? GENESIS_REQUEST_INTERVAL_MS : REFUSED_GENESIS_RETRY_INTERVAL_MS,
   )
@@ -90,7 +90,7 @@ function recordClaim(step: Step, advertisedId: Digest): void {
   const isTrusted = joining.trustedClaimCount < TRUSTED_CLAIMS_MAX
   if (isTrusted) joining.trustedClaimCount += 1
 
-  const trustedUntil = isTrusted ? after(step, GENESIS_PROOF_TIMEOUT_MS) : step.now
+  const trustedUntil = isTrusted ? deadlineAfter(step, GENESIS_PROOF_TIMEOUT_MS) : step.now
   setBounded(joining.claimed, advertisedId, trustedUntil, CLAIMED_CLUSTERS_MAX)
 }
 
@@ -119,7 +119,7 @@ export function handleGenesisShare(
 
   const id = verifyCommittedGenesis(crypto, state.settings.networkId, certified)
   if (id === null) {
-    refuse(step, from, 'genesis', 'its certificate does not prove it')
+    logRejectedMessage(step, from, 'genesis', 'its certificate does not prove it')
     return
   }
 

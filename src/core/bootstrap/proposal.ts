@@ -6,9 +6,9 @@ import { encode, sameBytes, statement } from '../base/codec.ts'
 import type { Statement } from '../base/crypto.ts'
 import type { Digest, NodeId, Term } from '../base/ids.ts'
 import { FIRST_LEVEL } from '../base/levels.ts'
-import { drawSecret, type Step } from '../base/step.ts'
+import { deriveSecret, type Step } from '../base/step.ts'
 import { presentRecords } from '../gossip/gossip.ts'
-import { settingsAt } from '../old-formats/settings.ts'
+import { settingsAtLevel } from '../old-formats/settings.ts'
 import {
   type BootstrapMember,
   bootstrapQuorum,
@@ -17,11 +17,11 @@ import {
   genesisIdOf,
   genesisWithoutSecrets,
 } from '../plan/genesis.ts'
-import { rankingFor, type ServerRanking } from '../plan/server-choice.ts'
+import { type ServerRanking, serverRankingFor } from '../plan/server-choice.ts'
 import type { BootstrapPromise, Proposal, ProposalLayer } from '../protocol.ts'
 
 /** Whether the proposal has no room for another Paxos round. A node could neither send nor read a longer proposal. */
-export const isExhausted = (proposal: Proposal | null): boolean =>
+export const isProposalExhausted = (proposal: Proposal | null): boolean =>
   proposal !== null && proposal.layers.length >= GENESIS_ROUNDS_MAX
 
 export const promiseStatement = (
@@ -39,7 +39,7 @@ export const promiseStatement = (
     promise.claim,
   )
 
-export function validPromise(
+export function isValidPromise(
   step: Step,
   promise: BootstrapPromise,
   inTerm: Term,
@@ -97,15 +97,15 @@ export function newGenesis(step: Step, promises: readonly BootstrapPromise[]): G
 
   // @until 18: older releases reject a proposal whose servers were not ranked by size alone.
   const hasOlderRelease = presentRecords(state, step.now).some(({ rules }) => rules < MINIMUM_FIRST_LEVEL)
-  const ranking = hasOlderRelease ? 'size' : rankingFor(cluster)
-  const content = genesisContent(step, promises, settingsAt(FIRST_LEVEL, cluster), ranking)
+  const ranking = hasOlderRelease ? 'size' : serverRankingFor(cluster)
+  const content = genesisContent(step, promises, settingsAtLevel(FIRST_LEVEL, cluster), ranking)
 
-  const secret = drawSecret(step, 'servers')
+  const secret = deriveSecret(step, 'servers')
   const secrets = content.voters.map((node) => {
     const sealKey = content.members.find((member) => member.id === node)?.sealKey ?? new Uint8Array(32)
     return {
       node,
-      sealed: crypto.seal(sealKey, `servers ${state.settings.networkId}`, secret, drawSecret(step, node)),
+      sealed: crypto.seal(sealKey, `servers ${state.settings.networkId}`, secret, deriveSecret(step, node)),
     }
   })
 
@@ -150,7 +150,7 @@ export function proposalError(step: Step, proposal: Proposal): string | null {
   const followsFrom = (ranking: ServerRanking): boolean =>
     sameBytes(encode(content), encode(genesisContent(step, firstLayer.promises, genesis.settings, ranking)))
 
-  if (!followsFrom(rankingFor(genesis.settings)) && !followsFrom('size')) {
+  if (!followsFrom(serverRankingFor(genesis.settings)) && !followsFrom('size')) {
     return 'its genesis does not follow from its promises'
   }
 
@@ -164,7 +164,7 @@ function layerError(step: Step, layer: ProposalLayer, genesisId: Digest): string
   const nodes = new Set(layer.promises.map((promise) => promise.node))
   if (nodes.size !== layer.promises.length || nodes.size < bootstrapQuorum(expect)) return 'it lacks a quorum'
 
-  if (!layer.promises.every((promise) => validPromise(step, promise, layer.term, layer.candidate))) {
+  if (!layer.promises.every((promise) => isValidPromise(step, promise, layer.term, layer.candidate))) {
     return 'a promise in it is not valid'
   }
 

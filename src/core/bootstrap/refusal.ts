@@ -1,10 +1,10 @@
 /** Decides whether peer records, local data or host problems prevent this node from forming a cluster. */
 
 import type { Millis } from '../base/ids.ts'
-import { isPresent } from '../gossip/gossip.ts'
+import { isNodePresent } from '../gossip/gossip.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-import { isDataSeen, isSeen } from './joining.ts'
+import { isClusterBelieved, isOrphanDataBelieved } from './joining.ts'
 
 export type BootstrapRefusal = MessageOf<'founding.refused'>['reason']
 
@@ -24,9 +24,9 @@ export function bootstrapRefusal(state: NodeState, now: Millis): BootstrapRefusa
 
   for (const knownRecord of state.gossip.records.values()) {
     const { genesis, datastore } = knownRecord.signed.record
-    const isFormed = genesis !== null && isSeen(state, genesis, now)
-    const isOrphan = genesis === null && datastore && isDataSeen(state, now)
-    if (!(isFormed || isOrphan) || !isPresent(state, knownRecord, now)) continue
+    const isFormed = genesis !== null && isClusterBelieved(state, genesis, now)
+    const isOrphan = genesis === null && datastore && isOrphanDataBelieved(state, now)
+    if (!(isFormed || isOrphan) || !isNodePresent(state, knownRecord, now)) continue
     return isFormed ? 'formed' : 'datastore'
   }
 

@@ -10,9 +10,9 @@ import { SERVER_LATENCY_MAX_MS } from '../base/timing.ts'
 import { planOf } from '../consensus/voters.ts'
 import { renewRecord } from '../gossip/gossip.ts'
 import { isMajorityOf } from '../plan/quorum.ts'
-import { serverTarget } from '../plan/server-choice.ts'
+import { targetServerCount } from '../plan/server-choice.ts'
 import type { NodeState } from '../state.ts'
-import { eligibleFounders } from './bootstrap.ts'
+import { eligibleBootstrapMembers } from './bootstrap.ts'
 
 /** Updates the server preference. This must run before bootstrap, which chooses the servers from preferences. */
 export function tickServerLatency(step: Step): void {
@@ -46,12 +46,12 @@ const isFarFromMost = (state: NodeState, servers: readonly NodeId[]): boolean =>
  * A peer that is not connected yet never counts as near, because its latency is unknown.
  */
 function isFarFromBootstrapMembers(state: NodeState, now: Millis): boolean {
-  const eligibleMembers = eligibleFounders(state, now)
+  const eligibleMembers = eligibleBootstrapMembers(state, now)
   const farMembers = eligibleMembers.filter(({ id }) => isFar(state, id))
   const nearMembers = eligibleMembers.filter(
     ({ id }) => id === state.id || (state.links.has(id) && !isFar(state, id)),
   )
-  const desiredServers = serverTarget(state.settings.cluster.servers, eligibleMembers.length)
+  const desiredServers = targetServerCount(state.settings.cluster.servers, eligibleMembers.length)
 
   if (farMembers.length === 0) return false
   return (

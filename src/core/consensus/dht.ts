@@ -1,6 +1,6 @@
 /** Publishes the leader's addresses and proof of election in the DHT, and dials the leaders that a lookup returns. */
 
-import { after, log, type Step } from '../base/step.ts'
+import { deadlineAfter, log, type Step } from '../base/step.ts'
 import { LEADER_RECORD_PUBLISH_INTERVAL_MS } from '../base/timing.ts'
 import { type LeaderRecord, leaderRecordKey, verifyLeaderRecord } from './leader-record.ts'
 import { checkForgottenVote } from './stale-disk-check.ts'
@@ -10,7 +10,7 @@ import { committedOf } from './voters.ts'
 export function publishLeaderRecord(step: Step, leadership: Leadership): void {
   const { state } = step
   const committed = committedOf(state)
-  leadership.publishAt = after(step, LEADER_RECORD_PUBLISH_INTERVAL_MS)
+  leadership.publishAt = deadlineAfter(step, LEADER_RECORD_PUBLISH_INTERVAL_MS)
   if (committed === null) return
 
   const record: LeaderRecord = {

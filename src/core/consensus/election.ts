@@ -5,13 +5,13 @@
 
 import { type Millis, millis, type NodeId, type Term, term } from '../base/ids.ts'
 import {
-  after,
   type Deadline,
+  deadlineAfter,
   jitter,
   log,
+  logRejectedMessage,
   NEVER,
   persist,
-  refuse,
   type Step,
   send,
   sendAll,
@@ -39,11 +39,11 @@ import {
   becomeLeader,
   becomeLeaderless,
   becomePreCandidate,
-  electionDue,
   enterTerm,
+  nextElectionAt,
   stepDown,
 } from './roles.ts'
-import { isCheckingForStaleDisk, keepVote, noteSigned } from './stale-disk-check.ts'
+import { isCheckingForStaleDisk, markSignedSinceStartup, rememberSignedVote } from './stale-disk-check.ts'
 import { committedOf, generationOf, isAfter, isVoter, jointConfigOf, lastEntry, votersOf } from './voters.ts'
 
 // --- asking for votes ------------------------------------------------------------------------------------
@@ -59,7 +59,7 @@ export function beginReplication(step: Step, electImmediately: boolean): void {
     return
   }
 
-  becomeFollower(step, replication, electImmediately ? step.now : electionDue(step))
+  becomeFollower(step, replication, electImmediately ? step.now : nextElectionAt(step))
   // An idle node follows a leader without entering its term. Enter it now, so that earlier leaders are still rejected.
   if (replication.leaderTerm > state.durable.voting.term) enterTerm(step, replication.leaderTerm)
 }
@@ -113,12 +113,12 @@ export function leaveTermBehind(step: Step, provenTerm: Term): void {
 }
 
 /** Shortens the election timeout when the connection to the leader closes, which suggests that it crashed. */
-export function leaderDisconnected(step: Step, peer: NodeId): void {
+export function handleLeaderDisconnect(step: Step, peer: NodeId): void {
   const { state } = step
   const { replication } = state
   if (replication.leader !== peer) return
 
-  const earlyElectionAt = after(
+  const earlyElectionAt = deadlineAfter(
     step,
     DISCONNECTED_ELECTION_TIMEOUT_MS + jitter(state, DISCONNECTED_ELECTION_JITTER_MS),
   )
@@ -126,7 +126,7 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
 
   if (replication.role !== 'idle') return
   // Keep an earlier deadline, or a connection that keeps breaking would hide that the leader never replies.
-  replication.reconnectDeadline ??= after(step, LEADER_RECONNECT_TIMEOUT_MS)
+  replication.reconnectDeadline ??= deadlineAfter(step, LEADER_RECONNECT_TIMEOUT_MS)
   state.heartbeats.lastSent = { statuses: '', planIndex: 0, at: step.now }
   state.heartbeats.nextAt = earlyElectionAt
 }
@@ -139,7 +139,7 @@ function requestVotes(step: Step, isPreVote: boolean): void {
   if (committed === null || generationId === null) return
 
   const electionTerm = term(durable.voting.term + 1)
-  replication.electionAt = electionDue(step)
+  replication.electionAt = nextElectionAt(step)
 
   // A server that is being removed still votes, but does not become a candidate.
   if (isLeaving(committed.plan, state.id)) return
@@ -179,7 +179,7 @@ export function handleVoteRequest(step: Step, from: NodeId, message: MessageOf<'
   const { voting } = state.durable
 
   const isGranted =
-    !hearsLeader(step, from) &&
+    !hasLiveLeader(step, from) &&
     !isAfter(lastEntry(state), { term: message.lastTerm, index: message.lastIndex }) &&
     // Grant one vote per term (rule 2 of docs/protocol.md). The same candidate may ask again.
     (message.pre || voting.vote === null || voting.vote === from)
@@ -201,9 +201,9 @@ export function handleVoteRequest(step: Step, from: NodeId, message: MessageOf<'
     return
   }
 
-  noteSigned(state)
+  markSignedSinceStartup(state)
   if (voting.vote === null) persist(step, { voting: { ...voting, vote: from } })
-  state.replication.electionAt = electionDue(step)
+  state.replication.electionAt = nextElectionAt(step)
   send(step, from, {
     ...answer,
     signature: step.crypto.sign(voteStatement(generationId, message.term, from)),
@@ -211,7 +211,7 @@ export function handleVoteRequest(step: Step, from: NodeId, message: MessageOf<'
 }
 
 /** Whether this node has a live leader other than the candidate. If so, it refuses to vote (leader stickiness). */
-export function hearsLeader({ state, now }: Step, candidate: NodeId): boolean {
+export function hasLiveLeader({ state, now }: Step, candidate: NodeId): boolean {
   const { leader, leaderLastSeenAt } = state.replication
   if (leader === null || leader === candidate) return false
   return leader === state.id || (now < leaderLastSeenAt + ELECTION_TIMEOUT_MS && state.links.has(leader))
@@ -251,11 +251,11 @@ export function handleVote(step: Step, from: NodeId, message: MessageOf<'poll.an
       signature === null ||
       !crypto.verify(from, voteStatement(generationId, message.term, state.id), signature)
     ) {
-      refuse(step, from, 'vote', 'not signed by the voter')
+      logRejectedMessage(step, from, 'vote', 'not signed by the voter')
       return
     }
     replication.votes.set(from, signature)
-    keepVote(state, from, { term: message.term, candidate: state.id, signature })
+    rememberSignedVote(state, from, { term: message.term, candidate: state.id, signature })
   }
 
   countVotes(step)
@@ -281,7 +281,7 @@ export function handleTransfer(step: Step, from: NodeId, message: MessageOf<'res
   if (message.era !== generationOf(state) || !isFollowed) return
 
   loseLeader(step)
-  replication.electionAt = message.successor === state.id ? step.now : electionDue(step)
+  replication.electionAt = message.successor === state.id ? step.now : nextElectionAt(step)
 }
 
 export function checkQuorum(step: Step): void {
@@ -299,7 +299,7 @@ export function checkQuorum(step: Step): void {
 }
 
 /** Records that a voter has responded, for Raft's check-quorum. */
-export function voterAnswered(step: Step, from: NodeId): void {
+export function recordVoterAck(step: Step, from: NodeId): void {
   if (votersOf(step.state).includes(from)) step.state.replication.ackedAt.set(from, step.now)
 }
 
@@ -308,7 +308,7 @@ export function followLeader(step: Step, leader: NodeId, inTerm: Term): boolean 
   const { replication } = step.state
   const isKnown = replication.leader !== null && replication.leaderTerm === inTerm
   if (isKnown && replication.leader !== leader) {
-    refuse(step, leader, 'lead', 'a second leader in one term')
+    logRejectedMessage(step, leader, 'lead', 'a second leader in one term')
     return false
   }
 
@@ -327,7 +327,7 @@ export function electionDeadlines(state: NodeState): Deadline[] {
 }
 
 /** Leader only: returns this node and the voters that have responded within the check-quorum timeout. */
-export const livingVoters = (state: NodeState, plan: Plan, now: Millis): NodeId[] =>
+export const reachableVoters = (state: NodeState, plan: Plan, now: Millis): NodeId[] =>
   plan.voters.filter((id) => {
     const ackedAt = state.replication.ackedAt.get(id)
     return id === state.id || (ackedAt !== undefined && now - ackedAt < CHECK_QUORUM_TIMEOUT_MS)
@@ -343,7 +343,7 @@ export function quorumShortfallWithoutVoter(
   id: NodeId,
   now: Millis,
 ): QuorumShortfall | null {
-  const liveVoters = livingVoters(state, plan, now)
+  const liveVoters = reachableVoters(state, plan, now)
   const voters = quorumMembersOf(plan, plan.voters, (voter) => liveVoters.includes(voter))
   return quorumShortfallWithout(nameOf(plan, id), { voters, datastore: null }, true)
 }

@@ -3,9 +3,9 @@
  * leader keeps an in-memory view of all members, and includes changes to that view in its messages.
  */
 
-import { asText, sortedBy } from '../base/codec.ts'
+import { sortedBy, toComparableText } from '../base/codec.ts'
 import { generationTag, type Millis, millis, type NodeId, type Term, term } from '../base/ids.ts'
-import { after, type Deadline, type Step, send } from '../base/step.ts'
+import { type Deadline, deadlineAfter, type Step, send } from '../base/step.ts'
 import {
   LEADER_HEARTBEAT_INTERVAL_MS,
   MEMBER_HEARTBEAT_INTERVAL_MS,
@@ -15,16 +15,16 @@ import {
 } from '../base/timing.ts'
 import type { OsReport } from '../plan/os.ts'
 import { memberOf } from '../plan/plan.ts'
-import type { DatastoreView, LeaderView, MessageOf, NodeStatusReport, OsSeen } from '../protocol.ts'
+import type { DatastoreView, LeaderView, MessageOf, NodeStatusReport, OsSummary } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import type { NodeStage } from '../status/status.ts'
-import { followLeader, voterAnswered } from './election.ts'
+import { followLeader, recordVoterAck } from './election.ts'
 import { agentHeartbeatMs, peerTimeoutMs, statusStaleAfterMs } from './heartbeat-timing.ts'
 import { sharePlan } from './plan-sync.ts'
 import type { HeartbeatState, VersionedNodeView } from './state.ts'
 import { committedOf, connectedServer, isLeader, planOf, votersOf } from './voters.ts'
 
-export const startHeartbeats = (now: Millis): HeartbeatState => ({
+export const initialHeartbeatState = (now: Millis): HeartbeatState => ({
   view: {
     term: term(0),
     version: 0,
@@ -111,16 +111,16 @@ export const isReporting = (state: NodeState, id: NodeId, now: Millis): boolean 
   isAlive(state, id, now) && !hasStaleStatus(state, id)
 
 /** Sends heartbeats immediately when a voter connects, so that a starting voter learns who the leader is. */
-export function voterConnected({ state, now }: Step, id: NodeId): void {
+export function handleVoterConnect({ state, now }: Step, id: NodeId): void {
   const { leadership } = state.replication
   if (leadership !== null && votersOf(state).includes(id)) leadership.heartbeatAt = now
 }
 
 /** Gives a peer time to reconnect before it counts as down. Call this while `state.links` still lists the peer. */
-export function nodeDisconnected(step: Step, id: NodeId): void {
+export function handleNodeDisconnect(step: Step, id: NodeId): void {
   const { state, now } = step
   if (isLeader(state) && isRecentlySeen(state, id, now)) {
-    state.heartbeats.reconnectDeadlines.set(id, after(step, RECONNECT_GRACE_MS))
+    state.heartbeats.reconnectDeadlines.set(id, deadlineAfter(step, RECONNECT_GRACE_MS))
   } else {
     state.heartbeats.reconnectDeadlines.delete(id)
   }
@@ -146,7 +146,7 @@ export function tickHeartbeats(step: Step, localStatus: LocalStatusBuilder): voi
     const isNewLeader = state.heartbeats.view.term !== state.replication.leaderTerm
     if (now < leadership.heartbeatAt || (step.isBehind && !isNewLeader)) return
 
-    leadership.heartbeatAt = after(step, LEADER_HEARTBEAT_INTERVAL_MS)
+    leadership.heartbeatAt = deadlineAfter(step, LEADER_HEARTBEAT_INTERVAL_MS)
     refreshView(step, localStatus.buildFull(step))
     sendLeaderHeartbeats(step)
     return
@@ -156,12 +156,12 @@ export function tickHeartbeats(step: Step, localStatus: LocalStatusBuilder): voi
   const urgentStatus = localStatus.buildUrgent(step)
   if (leader !== null && urgentStatus !== state.heartbeats.sentUrgentStatus) {
     state.heartbeats.sentUrgentStatus = urgentStatus
-    state.heartbeats.nextAt = after(step, MEMBER_HEARTBEAT_INTERVAL_MS)
+    state.heartbeats.nextAt = deadlineAfter(step, MEMBER_HEARTBEAT_INTERVAL_MS)
     sendMemberHeartbeat(step, leader, localStatus.buildFull(step))
   }
 
   if (now < state.heartbeats.nextAt) return
-  state.heartbeats.nextAt = after(step, MEMBER_HEARTBEAT_INTERVAL_MS)
+  state.heartbeats.nextAt = deadlineAfter(step, MEMBER_HEARTBEAT_INTERVAL_MS)
   sendDueHeartbeat(step, localStatus.buildFull(step))
 }
 
@@ -238,7 +238,7 @@ function resetView({ heartbeats, replication }: NodeState): void {
 /** The maximum length of a node's OS upgrade error in the status that the leader sends to all members. */
 const PROBLEM_LENGTH_MAX = 160
 
-function osSummary(report: OsReport | null): OsSeen | null {
+function osSummary(report: OsReport | null): OsSummary | null {
   if (report === null) return null
   const { slot, version, digest, staged, fetched, open, localTime, trial, problem, levels } = report
   return {
@@ -255,7 +255,7 @@ function osSummary(report: OsReport | null): OsSeen | null {
   }
 }
 
-function isSameOs(a: OsSeen | null, b: OsSeen | null): boolean {
+function isSameOs(a: OsSummary | null, b: OsSummary | null): boolean {
   if (a === null || b === null) return a === b
   return (
     a.slot === b.slot &&
@@ -395,7 +395,7 @@ function isLeaderUpToDate({ state, now }: Step, leader: NodeId, status: NodeStat
 }
 
 const serialiseStatus = ({ replication }: NodeState, to: NodeId, status: NodeStatusReport): string =>
-  `${to} ${replication.leaderTerm} ${asText(status)}`
+  `${to} ${replication.leaderTerm} ${toComparableText(status)}`
 
 function sendMemberHeartbeat(step: Step, to: NodeId, status: NodeStatusReport): void {
   const { state } = step
@@ -452,7 +452,7 @@ export function handleMemberHeartbeat(step: Step, from: NodeId, message: Message
     return
   }
 
-  voterAnswered(step, from)
+  recordVoterAck(step, from)
   state.heartbeats.planIndexes.set(from, message.planIndex)
   state.heartbeats.heartbeatsAt.set(from, step.now)
   const isCurrentTerm = message.term === state.replication.leaderTerm

@@ -4,7 +4,7 @@
  * operator can raise it later.
  */
 import type { NodeId } from '../base/ids.ts'
-import { FIRST_LEVEL, levelNeeded, MAX_FORMAT_LEVEL, upToLevel } from '../base/levels.ts'
+import { FIRST_LEVEL, MAX_FORMAT_LEVEL, requiredFormatLevel, stripFieldsAboveLevel } from '../base/levels.ts'
 import { BOOTSTRAP_MEMBERS_MAX } from '../base/record.ts'
 import { log, type Step } from '../base/step.ts'
 import { recordOf } from '../gossip/gossip.ts'
@@ -70,8 +70,10 @@ export function chooseInitialLevel(step: Step, leadership: Leadership, plan: Pla
   // The genesis is always written at the oldest format level, which lacks the newer settings. Take those settings from
   // this node's configuration, to add them to the plan together with the new level.
   const newerSettings = Object.entries(
-    upToLevel(level, 'settings', toOldSettings(state.settings.cluster)),
-  ).filter(([name, value]) => name !== 'k3s' && levelNeeded('settings', { [name]: value }) > FIRST_LEVEL)
+    stripFieldsAboveLevel(level, 'settings', toOldSettings(state.settings.cluster)),
+  ).filter(
+    ([name, value]) => name !== 'k3s' && requiredFormatLevel('settings', { [name]: value }) > FIRST_LEVEL,
+  )
 
   // Put the format level change ahead of any queued join requests. Otherwise a node could be admitted whose muster
   // release is too old for that level.

@@ -6,14 +6,14 @@ import type { NodeState } from '../state.ts'
 import { isAlive } from './heartbeats.ts'
 import { planOf } from './voters.ts'
 
-export const unreachablePeers = (state: NodeState, now: Millis): Plan['voters'] =>
-  (planOf(state)?.members ?? []).filter(({ id }) => isUnreachable(state, id, now)).map(({ id }) => id)
+export const meshUnreachablePeers = (state: NodeState, now: Millis): Plan['voters'] =>
+  (planOf(state)?.members ?? []).filter(({ id }) => isMeshUnreachable(state, id, now)).map(({ id }) => id)
 
-export const isAnyUnreachable = (state: NodeState, now: Millis): boolean =>
-  planOf(state)?.members.some((member) => isUnreachable(state, member.id, now)) ?? false
+export const isAnyPeerMeshUnreachable = (state: NodeState, now: Millis): boolean =>
+  planOf(state)?.members.some((member) => isMeshUnreachable(state, member.id, now)) ?? false
 
 /** Whether a peer is alive, but this node has no path to it through the mesh. */
-export const isUnreachable = (state: NodeState, id: NodeId, now: Millis): boolean =>
+export const isMeshUnreachable = (state: NodeState, id: NodeId, now: Millis): boolean =>
   id !== state.id && pathTo(state.mesh, id) === 'none' && isAlive(state, id, now)
 
 export const pathTo = (observedMesh: ObservedMeshState, id: NodeId): PathKind =>

@@ -4,20 +4,28 @@
  */
 
 import type { NodeId } from '../base/ids.ts'
-import { log, persist, refuse, type Step, send } from '../base/step.ts'
+import { log, logRejectedMessage, persist, type Step, send } from '../base/step.ts'
 import { GOSSIP_FANOUT, IDLE_MEMBER_HEARTBEAT_INTERVAL_MS, PREVIOUS_PLANS_MAX } from '../base/timing.ts'
-import { announce } from '../gossip/gossip.ts'
+import { announceState } from '../gossip/gossip.ts'
 import { applyChange } from '../plan/changes.ts'
-import { keepPatch, patched, patchTo } from '../plan/patch.ts'
+import { applyPlanPatch, cachedPatchBetween, cachePlanPatch } from '../plan/patch.ts'
 import { type CommittedPlan, memberOf, type Plan, planHashOf, verifyCommittedPlan } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import { leaveTermBehind } from './election.ts'
 import { memberHeartbeatMs } from './heartbeat-timing.ts'
 import { blockIfRemoved } from './removed.ts'
 import { becomeIdle, enterTerm } from './roles.ts'
-import { beginStaleDiskCheck, checkForgottenEntry, keepSignatures } from './stale-disk-check.ts'
+import { beginStaleDiskCheck, checkForgottenEntry, rememberSignatures } from './stale-disk-check.ts'
 import type { PlanEntry } from './state.ts'
-import { committedOf, generationOf, isAfter, isLargeCluster, isMember, isOldCopy, isVoter } from './voters.ts'
+import {
+  committedOf,
+  generationOf,
+  hasStaleDisk,
+  isAfter,
+  isLargeCluster,
+  isMember,
+  isVoter,
+} from './voters.ts'
 
 export function handlePlanPull(step: Step, from: NodeId, message: MessageOf<'plan.pull'>): void {
   const committed = committedOf(step.state)
@@ -28,7 +36,7 @@ export function handlePlanPull(step: Step, from: NodeId, message: MessageOf<'pla
 }
 
 /** Requests the peer's plan if it is newer than the local plan. Returns whether a request was sent. */
-export function pullNewer(step: Step, from: NodeId, index: number): boolean {
+export function pullPlanIfNewer(step: Step, from: NodeId, index: number): boolean {
   const committed = committedOf(step.state)
   if (committed === null || index <= committed.index) return false
   send(step, from, { kind: 'plan.pull', era: committed.plan.era, index: committed.index })
@@ -44,7 +52,7 @@ export function sharePlan(step: Step, to: NodeId, peerIndex: number): void {
   const { plan, ...proof } = committed
   const base = state.formerPlans.find(({ index }) => index === peerIndex && index > 0)
   const isPatched = base !== undefined && !plan.voters.includes(to)
-  const patch = isPatched ? patchTo(crypto, base.plan, base.index, plan) : null
+  const patch = isPatched ? cachedPatchBetween(crypto, base.plan, base.index, plan) : null
 
   if (patch === null) send(step, to, { kind: 'plan.share', certified: committed })
   else send(step, to, { kind: 'plan.patch', certified: proof, patch })
@@ -57,8 +65,8 @@ export function handlePlanPatch(step: Step, from: NodeId, message: MessageOf<'pl
   if (localPlan === null || era !== generationOf(step.state) || committed.index <= localPlan.index) return
 
   if (patch.base === planHashOf(step.crypto, localPlan.plan)) {
-    const plan = patched(localPlan.plan, patch)
-    keepPatch(plan, patch)
+    const plan = applyPlanPatch(localPlan.plan, patch)
+    cachePlanPatch(plan, patch)
     verifyAndAdopt(step, from, { ...committed, plan })
   } else {
     send(step, from, {
@@ -85,15 +93,15 @@ function verifyAndAdopt(step: Step, from: NodeId, committed: CommittedPlan): voi
   if (committed.index === localPlan.index && isSamePlan) return
 
   if (!verifyCommittedPlan(crypto, root, committed)) {
-    refuse(step, from, 'plan', 'its signatures and chain do not prove it')
+    logRejectedMessage(step, from, 'plan', 'its signatures and chain do not prove it')
     return
   }
 
   checkForgottenEntry(step, committed)
-  if (isOldCopy(state)) {
+  if (hasStaleDisk(state)) {
     // This node must not use the received plan, because its disk was restored from an old copy. Still record who signed
     // the plan, because other servers rely on such records to detect that their own disks are outdated.
-    keepSignatures(step, committed)
+    rememberSignatures(step, committed)
     return
   }
 
@@ -110,7 +118,7 @@ function verifyAndAdopt(step: Step, from: NodeId, committed: CommittedPlan): voi
   // Tell a few peers about the new plan, in case they do not hear of it from the leader soon. That is likely if this
   // node did not get it from the leader either, or if the cluster is so large that heartbeats are infrequent.
   if (from !== state.replication.leader || memberHeartbeatMs(state) > IDLE_MEMBER_HEARTBEAT_INTERVAL_MS) {
-    announce(step, GOSSIP_FANOUT)
+    announceState(step, GOSSIP_FANOUT)
   }
 }
 
@@ -145,7 +153,7 @@ export function adoptCommittedPlan(step: Step, committed: CommittedPlan): void {
   if (durable.certified !== null && isLargeCluster(committed.plan)) {
     state.formerPlans = [...state.formerPlans, durable.certified].slice(-PREVIOUS_PLANS_MAX)
   }
-  keepSignatures(step, committed)
+  rememberSignatures(step, committed)
   blockIfRemoved(step)
 
   // A committed entry proves that its term had a leader, so this node must leave any earlier term.

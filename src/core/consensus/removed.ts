@@ -4,7 +4,7 @@
  */
 import { redactedAuthor } from '../base/redact.ts'
 import { log, type Step } from '../base/step.ts'
-import { mayComeBack } from '../plan/changes/admission.ts'
+import { mayRejoin } from '../plan/changes/admission.ts'
 import { type DepartedMember, departedOf } from '../plan/plan.ts'
 import type { Blocked, NodeState } from '../state.ts'
 import { departureOf, planOf } from './voters.ts'
@@ -29,8 +29,7 @@ export function blockIfRemoved(step: Step): void {
   // A server that was removed for being unreachable normally rejoins automatically. It must not if its removal dates
   // from the last `muster recover` or earlier, or if it has another fatal problem, such as a cloned disk.
   const wasDropped = root !== null && departedOf(root.first.plan, state.id) !== undefined
-  admission.isRejoining =
-    state.blocked === null && !wasDropped && plan !== null && mayComeBack(plan, state.id)
+  admission.isRejoining = state.blocked === null && !wasDropped && plan !== null && mayRejoin(plan, state.id)
 
   state.blocked = removalBlock(state, departure)
   log(step, 'warn', state.blocked.code, { name: departure.name, why: departure.why })

@@ -12,12 +12,12 @@ import { sameItems, sortedBy } from '../base/codec.ts'
 import type { Statement } from '../base/crypto.ts'
 import type { NodeId } from '../base/ids.ts'
 import {
-  after,
   type Deadline,
+  deadlineAfter,
   log,
+  logRejectedMessage,
   NEVER,
   persist,
-  refuse,
   type Step,
   send,
   sendAll,
@@ -37,7 +37,7 @@ import { applyChange, applyChanges } from '../plan/changes.ts'
 import { everyVoter, type JointConfig, voteOutcome } from '../plan/joint-config.ts'
 import {
   type CommittedPlan,
-  certifies,
+  hasQuorumSignatures,
   type Plan,
   type PlanSignature,
   planHashOf,
@@ -52,23 +52,23 @@ import {
   electionDeadlines,
   followLeader,
   quorumShortfallWithoutVoter,
+  recordVoterAck,
   tickElection,
-  voterAnswered,
 } from './election.ts'
 import { chooseInitialLevel } from './level.ts'
-import { adoptCommittedPlan, pullNewer, sharePlan } from './plan-sync.ts'
+import { adoptCommittedPlan, pullPlanIfNewer, sharePlan } from './plan-sync.ts'
 import { becomeIdle } from './roles.ts'
-import { isCheckingForStaleDisk, keepEntry, noteSigned } from './stale-disk-check.ts'
+import { isCheckingForStaleDisk, markSignedSinceStartup, rememberSignedEntry } from './stale-disk-check.ts'
 import type { Leadership, PlanEntry } from './state.ts'
 import { catchUpTerm } from './terms.ts'
 import {
-  chainAfter,
   committedOf,
   generationOf,
   isAfter,
   isChainFull,
   isLargeCluster,
   planOf,
+  voterChainAfter,
 } from './voters.ts'
 
 export function tickReplication(step: Step): void {
@@ -221,7 +221,7 @@ function offerEntry(step: Step, leadership: Leadership, committed: CommittedPlan
     config: jointConfigFor(state, entry),
     signatures: addsSecondVoter ? new Map() : new Map([[state.id, acceptEntry(step, entry)]]),
     retryAt: now,
-    withdrawAt: addsSecondVoter ? after(step, SECOND_VOTER_TIMEOUT_MS) : null,
+    withdrawAt: addsSecondVoter ? deadlineAfter(step, SECOND_VOTER_TIMEOUT_MS) : null,
   }
 
   log(step, 'debug', 'plan.offered', { term: entry.term, index: entry.index })
@@ -283,7 +283,7 @@ function isBatching({ state, now }: Step, { queue, admitAt }: Leadership): boole
  */
 function acceptEntry(step: Step, entry: PlanEntry): Uint8Array {
   const { state, crypto } = step
-  noteSigned(state)
+  markSignedSinceStartup(state)
   persist(step, { voting: { ...state.durable.voting, accepted: entry } })
   return crypto.sign(entryStatement(step, entry))
 }
@@ -304,7 +304,7 @@ function sendAppend(step: Step, pending: NonNullable<Leadership['pending']>): vo
   const { state, crypto } = step
   const { entry } = pending
 
-  pending.retryAt = after(step, REPLICATION_RETRY_INTERVAL_MS)
+  pending.retryAt = deadlineAfter(step, REPLICATION_RETRY_INTERVAL_MS)
   for (const id of everyVoter(pending.config)) {
     if (pending.signatures.has(id)) continue
     send(step, id, {
@@ -326,7 +326,7 @@ export function handleAppend(step: Step, from: NodeId, message: MessageOf<'offer
   if (isCheckingForStaleDisk(state) || !followLeader(step, from, message.term)) return
 
   const committed = committedOf(state)
-  if (committed === null || pullNewer(step, from, message.baseIndex)) return
+  if (committed === null || pullPlanIfNewer(step, from, message.baseIndex)) return
   if (message.base !== planHashOf(crypto, committed.plan)) {
     send(step, from, { kind: 'plan.share', certified: committed })
     return
@@ -339,19 +339,19 @@ export function handleAppend(step: Step, from: NodeId, message: MessageOf<'offer
     signedEntry !== null &&
     (isAfter(signedEntry, position) || planHashOf(crypto, signedEntry.plan) !== message.plan)
   ) {
-    refuse(step, from, 'offer', 'another entry was signed at this position or after it')
+    logRejectedMessage(step, from, 'offer', 'another entry was signed at this position or after it')
     return
   }
 
   const plan = signedEntry?.plan ?? applyChanges(crypto, committed.plan, message.causes)
   if (plan === null || planHashOf(crypto, plan) !== message.plan || message.index <= committed.index) {
-    refuse(step, from, 'offer', 'its plan does not follow from its base and causes')
+    logRejectedMessage(step, from, 'offer', 'its plan does not follow from its base and causes')
     return
   }
 
   if (state.replication.role === 'idle' && !plan.voters.includes(state.id)) return
   if (signedEntry === null && changesVotersTwice(step, committed, message.causes)) {
-    refuse(step, from, 'offer', 'it changes the voters twice')
+    logRejectedMessage(step, from, 'offer', 'it changes the voters twice')
     return
   }
   // An agent gets this far only if the log entry promotes it to server. It must then apply the Raft term rules before
@@ -385,16 +385,16 @@ export function handleAppended(step: Step, from: NodeId, message: MessageOf<'sig
     !everyVoter(pending.config).includes(from) ||
     !crypto.verify(from, entryStatement(step, entry), signature)
   ) {
-    refuse(step, from, 'signed', 'not a voter’s signature over the entry')
+    logRejectedMessage(step, from, 'signed', 'not a voter’s signature over the entry')
     return
   }
 
   pending.signatures.set(from, signature)
   if (!pending.signatures.has(state.id)) pending.signatures.set(state.id, acceptEntry(step, entry))
-  voterAnswered(step, from)
+  recordVoterAck(step, from)
 
   const { base, plan } = entry
-  keepEntry(state, from, {
+  rememberSignedEntry(state, from, {
     before: [...pending.config.outgoing],
     voters: plan.voters,
     term: entry.term,
@@ -424,7 +424,7 @@ function countSignatures(step: Step): void {
 
   leadership.pending = null
   if (entry.causes.some(({ what: change }) => change.kind === 'admit')) {
-    leadership.admitAt = after(step, ADMISSION_BATCH_INTERVAL_MS)
+    leadership.admitAt = deadlineAfter(step, ADMISSION_BATCH_INTERVAL_MS)
   }
   const voters = everyVoter(pending.config)
   const previous = committedOf(state)
@@ -453,7 +453,7 @@ function countSignatures(step: Step): void {
 function commitEntry(step: Step, entry: PlanEntry, signatures: readonly PlanSignature[]): CommittedPlan {
   const { state } = step
   const previous = committedOf(state)
-  const chain = previous === null ? [] : chainAfter(step, previous)
+  const chain = previous === null ? [] : voterChainAfter(step, previous)
   const { plan, base, index } = entry
   const committed: CommittedPlan = { term: entry.term, index, base, plan, signatures: [...signatures], chain }
   adoptCommittedPlan(step, committed)
@@ -478,7 +478,7 @@ export function handleCommit(step: Step, from: NodeId, message: MessageOf<'certi
   }
 
   const { era: generationId } = accepted.plan
-  const isValid = certifies(
+  const isValid = hasQuorumSignatures(
     crypto,
     generationId,
     jointConfigFor(state, accepted),
@@ -488,7 +488,7 @@ export function handleCommit(step: Step, from: NodeId, message: MessageOf<'certi
     message.signatures,
   )
   if (isValid) commitEntry(step, accepted, message.signatures)
-  else refuse(step, from, 'certify', 'its signatures do not certify the entry')
+  else logRejectedMessage(step, from, 'certify', 'its signatures do not certify the entry')
 }
 
 export function replicationDeadlines(state: NodeState): Deadline[] {

@@ -12,7 +12,7 @@
  */
 import { sortedBy } from '../base/codec.ts'
 import { type Digest, type Millis, type NodeId, type Term, term } from '../base/ids.ts'
-import { after, jitter, log, NEVER, persist, type Step } from '../base/step.ts'
+import { deadlineAfter, jitter, log, NEVER, persist, type Step } from '../base/step.ts'
 import {
   ELECTION_TIMEOUT_MS,
   LEADERLESS_ELECTION_JITTER_MS,
@@ -20,12 +20,12 @@ import {
 } from '../base/timing.ts'
 import type { CommittedPlan } from '../plan/plan.ts'
 import { voteStatement } from './leader-record.ts'
-import { noteSigned } from './stale-disk-check.ts'
+import { markSignedSinceStartup } from './stale-disk-check.ts'
 import type { Leadership, ReplicationState, RoleState } from './state.ts'
-import { chainAfter } from './voters.ts'
+import { voterChainAfter } from './voters.ts'
 
 /** Creates the initial Raft state. `initialTerm` is the term in which the cluster generation begins. */
-export const startReplication = (now: Millis, initialTerm: Term = term(0)): ReplicationState => ({
+export const initialReplicationState = (now: Millis, initialTerm: Term = term(0)): ReplicationState => ({
   role: 'idle',
   leader: null,
   leaderTerm: initialTerm,
@@ -63,7 +63,7 @@ export function becomeFollower(step: Step, { leader, leaderTerm }: KnownLeader, 
 export function becomeFollowerOf(step: Step, leader: NodeId, leaderTerm: Term): void {
   const { replication } = step.state
   if (replication.role !== 'idle') {
-    becomeFollower(step, { leader, leaderTerm }, electionDue(step, ELECTION_TIMEOUT_MS))
+    becomeFollower(step, { leader, leaderTerm }, nextElectionAt(step, ELECTION_TIMEOUT_MS))
   } else {
     become(step, { role: 'idle', leader, leaderTerm, leadership: null })
   }
@@ -96,7 +96,7 @@ export function becomeCandidate(step: Step, generationId: Digest, electionTerm: 
   const { state, crypto } = step
   const { replication } = state
 
-  noteSigned(state)
+  markSignedSinceStartup(state)
   persist(step, { voting: { ...state.durable.voting, term: electionTerm, vote: state.id } })
   become(step, { role: 'candidate', leader: null, leaderTerm: replication.leaderTerm, leadership: null })
 
@@ -117,7 +117,7 @@ export function becomeLeader(step: Step, committed: CommittedPlan): void {
     queue: [{ kind: 'lead' }],
     pending: null,
     withdrawnIndex: 0,
-    chain: chainAfter(step, committed),
+    chain: voterChainAfter(step, committed),
     heartbeatAt: now,
     publishAt: now,
     admitAt: now,
@@ -136,7 +136,7 @@ export function becomeLeader(step: Step, committed: CommittedPlan): void {
 export function stepDown(step: Step, reason: string): void {
   const { leaderTerm } = step.state.replication
   log(step, 'warn', 'leader.stepped-down', { term: leaderTerm, why: reason })
-  becomeFollower(step, { leader: null, leaderTerm }, electionDue(step))
+  becomeFollower(step, { leader: null, leaderTerm }, nextElectionAt(step))
 }
 
 export function enterTerm(step: Step, newTerm: Term): void {
@@ -155,5 +155,5 @@ export function enterTerm(step: Step, newTerm: Term): void {
 }
 
 /** Returns a randomised election deadline. */
-export const electionDue = (step: Step, minMs = LEADERLESS_ELECTION_TIMEOUT_MS): Millis =>
-  after(step, minMs + jitter(step.state, LEADERLESS_ELECTION_JITTER_MS))
+export const nextElectionAt = (step: Step, minMs = LEADERLESS_ELECTION_TIMEOUT_MS): Millis =>
+  deadlineAfter(step, minMs + jitter(step.state, LEADERLESS_ELECTION_JITTER_MS))

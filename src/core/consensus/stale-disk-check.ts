@@ -8,15 +8,15 @@
  */
 
 import type { Millis, NodeId } from '../base/ids.ts'
-import { after, type Deadline, log, persist, type Step, send } from '../base/step.ts'
+import { type Deadline, deadlineAfter, log, persist, type Step, send } from '../base/step.ts'
 import { STALE_DISK_CHECK_RETRY_INTERVAL_MS, STALE_DISK_CHECK_TIMEOUT_MS } from '../base/timing.ts'
-import { cloneDeadlines, seeksClone } from '../gossip/clones.ts'
+import { cloneDeadlines, isSearchingForClone } from '../gossip/clones.ts'
 import { type CommittedPlan, planHashOf, planStatement, votersBefore } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { Blocked, Durable, NodeState } from '../state.ts'
 import { type LeaderRecord, voteStatement } from './leader-record.ts'
 import type { SignedEntry, SignedVote, StaleDiskCheckState } from './state.ts'
-import { generationOf, isAfter, isOldCopy, isVoter, lastEntry, planOf } from './voters.ts'
+import { generationOf, hasStaleDisk, isAfter, isVoter, lastEntry, planOf } from './voters.ts'
 
 export const initialStaleDiskCheckState = (now: Millis): StaleDiskCheckState => ({
   positionAtStartup: null,
@@ -46,11 +46,11 @@ export function beginStaleDiskCheck(step: Step): void {
   const { staleDiskCheck: diskCheck } = state
   diskCheck.positionAtStartup = { last: lastEntry(state), voting: state.durable.voting }
   diskCheck.hasBegun = true
-  diskCheck.until = after(step, STALE_DISK_CHECK_TIMEOUT_MS)
+  diskCheck.until = deadlineAfter(step, STALE_DISK_CHECK_TIMEOUT_MS)
   diskCheck.nextRequestAt = now
 }
 
-export function noteSigned({ staleDiskCheck: diskCheck }: NodeState): void {
+export function markSignedSinceStartup({ staleDiskCheck: diskCheck }: NodeState): void {
   diskCheck.positionAtStartup = null
 }
 
@@ -64,7 +64,7 @@ export function tickStaleDiskCheck(step: Step): boolean {
   if (diskCheck.until === null) return false
 
   const unansweredIds = awaitedMembers(state)
-  const isComplete = unansweredIds.length === 0 && !seeksClone(state, now)
+  const isComplete = unansweredIds.length === 0 && !isSearchingForClone(state, now)
   if (isComplete || now >= diskCheck.until || state.blocked !== null) {
     diskCheck.until = null
     log(step, 'info', 'voter.recalled', { silent: unansweredIds.length })
@@ -72,7 +72,7 @@ export function tickStaleDiskCheck(step: Step): boolean {
   }
 
   if (now < diskCheck.nextRequestAt) return false
-  diskCheck.nextRequestAt = after(step, STALE_DISK_CHECK_RETRY_INTERVAL_MS)
+  diskCheck.nextRequestAt = deadlineAfter(step, STALE_DISK_CHECK_RETRY_INTERVAL_MS)
   for (const id of unansweredIds) if (state.links.has(id)) requestSignatures(step, id)
   return false
 }
@@ -97,7 +97,7 @@ function requestSignatures(step: Step, to: NodeId): void {
   if (generationId !== null) send(step, to, { kind: 'recall', era: generationId })
 }
 
-export function handleRecalled(step: Step, from: NodeId, message: MessageOf<'recalled'>): void {
+export function handleStaleDiskAnswer(step: Step, from: NodeId, message: MessageOf<'recalled'>): void {
   const { state, crypto } = step
   const { entry, vote, era: generationId } = message
   if (generationId !== generationOf(state)) return
@@ -144,7 +144,7 @@ export function handleStaleDiskQuery(step: Step, from: NodeId, message: MessageO
 }
 
 /** Remembers who signed a committed entry, so that each signer can later check whether its own disk has lost data. */
-export function keepSignatures(
+export function rememberSignatures(
   step: Step,
   { plan, base, term, index, signatures, chain }: CommittedPlan,
 ): void {
@@ -154,7 +154,7 @@ export function keepSignatures(
   const planHash = planHashOf(step.crypto, plan)
   const previousVoters = [...votersBefore(root, chain)]
   for (const { node, signature } of signatures) {
-    keepEntry(step.state, node, {
+    rememberSignedEntry(step.state, node, {
       before: previousVoters,
       voters: plan.voters,
       term,
@@ -166,7 +166,7 @@ export function keepSignatures(
   }
 }
 
-export function keepEntry(
+export function rememberSignedEntry(
   { staleDiskCheck: diskCheck, id }: NodeState,
   node: NodeId,
   entry: SignedEntry,
@@ -177,7 +177,11 @@ export function keepEntry(
   }
 }
 
-export function keepVote({ staleDiskCheck: diskCheck }: NodeState, node: NodeId, vote: SignedVote): void {
+export function rememberSignedVote(
+  { staleDiskCheck: diskCheck }: NodeState,
+  node: NodeId,
+  vote: SignedVote,
+): void {
   if (vote.term >= (diskCheck.votes.get(node)?.term ?? -1)) diskCheck.votes.set(node, vote)
 }
 
@@ -215,7 +219,7 @@ export function checkForgottenVote(step: Step, record: LeaderRecord): void {
 
 function markDiskStale(step: Step, forgotten: string): void {
   const { state } = step
-  if (isOldCopy(state)) return
+  if (hasStaleDisk(state)) return
 
   persist(step, { restored: true })
   state.blocked ??= STALE_DISK_BLOCK

@@ -8,13 +8,13 @@
  *       answer                ignore                 count it               enter it
  */
 import { generationTag, type NodeId, type Term, term } from '../base/ids.ts'
-import { refuse, type Step } from '../base/step.ts'
+import { logRejectedMessage, type Step } from '../base/step.ts'
 import { TERM_JUMP_MAX } from '../base/timing.ts'
 import { everyVoter } from '../plan/joint-config.ts'
 import type { Message, MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-import { hearsLeader, refuseVote } from './election.ts'
-import { pullNewer } from './plan-sync.ts'
+import { hasLiveLeader, refuseVote } from './election.ts'
+import { pullPlanIfNewer } from './plan-sync.ts'
 import { enterTerm } from './roles.ts'
 import { isCheckingForStaleDisk } from './stale-disk-check.ts'
 import { votersOf } from './voters.ts'
@@ -65,7 +65,7 @@ export function catchUpTerm(step: Step, from: NodeId, message: TermMessage): boo
   }
 
   // A vote request does not raise this node's Raft term if it is only a pre-vote, or if the current leader is alive.
-  const keepsTerm = message.kind === 'poll' && (message.pre || hearsLeader(step, from))
+  const keepsTerm = message.kind === 'poll' && (message.pre || hasLiveLeader(step, from))
   if (claimedTerm === localTerm || keepsTerm) return true
 
   enterTerm(step, cappedTerm(localTerm, claimedTerm))
@@ -95,7 +95,7 @@ function isEligibleSender(step: Step, from: NodeId, message: TermMessage): boole
   const isVoter = votersOf(state).includes(from)
   switch (message.kind) {
     case 'poll':
-      if (!isVoter) refuse(step, from, 'poll', 'not a voter')
+      if (!isVoter) logRejectedMessage(step, from, 'poll', 'not a voter')
       // Answer a server's vote request even if this node is an agent (Raft §4.1). This node may have been promoted to
       // server without knowing it yet, in which case the election may need its vote.
       return isVoter && state.blocked === null && !isCheckingForStaleDisk(state)
@@ -108,9 +108,9 @@ function isEligibleSender(step: Step, from: NodeId, message: TermMessage): boole
     default:
       // Fetch the sender's plan if it is newer, even if its message is rejected below. The leader may be a new server
       // that this node does not know yet.
-      if (message.kind !== 'offer') pullNewer(step, from, message.planIndex)
+      if (message.kind !== 'offer') pullPlanIfNewer(step, from, message.planIndex)
       if (state.blocked !== null) return false
-      if (!isVoter) refuse(step, from, 'lead', 'not a voter')
+      if (!isVoter) logRejectedMessage(step, from, 'lead', 'not a voter')
       return isVoter
   }
 }

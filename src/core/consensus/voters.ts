@@ -11,8 +11,8 @@ import {
   memberOf,
   type Plan,
   planHashOf,
+  shortenVoterChain,
   votersBefore,
-  withoutDetours,
 } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 import type { EntryPosition } from './state.ts'
@@ -34,14 +34,14 @@ export const isMember = (state: NodeState): boolean => {
 export const isLargeCluster = ({ members }: Plan): boolean => members.length >= LARGE_CLUSTER_MIN_MEMBERS
 export const isLeader = (state: NodeState): boolean => state.replication.leadership !== null
 
-export const isOldCopy = ({ durable }: NodeState): boolean => durable.restored
+export const hasStaleDisk = ({ durable }: NodeState): boolean => durable.restored
 
 /**
  * Whether muster may reconfigure this machine's services. It leaves them untouched while the node is blocked from the
  * cluster. The exceptions are a removed node and a node with an outdated disk, whose services must be stopped.
  */
 export const mayConfigureHost = (state: NodeState): boolean =>
-  state.blocked === null || isOldCopy(state) || departureOf(state) !== undefined
+  state.blocked === null || hasStaleDisk(state) || departureOf(state) !== undefined
 
 export function departureOf(state: NodeState): DepartedMember | undefined {
   const plan = planOf(state)
@@ -81,7 +81,7 @@ export function isGenerationFull(state: NodeState): boolean {
 }
 
 /** Returns the signed history of voter changes up to and including this plan. */
-export function chainAfter(step: Step, committed: CommittedPlan): CommittedPlan['chain'] {
+export function voterChainAfter(step: Step, committed: CommittedPlan): CommittedPlan['chain'] {
   const { state, crypto } = step
   const { root } = state
   if (root === null) return committed.chain
@@ -91,7 +91,7 @@ export function chainAfter(step: Step, committed: CommittedPlan): CommittedPlan[
   const fullChain = sameItems(votersBefore(root, chain), voters)
     ? chain
     : [...chain, { term: inTerm, index, plan: planHashOf(crypto, plan), base, voters, signatures }]
-  return withoutDetours(root, fullChain)
+  return shortenVoterChain(root, fullChain)
 }
 
 /** Whether this server has learnt that a `muster recover` on other servers removed it from the cluster. */

@@ -7,7 +7,7 @@ import { propose } from '../consensus/replication.ts'
 import type { Member } from '../plan/genesis.ts'
 import type { Plan } from '../plan/plan.ts'
 import { newestSettings } from '../plan/revisions.ts'
-import { isLeftBehind } from '../plan/rollback-restore.ts'
+import { mustRollBackBeforeJoin } from '../plan/rollback-restore.ts'
 
 /** Proposes a server to initialise or rebuild the datastore. Returns what the cluster then waits for, or null. */
 export function beginDatastore(step: Step, plan: Plan): string | null {
@@ -67,7 +67,7 @@ function serversReady(step: Step, plan: Plan): Member[] {
   const { state, now } = step
   return plan.members.filter((member) => {
     if (member.role !== 'server' || !isAlive(state, member.id, now)) return false
-    if (isLeftBehind(plan, member.id)) return false
+    if (mustRollBackBeforeJoin(plan, member.id)) return false
 
     const stage = reportedStatusOf(state, member.id)?.stage
     if (stage !== 'distributing' && stage !== 'ready') return false

@@ -5,16 +5,16 @@ import type { HostProblem } from '../base/problem.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { ELECTION_GRACE_MS, LEADERLESS_GRACE_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
-import { isUnreachable } from '../consensus/mesh-paths.ts'
+import { isMeshUnreachable } from '../consensus/mesh-paths.ts'
 import { planOf } from '../consensus/voters.ts'
 import { isMissingAgentSecret } from '../membership/secrets.ts'
-import { backupToTake } from '../plan/backup.ts'
+import { backupToRestore } from '../plan/backup.ts'
 import { type DisruptionLock, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
 import { isMajorityOf, majorityOf } from '../plan/quorum.ts'
-import { asksForDowntime, revisionFor } from '../plan/revisions.ts'
+import { revisionFor, rolloutDowntimeError } from '../plan/revisions.ts'
 import type { ObservedDistributionState } from '../plan/specs.ts'
 import type { NodeState } from '../state.ts'
-import { awaitedName, isDistributed } from './distribution.ts'
+import { awaitedName, isDistributionInDesiredState } from './distribution.ts'
 
 /** Reports the problems of etcd and Kubernetes. `quorumlessMs` is how long etcd has been without a quorum. */
 export function distributionProblems(state: NodeState, now: Millis, quorumlessMs: number): HostProblem[] {
@@ -95,7 +95,7 @@ function unreachableServerProblems(state: NodeState, plan: Plan, now: Millis): H
   const { clusterId, members } = plan.datastore
   if (!isKubernetes(plan.settings.distribution) || isServer(plan, state.id) || clusterId === null) return []
   if (memberOf(plan, state.id) === undefined || state.distribution.ready || !state.mesh.up) return []
-  if (members.some((id) => isAlive(state, id, now) && !isUnreachable(state, id, now))) return []
+  if (members.some((id) => isAlive(state, id, now) && !isMeshUnreachable(state, id, now))) return []
 
   return [
     {
@@ -108,7 +108,7 @@ function unreachableServerProblems(state: NodeState, plan: Plan, now: Millis): H
 }
 
 function blockedRolloutProblems(plan: Plan): HostProblem[] {
-  const downtimeReason = asksForDowntime(plan)
+  const downtimeReason = rolloutDowntimeError(plan)
   if (downtimeReason === null) return []
   return [
     {
@@ -165,7 +165,7 @@ const LOCK_TEXTS = {
 } as const
 
 function lockText(state: NodeState, plan: Plan, lock: DisruptionLock, now: Millis): string {
-  if (lock.kind === 'reset' && backupToTake(plan) !== null) return 'rebuild the datastore from the backup'
+  if (lock.kind === 'reset' && backupToRestore(plan) !== null) return 'rebuild the datastore from the backup'
   if (lock.kind !== 'remove') return LOCK_TEXTS[lock.kind]
 
   const groupsToLeave = plan.datastore.members.includes(lock.node)
@@ -210,7 +210,7 @@ export function waitingForDistribution(
     })
   }
   if (isMissingAgentSecret(state)) waits.push({ key: 'secret', text: 'a server to send the agents’ secret' })
-  if (waits.length > 0 || isDistributed(state)) return waits
+  if (waits.length > 0 || isDistributionInDesiredState(state)) return waits
 
   const { distribution: kind } = plan.settings
   const text = isKubernetes(kind) ? `${kind} to be ready here` : 'the datastore to be healthy here'

@@ -9,20 +9,34 @@ import { isKubernetes } from '../base/settings.ts'
 import type { Step } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
-import { isLeader, isOldCopy, planOf } from '../consensus/voters.ts'
+import { hasStaleDisk, isLeader, planOf } from '../consensus/voters.ts'
 import { manifestsOf, withManifests } from '../kubernetes/settings.ts'
 import { isPermitted, localLock } from '../locks/permits.ts'
 import { agentSecretsOf, serverSecretsOf } from '../membership/secrets.ts'
-import { removalUnderWay } from '../membership/server-replacement.ts'
+import { safeRemovalLockId } from '../membership/server-replacement.ts'
 import { settingsOf } from '../old-formats/plan.ts'
 import { fromOldKubernetes } from '../old-formats/settings.ts'
-import { backupToTake } from '../plan/backup.ts'
+import { backupToRestore } from '../plan/backup.ts'
 import { pendingName } from '../plan/changes/membership.ts'
 import { isSpaceAlarm } from '../plan/datastore-alarms.ts'
 import type { Member } from '../plan/genesis.ts'
-import { departedOf, isLeaving, isServer, madeIn, memberOf, nameOf, type Plan } from '../plan/plan.ts'
-import { hasMoved, newestSettings, revisionFor, revisionsInUse, settingsUnderWay } from '../plan/revisions.ts'
-import { isDistributionHeldBack, snapshotToTake } from '../plan/rollback-restore.ts'
+import {
+  datastoreCreationEpoch,
+  departedOf,
+  isLeaving,
+  isServer,
+  memberOf,
+  nameOf,
+  type Plan,
+} from '../plan/plan.ts'
+import {
+  hasRolloutReached,
+  newestSettings,
+  revisionFor,
+  revisionsInUse,
+  settingsUnderWay,
+} from '../plan/revisions.ts'
+import { isDistributionHeldBack, snapshotBeingRestored } from '../plan/rollback-restore.ts'
 import type { Revision } from '../plan/settings-rollout.ts'
 import { type JoinSettings, joinSettingsOf } from '../plan/settings-to-join.ts'
 import type { DatastoreMember, DistributionSpec } from '../plan/specs.ts'
@@ -45,8 +59,8 @@ export function buildDistributionSpec(step: Step, mayRestart = false): Distribut
 
   const secrets = serverSecretsOf(step, plan)
   const commonSpec = buildCommonSpec(plan, self, state.genesisId)
-  const action = secrets === null || isOldCopy(state) ? 'stop' : datastoreAction(state, plan)
-  const backup = action === 'reset' ? backupToTake(plan) : null
+  const action = secrets === null || hasStaleDisk(state) ? 'stop' : datastoreAction(state, plan)
+  const backup = action === 'reset' ? backupToRestore(plan) : null
   const backupField = backup === null ? {} : { backup }
   const removedNames = isLeader(state) && action === 'run' ? namesToDelete(state, plan) : []
 
@@ -110,7 +124,7 @@ export function buildDistributionSpec(step: Step, mayRestart = false): Distribut
     version: revision.settings.version,
     prepare: { revision: revisionToPrepare.revision, settings: hostSettingsOf(revisionToPrepare) },
     snapshot: desiredSnapshot(state, plan),
-    source: action === 'reset' ? snapshotToTake(plan) : null,
+    source: action === 'reset' ? snapshotBeingRestored(plan) : null,
     ...backupField,
   }
 }
@@ -123,7 +137,7 @@ function buildCommonSpec(plan: Plan, self: DatastoreMember, genesis: Digest) {
 
   return {
     epoch: plan.datastore.epoch,
-    made: madeIn(plan),
+    made: datastoreCreationEpoch(plan),
     genesis,
     self: asDatastoreMember(self),
     members: members.map(asDatastoreMember),
@@ -168,7 +182,7 @@ function activeSecretFirst(
 
 /** Returns the settings revision to run: the newest once the rollout reaches this node, else the one on disk. */
 function localRevision(state: NodeState, plan: Plan): Revision | null {
-  if (hasMoved(plan, state.id) && !awaitsBaseline(state)) return newestSettings(plan)
+  if (hasRolloutReached(plan, state.id) && !awaitsBaseline(state)) return newestSettings(plan)
   const isUpgrading = localLock(state)?.kind === 'upgrade'
   if (isUpgrading && isPermitted(state)) return newestSettings(plan)
 
@@ -269,7 +283,7 @@ function failedJoinerNames(plan: Plan): string[] {
 function namesToDelete(state: NodeState, plan: Plan): string[] {
   const { act: lock } = plan
   const leavingName =
-    lock?.kind === 'remove' && lock.attempt === removalUnderWay(state) ? nameOf(plan, lock.node) : null
+    lock?.kind === 'remove' && lock.attempt === safeRemovalLockId(state) ? nameOf(plan, lock.node) : null
 
   const hasAgents = isKubernetes(plan.settings.distribution)
   const departedMembers = plan.departed.filter(({ server }) => server || hasAgents)
@@ -284,7 +298,7 @@ function namesToDelete(state: NodeState, plan: Plan): string[] {
 const asDatastoreMember = ({ id, name, address }: DatastoreMember): DatastoreMember => ({ id, name, address })
 
 /** Whether the distribution is in its desired state: it is ready, or an OS rollback keeps it stopped on purpose. */
-export function isDistributed(state: NodeState): boolean {
+export function isDistributionInDesiredState(state: NodeState): boolean {
   const plan = planOf(state)
   return plan !== null && (isDistributionHeldBack(state, plan) || isDistributionReady(state))
 }

@@ -5,17 +5,17 @@ import { ETCD_HEARTBEAT_FASTER_AFTER_MS, ETCD_HEARTBEAT_SLOWER_AFTER_MS } from '
 import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { latenciesFrom, longestLatency } from '../consensus/latencies.ts'
 import { propose } from '../consensus/replication.ts'
-import { heartbeatFor, heartbeatIn } from '../kubernetes/etcd-heartbeat.ts'
-import { releasesWith } from '../kubernetes/releases.ts'
+import { chooseHeartbeatInterval, effectiveHeartbeatInterval } from '../kubernetes/etcd-heartbeat.ts'
+import { releasesWithMissingFeature } from '../kubernetes/releases.ts'
 import { settingsOf } from '../old-formats/plan.ts'
-import { change } from '../plan/changes.ts'
+import { applyChangeOrRefuse } from '../plan/changes.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 
 /** Proposes a new heartbeat interval if one is due. Returns what the cluster then waits for, or null. */
 export function adaptEtcdHeartbeat(step: Step, plan: Plan): string | null {
   const { state, now } = step
-  const currentMs = heartbeatIn(settingsOf(plan))
+  const currentMs = effectiveHeartbeatInterval(settingsOf(plan))
   const heartbeatMs = currentMs === null ? null : desiredHeartbeatMs(step, plan, currentMs)
   if (currentMs === null || heartbeatMs === null || heartbeatMs === currentMs) {
     state.heartbeatChange = null
@@ -46,7 +46,11 @@ function changeDelayMs({ datastore }: Plan, isSlower: boolean): number {
 function desiredHeartbeatMs(step: Step, plan: Plan, currentMs: number): number | null {
   const { state, now } = step
   const latencies = plan.voters.flatMap((id) => latenciesFrom(state, id, plan.voters))
-  const heartbeatMs = heartbeatFor(plan.settings.distribution, longestLatency(latencies)?.ms ?? 0, currentMs)
+  const heartbeatMs = chooseHeartbeatInterval(
+    plan.settings.distribution,
+    longestLatency(latencies)?.ms ?? 0,
+    currentMs,
+  )
 
   const hasReported = (id: Plan['voters'][number]): boolean =>
     id === state.id || (isAlive(state, id, now) && reportedStatusOf(state, id) !== undefined)
@@ -67,10 +71,12 @@ function canChangeHeartbeat(
     at: 0,
   }
   return (
-    plan.voters.every((id) => acceptsEtcdArguments(state, id)) && change(crypto, plan, loggedChange) !== null
+    plan.voters.every((id) => acceptsEtcdArguments(state, id)) &&
+    applyChangeOrRefuse(crypto, plan, loggedChange) !== null
   )
 }
 
 /** Whether the server's k3s release has `--etcd-arg`, which muster needs to change etcd's heartbeat interval. */
 const acceptsEtcdArguments = (state: NodeState, id: Plan['voters'][number]): boolean =>
-  releasesWith('etcd-arguments', reportedStatusOf(state, id)?.distribution?.version ?? null) === null
+  releasesWithMissingFeature('etcd-arguments', reportedStatusOf(state, id)?.distribution?.version ?? null) ===
+  null

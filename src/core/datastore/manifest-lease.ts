@@ -19,13 +19,13 @@ import {
 } from '../base/timing.ts'
 import { indexOfAllVoters } from '../consensus/heartbeats.ts'
 import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
-import { committedOf, isLeader, isOldCopy } from '../consensus/voters.ts'
+import { committedOf, hasStaleDisk, isLeader } from '../consensus/voters.ts'
 import { manifestsOf } from '../kubernetes/settings.ts'
 import { type CommittedPlan, isServer, type Plan } from '../plan/plan.ts'
 import { isDistributionHeldBack } from '../plan/rollback-restore.ts'
-import type { Lease, ManifestState, NodeState } from '../state.ts'
+import type { ManifestLease, ManifestState, NodeState } from '../state.ts'
 
-export const startManifests = (now: Millis): ManifestState => ({
+export const initialManifestState = (now: Millis): ManifestState => ({
   lease: null,
   lastSpecInputs: [],
   lastSpecUntil: now,
@@ -73,10 +73,10 @@ export function tickManifests(step: Step): void {
   })
 }
 
-const leaseExpiry = ({ renewedAt }: Lease): Millis => millis(renewedAt + MANIFEST_LEASE_DURATION_MS)
+const leaseExpiry = ({ renewedAt }: ManifestLease): Millis => millis(renewedAt + MANIFEST_LEASE_DURATION_MS)
 
 /** Starts or renews the lease if the leader has confirmed this node's plan, and tracks the plan's manifests in it. */
-function renewLease({ state, now }: Step, committed: CommittedPlan): Lease | null {
+function renewLease({ state, now }: Step, committed: CommittedPlan): ManifestLease | null {
   const { plan, index } = committed
   if (!mayApply(state, plan)) return null
 
@@ -113,7 +113,7 @@ const mayApply = (state: NodeState, plan: Plan): boolean =>
   !isDistributionHeldBack(state, plan) &&
   state.blocked === null &&
   !isCheckingForStaleDisk(state) &&
-  !isOldCopy(state)
+  !hasStaleDisk(state)
 
 /**
  * Returns when the leader last confirmed that this node has the latest plan, or null. As in Raft, a new leader can
@@ -125,7 +125,7 @@ function confirmedAt(state: NodeState, { term, index }: CommittedPlan, now: Mill
   return lastLead !== null && lastLead.term === term && lastLead.planIndex <= index ? lastLead.at : null
 }
 
-function dueManifestNames({ state }: Step, { seen: seenManifests, renewedAt }: Lease): string[] {
+function dueManifestNames({ state }: Step, { seen: seenManifests, renewedAt }: ManifestLease): string[] {
   for (const manifest of seenManifests) {
     if (manifest.isDue) continue
     const indexOfAll = isLeader(state)

@@ -5,10 +5,10 @@ import type { HostProblem } from '../base/problem.ts'
 import type { StateAt } from '../base/step.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { planOf } from '../consensus/voters.ts'
-import { k3sVersion } from '../kubernetes/settings.ts'
+import { parseK3sVersion } from '../kubernetes/settings.ts'
 import { DOWNGRADE_FLAG, sortedVersions } from '../kubernetes/version-change.ts'
 import { minorsAhead, type SkewContext } from '../kubernetes/version-skew.ts'
-import { osLeft } from '../plan/os.ts'
+import { osRolloutRemainingNodes } from '../plan/os.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { restartError, settingsUnderWay } from '../plan/revisions.ts'
 import type { NodeState } from '../state.ts'
@@ -24,7 +24,7 @@ export function distributionVersionOf(state: NodeState, plan: Plan, id: NodeId):
   // the Kubernetes Node instead, except with k0s, whose kubelet does not report the full release name.
   const name = nameOf(plan, id)
   const kubeletVersion = state.distribution.nodes.find((node) => node.name === name)?.version ?? ''
-  return k3sVersion(kubeletVersion) === null ? null : kubeletVersion
+  return parseK3sVersion(kubeletVersion) === null ? null : kubeletVersion
 }
 
 const liveServers = ({ state, now }: StateAt, plan: Plan): NodeId[] =>
@@ -107,5 +107,7 @@ export function mixedVersionProblems(view: StateAt, plan: Plan): HostProblem[] {
 function isUpgrading({ state, now }: StateAt, plan: Plan): boolean {
   if (settingsUnderWay(plan) !== null || plan.act?.kind === 'run') return true
   if (plan.os === null || plan.os.state === 'aborted') return false
-  return osLeft(plan, plan.os).some((id) => isAlive(state, id, now) && !isSlotless(state, id))
+  return osRolloutRemainingNodes(plan, plan.os).some(
+    (id) => isAlive(state, id, now) && !isSlotless(state, id),
+  )
 }

@@ -9,7 +9,7 @@
  * half of the machines must have responded since the machine became a suspect.
  */
 import { type Millis, millis, type NodeId } from '../base/ids.ts'
-import { after, type Deadline, log, type Step, send, sendAll } from '../base/step.ts'
+import { type Deadline, deadlineAfter, log, type Step, send, sendAll } from '../base/step.ts'
 import {
   FAILOVER_END_AFTER_MS,
   FAILOVER_FORGET_AFTER_MS,
@@ -32,11 +32,11 @@ import { voteOutcome } from '../plan/joint-config.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { ObservedMeshState } from '../plan/specs.ts'
 import type { MessageOf } from '../protocol.ts'
-import { isReady } from '../rollouts/node-reports.ts'
+import { isNodeReady } from '../rollouts/node-reports.ts'
 import type { NodeState } from '../state.ts'
 import type { FailoverState } from './state.ts'
 
-export const startFailover = (): FailoverState => ({
+export const initialFailoverState = (): FailoverState => ({
   formerLeader: null,
   directUntil: new Map(),
   suspects: new Map(),
@@ -102,7 +102,7 @@ function updateSuspects(step: Step, plan: Plan): boolean {
   const failover = state.failover
   const previousSuspects = new Map(failover.suspects)
   failover.suspects.clear()
-  failover.checkAt = after(step, IDLE_MEMBER_HEARTBEAT_INTERVAL_MS)
+  failover.checkAt = deadlineAfter(step, IDLE_MEMBER_HEARTBEAT_INTERVAL_MS)
 
   for (const { id } of plan.members) {
     if (id === state.id || (downtimeMs(state, id, now) ?? 0) >= FAILOVER_END_AFTER_MS) continue
@@ -144,7 +144,7 @@ function suspectAt(state: NodeState, id: NodeId, now: Millis): number {
 }
 
 /** Records when each peer lost its direct WireGuard connection. Call this before `state.mesh` is updated. */
-export function noteDirectPaths({ state, now }: Step, observedMesh: ObservedMeshState): void {
+export function recordLostDirectPaths({ state, now }: Step, observedMesh: ObservedMeshState): void {
   const { directUntil } = state.failover
   const paths = new Map(observedMesh.peers.map(({ id, path }) => [id, path]))
   for (const { id, path } of state.mesh.peers) {
@@ -235,7 +235,7 @@ function emitFailoverSpec(step: Step, lost: readonly Member[]): void {
         hostName: hasUniqueHostName(id) ? hostNameOf(id) : null,
       })),
       servers: apiServers(step).map(({ address }) => address),
-      until: after(step, KUBELET_PROBE_INTERVAL_MS),
+      until: deadlineAfter(step, KUBELET_PROBE_INTERVAL_MS),
     },
   })
 }
@@ -247,7 +247,7 @@ function apiServers(step: Step): Member[] {
   if (plan === null) return []
 
   const readyFirst = (a: Member, b: Member): number =>
-    Number(isReady(step, plan, b.id)) - Number(isReady(step, plan, a.id))
+    Number(isNodeReady(step, plan, b.id)) - Number(isNodeReady(step, plan, a.id))
 
   const localFirst = (a: Member, b: Member): number => Number(b.id === state.id) - Number(a.id === state.id)
   return plan.members

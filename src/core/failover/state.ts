@@ -26,7 +26,7 @@ export interface FailoverState {
 }
 
 /** The kubelet probe that the host layer is currently running. */
-export interface Probing {
+export interface RunningProbe {
   readonly at: Millis
   readonly leader: NodeId
   readonly request: MessageOf<'probe'>

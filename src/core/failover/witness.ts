@@ -34,7 +34,7 @@ export function handleProbe(step: Step, from: NodeId, request: MessageOf<'probe'
   })
 }
 
-export function takeProbed(step: Step, { at, unanswered }: Extract<Event, { kind: 'probed' }>): void {
+export function handleProbeResult(step: Step, { at, unanswered }: Extract<Event, { kind: 'probed' }>): void {
   const { state, now } = step
   const { probing } = state
   if (probing?.at !== at) return

@@ -1,11 +1,11 @@
 /** Chooses the servers from whose data `muster recover` can rebuild the datastore. */
 import { compareText, type NodeId } from '../base/ids.ts'
-import { type CommittedPlan, madeIn, type Plan } from '../plan/plan.ts'
+import { type CommittedPlan, datastoreCreationEpoch, type Plan } from '../plan/plan.ts'
 import { hasDatastore } from './generation.ts'
 import type { ScanAnswer } from './state.ts'
 
 /** Returns the surviving servers that have usable datastore files, with the most recent data first. */
-export function sourcesOf(
+export function datastoreSourcesOf(
   plan: Plan,
   survivors: readonly NodeId[],
   answers: ReadonlyMap<NodeId, ScanAnswer>,
@@ -14,7 +14,7 @@ export function sourcesOf(
   const { distribution, k3s } = plan.settings
   if (distribution === 'none' || k3s?.external === true) return []
 
-  const creationEpoch = madeIn(plan)
+  const creationEpoch = datastoreCreationEpoch(plan)
   const candidates = survivors.flatMap((id) => {
     const answer = answers.get(id)
     return answer?.datastore == null || answer.datastore.epoch < creationEpoch || !hasDatastore(plan, id)

@@ -11,26 +11,40 @@
 
 import { setBounded } from '../base/bounded-map.ts'
 import { type NodeId, term } from '../base/ids.ts'
-import { after, type Deadline, log, persist, refuse, type Step, send } from '../base/step.ts'
+import {
+  type Deadline,
+  deadlineAfter,
+  log,
+  logRejectedMessage,
+  persist,
+  type Step,
+  send,
+} from '../base/step.ts'
 import { GENERATION_CONFLICT_TTL_MS, GENERATION_RETRY_INTERVAL_MS } from '../base/timing.ts'
 import { beginReplication } from '../consensus/election.ts'
 import { blockIfRemoved } from '../consensus/removed.ts'
 import { becomeIdle, becomeLeaderless } from '../consensus/roles.ts'
 import { beginStaleDiskCheck } from '../consensus/stale-disk-check.ts'
 import { committedOf, generationOf, isChainFull, isMember } from '../consensus/voters.ts'
-import { announce, renewRecord } from '../gossip/gossip.ts'
+import { announceState, renewRecord } from '../gossip/gossip.ts'
 import type { GenerationRoot } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { Blocked, NodeState } from '../state.ts'
-import { startOfGeneration } from './fresh-state.ts'
-import { type ClusterGeneration, follows, proofOf, rootOf, withConfirmations } from './generation.ts'
+import { initialStateOfGeneration } from './fresh-state.ts'
+import {
+  type ClusterGeneration,
+  generationProofOf,
+  generationRootOf,
+  verifyNextGeneration,
+  withConfirmations,
+} from './generation.ts'
 import type { NextGeneration } from './state.ts'
 
 /** The maximum number of disaster recoveries (`muster recover`) announced by peers that a node remembers. */
 const ANNOUNCED_GENERATIONS_MAX = 8
 
 /** Returns the block that applies while this server has confirmed a recovery that other survivors have not. */
-export function leavingBlock(state: NodeState): Blocked | null {
+export function pendingRecoveryBlock(state: NodeState): Blocked | null {
   const { consent } = state.durable
   if (consent === null) return null
 
@@ -53,22 +67,22 @@ export function handleGenerationShare(
   const { root } = state
   if (root === null || generation.start.base.plan.era !== root.id) return
 
-  const newRoot = follows(crypto, root, generation)
-  const proof = newRoot === null ? null : proofOf(crypto, newRoot.id, generation)
+  const newRoot = verifyNextGeneration(crypto, root, generation)
+  const proof = newRoot === null ? null : generationProofOf(crypto, newRoot.id, generation)
   if (newRoot === null || proof === null) {
-    refuse(step, from, 'era', 'nothing proves it')
+    logRejectedMessage(step, from, 'era', 'nothing proves it')
     return
   }
 
   const { consent } = state.durable
   const announced = state.generations.announced.get(newRoot.id)
-  const isConsented = consent !== null && rootOf(crypto, consent.start)?.id === newRoot.id
+  const isConsented = consent !== null && generationRootOf(crypto, consent.start)?.id === newRoot.id
   const localCopy = isConsented ? consent : (announced?.generation ?? generation)
   const merged = withConfirmations(crypto, newRoot.id, localCopy, generation)
   const nextGeneration: NextGeneration = {
     id: newRoot.id,
     generation: merged,
-    proof: proofOf(crypto, newRoot.id, merged) ?? proof,
+    proof: generationProofOf(crypto, newRoot.id, merged) ?? proof,
   }
 
   if (nextGeneration.proof !== 'proposed' && (isConsented || entersUnattended(state, nextGeneration))) {
@@ -114,7 +128,7 @@ export const BLOCKS_CLEARED_BY_RECOVERY: ReadonlySet<string> = new Set([
  * Records the operator's confirmation of `muster recover`, and stops voting in the old cluster generation. The
  * confirmation is written to disk before any peer is told.
  */
-export function giveConsent(step: Step, generation: ClusterGeneration): void {
+export function confirmRecovery(step: Step, generation: ClusterGeneration): void {
   saveConsent(step, generation)
   const { state } = step
   becomeIdle(step, 'leaves the era')
@@ -129,7 +143,7 @@ function saveConsent(step: Step, generation: ClusterGeneration): void {
   // Stop voting until `muster recover` completes. If the node is already stopped for an unrelated reason, such as a
   // disk from another machine, keep reporting that reason.
   if (state.blocked === null || BLOCKS_CLEARED_BY_RECOVERY.has(state.blocked.code)) {
-    state.blocked = leavingBlock(state)
+    state.blocked = pendingRecoveryBlock(state)
   }
 }
 
@@ -155,7 +169,7 @@ export function enterGeneration(step: Step, generation: ClusterGeneration, newRo
     voting: { term: term(Math.max(voting.term, newRoot.first.term) + 1), vote: null, accepted: null },
   })
 
-  Object.assign(state, startOfGeneration(now, newRoot))
+  Object.assign(state, initialStateOfGeneration(now, newRoot))
   // A concurrent `muster recover` must not use answers from the previous generation. They show the other survivors as
   // unable to vote, so the command would propose a second recovery.
   state.recover.answers.clear()
@@ -180,7 +194,7 @@ export function enterGeneration(step: Step, generation: ClusterGeneration, newRo
   beginReplication(step, newRoot.first.plan.voters[0] === state.id)
 
   renewRecord(step)
-  announce(step)
+  announceState(step)
   const peers = [...state.links.keys()]
   for (const peer of peers) send(step, peer, { kind: 'era.share', era: generation })
 }
@@ -195,7 +209,7 @@ export function tickGenerations(step: Step): void {
   }
 
   if (consent === null || now < state.generations.resendConsentAt) return
-  state.generations.resendConsentAt = after(step, GENERATION_RETRY_INTERVAL_MS)
+  state.generations.resendConsentAt = deadlineAfter(step, GENERATION_RETRY_INTERVAL_MS)
   for (const id of consent.start.survivors) {
     if (state.links.has(id)) send(step, id, { kind: 'era.share', era: consent })
   }

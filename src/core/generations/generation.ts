@@ -17,20 +17,20 @@ import type { Crypto, Statement } from '../base/crypto.ts'
 import { compareText, type Digest, digest, type NodeId, term } from '../base/ids.ts'
 import { countSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
 import { settingsAfterCancelledRestore, withoutBackup } from '../plan/backup.ts'
-import { abortedWith } from '../plan/changes/datastore.ts'
+import { withAbortedJoin } from '../plan/changes/datastore.ts'
 import { removeMember } from '../plan/changes/membership.ts'
-import { haltedWithoutLock } from '../plan/changes/rollout.ts'
+import { haltRolloutOfBrokenLock } from '../plan/changes/rollout.ts'
 import { addressCapacity } from '../plan/mesh-addresses.ts'
 import { withoutRestore } from '../plan/os.ts'
 import {
   type CommittedPlan,
   committedPlanSchema,
+  datastoreCreationEpoch,
+  datastoreExists,
   type GenerationRoot,
   HISTORY_MAX,
   isLeaving,
   isServer,
-  isThereDatastore,
-  madeIn,
   type Plan,
   type PlanSignature,
   planHashOf,
@@ -97,7 +97,7 @@ export const hasDatastore = ({ datastore }: Plan, id: NodeId): boolean =>
 export const maySurvive = (plan: Plan, id: NodeId): boolean => isServer(plan, id) && !isLeaving(plan, id)
 
 /** Computes a new cluster generation's ID and first state. Returns null if `start` contradicts the previous state. */
-export function rootOf(crypto: Crypto, start: GenerationStart): GenerationRoot | null {
+export function generationRootOf(crypto: Crypto, start: GenerationStart): GenerationRoot | null {
   const plan = firstPlanOf(start)
   if (plan === null) return null
 
@@ -163,7 +163,7 @@ function withoutLock(plan: Plan, survivors: readonly NodeId[], { remains }: Plan
   if (lock?.kind === 'initialise' && remains === null && survivors.includes(lock.node)) return plan
 
   const reason = 'a new era began meanwhile'
-  const unlockedPlan = { ...plan, ...haltedWithoutLock(plan, reason), act: null }
+  const unlockedPlan = { ...plan, ...haltRolloutOfBrokenLock(plan, reason), act: null }
   const os = withoutRestore(unlockedPlan.os, reason)
   return { ...unlockedPlan, os: os && { ...os, restore: null } }
 }
@@ -181,10 +181,10 @@ function recoveredDatastore(
   const [firstSource] = sources
   if (firstSource === undefined) {
     const { act: lock } = plan
-    if (!isThereDatastore(plan)) return keptDatastore
+    if (!datastoreExists(plan)) return keptDatastore
     if (!keepsDatastore(plan, survivors)) return null
     const isJoinerLost = lock?.kind === 'join' && !survivors.includes(lock.node)
-    return isJoinerLost ? { ...keptDatastore, aborted: abortedWith(plan, lock.node) } : keptDatastore
+    return isJoinerLost ? { ...keptDatastore, aborted: withAbortedJoin(plan, lock.node) } : keptDatastore
   }
 
   const areSourcesValid =
@@ -197,7 +197,7 @@ function recoveredDatastore(
     ...withoutBackup(datastore),
     epoch: datastore.epoch + 1,
     initialiser: firstSource,
-    made: madeIn(plan),
+    made: datastoreCreationEpoch(plan),
     clusterId: null,
     members: [],
     aborted: onlySurvivors(datastore.aborted),
@@ -213,7 +213,7 @@ function recoveredDatastore(
  */
 export type GenerationProof = 'operator' | 'confirmed' | 'proposed'
 
-export function proofOf(
+export function generationProofOf(
   crypto: Crypto,
   id: Digest,
   { start, operator, confirmations }: ClusterGeneration,
@@ -244,12 +244,12 @@ function confirmedBy(
 }
 
 /** Returns the root of a generation if it starts from a committed plan of the previous generation, or else null. */
-export function follows(
+export function verifyNextGeneration(
   crypto: Crypto,
   previousRoot: GenerationRoot,
   { start }: ClusterGeneration,
 ): GenerationRoot | null {
-  return verifyCommittedPlan(crypto, previousRoot, start.base) ? rootOf(crypto, start) : null
+  return verifyCommittedPlan(crypto, previousRoot, start.base) ? generationRootOf(crypto, start) : null
 }
 
 /** Merges two copies of a generation, keeping one valid confirmation per survivor. */

@@ -5,17 +5,17 @@
 
 import type { Crypto } from '../base/crypto.ts'
 import type { Digest, Millis, NodeId } from '../base/ids.ts'
-import { after, type Step, send } from '../base/step.ts'
+import { deadlineAfter, type Step, send } from '../base/step.ts'
 import { GENERATION_RETRY_INTERVAL_MS } from '../base/timing.ts'
 import { generationOf, isCurrentOrEarlierGeneration } from '../consensus/voters.ts'
 import { genesisIdOf } from '../plan/genesis.ts'
 import { type GenerationRoot, genesisRoot } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { Durable } from '../state.ts'
-import { rootOf } from './generation.ts'
+import { generationRootOf } from './generation.ts'
 import type { GenerationsState } from './state.ts'
 
-export const startGenerations = (now: Millis): GenerationsState => ({
+export const initialGenerationsState = (now: Millis): GenerationsState => ({
   announced: new Map(),
   divergedPeers: new Map(),
   nextContactAt: new Map(),
@@ -26,7 +26,7 @@ export function rootOnDisk(crypto: Crypto, { genesis, eras: generations }: Durab
   if (genesis === null) return null
 
   let root: GenerationRoot = genesisRoot(crypto, genesis.genesis, genesisIdOf(crypto, genesis.genesis))
-  for (const { start } of generations) root = rootOf(crypto, start) ?? root
+  for (const { start } of generations) root = generationRootOf(crypto, start) ?? root
   return root
 }
 
@@ -34,7 +34,7 @@ export function rootOnDisk(crypto: Crypto, { genesis, eras: generations }: Durab
  * Handles a peer's cluster generation ID, which changes with each `muster recover`. Sends the newer generations if the
  * peer is behind, and otherwise requests them from the peer.
  */
-export function seeGeneration(step: Step, from: NodeId, peerGenerationId: Digest): void {
+export function handlePeerGeneration(step: Step, from: NodeId, peerGenerationId: Digest): void {
   const { state, now } = step
   const localId = generationOf(state)
   if (localId === null) return
@@ -49,7 +49,7 @@ export function seeGeneration(step: Step, from: NodeId, peerGenerationId: Digest
   divergedPeers.set(from, { era: peerGenerationId, since: divergedPeers.get(from)?.since ?? now, at: now })
   if (now < (nextContactAt.get(from) ?? now) || state.generations.announced.has(peerGenerationId)) return
 
-  nextContactAt.set(from, after(step, GENERATION_RETRY_INTERVAL_MS))
+  nextContactAt.set(from, deadlineAfter(step, GENERATION_RETRY_INTERVAL_MS))
   if (isBehind) shareGenerationsAfter(step, from, peerGenerationId)
   else send(step, from, { kind: 'era.pull', era: localId })
 }

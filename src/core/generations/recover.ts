@@ -8,19 +8,19 @@ import { compareText, type Digest, type NodeId } from '../base/ids.ts'
 import type { Explanation } from '../base/problem.ts'
 import { redactedAuthor } from '../base/redact.ts'
 import { isKubernetes } from '../base/settings.ts'
-import { after, type Deadline, log, type Step, send, wallNow } from '../base/step.ts'
+import { type Deadline, deadlineAfter, log, type Step, send, wallNow } from '../base/step.ts'
 import { RECOVERY_SCAN_TIMEOUT_MS } from '../base/timing.ts'
 import { otherTokenProblem, startOverHint } from '../bootstrap/starting-over.ts'
 import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { committedOf, generationOf, isAfter, isChainFull, jointConfigOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
-import { type CommandAnswer, no, yes } from '../plan/commands.ts'
+import { acceptedAnswer, type CommandAnswer, refusedAnswer } from '../plan/commands.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
 import {
   type CommittedPlan,
+  datastoreExists,
   type GenerationRoot,
   isDatastoreInternal,
-  isThereDatastore,
   memberOf,
   nameOf,
   type Plan,
@@ -28,23 +28,27 @@ import {
 import { isMajority } from '../plan/quorum.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-import { sourcesOf } from './datastore-sources.ts'
-import { BLOCKS_CLEARED_BY_RECOVERY, enterGeneration, giveConsent } from './enter-generation.ts'
+import { datastoreSourcesOf } from './datastore-sources.ts'
+import { BLOCKS_CLEARED_BY_RECOVERY, confirmRecovery, enterGeneration } from './enter-generation.ts'
 import {
   type ClusterGeneration,
   GENERATIONS_MAX,
   type GenerationStart,
+  generationProofOf,
+  generationRootOf,
   generationStatement,
   keepsDatastore,
   maySurvive,
-  proofOf,
-  rootOf,
   withConfirmations,
 } from './generation.ts'
 import type { GenerationProposal, RecoveryScan, ScannedNode } from './recovery-scan.ts'
-import type { Draft, NextGeneration, RecoverState, ScanAnswer, ScanRequest } from './state.ts'
+import type { NextGeneration, RecoverState, RecoveryDraft, ScanAnswer, ScanRequest } from './state.ts'
 
-export const startRecover = (): RecoverState => ({ pendingScans: [], answers: new Map(), drafts: new Map() })
+export const initialRecoverState = (): RecoverState => ({
+  pendingScans: [],
+  answers: new Map(),
+  drafts: new Map(),
+})
 
 /** How many recovery proposals are kept. An operator may do several dry runs before confirming one. */
 const RECOVERY_DRAFTS_MAX = 8
@@ -66,7 +70,7 @@ export function startRecoveryScan(
     request,
     from,
     by,
-    until: after(step, generationId === null ? 0 : RECOVERY_SCAN_TIMEOUT_MS),
+    until: deadlineAfter(step, generationId === null ? 0 : RECOVERY_SCAN_TIMEOUT_MS),
   })
 
   if (generationId !== null) {
@@ -253,7 +257,7 @@ function proposeRecovery(
     at: wallNow(step),
   }
 
-  const root = rootOf(crypto, start)
+  const root = generationRootOf(crypto, start)
   if (root === null) {
     return {
       message: 'cannot recover: muster cannot build a valid cluster state without the lost servers',
@@ -278,7 +282,7 @@ function chooseSources(
 ): NodeId[] | Explanation {
   const { plan } = committed
   const isHealthy = datastoreSurvives(plan, survivors, replies)
-  const sources = isHealthy ? [] : sourcesOf(plan, survivors, replies, committed)
+  const sources = isHealthy ? [] : datastoreSourcesOf(plan, survivors, replies, committed)
   const chosenSource =
     from === null ? undefined : sources.find((id) => nameOf(plan, id) === from || id.startsWith(from))
 
@@ -296,7 +300,7 @@ function chooseSources(
       hint: `set --from to a server that has the data: ${names}`,
     }
   }
-  if (isThereDatastore(plan) && !isHealthy && sources.length === 0) {
+  if (datastoreExists(plan) && !isHealthy && sources.length === 0) {
     return {
       message: 'no server that answers has datastore data on its disk',
       hint: 'bring back a server that has the data, or restore its disk. If neither is possible, run `muster reset` on all machines to start a new cluster',
@@ -455,7 +459,7 @@ function proposalOf(
   if (firstSource !== undefined && isKubernetes(plan.settings.distribution)) {
     consequences.push('all pods restart')
   }
-  if (firstSource === undefined && plan.settings.distribution !== 'none' && !isThereDatastore(plan)) {
+  if (firstSource === undefined && plan.settings.distribution !== 'none' && !datastoreExists(plan)) {
     consequences.push('no datastore is known: if only the lost servers have one, it is lost')
   }
   if (otherSources.length > 0) {
@@ -483,7 +487,7 @@ function proposalOf(
 
 // --- handling the operator's confirmation of `muster recover` --------------------------------------------
 
-export function takeRecover(step: Step, event: Extract<Event, { kind: 'recover' }>): void {
+export function handleRecoverConfirmation(step: Step, event: Extract<Event, { kind: 'recover' }>): void {
   step.effects.push({ kind: 'answer', request: event.request, ...applyRecovery(step, event) })
 }
 
@@ -501,11 +505,11 @@ function applyRecovery(
     blocked === null ||
     BLOCKS_CLEARED_BY_RECOVERY.has(blocked.code) ||
     (isBegun && blocked.code === 'node.removed')
-  if (!mayRecover) return no(blocked.message, blocked.hint)
+  if (!mayRecover) return refusedAnswer(blocked.message, blocked.hint)
 
   const target = draft ?? draftFromPeer(step, nextGeneration)
   if (target === null || target.generation.start.base.plan.era !== generationOf(state)) {
-    return no(
+    return refusedAnswer(
       'this node does not know the recovery proposal that you confirmed',
       'run `muster recover --dry-run` again to get a current proposal, then confirm it with `muster recover`',
     )
@@ -513,14 +517,14 @@ function applyRecovery(
 
   const localIndex = committedOf(state)?.index ?? 0
   if (localIndex > target.generation.start.base.index && !isBegun) {
-    return no(
+    return refusedAnswer(
       `the recovery proposal is outdated, because the cluster state has changed (it is now at revision ${localIndex})`,
       'run `muster recover --dry-run` again to get a current proposal',
     )
   }
 
   if (target.requiresNoLeader && state.replication.leader !== null && nextGeneration?.proof !== 'operator') {
-    return no(
+    return refusedAnswer(
       'the servers have elected a leader in the meantime: there is nothing to recover',
       'run `muster status` to check the cluster’s health',
     )
@@ -530,9 +534,9 @@ function applyRecovery(
     ...target.generation,
     operator: operator ?? target.generation.operator,
   }
-  const proof = proofOf(crypto, id, proposed)
+  const proof = generationProofOf(crypto, id, proposed)
   if (operator !== null && proof !== 'operator') {
-    return no(
+    return refusedAnswer(
       'no operator of this cluster signed this recovery',
       'sign the command with a key listed in the cluster’s `operators`',
     )
@@ -545,20 +549,21 @@ function applyRecovery(
     ...proposed,
     confirmations: [localConfirmation],
   })
-  if (proofOf(crypto, id, confirmed) === 'confirmed') return beginGeneration(step, confirmed, target.root)
+  if (generationProofOf(crypto, id, confirmed) === 'confirmed')
+    return beginGeneration(step, confirmed, target.root)
 
-  giveConsent(step, confirmed)
+  confirmRecovery(step, confirmed)
   const names = survivors
     .filter((node) => !confirmed.confirmations.some((confirmation) => confirmation.node === node))
     .map((node) => nameOf(proposed.start.base.plan, node))
-  return yes(
+  return acceptedAnswer(
     `this server has confirmed the recovery, and waits for ${names.join(', ')} to confirm it too`,
     `run \`muster recover\` on ${names.join(' and on ')}`,
   )
 }
 
-function draftFromPeer({ crypto }: Step, nextGeneration: NextGeneration | undefined): Draft | null {
-  const root = nextGeneration === undefined ? null : rootOf(crypto, nextGeneration.generation.start)
+function draftFromPeer({ crypto }: Step, nextGeneration: NextGeneration | undefined): RecoveryDraft | null {
+  const root = nextGeneration === undefined ? null : generationRootOf(crypto, nextGeneration.generation.start)
   return nextGeneration === undefined || root === null
     ? null
     : {
@@ -579,7 +584,7 @@ function beginGeneration(step: Step, generation: ClusterGeneration, root: Genera
   const message = isStillMember
     ? `the cluster is recovered: cluster generation ${root.id.slice(0, 12)} has begun with plan ${root.first.index}`
     : `the cluster was recovered as generation ${root.id.slice(0, 12)}, but this node is not a member of it`
-  return yes(
+  return acceptedAnswer(
     message,
     isStillMember ? 'see `muster status`' : 'run `muster reset` here to let this machine join as a new node',
   )

@@ -33,7 +33,7 @@ export interface ScanRequest {
 }
 
 /** A recovery that this node has proposed, and that waits for the operator's confirmation. */
-export interface Draft {
+export interface RecoveryDraft {
   readonly generation: ClusterGeneration
   readonly root: GenerationRoot
   /** True if this disaster recovery is needed because muster has no leader. It is cancelled if a leader is elected. */
@@ -43,5 +43,5 @@ export interface Draft {
 export interface RecoverState {
   pendingScans: ScanRequest[]
   readonly answers: Map<NodeId, ScanAnswer>
-  readonly drafts: Map<Digest, Draft>
+  readonly drafts: Map<Digest, RecoveryDraft>
 }

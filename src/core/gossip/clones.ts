@@ -13,7 +13,7 @@ import { nameOf } from '../plan/plan.ts'
 import type { Blocked, NodeState } from '../state.ts'
 import type { CloneState } from './state.ts'
 
-export const startClones = (): CloneState => ({
+export const initialCloneState = (): CloneState => ({
   provenAt: null,
   suspectedClones: new Map(),
   formerAddresses: null,
@@ -30,7 +30,10 @@ const SUSPECTED_CLONES_MAX = 64
  * Whether a starting server is still checking if a machine with the same node key runs at its previous addresses.
  * Without this check, a server booted from a copied disk would start a duplicate of the original's etcd member.
  */
-export function seeksClone({ clones: { formerAddresses }, addresses }: NodeState, now: Millis): boolean {
+export function isSearchingForClone(
+  { clones: { formerAddresses }, addresses }: NodeState,
+  now: Millis,
+): boolean {
   if (formerAddresses === null || now >= searchEndsAt(formerAddresses)) return false
   return formerAddresses.addresses.some((address) => !addresses.includes(address))
 }
@@ -44,7 +47,7 @@ export function cloneDeadlines({ clones: { formerAddresses } }: NodeState, now: 
 }
 
 /** Stops this node from taking part in the cluster, after a handshake proved that another machine has the same key. */
-export function cloneFound(step: Step, address: string): void {
+export function handleCloneFound(step: Step, address: string): void {
   const { state } = step
   state.clones.provenAt = step.now
   if (state.blocked !== null) return
@@ -69,7 +72,11 @@ export const isCloneGone = ({ blocked, clones }: NodeState, now: Millis): boolea
   blocked?.code === 'node.cloned' && clones.provenAt !== null && now - clones.provenAt >= CLONE_GONE_AFTER_MS
 
 /** Counts gossip updates from a peer's superseded daemon process. Repeated updates mean that the peer was cloned. */
-export function watchOtherRun(step: Step, { record }: SignedRecord, newerRecord: SignedRecord): void {
+export function recordSupersededSession(
+  step: Step,
+  { record }: SignedRecord,
+  newerRecord: SignedRecord,
+): void {
   const { state, now } = step
   const { suspectedClones } = state.clones
   const previous = suspectedClones.get(record.id)

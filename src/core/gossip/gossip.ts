@@ -4,7 +4,17 @@ import { setBounded } from '../base/bounded-map.ts'
 import { sameItems, sortedBy } from '../base/codec.ts'
 import { compareText, type Millis, millis, type NodeId, term } from '../base/ids.ts'
 import { type NodeRecord, type SignedRecord, signRecord, verifyRecord } from '../base/record.ts'
-import { after, type Deadline, jitter, log, persist, refuse, type Step, send, sendAll } from '../base/step.ts'
+import {
+  type Deadline,
+  deadlineAfter,
+  jitter,
+  log,
+  logRejectedMessage,
+  persist,
+  type Step,
+  send,
+  sendAll,
+} from '../base/step.ts'
 import {
   BOOTSTRAP_GOSSIP_INTERVAL_MS,
   FORMED_GOSSIP_INTERVAL_MS,
@@ -25,16 +35,16 @@ import {
   RESTARTED_PEERS_CHECKED_MAX,
   TIMER_SLACK_MS,
 } from '../base/timing.ts'
-import { rankOf } from '../plan/genesis.ts'
+import { nodeRank } from '../plan/genesis.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { advertisedLevel, isFarBehind } from './advertised-level.ts'
-import { clonedBlock, watchOtherRun } from './clones.ts'
+import { clonedBlock, recordSupersededSession } from './clones.ts'
 import { addToBucket, bucketDigest, bucketOf, inventoryOf, recordsDigest, seqsIn } from './record-store.ts'
 import type { GossipState, KnownRecord } from './state.ts'
 
-export const startGossip = (now: Millis, seq: number): GossipState => ({
+export const initialGossipState = (now: Millis, seq: number): GossipState => ({
   records: new Map(),
   seq,
   renewAt: now,
@@ -55,21 +65,21 @@ export const recordOf = (state: NodeState, id: NodeId): NodeRecord | undefined =
 /** Returns the gossip records of the nodes that are present, sorted by node ID. */
 export const presentRecords = (state: NodeState, now: Millis): NodeRecord[] =>
   sortedBy(state.gossip.records.values(), ({ signed }) => signed.record.id)
-    .filter((knownRecord) => isPresent(state, knownRecord, now))
+    .filter((knownRecord) => isNodePresent(state, knownRecord, now))
     .map(({ signed }) => signed.record)
 
 /** A connected peer counts even if its record is stale, because members of a large cluster rarely renew records. */
-export const isPresent = (state: NodeState, knownRecord: KnownRecord, now: Millis): boolean =>
-  isFresh(state, knownRecord, now) || state.links.has(knownRecord.signed.record.id)
+export const isNodePresent = (state: NodeState, knownRecord: KnownRecord, now: Millis): boolean =>
+  isRecordFresh(state, knownRecord, now) || state.links.has(knownRecord.signed.record.id)
 
-export const isFresh = (state: NodeState, { signed, advancedAt }: KnownRecord, now: Millis): boolean =>
+export const isRecordFresh = (state: NodeState, { signed, advancedAt }: KnownRecord, now: Millis): boolean =>
   signed.record.id === state.id || now - advancedAt < RECORD_TTL_MS
 
 const localLevel = ({ state, now }: Step): number =>
   advertisedLevel(state.id, state.durable.certified?.plan, () =>
     [...state.gossip.records.values()].map((knownRecord) => ({
       record: knownRecord.signed.record,
-      isPresent: isPresent(state, knownRecord, now),
+      isPresent: isNodePresent(state, knownRecord, now),
     })),
   )
 
@@ -90,7 +100,7 @@ export function renewRecord(step: Step): void {
     genesis: state.genesisId,
     pin: state.settings.pin,
     datastore: state.distribution.dataPresent,
-    founding: mayPromise(state),
+    founding: mayTakePartInBootstrap(state),
     claim: state.claim,
     addresses: [...state.addresses],
     endpoints: [...state.endpoints],
@@ -99,7 +109,7 @@ export function renewRecord(step: Step): void {
   })
 
   storeRecord(step, signed)
-  gossip.renewAt = after(step, renewalIntervalMs(step))
+  gossip.renewAt = deadlineAfter(step, renewalIntervalMs(step))
   sendAll(step, samplePeers(state, PUSH_PEERS_MAX), { kind: 'records', records: [signed] })
 }
 
@@ -119,19 +129,19 @@ function renewalIntervalMs(step: Step): number {
   }
 
   return isAnyNodeSearching
-    ? workShare(state, GOSSIP_SAMPLING_MIN_NODES) * RECORD_RENEW_INTERVAL_MS
-    : workShare(state, LARGE_CLUSTER_MIN_MEMBERS) * FORMED_RECORD_RENEW_INTERVAL_MS
+    ? gossipSlowdownFactor(state, GOSSIP_SAMPLING_MIN_NODES) * RECORD_RENEW_INTERVAL_MS
+    : gossipSlowdownFactor(state, LARGE_CLUSTER_MIN_MEMBERS) * FORMED_RECORD_RENEW_INTERVAL_MS
 }
 
 /**
  * Returns the factor by which gossip is slowed down in a large cluster: the cluster size divided by `members`, rounded
  * up.
  */
-export const workShare = ({ durable }: NodeState, members: number): number =>
+export const gossipSlowdownFactor = ({ durable }: NodeState, members: number): number =>
   Math.max(1, Math.ceil((durable.certified?.plan.members.length ?? 0) / members))
 
 /** Whether this node can take part in bootstrap, judging only by its local state. */
-export function mayPromise(state: NodeState): boolean {
+export function mayTakePartInBootstrap(state: NodeState): boolean {
   return (
     state.blocked === null &&
     state.founding.problems.length === 0 &&
@@ -237,12 +247,13 @@ export function handleRecords(step: Step, from: NodeId, message: MessageOf<'reco
       const newerRecord = gossip.records.get(record.id)?.signed
       const isOlderSession =
         record.session !== storedRecord.session && record.id === from && newerRecord !== undefined
-      if (isOlderSession && verifyRecord(step.crypto, signed)) watchOtherRun(step, signed, newerRecord)
+      if (isOlderSession && verifyRecord(step.crypto, signed))
+        recordSupersededSession(step, signed, newerRecord)
       continue
     }
 
     if (record.network !== state.settings.networkId || !verifyRecord(step.crypto, signed)) {
-      refuse(step, from, 'record', 'not signed by the node that it names')
+      logRejectedMessage(step, from, 'record', 'not signed by the node that it names')
       continue
     }
     if (record.id === state.id) {
@@ -303,16 +314,16 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
   }
 
   // Announce this cluster promptly to a new or returning machine, before that machine forms a cluster of its own.
-  const isNewOrReturning = previous === undefined || !isFresh(step.state, previous, step.now)
+  const isNewOrReturning = previous === undefined || !isRecordFresh(step.state, previous, step.now)
   if (isNewOrReturning && step.state.genesisId !== null && signed.record.genesis === null) {
-    const slowdown = workShare(step.state, GOSSIP_SAMPLING_MIN_NODES)
+    const slowdown = gossipSlowdownFactor(step.state, GOSSIP_SAMPLING_MIN_NODES)
     const skipsRenewal =
       (gossip.buckets !== null || slowdown > 1) &&
       (wasRenewedRecently(step) || jitter(step.state, slowdown) > 0)
     if (!skipsRenewal) gossip.renewAt = step.now
   }
 
-  const rank = previous?.rank ?? rankOf(step.crypto, settings.networkId, id)
+  const rank = previous?.rank ?? nodeRank(step.crypto, settings.networkId, id)
   gossip.records.set(id, { signed, advancedAt: step.now, rank })
   gossip.digest = null
   gossip.changes += 1
@@ -415,7 +426,7 @@ export function gossipDeadlines({ gossip, genesisId }: NodeState): Deadline[] {
 }
 
 /** Sends a digest of this node's state to some peers, so that they fetch what they are missing. */
-export function announce(step: Step, fanout: number = PUSH_PEERS_MAX): void {
+export function announceState(step: Step, fanout: number = PUSH_PEERS_MAX): void {
   for (const peer of samplePeers(step.state, fanout)) sendDigest(step, peer, false)
 }
 

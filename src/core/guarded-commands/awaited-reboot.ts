@@ -14,7 +14,7 @@ const NO_REBOOT_CODE = 'act.no-reboot'
 /** How long to wait before warning that a machine has not rebooted. A script may delay the reboot by seconds. */
 export const REBOOT_GRACE_MS = 20_000
 
-export function awaitedReboot(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
+export function missingRebootProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const { exitBeforeReboot: ended } = state.guardedCommand
   if (ended === null || ended.attempt !== localLock(state)?.attempt) return []
   if (state.guardedCommand.endedLockId === ended.attempt || now - ended.at < REBOOT_GRACE_MS) return []
@@ -34,7 +34,7 @@ export const rebootHint = (name: string, lockId: number): string =>
   `reboot ${name}; if it needs no reboot, run \`muster lock break ${lockId}\``
 
 export function awaitsReboot(state: NodeState, plan: Plan, id: NodeId, now: Millis): boolean {
-  if (id === state.id) return awaitedReboot(state, plan, now).length > 0
+  if (id === state.id) return missingRebootProblems(state, plan, now).length > 0
 
   const report = state.sharedProblems.byPeer.get(id)
   return (

@@ -6,7 +6,7 @@
  */
 
 import { millis } from '../base/ids.ts'
-import { after, type Deadline, log, persist, type Step } from '../base/step.ts'
+import { type Deadline, deadlineAfter, log, persist, type Step } from '../base/step.ts'
 import {
   DECLINE_LOCK_AFTER_MS,
   GUARDED_COMMAND_ABANDONED_AFTER_MS,
@@ -21,7 +21,7 @@ import { isMachineHealthy, isSystemHealthy } from '../os/machine-health.ts'
 import { signGuardedCommandResult } from '../plan/change-schema.ts'
 import { isRebootRecorded } from '../plan/changes/guarded-command.ts'
 import { GUARDED_COMMAND_ERROR_LENGTH_MAX, type GuardedCommandSpec } from '../plan/command-rollout.ts'
-import { type CommandAnswer, no, yes } from '../plan/commands.ts'
+import { acceptedAnswer, type CommandAnswer, refusedAnswer } from '../plan/commands.ts'
 import { restartsHolder } from '../plan/lock-kinds.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { isRestoreDue } from '../plan/rollback-restore.ts'
@@ -32,7 +32,12 @@ import {
   servingFailure,
 } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
-import { commandRolloutStep, type GuardedCommandDecision, guardedCommandDecision, isOver } from './phase.ts'
+import {
+  commandRolloutStep,
+  type GuardedCommandDecision,
+  guardedCommandDecision,
+  hasCommandEnded,
+} from './phase.ts'
 import type { GuardedCommandState } from './state.ts'
 
 const LONG_AGO = millis(Number.MIN_SAFE_INTEGER)
@@ -53,7 +58,7 @@ export function beginGuardedCommand(
     emitAnswer(
       step,
       startRequest.request,
-      no(
+      refusedAnswer(
         `the command cannot start: this node does not hold lock ${startRequest.attempt}, which would permit it to go offline`,
         'run the command again to request a new lock',
       ),
@@ -68,7 +73,7 @@ export function beginGuardedCommand(
     emitAnswer(
       step,
       startRequest.request,
-      yes(`this node has permission to go offline (lock ${lock.attempt}): the command may start`),
+      acceptedAnswer(`this node has permission to go offline (lock ${lock.attempt}): the command may start`),
     )
     return
   }
@@ -77,7 +82,7 @@ export function beginGuardedCommand(
     emitAnswer(
       step,
       startRequest.request,
-      no(
+      refusedAnswer(
         `the permission to go offline (lock ${lock.attempt}) belongs to another command on this node`,
         'run the command again to request a new lock',
       ),
@@ -87,7 +92,10 @@ export function beginGuardedCommand(
 
   commandState.lastUse = { attempt: lock.attempt, at: step.now }
   if (commandState.waitsSince?.attempt !== lock.attempt) commandState.waitsSince = commandState.lastUse
-  commandState.pendingStart = { ...startRequest, until: after(step, GUARDED_COMMAND_APPROVAL_TIMEOUT_MS) }
+  commandState.pendingStart = {
+    ...startRequest,
+    until: deadlineAfter(step, GUARDED_COMMAND_APPROVAL_TIMEOUT_MS),
+  }
 }
 
 /** Cancels a waiting command. The disruption lock is then released, unless the command has already started. */
@@ -97,13 +105,16 @@ export function cancelGuardedCommand(
 ): void {
   const { guardedCommand: commandState } = step.state
   if (commandState.pendingStart?.attempt === lockId) {
-    answerPending(step, no('the command was cancelled', 'run the command again'))
+    answerPending(step, refusedAnswer('the command was cancelled', 'run the command again'))
   }
   commandState.lastUse = { attempt: lockId, at: LONG_AGO }
 }
 
 /** Records a command's exit. A successful command that is expected to reboot is complete only after the reboot. */
-export function noteGuardedCommandExit(step: Step, exitEvent: Extract<Event, { kind: 'errand.over' }>): void {
+export function recordGuardedCommandExit(
+  step: Step,
+  exitEvent: Extract<Event, { kind: 'errand.over' }>,
+): void {
   const { state, now } = step
   const { errand: decision } = state.durable
   if (decision === null || decision.process !== exitEvent.process) return
@@ -140,7 +151,7 @@ export function tickGuardedCommand(step: Step): void {
   if (commandState.pendingStart !== null && !holdsLock) {
     answerPending(
       step,
-      no(
+      refusedAnswer(
         'this node no longer holds the disruption lock (its permission to go offline), so the command was not started',
         'check in `muster history` why the lock was released, then run the command again',
       ),
@@ -178,7 +189,7 @@ export function tickGuardedCommand(step: Step): void {
   if (!decision.began) {
     signResult(step, plan, decision)
   } else if (
-    !isOver(state, decision) ||
+    !hasCommandEnded(state, decision) ||
     !isHealthyAgain(state, plan) ||
     (isRolloutStep && verdictFor(state, lockId) === null)
   ) {
@@ -225,7 +236,10 @@ function decideStart(step: Step, { era: generationId }: Plan, lockId: number): G
     persist(step, { errand: decision })
     log(step, 'info', 'errand.begun', { attempt: lockId })
     step.effects.push({ kind: 'errand', process })
-    answerPending(step, yes(`this node has permission to go offline (lock ${lockId}): the command may start`))
+    answerPending(
+      step,
+      acceptedAnswer(`this node has permission to go offline (lock ${lockId}): the command may start`),
+    )
     return decision
   }
 
@@ -236,7 +250,7 @@ function decideStart(step: Step, { era: generationId }: Plan, lockId: number): G
   if (pendingStart !== null) {
     answerPending(
       step,
-      no(noPermitReason(state), 'wait, then try again; `muster run` retries automatically', true),
+      refusedAnswer(noPermitReason(state), 'wait, then try again; `muster run` retries automatically', true),
     )
   }
 
@@ -315,7 +329,7 @@ export function buildGuardedCommandSpec(state: NodeState): GuardedCommandSpec | 
 /**
  * Records the result of a `muster run --all` command. A failed command ends at once, even if it was meant to reboot.
  */
-export function noteGuardedCommandVerdict(
+export function recordGuardedCommandVerdict(
   step: Step,
   { attempt: lockId, fault: error }: Extract<Event, { kind: 'errand.verdict' }>,
 ): void {
@@ -360,7 +374,7 @@ export function rememberBoot(step: Step): void {
 /** Tells the host layer to resume watching a running command's process after the daemon restarts. */
 export function resumeGuardedCommand({ state, effects }: Step): void {
   const { errand: decision } = state.durable
-  if (decision?.began === true && !isOver(state, decision)) {
+  if (decision?.began === true && !hasCommandEnded(state, decision)) {
     effects.push({ kind: 'errand', process: decision.process })
   }
 }

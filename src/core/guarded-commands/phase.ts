@@ -6,7 +6,7 @@ import type { Plan, SelfExecutedLock } from '../plan/plan.ts'
 import type { Durable, NodeState } from '../state.ts'
 import type { GuardedCommandState } from './state.ts'
 
-export const startGuardedCommand = (): GuardedCommandState => ({
+export const initialGuardedCommandState = (): GuardedCommandState => ({
   pendingStart: null,
   lastUse: null,
   waitsSince: null,
@@ -42,7 +42,7 @@ export const wantsGuardedCommandPermit = (
 export const commandRolloutStep = ({ act: lock, errand: commandRollout }: Plan): SelfExecutedLock | null =>
   lock?.kind === 'run' && commandRollout?.attempt === lock.attempt ? lock : null
 
-export function isOver(
+export function hasCommandEnded(
   { boot, guardedCommand: commandState }: NodeState,
   decision: GuardedCommandDecision,
 ): boolean {

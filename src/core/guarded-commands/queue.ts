@@ -10,13 +10,13 @@ import { transferLeadership } from '../consensus/election.ts'
 import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { isProposed, propose } from '../consensus/replication.ts'
 import { hasUncountedVoter, quorumShortfallIfDown } from '../locks/reboot-preview.ts'
-import { serversChange, successorOf } from '../membership/server-replacement.ts'
+import { describeNextServerChange, pickNextLeader } from '../membership/server-replacement.ts'
 import {
   type GuardedCommandError,
   guardedCommandError,
   isRebootRecorded,
-  leaderError,
-  waitError,
+  leaderLockError,
+  temporaryCommandError,
 } from '../plan/changes/guarded-command.ts'
 import type { Command } from '../plan/commands.ts'
 import { type DisruptionLock, isServer, nameOf, type Plan } from '../plan/plan.ts'
@@ -37,12 +37,12 @@ export function commandLockError(
   dropStaleRequests(state, now)
 
   const waitReason = startError(step, plan, node, acceptDowntime) ?? queueError(state, plan, node)
-  const leaderReason = waitReason === null ? leaderError(plan, node, state.id) : null
+  const leaderReason = waitReason === null ? leaderLockError(plan, node, state.id) : null
   const error = waitReason ?? leaderReason
 
   if (error === null) state.lockQueue.delete(node)
   else if (error.later) state.lockQueue.set(node, { at: now, acceptDowntime })
-  if (leaderReason !== null) handOver(step, plan)
+  if (leaderReason !== null) handOverLeadership(step, plan)
   return error
 }
 
@@ -67,27 +67,29 @@ function startError(
 
   if (lock !== null) {
     return {
-      ...waitError(holderText(state, plan, lock, now)),
+      ...temporaryCommandError(holderText(state, plan, lock, now)),
       hint: `wait until the lock is released; if the lock holder is stuck, run \`muster lock break ${lock.attempt}\``,
     }
   }
 
   const error = guardedCommandError(plan, { node, origin: node, acceptDowntime })
   if (error !== null) return error
-  if (serversChange(step, plan) !== null) return waitError('a lost server is being replaced')
+  if (describeNextServerChange(step, plan) !== null)
+    return temporaryCommandError('a lost server is being replaced')
   // The node may not become healthy before the restore, and would then keep the lock that the restore needs.
-  if (isRestoreDue(plan)) return waitError('a rollback is about to restore the datastore from a snapshot')
+  if (isRestoreDue(plan))
+    return temporaryCommandError('a rollback is about to restore the datastore from a snapshot')
 
   if (!isServer(plan, node)) return null
   if (settings.distribution !== 'none' && !datastore.members.includes(node)) {
-    return waitError(`${nameOf(plan, node)} is not a member of the datastore yet`)
+    return temporaryCommandError(`${nameOf(plan, node)} is not a member of the datastore yet`)
   }
 
-  if (hasUncountedVoter(step, plan)) return waitError('another server is joining the datastore')
+  if (hasUncountedVoter(step, plan)) return temporaryCommandError('another server is joining the datastore')
   const shortfall = acceptDowntime ? null : quorumShortfallIfDown(step, plan, node)
   return shortfall === null
     ? null
-    : waitError(
+    : temporaryCommandError(
         `without ${nameOf(plan, node)} there is no healthy majority; unreachable or not healthy: ${shortfall.unhealthyNames.join(', ')}`,
       )
 }
@@ -102,7 +104,7 @@ function queueError({ lockQueue }: NodeState, plan: Plan, node: NodeId): Guarded
   const [firstNode] = lockQueue.keys()
   return firstNode === undefined || firstNode === node
     ? null
-    : waitError(`${nameOf(plan, firstNode)} is ahead in the queue for the disruption lock`)
+    : temporaryCommandError(`${nameOf(plan, firstNode)} is ahead in the queue for the disruption lock`)
 }
 
 /**
@@ -128,9 +130,9 @@ export function guardedCommandDue(step: Step, plan: Plan): string | null {
   return isFree ? `${nameOf(plan, node)} to run its command` : null
 }
 
-export function handOver(step: Step, plan: Plan): void {
+export function handOverLeadership(step: Step, plan: Plan): void {
   const { state, now } = step
-  const successor = successorOf(state, plan, now, () => true)
+  const successor = pickNextLeader(state, plan, now, () => true)
   if (successor === null) return
 
   log(step, 'info', 'errand.hands-over', { successor })
@@ -140,7 +142,7 @@ export function handOver(step: Step, plan: Plan): void {
 export const forgetGuardedCommands = ({ lockQueue }: NodeState): void => lockQueue.clear()
 
 /** Adds a history entry for each server that rebooted without the disruption lock. */
-export function watchReboots(step: Step, plan: Plan): void {
+export function recordUnguardedReboots(step: Step, plan: Plan): void {
   const { state } = step
   for (const { id, role } of plan.members) {
     if (role !== 'server') continue

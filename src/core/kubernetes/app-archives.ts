@@ -29,7 +29,7 @@ export const appArchivesSchema = z
   .refine((archives) => JSON.stringify(archives).length <= ARCHIVES_CHARACTERS_MAX)
 
 /** Maps each image name to the newest archive that contains the image for this architecture. */
-export const sourcesOfImages = <T extends Archive>(
+export const newestArchiveByImage = <T extends Archive>(
   archives: readonly T[],
   architecture: string,
 ): Map<string, T> =>
@@ -46,7 +46,7 @@ export const archivesInUse = <T extends Archive>(
 ): T[] =>
   archives.filter((archive) =>
     archive.architectures.some((architecture) =>
-      [...sourcesOfImages(archives, architecture)].some(
+      [...newestArchiveByImage(archives, architecture)].some(
         ([name, source]) => source === archive && usedImages.has(name),
       ),
     ),

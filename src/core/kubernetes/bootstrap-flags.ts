@@ -13,7 +13,7 @@ export type BootstrapFlag = keyof typeof BOOTSTRAP_FLAG_DEFAULTS
 export const BOOTSTRAP_FLAGS = Object.keys(BOOTSTRAP_FLAG_DEFAULTS) as readonly BootstrapFlag[]
 
 /** Returns the flag's value in `args`, or its default. The values of a repeated flag are joined with commas. */
-export function bootstrapValue(args: readonly string[], name: BootstrapFlag): string {
+export function bootstrapFlagValue(args: readonly string[], name: BootstrapFlag): string {
   const flags = parseFlags(args, RESERVED_NAMES.k3s.shortFlags).filter((flag) => flag.name === name)
   return flags.length === 0
     ? BOOTSTRAP_FLAG_DEFAULTS[name]

@@ -21,7 +21,7 @@ export const SLOW_HEARTBEAT_INTERVALS_MS: readonly number[] = [250, 500, 1_000]
 export const ELECTION_HEARTBEATS = 10
 
 /** Returns the heartbeat intervals that a distribution may use, shortest first. */
-export const heartbeatsOf = (kind: DistributionKind): readonly number[] =>
+export const allowedHeartbeatIntervals = (kind: DistributionKind): readonly number[] =>
   kind === 'none'
     ? []
     : [
@@ -35,12 +35,12 @@ export const heartbeatsOf = (kind: DistributionKind): readonly number[] =>
  * Chooses the heartbeat interval with hysteresis, so that varying latency does not restart servers. The interval grows
  * as soon as round trips exceed it, and shrinks only when they are at most half of a shorter interval.
  */
-export function heartbeatFor(
+export function chooseHeartbeatInterval(
   kind: DistributionKind,
   longestRoundTripMs: number,
   currentIntervalMs: number,
 ): number {
-  const intervals = heartbeatsOf(kind)
+  const intervals = allowedHeartbeatIntervals(kind)
   const intervalCovering = (roundTripMs: number): number =>
     intervals.find((interval) => interval >= roundTripMs) ?? intervals.at(-1) ?? currentIntervalMs
   return Math.max(
@@ -49,8 +49,8 @@ export function heartbeatFor(
   )
 }
 
-export const heartbeatIn = (settings: ClusterSettings): number | null =>
-  (settings.k3s ?? settings).etcdHeartbeatMs ?? heartbeatsOf(settings.distribution)[0] ?? null
+export const effectiveHeartbeatInterval = (settings: ClusterSettings): number | null =>
+  (settings.k3s ?? settings).etcdHeartbeatMs ?? allowedHeartbeatIntervals(settings.distribution)[0] ?? null
 
 /** Whether the user controls etcd's timing, by setting it explicitly or by replacing all server arguments. */
 export const isHeartbeatUserDefined = ({ server: { args, env, replaceArgs } }: KubernetesSettings): boolean =>
@@ -65,7 +65,7 @@ export const heartbeatToStore = (
   intervalMs: number | null,
 ): number | undefined =>
   intervalMs === null ||
-  intervalMs === heartbeatsOf(distribution)[0] ||
+  intervalMs === allowedHeartbeatIntervals(distribution)[0] ||
   (k3s !== null && isHeartbeatUserDefined(k3s))
     ? undefined
     : intervalMs

@@ -4,7 +4,7 @@
  */
 import type { Explanation } from '../base/problem.ts'
 import type { KubernetesKind } from '../base/settings.ts'
-import { isForKubelet, isLabelName, isLabelValue, isTaint, TAINT_SYNTAX } from './labels.ts'
+import { isLabelName, isLabelValue, isTaint, mayKubeletSetLabel, TAINT_SYNTAX } from './labels.ts'
 import { type Flag, parseFlags } from './reserved-flags.ts'
 
 export interface RefusedArgument extends Explanation {
@@ -86,7 +86,7 @@ function labelError(label: string): Explanation | null {
     }
   }
 
-  if (isForKubelet(name)) return null
+  if (mayKubeletSetLabel(name)) return null
   return {
     message: `the kubelet does not start with the label ${name}, which a node may not set for itself`,
     hint: 'remove the argument, and put the label into distribution.rules, which can set any label',

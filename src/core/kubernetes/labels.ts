@@ -17,7 +17,7 @@ export function isTaint(text: string): boolean {
 }
 
 /** Whether a kubelet may set the label itself. A kubelet refuses to start with most kubernetes.io labels (KEP 279). */
-export function isForKubelet(label: string): boolean {
+export function mayKubeletSetLabel(label: string): boolean {
   const prefix = /^([^/]+)\//.exec(label)?.[1]
   if (prefix === undefined || !/(^|\.)(kubernetes|k8s)\.io$/.test(prefix)) return true
   return /(^|\.)(kubelet|node)\.kubernetes\.io$/.test(prefix) || KUBELET_LABELS.has(label)

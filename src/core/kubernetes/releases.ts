@@ -1,7 +1,7 @@
 /** Lists the features that older releases of k3s and k0s lack. Those releases can still form a cluster. */
 
 import type { KubernetesKind } from '../base/settings.ts'
-import { type K3sVersion, k3sVersion } from './settings.ts'
+import { type K3sVersion, parseK3sVersion } from './settings.ts'
 
 /** The first patch release of each minor version that has a feature. All later minor versions have it too. */
 interface FirstReleases {
@@ -35,7 +35,7 @@ export type ReleaseFeature = keyof typeof FIRST_RELEASES_BY_FEATURE
 /**
  * If `version` lacks the feature, lists the releases that have it. Returns null otherwise, or for an unknown version.
  */
-export function releasesWith(feature: ReleaseFeature, version: string | null): string | null {
+export function releasesWithMissingFeature(feature: ReleaseFeature, version: string | null): string | null {
   const { kind, minors }: FirstReleases = FIRST_RELEASES_BY_FEATURE[feature]
   const [, minorText, patchText] = /^v1\.(\d+)\.(\d+)/.exec(version ?? '') ?? []
   if (minorText === undefined || patchText === undefined || !version?.includes(kind)) return null
@@ -79,9 +79,9 @@ function classifyBundledEtcd({ kind, minor, patch, release }: K3sVersion): 'old'
 }
 
 /** Rejects an upgrade of k3s or k0s that would skip a required release of the bundled etcd. */
-export function etcdError(currentVersion: string, desiredVersion: string): string | null {
-  const from = k3sVersion(currentVersion)
-  const to = k3sVersion(desiredVersion)
+export function etcdUpgradeError(currentVersion: string, desiredVersion: string): string | null {
+  const from = parseK3sVersion(currentVersion)
+  const to = parseK3sVersion(desiredVersion)
   if (from === null || to === null) return null
 
   // etcd 3.6 reads its members from a different store. Before 3.5.26, that store may still list removed members, or

@@ -163,7 +163,7 @@ const withValues = ({ name, value }: Flag): { readonly name: string }[] => [
   ...(value?.split(',') ?? []).map((listItem) => ({ name: `${name}=${listItem}` })),
 ]
 
-export function reservedFlag(kind: KubernetesKind, args: readonly string[]): ReservedName | null {
+export function firstReservedFlag(kind: KubernetesKind, args: readonly string[]): ReservedName | null {
   const { shortFlags: letters, flags } = RESERVED_NAMES[kind]
   const { k0s: distributionArgs, kubelet: kubeletArgs } =
     kind === 'k0s' ? splitKubeletArguments(args) : { k0s: args, kubelet: [] }
@@ -176,10 +176,10 @@ export function reservedFlag(kind: KubernetesKind, args: readonly string[]): Res
 }
 
 /** Checks whether a kubelet argument such as `node-ip=…` is reserved. Leading dashes are optional. */
-export const reservedOfKubelet = (argument: string): ReservedName | null =>
+export const reservedKubeletFlag = (argument: string): ReservedName | null =>
   findReserved(parseFlags([`--${argument.replace(/^-+/, '')}`], {}), RESERVED_KUBELET_FLAGS)
 
-export const reservedVariable = (
+export const firstReservedVariable = (
   kind: KubernetesKind,
   env: Readonly<Record<string, unknown>>,
 ): ReservedName | null =>

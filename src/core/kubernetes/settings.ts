@@ -97,7 +97,7 @@ export const kubernetesSettingsSchema = z
   })
 export type KubernetesSettings = z.infer<typeof kubernetesSettingsSchema>
 
-export const plainKubernetes = (): KubernetesSettings => ({
+export const defaultKubernetesSettings = (): KubernetesSettings => ({
   version: null,
   artefacts: [],
   images: [],
@@ -160,7 +160,7 @@ const differingKeys = <T extends object>(a: T, b: T): (keyof T & string)[] =>
     (key) => !sameBytes(encode(a[key] ?? null), encode(b[key] ?? null)),
   )
 
-export const sameKubernetes = (a: KubernetesSettings, b: KubernetesSettings): boolean =>
+export const sameKubernetesSettings = (a: KubernetesSettings, b: KubernetesSettings): boolean =>
   sameBytes(encode(a), encode(b))
 
 export const manifestsOf = (settings: KubernetesSettings | null): readonly Manifest[] =>
@@ -177,14 +177,14 @@ export function withManifests(
 }
 
 /** Returns a copy of `settings` whose list of Kubernetes manifests is taken from `source`. */
-export const withSharedOf = (
+export const withManifestsFrom = (
   settings: KubernetesSettings,
   source: KubernetesSettings | null,
 ): KubernetesSettings => withManifests(settings, manifestsOf(source))
 
 /** Whether a settings change must be applied one machine at a time, which is true unless only manifests change. */
 export const needsRollout = (a: KubernetesSettings | null, b: KubernetesSettings | null): boolean =>
-  a !== null && b !== null && !sameKubernetes(withSharedOf(a, b), b)
+  a !== null && b !== null && !sameKubernetesSettings(withManifestsFrom(a, b), b)
 
 export interface K3sVersion {
   readonly kind: 'k3s' | 'k0s'
@@ -195,7 +195,7 @@ export interface K3sVersion {
   readonly release: number
 }
 
-export function k3sVersion(text: string): K3sVersion | null {
+export function parseK3sVersion(text: string): K3sVersion | null {
   const match = VERSION_PATTERN.exec(text)
   if (match === null) return null
 

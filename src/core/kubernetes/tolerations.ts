@@ -17,7 +17,7 @@ export type Toleration = z.infer<typeof tolerationsSchema>[number]
 export const LOST_NODE_TAINT = 'muster.dev/lost'
 
 /** Whether a taint is set and removed automatically, while a Node is new, cordoned, under pressure or unreachable. */
-export const isTemporary = ({ key }: Taint): boolean =>
+export const isTemporaryTaint = ({ key }: Taint): boolean =>
   key === LOST_NODE_TAINT || /^node\.(cloudprovider\.)?kubernetes\.io\//.test(key)
 
 const tolerates = ({ key, operator, value, effect }: Toleration, taint: Taint): boolean =>
@@ -30,5 +30,5 @@ export const acceptsPod = (
   tolerations: readonly Toleration[],
 ): boolean =>
   taints
-    .filter((taint) => taint.effect !== 'PreferNoSchedule' && !isTemporary(taint))
+    .filter((taint) => taint.effect !== 'PreferNoSchedule' && !isTemporaryTaint(taint))
     .every((taint) => tolerations.some((toleration) => tolerates(toleration, taint)))

@@ -1,6 +1,6 @@
 /** Detects whether new settings would downgrade the running version of k3s or k0s. */
 import type { Explanation } from '../base/problem.ts'
-import { type KubernetesSettings, k3sVersion } from './settings.ts'
+import { type KubernetesSettings, parseK3sVersion } from './settings.ts'
 
 type BinarySettings = Pick<KubernetesSettings, 'version' | 'artefacts'>
 
@@ -11,7 +11,7 @@ export const DOWNGRADE_FLAG = '--allow-downgrade'
  * then return to their preinstalled binary, which may be older.
  * @param runningVersions the k3s or k0s versions that the machines may currently be running
  */
-export function downgradeIn(
+export function findDowngrade(
   current: BinarySettings,
   desired: BinarySettings,
   runningVersions: readonly string[],
@@ -55,8 +55,8 @@ export const sortedVersions = (versions: readonly string[]): string[] =>
 
 /** Whether `version` is older than `other`. A release candidate is older than its release. */
 function isOlder(version: string, other: string): boolean {
-  const a = k3sVersion(version)
-  const b = k3sVersion(other)
+  const a = parseK3sVersion(version)
+  const b = parseK3sVersion(other)
   if (a === null || b === null) return false
 
   const prereleaseOrder = Number(other.includes('-')) - Number(version.includes('-'))

@@ -2,12 +2,13 @@
  * Applies Kubernetes' version skew policy to a machine's own k3s or k0s binary. This matters only if the settings
  * specify no version, because a settings rollout upgrades the servers first, and by one minor version at a time.
  */
-import { etcdError } from './releases.ts'
-import { k3sVersion } from './settings.ts'
+import { etcdUpgradeError } from './releases.ts'
+import { parseK3sVersion } from './settings.ts'
 import { sortedVersions } from './version-change.ts'
 
 /** Returns by how many minor versions a kubelet of this version may be older than an API server. */
-export const kubeletLagMax = (version: string): number => ((k3sVersion(version)?.minor ?? 0) < 25 ? 2 : 3)
+export const kubeletLagMax = (version: string): number =>
+  (parseK3sVersion(version)?.minor ?? 0) < 25 ? 2 : 3
 
 export interface SkewContext {
   /** `member` is a server in the datastore, or any machine while no datastore exists. */
@@ -97,13 +98,15 @@ function conflictingServer(
  */
 function mayUseDatastore(version: string, datastoreVersion: string): boolean {
   const minorDifference = minorsAhead(version, datastoreVersion)
-  return minorDifference === 0 || (minorDifference === 1 && etcdError(datastoreVersion, version) === null)
+  return (
+    minorDifference === 0 || (minorDifference === 1 && etcdUpgradeError(datastoreVersion, version) === null)
+  )
 }
 
 /** Returns by how many minor versions `version` is newer than `other`, or 0 if one of them is not a release. */
 export function minorsAhead(version: string, other: string): number {
-  const a = k3sVersion(version)
-  const b = k3sVersion(other)
+  const a = parseK3sVersion(version)
+  const b = parseK3sVersion(other)
   if (a === null || b === null) return 0
   return a.major === b.major ? a.minor - b.minor : (a.major - b.major) * Number.POSITIVE_INFINITY
 }

@@ -11,7 +11,7 @@ import type { NodeId } from '../base/ids.ts'
 import { log, type Step } from '../base/step.ts'
 import { reportedStatusOf } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
-import { isValidResult, type LockResult } from '../plan/change-schema.ts'
+import { isValidLockResult, type LockResult } from '../plan/change-schema.ts'
 import type { RebootResult } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { NodeStatusReport } from '../protocol.ts'
@@ -36,14 +36,14 @@ export function lockResultReport({ locks: { result } }: NodeState): Pick<
  * Proposes to release the disruption lock, or to end an agent's rollout step, once the machine concerned has sent a
  * validly signed result. Returns whether a plan change was proposed.
  */
-export function takeLockResult(step: Step, plan: Plan): boolean {
+export function proposeLockRelease(step: Step, plan: Plan): boolean {
   const { state, crypto } = step
   const holders = [...(plan.act === null ? [] : [plan.act]), ...(plan.os?.under ?? [])]
   // Skip invalid completion reports from the holder of the disruption lock. Otherwise the leader would try to commit
   // the same invalid report on every tick, and would never reach the code that times out the lock.
   const result = holders
     .flatMap(({ node }) => lockResultsOf(state, node))
-    .find((result) => isValidResult(crypto, plan, result))
+    .find((result) => isValidLockResult(crypto, plan, result))
   if (result === undefined) return false
 
   if (result.kind === 'landed') {

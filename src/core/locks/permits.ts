@@ -7,7 +7,7 @@
 import { statement } from '../base/codec.ts'
 import type { Statement } from '../base/crypto.ts'
 import { assertNever, type Digest, type Millis, type NodeId } from '../base/ids.ts'
-import { after, log, refuse, type Step, send } from '../base/step.ts'
+import { deadlineAfter, log, logRejectedMessage, type Step, send } from '../base/step.ts'
 import { PERMIT_RETRY_INTERVAL_MS, PERMIT_ROUND_TIMEOUT_MS, REBOOT_PERMIT_TTL_MS } from '../base/timing.ts'
 import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { generationOf, planOf } from '../consensus/voters.ts'
@@ -20,7 +20,7 @@ import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import type { LockState, LockStep } from './state.ts'
 
-export const startLocks = (now: Millis): LockState => ({
+export const initialLockState = (now: Millis): LockState => ({
   firstSeen: null,
   permitRound: null,
   roundCount: 0,
@@ -84,7 +84,7 @@ export function requestPermits(
   }
   if (countPermits(step, plan, lock) || now < lockState.nextRequestAt) return
 
-  lockState.nextRequestAt = after(step, PERMIT_RETRY_INTERVAL_MS)
+  lockState.nextRequestAt = deadlineAfter(step, PERMIT_RETRY_INTERVAL_MS)
   for (const voter of plan.voters) {
     if (lockState.permitRound.signers.has(voter)) continue
     send(step, voter, {
@@ -107,7 +107,7 @@ function startPermitRound(step: Step, lock: SelfExecutedLock): NonNullable<LockS
   return {
     attempt: lock.attempt,
     nonce: `${state.session}.${state.locks.roundCount}`,
-    until: after(step, PERMIT_ROUND_TIMEOUT_MS),
+    until: deadlineAfter(step, PERMIT_ROUND_TIMEOUT_MS),
     signers: new Set(mayPermit(state, lock) ? [state.id] : []),
   }
 }
@@ -197,7 +197,7 @@ export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permi
   if (message.nonce !== round.nonce || step.now >= round.until) return
   const signedData = permitStatement(plan.era, lock, message.nonce)
   if (!plan.voters.includes(from) || !step.crypto.verify(from, signedData, message.signature)) {
-    refuse(step, from, 'permit', 'not a voter’s signature for this attempt')
+    logRejectedMessage(step, from, 'permit', 'not a voter’s signature for this attempt')
     return
   }
 

@@ -5,7 +5,7 @@
 
 import type { NodeId } from '../base/ids.ts'
 import type { StateAt } from '../base/step.ts'
-import { livingVoters } from '../consensus/election.ts'
+import { reachableVoters } from '../consensus/election.ts'
 import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { isLeader } from '../consensus/voters.ts'
 import { isDatastoreInternal, nameOf, type Plan, quorumMembersOf } from '../plan/plan.ts'
@@ -17,11 +17,11 @@ import type { NodeState } from '../state.ts'
 /** Returns what the quorum would be missing if the server went down, or null if the server can be spared. */
 export function quorumShortfallIfDown(view: StateAt, plan: Plan, node: NodeId): QuorumShortfall | null {
   const { state, now } = view
-  const respondingVoters = isLeader(state) ? livingVoters(state, plan, now) : plan.voters
+  const respondingVoters = isLeader(state) ? reachableVoters(state, plan, now) : plan.voters
   const liveVoters = respondingVoters.filter((id) => isAlive(state, id, now))
 
   const isServing = (id: NodeId): boolean =>
-    liveVoters.includes(id) && datastoreSeen(view, plan, id)?.healthy === true
+    liveVoters.includes(id) && datastoreStatusOf(view, plan, id)?.healthy === true
 
   const isAvailable = needsHealthyDatastore(plan, node)
     ? isServing
@@ -35,7 +35,7 @@ export function quorumShortfallIfDown(view: StateAt, plan: Plan, node: NodeId): 
 /**
  * Returns a server's datastore health. The leader uses that server's report, and other nodes use the leader's summary.
  */
-export function datastoreSeen({ state }: StateAt, plan: Plan, id: NodeId): NodeStatusReport['datastore'] {
+export function datastoreStatusOf({ state }: StateAt, plan: Plan, id: NodeId): NodeStatusReport['datastore'] {
   if (isLeader(state)) return reportedStatusOf(state, id)?.datastore ?? null
 
   const { datastore } = state.heartbeats.view
@@ -57,7 +57,9 @@ export function hasReported({ id: self, heartbeats }: NodeState, id: NodeId): bo
 export function hasUncountedVoter(view: StateAt, plan: Plan): boolean {
   // Read etcd's member list from each server's own report. The leader's summary is one heartbeat older, and could miss
   // a member that has just joined.
-  const reportedMembers = plan.datastore.members.flatMap((id) => datastoreSeen(view, plan, id)?.members ?? [])
+  const reportedMembers = plan.datastore.members.flatMap(
+    (id) => datastoreStatusOf(view, plan, id)?.members ?? [],
+  )
   const voterNames = reportedMembers.filter(({ voter }) => voter).map(({ name }) => name)
   return plan.members.some(
     ({ id, name, role }) =>

@@ -5,7 +5,7 @@
 
 import type { Millis, NodeId } from '../base/ids.ts'
 import { verifyRecord } from '../base/record.ts'
-import { after, type Deadline, log, refuse, type Step, send } from '../base/step.ts'
+import { type Deadline, deadlineAfter, log, logRejectedMessage, type Step, send } from '../base/step.ts'
 import {
   GOSSIP_SAMPLING_MIN_NODES,
   JOIN_RETRY_INTERVAL_MS,
@@ -14,8 +14,8 @@ import {
 import { sharePlan } from '../consensus/plan-sync.ts'
 import { isProposed, isQueueFull, propose } from '../consensus/replication.ts'
 import { committedOf, connectedServer, isLeader, isMember, planOf } from '../consensus/voters.ts'
-import { recordOf, workShare } from '../gossip/gossip.ts'
-import { mayComeBack } from '../plan/changes/admission.ts'
+import { gossipSlowdownFactor, recordOf } from '../gossip/gossip.ts'
+import { mayRejoin } from '../plan/changes/admission.ts'
 import { departedOf, memberOf, nameOf, type Plan } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
@@ -23,7 +23,7 @@ import { notifyRemoved } from './departure.ts'
 import { isNameFree } from './server-replacement.ts'
 import type { AdmissionState } from './state.ts'
 
-export const startAdmission = (now: Millis): AdmissionState => ({
+export const initialAdmissionState = (now: Millis): AdmissionState => ({
   nextRequestAt: now,
   serverCursor: 0,
   answer: null,
@@ -49,7 +49,7 @@ export function tickAdmission(step: Step): void {
   const localRecord = state.gossip.records.get(state.id)
   if (localRecord === undefined) return
 
-  state.admission.nextRequestAt = after(
+  state.admission.nextRequestAt = deadlineAfter(
     step,
     state.admission.isRejoining ? REJOIN_RETRY_INTERVAL_MS : JOIN_RETRY_INTERVAL_MS,
   )
@@ -77,7 +77,10 @@ function lookForServers(step: Step): void {
   const voters = committed.plan.voters.filter((id) => id !== state.id)
   if (voters.length === 0 || voters.some((id) => state.links.has(id))) return
 
-  state.admission.lookupAt = after(step, workShare(state, GOSSIP_SAMPLING_MIN_NODES) * LOOKUP_INTERVAL_MS)
+  state.admission.lookupAt = deadlineAfter(
+    step,
+    gossipSlowdownFactor(state, GOSSIP_SAMPLING_MIN_NODES) * LOOKUP_INTERVAL_MS,
+  )
   for (const peer of voters) dialByRecord(step, peer)
   step.effects.push({ kind: 'lookup', era: committed.plan.era })
 }
@@ -88,7 +91,7 @@ export function handleJoin(step: Step, from: NodeId, message: MessageOf<'join'>)
   const { record } = message.record
   if (plan === null || message.era !== plan.era) return
   if (record.id !== from || !verifyRecord(step.crypto, message.record)) {
-    refuse(step, from, 'join', 'the record is not its own')
+    logRejectedMessage(step, from, 'join', 'the record is not its own')
     return
   }
 
@@ -132,7 +135,7 @@ export function handleJoin(step: Step, from: NodeId, message: MessageOf<'join'>)
 }
 
 const mayReturn = (state: NodeState, plan: Plan, id: NodeId): boolean =>
-  mayComeBack(plan, id) &&
+  mayRejoin(plan, id) &&
   isNameFree(state, plan, { id, name: nameOf(plan, id) }) &&
   state.root !== null &&
   departedOf(state.root.first.plan, id) === undefined

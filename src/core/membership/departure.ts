@@ -4,10 +4,10 @@
  */
 
 import type { Millis, NodeId } from '../base/ids.ts'
-import { after, type Step, send } from '../base/step.ts'
+import { deadlineAfter, type Step, send } from '../base/step.ts'
 import { DISCOVERY_GRACE_MS, REMOVED_NOTIFY_INTERVAL_MS } from '../base/timing.ts'
 import { committedOf, generationOf, planOf } from '../consensus/voters.ts'
-import { mayComeBack } from '../plan/changes/admission.ts'
+import { mayRejoin } from '../plan/changes/admission.ts'
 import { departedOf, memberOf } from '../plan/plan.ts'
 import type { Message } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
@@ -26,7 +26,7 @@ export function acceptsMessageFrom(step: Step, from: NodeId, message: Message): 
   if (!hasDeparted(step.state, from) || isHarmless || asksForGeneration(step.state, message)) return true
 
   const plan = planOf(step.state)
-  if (message.kind === 'join' && plan !== null && mayComeBack(plan, from)) return true
+  if (message.kind === 'join' && plan !== null && mayRejoin(plan, from)) return true
   notifyRemoved(step, from)
   return false
 }
@@ -46,7 +46,7 @@ export function notifyRemoved(step: Step, to: NodeId): void {
   const { nextRemovalNotificationAt: nextNotificationAt } = state.admission
   if (committed === null || !hasDeparted(state, to) || now < (nextNotificationAt.get(to) ?? now)) return
 
-  nextNotificationAt.set(to, after(step, REMOVED_NOTIFY_INTERVAL_MS))
+  nextNotificationAt.set(to, deadlineAfter(step, REMOVED_NOTIFY_INTERVAL_MS))
   send(step, to, { kind: 'plan.share', certified: committed })
 }
 

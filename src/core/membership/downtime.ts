@@ -6,7 +6,7 @@
  * server was partitioned. A member's counter restarts if the member renewed its gossip record in the meantime.
  */
 import { type Millis, millis, type NodeId } from '../base/ids.ts'
-import { after, type Step, wallNow } from '../base/step.ts'
+import { deadlineAfter, type Step, wallNow } from '../base/step.ts'
 import {
   DOWNTIME_GAP_MAX_MS,
   DOWNTIME_SAVE_INTERVAL_MS,
@@ -42,7 +42,7 @@ export function trackDowntime(step: Step, plan: Plan): void {
 
   const missedMs = now - downtime.checkAt
   if (missedMs >= UNREACHABLE_AFTER_MS) excludeGap(members, missedMs + MEMBERSHIP_CHECK_INTERVAL_MS)
-  downtime.checkAt = after(step, MEMBERSHIP_CHECK_INTERVAL_MS)
+  downtime.checkAt = deadlineAfter(step, MEMBERSHIP_CHECK_INTERVAL_MS)
 
   for (const { id } of plan.members) {
     // Reset the member's downtime if it is alive, or if the whole cluster is shutting down or starting up again.
@@ -79,7 +79,7 @@ function saveCounters(step: Step): void {
   const { members } = downtime
   if (now < downtime.saveAt || (members.size === 0 && !downtime.hasSavedCounters)) return
 
-  downtime.saveAt = after(step, DOWNTIME_SAVE_INTERVAL_MS)
+  downtime.saveAt = deadlineAfter(step, DOWNTIME_SAVE_INTERVAL_MS)
   downtime.hasSavedCounters = members.size > 0
   const counters = [...members].map(([id, { since, seq }]) => ({ id, ms: Math.round(now - since), seq }))
   effects.push({ kind: 'downtime', downtime: { at: wallNow(step), members: counters } })

@@ -13,7 +13,7 @@ export const RESET_ID_UNKNOWN = 'forgotten'
  * Returns the ID of the factory reset for which a node was removed. Returns null while the removal is unfinished, and
  * if the node left for any other reason.
  */
-export function resetMarkOf(plan: Plan, id: NodeId): string | null {
+export function factoryResetIdOf(plan: Plan, id: NodeId): string | null {
   const departure = departedOf(fromOldPlan(plan), id)
   if (departure?.why !== 'removed') return null
   return (

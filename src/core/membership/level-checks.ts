@@ -7,7 +7,7 @@ import { levelOf } from '../base/levels.ts'
 import type { Step } from '../base/step.ts'
 import { isReporting, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { recordOf } from '../gossip/gossip.ts'
-import { type CommandAnswer, no } from '../plan/commands.ts'
+import { type CommandAnswer, refusedAnswer } from '../plan/commands.ts'
 import type { Member } from '../plan/genesis.ts'
 import { isImageOf } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
@@ -23,7 +23,7 @@ export function olderMembersError(state: NodeState, plan: Plan, level: number): 
   )
   if (olderMembers.length === 0) return null
 
-  return no(
+  return refusedAnswer(
     `muster on ${namesOf(olderMembers)} is too old for format level ${level}`,
     'update muster there first',
   )
@@ -43,7 +43,7 @@ export function raiseError({ state, now }: Step, plan: Plan, level: number): Com
     return olderMembersError(state, plan, level) ?? stagedImageError(state, plan)
   }
 
-  return no(
+  return refusedAnswer(
     `cannot raise the format level: the muster version on ${namesOf(unknownMembers)} is unknown`,
     'bring each machine back online, or remove it with `muster node remove NAME`; see `muster status`',
     true,
@@ -62,7 +62,7 @@ function stagedImageError(state: NodeState, { os, members }: Plan): CommandAnswe
   )
   if (stagedMembers.length === 0) return null
 
-  return no(
+  return refusedAnswer(
     `cannot raise the format level: a new OS image waits to be booted on ${namesOf(stagedMembers)}`,
     'let that rollout finish, or end it with `muster rollout abort --os`',
     true,
@@ -85,7 +85,7 @@ export function olderSlotsError(state: NodeState, plan: Plan): CommandAnswer | n
   })
   if (olderMembers.length === 0) return null
 
-  return no(
+  return refusedAnswer(
     `cannot roll back: the previous image of ${namesOf(olderMembers)} is not known to support format level ${levelOf(plan)}, which a machine needs to stay in the cluster`,
     'rebuild the previous image with the current muster release, and install it with `muster upgrade`; if one of these machines is unreachable, bring it back first',
   )

@@ -14,7 +14,7 @@ import {
   type Plan,
   revokedWithSecrets,
 } from '../plan/plan.ts'
-import { serverTarget } from '../plan/server-choice.ts'
+import { targetServerCount } from '../plan/server-choice.ts'
 import { lockLabel } from '../plan/vocabulary.ts'
 import type { NodeState } from '../state.ts'
 import { replaceDelayMs } from './server-replacement.ts'
@@ -126,7 +126,7 @@ function fewServersProblems(state: NodeState, plan: Plan, now: Millis): HostProb
   // promotes agents in pairs, to keep the number of servers odd.
   const { members, settings } = plan
   const isAlone =
-    servers.length === 1 && members.length > 2 && serverTarget(settings.servers, members.length) > 1
+    servers.length === 1 && members.length > 2 && targetServerCount(settings.servers, members.length) > 1
   if (isAlone && sparesOf(state, plan, now).length < 2) {
     return [
       {
@@ -218,7 +218,7 @@ export function lockSince(state: NodeState, plan: Plan): number | null {
   const { act: lock } = plan
   if (lock === null) return null
 
-  const takenAt = lockLine(plan)?.at
+  const takenAt = lockHistoryEntry(plan)?.at
   const { firstSeen } = state.locks
   const seenAt = firstSeen?.attempt === lock.attempt ? firstSeen.at : null
   return takenAt === undefined
@@ -227,7 +227,7 @@ export function lockSince(state: NodeState, plan: Plan): number | null {
 }
 
 /** Returns the history entry that records when the current disruption lock was taken. */
-export function lockLine({ act: lock, history }: Plan): Plan['history'][number] | undefined {
+export function lockHistoryEntry({ act: lock, history }: Plan): Plan['history'][number] | undefined {
   if (lock === null) return undefined
   const changeNames = historyNamesOf(lock.kind)
   return history.findLast(({ cause, node }) => changeNames.includes(cause) && node === lock.node)

@@ -10,7 +10,16 @@ import { utf8ToBytes } from '@noble/hashes/utils.js'
 import type { Millis, NodeId } from '../base/ids.ts'
 import { Secret } from '../base/secret.ts'
 import { isKubernetes } from '../base/settings.ts'
-import { after, type Deadline, drawSecret, log, persist, refuse, type Step, send } from '../base/step.ts'
+import {
+  type Deadline,
+  deadlineAfter,
+  deriveSecret,
+  log,
+  logRejectedMessage,
+  persist,
+  type Step,
+  send,
+} from '../base/step.ts'
 import { SECRET_RETRY_INTERVAL_MS } from '../base/timing.ts'
 import { connectedServer, isMember, planOf } from '../consensus/voters.ts'
 import type { Member, SealedSecret } from '../plan/genesis.ts'
@@ -20,7 +29,7 @@ import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import type { SecretsState } from './state.ts'
 
-export const startSecrets = (now: Millis): SecretsState => ({ nextRequestAt: now, serverCursor: 0 })
+export const initialSecretsState = (now: Millis): SecretsState => ({ nextRequestAt: now, serverCursor: 0 })
 
 const serversContext = (state: NodeState): string => `servers ${state.settings.networkId}`
 
@@ -72,7 +81,7 @@ function sealedSettingsFor(step: Step, plan: Plan, member: Member): NonNullable<
     const context = sealedContext(name, copy.id)
     // An unreadable setting is passed on as empty, because it must not block the replacement of a server.
     const value = crypto.open(context, copy.sealed) ?? new Uint8Array()
-    const entropy = drawSecret(step, `${name} ${member.id}`)
+    const entropy = deriveSecret(step, `${name} ${member.id}`)
     copies[name] = { id: copy.id, sealed: crypto.seal(member.sealKey, context, value, entropy) }
   }
   return copies
@@ -80,7 +89,7 @@ function sealedSettingsFor(step: Step, plan: Plan, member: Member): NonNullable<
 
 function sealForMember(step: Step, { id, sealKey }: Member, secrets: Secrets): SealedSecret {
   const { crypto, state } = step
-  const entropy = drawSecret(step, `servers ${id}`)
+  const entropy = deriveSecret(step, `servers ${id}`)
   return { node: id, sealed: crypto.seal(sealKey, serversContext(state), packSecrets(secrets), entropy) }
 }
 
@@ -88,7 +97,7 @@ export function rotatedSecrets(step: Step, plan: Plan): SealedSecret[] | null {
   const secrets = serverSecretsOf(step, plan)
   if (secrets === null) return null
 
-  const nextSecrets: Secrets = { current: drawSecret(step, 'servers'), former: secrets.current }
+  const nextSecrets: Secrets = { current: deriveSecret(step, 'servers'), former: secrets.current }
   return plan.members
     .filter(({ role }) => role === 'server')
     .map((member) => sealForMember(step, member, nextSecrets))
@@ -177,7 +186,7 @@ export function tickSecrets(step: Step): void {
   const { secrets } = state
   if (plan === null || !isMissingAgentSecret(state) || now < secrets.nextRequestAt) return
 
-  secrets.nextRequestAt = after(step, SECRET_RETRY_INTERVAL_MS)
+  secrets.nextRequestAt = deadlineAfter(step, SECRET_RETRY_INTERVAL_MS)
   const server = connectedServer(state, secrets.serverCursor)
   secrets.serverCursor += 1
 
@@ -202,7 +211,7 @@ export function handleSecretRequest(step: Step, from: NodeId, message: MessageOf
     member.sealKey,
     agentsContext(state, generation),
     packSecrets(agentSecretsFrom(secrets, generation)),
-    drawSecret(step, `agents ${from}`),
+    deriveSecret(step, `agents ${from}`),
   )
   send(step, from, { kind: 'secret', era: plan.era, generation, sealed })
 }
@@ -222,7 +231,7 @@ export function handleSecret(step: Step, from: NodeId, message: MessageOf<'secre
 
   const isReadable = unpackSecrets(crypto.open(agentsContext(state, generation), sealed)) !== null
   if (!plan.voters.includes(from) || !isReadable) {
-    refuse(step, from, 'secret', 'not a server’s, or not sealed to this node')
+    logRejectedMessage(step, from, 'secret', 'not a server’s, or not sealed to this node')
     return
   }
 

@@ -5,7 +5,7 @@
 
 import { compareText, type Millis, type NodeId, term } from '../base/ids.ts'
 import { isKubernetes } from '../base/settings.ts'
-import { after, type Deadline, log, type Step } from '../base/step.ts'
+import { type Deadline, deadlineAfter, log, type Step } from '../base/step.ts'
 import {
   MEMBERSHIP_CHECK_INTERVAL_MS,
   REPLACE_BACKOFF_FACTOR,
@@ -14,14 +14,14 @@ import {
   STATUS_RESEND_INTERVAL_MS,
   UNSAFE_REMOVAL_TIMEOUT_MS,
 } from '../base/timing.ts'
-import { livingVoters, quorumShortfallWithoutVoter, transferLeadership } from '../consensus/election.ts'
+import { quorumShortfallWithoutVoter, reachableVoters, transferLeadership } from '../consensus/election.ts'
 import { memberHeartbeatMs } from '../consensus/heartbeat-timing.ts'
 import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { isProposed, propose } from '../consensus/replication.ts'
 import { committedOf, isGenerationFull, isLeader, planOf } from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import type { PlanChange } from '../plan/change-schema.ts'
-import { inheritsName, isCounted, pendingName, SERVERS_MAX } from '../plan/changes/membership.ts'
+import { countsTowardsQuorum, inheritsName, pendingName, SERVERS_MAX } from '../plan/changes/membership.ts'
 import type { Member } from '../plan/genesis.ts'
 import { osRolloutStepOf } from '../plan/os.ts'
 import {
@@ -34,13 +34,13 @@ import {
   type RemoveLock,
 } from '../plan/plan.ts'
 import { isMajorityOf, quorumShortfallWithout } from '../plan/quorum.ts'
-import { byFitness, rankingFor, serverTarget } from '../plan/server-choice.ts'
+import { serverRankingFor, sortByServerFitness, targetServerCount } from '../plan/server-choice.ts'
 import type { NodeState } from '../state.ts'
 import { downtimeMs, trackDowntime } from './downtime.ts'
 import { sealServerSecret } from './secrets.ts'
 import type { MembershipState, Removal } from './state.ts'
 
-export const startMembership = (now: Millis): MembershipState => ({
+export const initialMembershipState = (now: Millis): MembershipState => ({
   term: term(0),
   checkAt: now,
   growingUntil: now,
@@ -61,7 +61,7 @@ export function tickMembership(step: Step): void {
   }
 
   if (!isLeader(state) || now < membership.checkAt) return
-  membership.checkAt = after(step, MEMBERSHIP_CHECK_INTERVAL_MS)
+  membership.checkAt = deadlineAfter(step, MEMBERSHIP_CHECK_INTERVAL_MS)
   if (membership.term !== state.replication.leaderTerm) {
     membership.term = state.replication.leaderTerm
     membership.damagedSince.clear()
@@ -98,7 +98,9 @@ function handOverIfOutsideDatastore(step: Step, plan: Plan): boolean {
     ({ server, name }) =>
       server && isListedInEtcd(state, name) && !plan.members.some((other) => other.name === name),
   )
-  const successor = hasDepartedEtcdMember ? successorOf(state, plan, now, (id) => members.includes(id)) : null
+  const successor = hasDepartedEtcdMember
+    ? pickNextLeader(state, plan, now, (id) => members.includes(id))
+    : null
   if (successor === null) return false
 
   transferLeadership(step, successor)
@@ -150,7 +152,7 @@ function reconcileServers(step: Step, plan: Plan): void {
 
   const sealed = sealServerSecret(step, plan, change.spare)
   if (sealed === null) return
-  step.state.membership.growingUntil = after(
+  step.state.membership.growingUntil = deadlineAfter(
     step,
     Math.max(SECOND_PROMOTION_TIMEOUT_MS, 2 * memberHeartbeatMs(step.state)),
   )
@@ -165,7 +167,9 @@ type NextChange =
 /** Chooses the most urgent change to the set of servers, or returns null if none is needed or possible. */
 function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | null {
   const hasReachedChangeLimit = isGenerationFull(state)
-  const revoked = plan.departed.find(({ id, why: reason }) => reason === 'revoked' && isCounted(plan, id))
+  const revoked = plan.departed.find(
+    ({ id, why: reason }) => reason === 'revoked' && countsTowardsQuorum(plan, id),
+  )
   if (!hasReachedChangeLimit && revoked !== undefined) {
     const isSafe = removalObstacle(state, plan, revoked.id, now) === null
     return isSafe ? { kind: 'remove', node: revoked.id, why: 'revoked' } : null
@@ -229,7 +233,7 @@ function nameSuccessorOf(state: NodeState, plan: Plan): NodeId | undefined {
 }
 
 /** Describes the next membership change as a phrase that completes "waits for …". Null if there is none. */
-export function serversChange({ state, now }: Step, plan: Plan): string | null {
+export function describeNextServerChange({ state, now }: Step, plan: Plan): string | null {
   const change = nextChange(state, plan, now)
   switch (change?.kind) {
     case undefined:
@@ -250,7 +254,8 @@ export function serversChange({ state, now }: Step, plan: Plan): string | null {
 // --- failed servers and their replacements ---------------------------------------------------------------
 
 const serversOf = (plan: Plan): Member[] => plan.members.filter(({ role }) => role === 'server')
-const desiredServerCount = (plan: Plan): number => serverTarget(plan.settings.servers, plan.members.length)
+const desiredServerCount = (plan: Plan): number =>
+  targetServerCount(plan.settings.servers, plan.members.length)
 const hasTooManyServers = (plan: Plan): boolean => serversOf(plan).length > desiredServerCount(plan)
 
 /** Whether to promote an agent to server. An odd number of servers grows only if two agents can be promoted. */
@@ -304,14 +309,14 @@ export function eligibleSpares(state: NodeState, plan: Plan, now: Millis): Membe
       isReady(state, member.id, now),
   )
 
-  return byFitness(
+  return sortByServerFitness(
     agents.flatMap((member) => {
       const claim = recordOf(state, member.id)?.claim
       return claim === undefined || claim.serverPreference === 'never'
         ? []
         : [{ node: member.id, claim, member }]
     }),
-    rankingFor(plan.settings),
+    serverRankingFor(plan.settings),
   )
     .map(({ member }) => member)
     .sort((a, b) => Number(b.mayServe) - Number(a.mayServe))
@@ -336,7 +341,7 @@ export function promotionError(state: NodeState, plan: Plan, now: Millis): strin
   const { length: voterCount } = plan.voters
   if (voterCount >= SERVERS_MAX) return `there are ${SERVERS_MAX} servers already`
 
-  const liveCount = livingVoters(state, plan, now).length
+  const liveCount = reachableVoters(state, plan, now).length
   if (voterCount > 1 && !isMajorityOf(liveCount, voterCount + 1)) {
     return `only ${liveCount} of ${voterCount} servers answer`
   }
@@ -411,7 +416,8 @@ export const isNameFree = (
   state: NodeState,
   plan: Plan,
   { id, name }: Pick<Member, 'id' | 'name'>,
-): boolean => !isCounted(plan, id) && !isListedInEtcd(state, name) && !isInKubernetes(state, plan, name)
+): boolean =>
+  !countsTowardsQuorum(plan, id) && !isListedInEtcd(state, name) && !isInKubernetes(state, plan, name)
 
 /** Whether a Node with this name may still exist. k3s reserves the name until the Node and its password are gone. */
 function isInKubernetes({ distribution }: NodeState, plan: Plan, name: string): boolean {
@@ -424,7 +430,7 @@ function driveRemoval(step: Step, plan: Plan, lock: RemoveLock): void {
   const { state, now } = step
   const isDatastoreMember = (id: NodeId): boolean => plan.datastore.members.includes(id)
   // Hand over leadership if this leader cannot do the removal: it is being removed itself, or is not an etcd member.
-  const successor = successorOf(
+  const successor = pickNextLeader(
     state,
     plan,
     now,
@@ -474,7 +480,7 @@ function handOverStalledRemoval(step: Step, plan: Plan, lock: RemoveLock, remova
   }
 
   const canRemove = (id: NodeId): boolean => plan.datastore.members.includes(id) && isServing(state, plan, id)
-  const successor = successorOf(state, plan, now, canRemove)
+  const successor = pickNextLeader(state, plan, now, canRemove)
   if (successor !== null) transferLeadership(step, successor)
   return successor !== null
 }
@@ -524,18 +530,18 @@ function isServing(state: NodeState, plan: Plan, id: NodeId): boolean {
  * Returns the number of the disruption lock under which a server is being removed. Returns null if no server is being
  * removed, or if removing it now would break a quorum.
  */
-export const removalUnderWay = ({ membership: { removal } }: NodeState): number | null =>
+export const safeRemovalLockId = ({ membership: { removal } }: NodeState): number | null =>
   removal?.unsafeSince === null ? removal.lockId : null
 
 /** Picks a reachable server to take over leadership, preferably one that has the newest plan. */
-export function successorOf(
+export function pickNextLeader(
   state: NodeState,
   plan: Plan,
   now: Millis,
   isSuitable: (id: NodeId) => boolean,
 ): NodeId | null {
   const index = committedOf(state)?.index
-  const candidates = livingVoters(state, plan, now).filter(
+  const candidates = reachableVoters(state, plan, now).filter(
     (id) => id !== state.id && isServer(plan, id) && !isLeaving(plan, id) && isSuitable(id),
   )
   const upToDate = candidates.filter((id) => state.heartbeats.planIndexes.get(id) === index)

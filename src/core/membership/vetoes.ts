@@ -2,9 +2,9 @@
 
 import type { NodeId } from '../base/ids.ts'
 import type { Explanation } from '../base/problem.ts'
-import { markInReason } from '../old-formats/plan.ts'
+import { resetIdInReason } from '../old-formats/plan.ts'
 import type { Command, CommandAnswer } from '../plan/commands.ts'
-import { no } from '../plan/commands.ts'
+import { refusedAnswer } from '../plan/commands.ts'
 
 /**
  * The ways of leaving the cluster that can be vetoed. `reset` is `muster reset`, and `erase` is a factory reset.
@@ -25,7 +25,7 @@ export interface Veto extends Explanation {
 /** Returns how a command takes a machine out of the cluster, or null if the command cannot be vetoed. */
 export function departureKindOf(command: Command, reason: string | null): Disruption['kind'] | null {
   if (command.verb !== 'remove') return command.verb === 'replace' ? 'replace' : null
-  return (command.reset ?? markInReason(reason)) === undefined ? 'remove' : 'erase'
+  return (command.reset ?? resetIdInReason(reason)) === undefined ? 'remove' : 'erase'
 }
 
 /** Returns the error for a vetoed removal of a machine, or null if the removal may proceed. */
@@ -34,5 +34,5 @@ export function departureRefusal(vetoes: readonly Veto[], allowUnchecked: boolea
   if (veto === undefined) return null
 
   const override = veto.isUnknown ? '; or add --allow-unchecked, and accept that data may be lost' : ''
-  return no(`${veto.message}; nothing was changed`, `${veto.hint}${override}`)
+  return refusedAnswer(`${veto.message}; nothing was changed`, `${veto.hint}${override}`)
 }

@@ -8,7 +8,7 @@ const FLAGS_OFFSET = 3
 const COMMENT_FLAG = 0x10
 
 /** Inserts a comment, which must contain no zero byte, into a gzip stream that has no optional header fields. */
-export function commentWriter(comment: Uint8Array): (chunk: Uint8Array) => Uint8Array[] {
+export function gzipCommentWriter(comment: Uint8Array): (chunk: Uint8Array) => Uint8Array[] {
   const header: number[] = []
 
   return (chunk) => {
@@ -28,7 +28,7 @@ export function commentWriter(comment: Uint8Array): (chunk: Uint8Array) => Uint8
 }
 
 /** Returns a pass-through filter for a gzip stream, which copies the header's comment field into `commentChunks`. */
-export function commentReader(
+export function gzipCommentReader(
   commentChunks: Uint8Array[],
   bytesMax: number,
 ): (chunk: Uint8Array) => Uint8Array[] {

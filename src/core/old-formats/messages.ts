@@ -2,7 +2,7 @@
  * Converts messages to and from the format of muster 0.2.0. That release has no fields for "running the recovery OS"
  * and "etcd data is damaged", and encodes both as special values of other fields. @until 15
  */
-import { FIRST_LEVEL, upToLevel } from '../base/levels.ts'
+import { FIRST_LEVEL, stripFieldsAboveLevel } from '../base/levels.ts'
 import type { Message } from '../protocol.ts'
 
 export function fromOldMessage(message: Message): Message {
@@ -18,7 +18,7 @@ export function fromOldMessage(message: Message): Message {
 
 /** Converts a message to the format of 0.2.0. `name` is the sender's node name. */
 export function toOldMessage(message: Message, name: string): Message {
-  const oldMessage = upToLevel(FIRST_LEVEL, `message.${message.kind}`, message)
+  const oldMessage = stripFieldsAboveLevel(FIRST_LEVEL, `message.${message.kind}`, message)
   const isDamaged = message.kind === 'beat' && message.facts?.datastore?.damaged === true
   if (!isDamaged || oldMessage.kind !== 'beat' || oldMessage.facts === null) return oldMessage
 

@@ -11,7 +11,7 @@ import { fromOldKubernetes, fromOldSettings } from './settings.ts'
 
 export const oldResetReason = (resetId: string): string => `factory reset ${resetId}`
 
-export const markInReason = (reason: string | null | undefined): string | undefined =>
+export const resetIdInReason = (reason: string | null | undefined): string | undefined =>
   /^factory reset ([0-9a-f]{8})/.exec(reason ?? '')?.[1]
 
 const convertedPlans = new WeakMap<Plan, Plan>()
@@ -32,7 +32,7 @@ function withCurrentFields(plan: Plan): Plan {
   const { act: lock, rollout, history } = plan
 
   const withResetId = <T extends { readonly why: string }>(removal: T, id: NodeId): T => {
-    const resetId = markInReason(history.findLast(({ node, by }) => node === id && by !== null)?.by?.why)
+    const resetId = resetIdInReason(history.findLast(({ node, by }) => node === id && by !== null)?.by?.why)
     return removal.why === 'removed' && resetId !== undefined ? { ...removal, reset: resetId } : removal
   }
 

@@ -8,8 +8,8 @@
  * Only this folder knows these encodings. A level 15 plan must be byte-identical to the plan that 0.2.0 computes.
  */
 import { type NodeId, nodeId } from '../base/ids.ts'
-import { FIRST_LEVEL, upToLevel } from '../base/levels.ts'
-import { type ClusterSettings, readKeys, writtenKeys } from '../base/settings.ts'
+import { FIRST_LEVEL, stripFieldsAboveLevel } from '../base/levels.ts'
+import { type ClusterSettings, formatAuthorizedKeys, parseAuthorizedKeys } from '../base/settings.ts'
 import { SLOW_HEARTBEAT_INTERVALS_MS } from '../kubernetes/etcd-heartbeat.ts'
 import { type KubernetesSettings, kubernetesSettingsSchema } from '../kubernetes/settings.ts'
 
@@ -39,7 +39,8 @@ export function fromOldSettings<T extends PartialSettings>(settings: T): T {
   return {
     ...settings,
     ...(k3s != null && { k3s: fromOldKubernetes(k3s) }),
-    ...(operators !== undefined && readKeys(operators.filter((entry) => !isHeartbeatEntry(entry)))),
+    ...(operators !== undefined &&
+      parseAuthorizedKeys(operators.filter((entry) => !isHeartbeatEntry(entry)))),
     ...(failoverAfterMs !== undefined && { failoverAfterMs }),
     ...(etcdHeartbeatMs !== undefined && { etcdHeartbeatMs }),
   }
@@ -59,7 +60,7 @@ export function fromOldKubernetes(k3s: KubernetesSettings): KubernetesSettings {
  * Converts a settings change from muster 0.2.0 to the current format. That release keeps read-only keys in `operators`,
  * so a change to `operators` also replaces the list of read-only keys (`readers`).
  */
-export const fromOldChange = <T extends PartialSettings>(settingsChange: T): T =>
+export const fromOldSettingsChange = <T extends PartialSettings>(settingsChange: T): T =>
   fromOldSettings(
     settingsChange.operators === undefined ? settingsChange : { readers: null, ...settingsChange },
   )
@@ -77,15 +78,15 @@ const isHeartbeatEntry = (entry: string): boolean => entry.startsWith(HEARTBEAT_
 // --- writing -------------------------------------------------------------------------------------------
 
 /** Converts settings to the given format level, and omits those that the level cannot represent. */
-export const settingsAt = (level: number, settings: ClusterSettings): ClusterSettings =>
-  upToLevel(level, 'settings', level > FIRST_LEVEL ? settings : toOldSettings(settings))
+export const settingsAtLevel = (level: number, settings: ClusterSettings): ClusterSettings =>
+  stripFieldsAboveLevel(level, 'settings', level > FIRST_LEVEL ? settings : toOldSettings(settings))
 
 /**
  * Converts settings to format level 15, which stores `failoverAfterMs` in a k3s environment variable. The value stays
  * in its own field if there are no k3s settings, or if the variable would exceed their size limit.
  */
 export function toOldSettings({ readers, ...settings }: ClusterSettings): ClusterSettings {
-  const operators = writtenKeys({ ...settings, readers })
+  const operators = formatAuthorizedKeys({ ...settings, readers })
   const { failoverAfterMs, ...otherSettings } = settings
   if (settings.k3s === null || failoverAfterMs === undefined) return { ...settings, operators }
 
@@ -121,8 +122,10 @@ export function withOldHeartbeat(settings: ClusterSettings, intervalMs: number |
  * Returns the environment variables for k3s. MUSTER_ETCD_HEARTBEAT has no effect, but muster 0.2.0 set it, and removing
  * it would restart k3s when muster is upgraded.
  */
-export const environmentOf = (k3s: KubernetesSettings, role: 'server' | 'agent'): Record<string, string> =>
-  withVariable(k3s, HEARTBEAT_VARIABLE, k3s.etcdHeartbeatMs)[role].env
+export const k3sEnvironmentForRole = (
+  k3s: KubernetesSettings,
+  role: 'server' | 'agent',
+): Record<string, string> => withVariable(k3s, HEARTBEAT_VARIABLE, k3s.etcdHeartbeatMs)[role].env
 
 function withVariable(k3s: KubernetesSettings, name: string, value: number | undefined): KubernetesSettings {
   const { [name]: currentValue, ...otherVariables } = k3s.server.env

@@ -1,11 +1,12 @@
 /** Defines the health check that a machine must pass after a trial boot or a guarded command. */
-import { isDistributed } from '../datastore/distribution.ts'
+import { isDistributionInDesiredState } from '../datastore/distribution.ts'
 import type { Plan } from '../plan/plan.ts'
 import { servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 import { isCutOffFromAgents } from './reached-members.ts'
 
-export const isMachineHealthy = (state: NodeState): boolean => isSystemHealthy(state) && isDistributed(state)
+export const isMachineHealthy = (state: NodeState): boolean =>
+  isSystemHealthy(state) && isDistributionInDesiredState(state)
 
 /** Whether the machine is healthy, apart from Kubernetes and the datastore. */
 export function isSystemHealthy(state: NodeState): boolean {
@@ -20,7 +21,7 @@ export function isSystemHealthy(state: NodeState): boolean {
 }
 
 /** Explains why the machine has not passed its health check. */
-export function healthError(state: NodeState, plan: Plan): string {
+export function machineHealthError(state: NodeState, plan: Plan): string {
   if (!state.mesh.up || !state.meshed) return 'the mesh does not come up'
 
   if (state.replication.leader === null) {
@@ -30,6 +31,7 @@ export function healthError(state: NodeState, plan: Plan): string {
   }
 
   if (isCutOffFromAgents(state)) return 'it reaches no other machine'
-  if (!isDistributed(state)) return state.distribution.problems[0]?.message ?? 'the distribution is not ready'
+  if (!isDistributionInDesiredState(state))
+    return state.distribution.problems[0]?.message ?? 'the distribution is not ready'
   return state.os.facts?.failedCheck ?? servingFailure(state) ?? 'it was not healthy for long enough'
 }

@@ -34,10 +34,10 @@ import type { Plan } from '../plan/plan.ts'
 import { isDistributionHeldBack } from '../plan/rollback-restore.ts'
 import { servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
-import { healthError } from './machine-health.ts'
+import { machineHealthError } from './machine-health.ts'
 import type { OsState, ReachedMembers } from './state.ts'
 
-export const startOs = (reached: ReachedMembers | null): OsState => ({
+export const initialOsState = (reached: ReachedMembers | null): OsState => ({
   facts: null,
   hasNoSlots: false,
   trialSince: null,
@@ -88,11 +88,11 @@ export function osPhase(state: NodeState, plan: Plan, now: Millis): OsPhase {
 
   const { attempt: stepId } = rolloutStep
   if (observed.fallback?.attempt === stepId) return 'fallen'
-  if (bootsDesiredImage(os, observed.booted)) return isSteady(state, now) ? 'landed' : 'arrived'
+  if (bootsDesiredImage(os, observed.booted)) return isSteadilyHealthy(state, now) ? 'landed' : 'arrived'
   if (hasDeclined(state, plan, stepId)) return 'declined'
   if (isStepCancelled(state, os, observed, stepId, now)) return 'called-off'
   if (observed.drained === stepId) return 'drained'
-  return isStaged(os, observed) ? 'staged' : 'staging'
+  return isImageStaged(os, observed) ? 'staged' : 'staging'
 }
 
 const PHASES_BEFORE_REBOOT: ReadonlySet<OsPhase> = new Set([
@@ -106,7 +106,7 @@ const PHASES_BEFORE_REBOOT: ReadonlySet<OsPhase> = new Set([
 export const isBeforeReboot = (phase: OsPhase): boolean => PHASES_BEFORE_REBOOT.has(phase)
 
 /** Returns the disruptive operation that this machine is ready for, and for which a server needs a permit. */
-export function stepToPermit(state: NodeState, plan: Plan, now: Millis): LockStep | null {
+export function osStepNeedingPermit(state: NodeState, plan: Plan, now: Millis): LockStep | null {
   // If an OS rollback also restores an etcd snapshot, reboot only after Kubernetes has been stopped. Otherwise the
   // older Kubernetes would start at boot, on data from the newer version.
   const isStopping = isDistributionHeldBack(state, plan) && state.distribution.running
@@ -129,10 +129,10 @@ const isSnapshotTaken = ({ distribution }: NodeState, { os }: Plan): boolean =>
   os.snapshot.node !== null ||
   distribution.snapshot === os.snapshot.name
 
-export const isStaged = (os: OsRollout, observed: ObservedOsState): boolean =>
+export const isImageStaged = (os: OsRollout, observed: ObservedOsState): boolean =>
   os.isBack ? observed.isReversible || observed.trial !== null : observed.staged === os.number
 
-export const isSteady = (state: NodeState, now: Millis): boolean =>
+export const isSteadilyHealthy = (state: NodeState, now: Millis): boolean =>
   state.os.healthySince !== null &&
   now - state.os.healthySince >= OS_HEALTHY_AFTER_MS &&
   hasPassedServingCheck(state)
@@ -167,12 +167,12 @@ function isStepCancelled(
 
 function trialPhase(state: NodeState, plan: Plan, observed: ObservedOsState, now: Millis): OsPhase {
   const isAbortedImage = isAbortedImageBootedUnplanned(observed, plan)
-  if (isSteady(state, now) && reachesMajority(state) && !observed.isLeaving && !isAbortedImage) {
+  if (isSteadilyHealthy(state, now) && reachesMajority(state) && !observed.isLeaving && !isAbortedImage) {
     return isImageRolledBack(state, plan, observed) ? 'trial' : 'proven'
   }
 
   if (osRolloutStepOf(plan, state.id) === null) return isAbortedImage ? 'disowned' : 'trial'
-  return trialError(state, plan, now) === null ? 'trial' : 'failed'
+  return trialBootError(state, plan, now) === null ? 'trial' : 'failed'
 }
 
 /**
@@ -191,7 +191,7 @@ function reachesMajority(state: NodeState): boolean {
  * Returns why the OS image that is being test-booted must be rolled back, or null. An unhealthy image normally gets a
  * grace period, but not if it belongs to an earlier, cancelled upgrade.
  */
-export function trialError(state: NodeState, plan: Plan, now: Millis): string | null {
+export function trialBootError(state: NodeState, plan: Plan, now: Millis): string | null {
   const { facts: observed, healthySince: wellSince, trialSince } = state.os
   const { os } = plan
   const rolloutStep = osRolloutStepOf(plan, state.id)
@@ -199,7 +199,7 @@ export function trialError(state: NodeState, plan: Plan, now: Millis): string | 
 
   const isAbortedImage = isAbortedImageBootedUnplanned(observed, plan)
   const isRejected = observed.isLeaving || isAbortedImage
-  if (isLeftover(os, rolloutStep.attempt, { ...observed.booted, trial: observed.trial })) {
+  if (isLeftoverTrial(os, rolloutStep.attempt, { ...observed.booted, trial: observed.trial })) {
     return isRejected || wellSince === null || !hasPassedServingCheck(state)
       ? 'its turn was ended, and another image is to run'
       : null
@@ -209,7 +209,7 @@ export function trialError(state: NodeState, plan: Plan, now: Millis): string | 
   if (!isRejected && !isTrialOverdue(trialSince, os, now)) return null
 
   const minutes = Math.round(os.policy.healthDeadlineMs / 60_000)
-  return `not healthy ${minutes} minute${minutes === 1 ? '' : 's'} after its boot: ${healthError(state, plan)}`
+  return `not healthy ${minutes} minute${minutes === 1 ? '' : 's'} after its boot: ${machineHealthError(state, plan)}`
 }
 
 export const ROLLOUT_ABORTED_REASON = 'the rollout was given up before this machine went down for it'
@@ -218,7 +218,7 @@ const isTrialOverdue = (trialSince: Millis | null, { policy }: OsRollout, now: M
   trialSince !== null && now - trialSince >= policy.healthDeadlineMs
 
 /** Whether the OS image that is being test-booted is left over from an earlier upgrade, and is no longer desired. */
-export const isLeftover = (
+export const isLeftoverTrial = (
   { target, isBack }: OsRollout,
   stepId: number,
   { trial, digest }: { readonly trial: number | null; readonly digest: string | null },

@@ -5,15 +5,15 @@ import { ISOLATED_AFTER_MS } from '../base/timing.ts'
 import { planOf } from '../consensus/voters.ts'
 import { isPermitted } from '../locks/permits.ts'
 import { quorumShortfallIfDown } from '../locks/reboot-preview.ts'
-import type { SteeringCommand } from '../plan/changes/rollout-control.ts'
+import type { RolloutControlCommand } from '../plan/changes/rollout-control.ts'
 import { bootsDesiredImage, isOsUnderWay, type OsRollout, osBreakText, osRolloutStepOf } from '../plan/os.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { settingsUnderWay } from '../plan/revisions.ts'
-import { isLeftBehind, snapshotToTake } from '../plan/rollback-restore.ts'
+import { mustRollBackBeforeJoin, snapshotBeingRestored } from '../plan/rollback-restore.ts'
 import type { NodeState } from '../state.ts'
-import { osPhase, stepToPermit } from './os-phase.ts'
+import { osPhase, osStepNeedingPermit } from './os-phase.ts'
 import { osReadiness } from './os-report.ts'
-import { trialEnd } from './os-unplanned.ts'
+import { trialBootDeadline } from './os-unplanned.ts'
 
 export function osProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
@@ -28,15 +28,15 @@ export function osProblems(state: NodeState, now: Millis): HostProblem[] {
 }
 
 /** Formats a `muster rollout` command for the OS rollout, adding `--os` if another rollout is also unfinished. */
-export const imageRolloutCommandText = (plan: Plan, command: SteeringCommand, flags = ''): string =>
+export const imageRolloutCommandText = (plan: Plan, command: RolloutControlCommand, flags = ''): string =>
   `\`muster rollout ${command}${flags}${settingsUnderWay(plan) === null && plan.errand === undefined ? '' : ' --os'}\``
 
 /** Returns a hint on how to cancel a lost machine's OS upgrade, which would otherwise block the rollout forever. */
-export const lostText = (plan: Plan): string =>
+export const lostMachineHint = (plan: Plan): string =>
   isOsUnderWay(plan) ? `end the rollout step of the lost machine with ${osBreakText(plan)}, then ` : ''
 
 /** Returns a hint that names the datastore snapshot from before the rollout, or an empty string if there is none. */
-export const savedText = (plan: Plan, { snapshot }: OsRollout): string =>
+export const rolloutSnapshotHint = (plan: Plan, { snapshot }: OsRollout): string =>
   snapshot?.node == null
     ? ''
     : `; the snapshot ${snapshot.name} on ${nameOf(plan, snapshot.node)} has the datastore from before the rollout`
@@ -58,7 +58,7 @@ function restoreProblems(plan: Plan, os: OsRollout): HostProblem[] {
     ]
   }
 
-  if (snapshotToTake(plan) !== null) {
+  if (snapshotBeingRestored(plan) !== null) {
     return [
       {
         code,
@@ -69,7 +69,9 @@ function restoreProblems(plan: Plan, os: OsRollout): HostProblem[] {
     ]
   }
 
-  const serversLeftBehind = plan.members.filter(({ id }) => isLeftBehind(plan, id)).map(({ name }) => name)
+  const serversLeftBehind = plan.members
+    .filter(({ id }) => mustRollBackBeforeJoin(plan, id))
+    .map(({ name }) => name)
   if (serversLeftBehind.length === 0) return []
   return [
     {
@@ -157,9 +159,9 @@ function strayTrialProblems(state: NodeState, plan: Plan, now: Millis): HostProb
 /** Warns that this server's new OS image has failed, but rebooting into the old image could break the quorum. */
 function blockedRollbackProblems(state: NodeState, plan: Plan, os: OsRollout, now: Millis): HostProblem[] {
   const { trialSince, selfRollbackAt } = state.os
-  if (trialSince === null || now < trialEnd(state, now) + ISOLATED_AFTER_MS) return []
+  if (trialSince === null || now < trialBootDeadline(state, now) + ISOLATED_AFTER_MS) return []
   if (!isServer(plan, state.id) || selfRollbackAt !== null || isPermitted(state)) return []
-  if (stepToPermit(state, plan, now) !== 'rollback') return []
+  if (osStepNeedingPermit(state, plan, now) !== 'rollback') return []
 
   const unhealthyServers = quorumShortfallIfDown({ state, now }, plan, state.id)?.unhealthyNames ?? []
   const awaitedServers = unhealthyServers.length === 0 ? 'enough other servers' : unhealthyServers.join(', ')

@@ -4,9 +4,9 @@ import { isLargeCluster, planOf } from '../consensus/voters.ts'
 import { bootsDesiredImage, type ObservedOsState, type OsReport } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
-import { isStaged, isSteady } from './os-phase.ts'
+import { isImageStaged, isSteadilyHealthy } from './os-phase.ts'
 
-export function osReport(state: NodeState, now: Millis): Omit<OsReport, 'landing'> | null {
+export function buildOsReport(state: NodeState, now: Millis): Omit<OsReport, 'landing'> | null {
   const { facts: observed } = state.os
   if (observed === null) return null
 
@@ -26,7 +26,7 @@ export function osReport(state: NodeState, now: Millis): Omit<OsReport, 'landing
     trial,
     // Once a new OS image has failed its trial boot, always report the machine as unhealthy. The leader schedules the
     // reboot into the previous image only for an unhealthy machine.
-    healthy: isSteady(state, now) && !observed.isLeaving,
+    healthy: isSteadilyHealthy(state, now) && !observed.isLeaving,
     fallback: fallback === null ? null : { ...fallback, reason: fallback.reason.slice(0, 400) },
     problem: problem?.slice(0, 400) ?? null,
     ...(observed.levels !== undefined && { levels: observed.levels }),
@@ -40,7 +40,7 @@ export function osReadiness(
 ): Pick<ObservedOsState, 'staged' | 'problem'> {
   const { problem } = observed
   if (os === null || !os.isBack) return { staged: observed.staged, problem }
-  if (isStaged(os, observed)) return { staged: os.number, problem }
+  if (isImageStaged(os, observed)) return { staged: os.number, problem }
 
   const isStuck = os.state !== 'aborted' && !bootsDesiredImage(os, observed.booted)
   return { staged: null, problem: problem ?? (isStuck ? NO_PREVIOUS_IMAGE_ERROR : null) }
@@ -50,7 +50,7 @@ const NO_PREVIOUS_IMAGE_ERROR =
   'there is nothing to roll back to: the previous image is in none of this machine’s slots'
 
 /** Rounds download progress to 10% steps in large clusters, because every change is sent to every member. */
-export function reportedProgress(
+export function reportedDownloadProgress(
   { fetched }: Pick<OsReport, 'fetched'>,
   plan: Plan | null,
 ): OsReport['fetched'] {

@@ -12,16 +12,16 @@ import {
   type ObservedOsState,
   type OsRollout,
   type OsSpec,
-  originIn,
   osRolloutStepOf,
+  parseImageOrigin,
   type RebootResult,
 } from '../plan/os.ts'
 import { memberOf, type Plan } from '../plan/plan.ts'
 import { awaitsBaseline } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 import { isMachineHealthy } from './machine-health.ts'
-import { osPhase, ROLLOUT_ABORTED_REASON, stepToPermit, trialError } from './os-phase.ts'
-import { buildOsSpecWithoutRollout, trialEnd } from './os-unplanned.ts'
+import { osPhase, osStepNeedingPermit, ROLLOUT_ABORTED_REASON, trialBootError } from './os-phase.ts'
+import { buildOsSpecWithoutRollout, trialBootDeadline } from './os-unplanned.ts'
 import { saveReachedMembers } from './reached-members.ts'
 
 export function handleObservedOsState({ state, now }: Step, observed: ObservedOsState | null): void {
@@ -110,7 +110,7 @@ function desiredSlotAction(
       return { kind: 'confirm', attempt: stepId }
     case 'failed':
       return mayRollBack(state, plan, now)
-        ? { kind: 'rollback', attempt: stepId, reason: trialError(state, plan, now) ?? '' }
+        ? { kind: 'rollback', attempt: stepId, reason: trialBootError(state, plan, now) ?? '' }
         : { kind: 'wait' }
     case 'disowned':
       return { kind: 'disown', attempt: stepId, reason: ROLLOUT_ABORTED_REASON }
@@ -136,11 +136,11 @@ function hasDifferentImage(
   { target, moved }: OsRollout,
   { armedVersion }: ObservedOsState,
 ): boolean {
-  const localOrigin = originIn(target, armedVersion)
+  const localOrigin = parseImageOrigin(target, armedVersion)
   if (localOrigin === null) return false
 
   const upgradedOrigins = moved.map((id) =>
-    originIn(target, heartbeats.view.nodes.get(id)?.os?.version ?? null),
+    parseImageOrigin(target, heartbeats.view.nodes.get(id)?.os?.version ?? null),
   )
   const firstOrigin = upgradedOrigins.find((origin) => origin?.repositories === localOrigin.repositories)
   return firstOrigin != null && firstOrigin.contentFingerprint !== localOrigin.contentFingerprint
@@ -150,7 +150,7 @@ function hasDifferentImage(
 function mayRollBack(state: NodeState, plan: Plan, now: Millis): boolean {
   if (isGranted(state, 'rollback')) return true
   if (state.shutdown === 'going') return false
-  if (!isIsolated(state, plan) || stepToPermit(state, plan, now) !== 'rollback') return false
+  if (!isIsolated(state, plan) || osStepNeedingPermit(state, plan, now) !== 'rollback') return false
 
   state.os.selfRollbackAt = now
   return true
@@ -219,7 +219,7 @@ export function osDeadlines(state: NodeState, now: Millis): Deadline[] {
     deadlines.push({ at: millis(wellSince + OS_HEALTHY_AFTER_MS), why: 'a trial proves healthy' })
   }
 
-  const trialDeadline = trialEnd(state, now)
+  const trialDeadline = trialBootDeadline(state, now)
   if (now < trialDeadline) deadlines.push({ at: millis(trialDeadline), why: 'a trial’s deadline' })
   return deadlines
 }

@@ -31,7 +31,7 @@ export function buildOsSpecWithoutRollout({ state, now }: Step, observed: Observ
 
   if (!mayConfigureHost(state)) {
     const isIdle = blocked !== null && STARTUP_PROBLEMS.has(blocked.code) && !state.distribution.running
-    if (!isIdle || observed.trial === null || now < trialEnd(state, now)) return null
+    if (!isIdle || observed.trial === null || now < trialBootDeadline(state, now)) return null
 
     return buildSpec({
       kind: 'rollback',
@@ -47,5 +47,5 @@ export function buildOsSpecWithoutRollout({ state, now }: Step, observed: Observ
   return buildSpec(isProven ? { kind: 'confirm', attempt: observed.trial } : { kind: 'wait' })
 }
 
-export const trialEnd = (state: NodeState, now: Millis): number =>
+export const trialBootDeadline = (state: NodeState, now: Millis): number =>
   (state.os.trialSince ?? now) + (planOf(state)?.os?.policy ?? DEFAULT_ROLLOUT_POLICY).healthDeadlineMs

@@ -2,9 +2,9 @@
 import * as z from 'zod'
 import { encode, sameBytes } from '../base/codec.ts'
 import type { ImageUpgrade } from '../plan/changes/os.ts'
-import { type CommandAnswer, no, yes } from '../plan/commands.ts'
+import { acceptedAnswer, type CommandAnswer, refusedAnswer } from '../plan/commands.ts'
 import { isImageOf, type OsRollout } from '../plan/os.ts'
-import { osReleaseSchema, policySchema } from '../plan/os-schema.ts'
+import { osReleaseSchema, rolloutPolicySchema } from '../plan/os-schema.ts'
 import type { StatusRollout } from '../status/status.ts'
 
 export const FAILED_IMAGES_MAX = 64
@@ -15,7 +15,12 @@ export type FailedImage = z.infer<typeof failedImageSchema>
 export const pastUpgradesSchema = z.object({
   /** The upgrade that is running or paused. `isChanging` means that a machine is in its rollout step. */
   underWay: z
-    .object({ target: osReleaseSchema, policy: policySchema, isPaused: z.boolean(), isChanging: z.boolean() })
+    .object({
+      target: osReleaseSchema,
+      policy: rolloutPolicySchema,
+      isPaused: z.boolean(),
+      isChanging: z.boolean(),
+    })
     .nullable(),
   failed: z.array(failedImageSchema),
 })
@@ -50,7 +55,7 @@ export function upgradeUnderWay(
 }
 
 /** Returns the answer to a repeated upgrade, or null if the upgrade should start. */
-export function answerToRepeat(
+export function answerRepeatedUpgrade(
   { underWay, failed }: PastUpgrades,
   { target, policy }: ImageUpgrade,
   isRetry: boolean,
@@ -58,7 +63,7 @@ export function answerToRepeat(
   if (underWay !== null && target.images.every(({ digest }) => isImageOf(underWay.target, digest))) {
     const summary = `the upgrade to ${underWay.target.version ?? 'this image'} is already under way`
     if (sameBytes(encode([target.images, policy]), encode([underWay.target.images, underWay.policy]))) {
-      return yes(
+      return acceptedAnswer(
         underWay.isPaused
           ? `${summary}, but paused: \`muster rollout resume --os\` continues it`
           : `${summary}: see \`muster rollout status\``,
@@ -67,7 +72,7 @@ export function answerToRepeat(
 
     // Between two machines, a corrected URL or other options replace the rollout.
     return underWay.isChanging
-      ? no(
+      ? refusedAnswer(
           `${summary}, with other options`,
           'change its options with `muster rollout limit --os`, or wait until it is done',
         )
@@ -85,7 +90,7 @@ export function failedImageError(
   howToRetry: string,
 ): CommandAnswer | null {
   const failure = failed.find(({ digest }) => isImageOf(target, digest))
-  return failure === undefined ? null : no(failedImageText(failure), retryHint(howToRetry))
+  return failure === undefined ? null : refusedAnswer(failedImageText(failure), retryHint(howToRetry))
 }
 
 export const failedImageText = ({ reason }: FailedImage): string =>

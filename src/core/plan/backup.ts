@@ -16,7 +16,7 @@ import { yieldsToRestore } from './lock-kinds.ts'
 import { isOsUnderWay } from './os.ts'
 import { isServer, nameOf, type Plan } from './plan.ts'
 
-export const backupToTake = ({ datastore }: Plan): Digest | null =>
+export const backupToRestore = ({ datastore }: Plan): Digest | null =>
   datastore.remains === null ? null : (datastore.backup ?? null)
 
 export function withoutBackup({
@@ -28,7 +28,7 @@ export function withoutBackup({
 }
 
 /** Whether two lists have the same manifests by name and checksum, ignoring order and URLs. */
-export const isSameSet = (a: readonly Manifest[], b: readonly Manifest[]): boolean =>
+export const isSameManifestSet = (a: readonly Manifest[], b: readonly Manifest[]): boolean =>
   a.length === b.length &&
   a.every(({ name, sha256 }) => b.some((other) => other.name === name && other.sha256 === sha256))
 
@@ -46,9 +46,9 @@ export const changedManifests = (
   { settings: { k3s } }: Plan,
   manifests: readonly Manifest[] | undefined,
 ): readonly Manifest[] | null =>
-  k3s === null || manifests === undefined || isSameSet(manifests, manifestsOf(k3s)) ? null : manifests
+  k3s === null || manifests === undefined || isSameManifestSet(manifests, manifestsOf(k3s)) ? null : manifests
 
-export function backupError(plan: Plan, node: NodeId): Explanation | null {
+export function backupRestoreError(plan: Plan, node: NodeId): Explanation | null {
   const { settings, datastore } = plan
 
   if (settings.distribution === 'none') {
@@ -89,10 +89,11 @@ const nodesWithData = ({ datastore: { remains, members } }: Plan): readonly Node
   remains?.nodes ?? members
 
 /** Whether restoring a backup may take the disruption lock. */
-export const isReplaceable = ({ act: lock }: Plan): boolean => lock === null || yieldsToRestore(lock.kind)
+export const isLockFreeForRestore = ({ act: lock }: Plan): boolean =>
+  lock === null || yieldsToRestore(lock.kind)
 
-/** Returns the plan changes that start a restore. The caller must check {@link backupError} first. */
-export function beginFromBackup(
+/** Returns the plan changes that start a restore. The caller must check {@link backupRestoreError} first. */
+export function beginBackupRestore(
   plan: Plan,
   node: NodeId,
   { backup, manifests }: Extract<Command, { verb: 'restore' }>,

@@ -8,8 +8,14 @@ import type { ClusterSettings } from '../base/settings.ts'
 import { withoutHeartbeat } from '../kubernetes/etcd-heartbeat.ts'
 import { manifestListSchema, manifestNameSchema, manifestsOf, sameManifests } from '../kubernetes/settings.ts'
 import { settingsOf } from '../old-formats/plan.ts'
-import { fromOldChange } from '../old-formats/settings.ts'
-import { type CommandAnswer, changedSettings, no, settingsChange, settingsChangeSchema } from './commands.ts'
+import { fromOldSettingsChange } from '../old-formats/settings.ts'
+import {
+  applySettingsChange,
+  buildSettingsChange,
+  type CommandAnswer,
+  refusedAnswer,
+  settingsChangeSchema,
+} from './commands.ts'
 import type { Plan } from './plan.ts'
 
 export const basisSchema = z.strictObject({
@@ -27,7 +33,7 @@ export const basisSchema = z.strictObject({
 export type Basis = z.infer<typeof basisSchema>
 
 const outdatedAnswer = (concurrentChange: string): CommandAnswer => ({
-  ...no(
+  ...refusedAnswer(
     `somebody else ${concurrentChange} in the meantime`,
     'see `muster history`, and run the command again',
   ),
@@ -64,9 +70,9 @@ export function settingsBasisError(
     return outdatedAnswer(`changed ${app.name}`)
   }
 
-  const settingsAsRead = changedSettings(currentSettings, fromOldChange(settings))
+  const settingsAsRead = applySettingsChange(currentSettings, fromOldSettingsChange(settings))
   const changedNames = Object.keys(
-    settingsChange({ readers: [], ...currentSettings }, { readers: [], ...settingsAsRead }),
+    buildSettingsChange({ readers: [], ...currentSettings }, { readers: [], ...settingsAsRead }),
   )
   if (changedNames.length === 0) return null
 

@@ -20,14 +20,14 @@ import { GUARDED_COMMAND_ERROR_LENGTH_MAX } from './command-rollout.ts'
 import { commandRequestSchema } from './commands.ts'
 import { DEFERRABLE_KINDS } from './deferral.ts'
 import { sealedSecretSchema } from './genesis.ts'
-import { beginsDatastore } from './lock-kinds.ts'
+import { createsDatastore } from './lock-kinds.ts'
 import { isImageOf, type RebootResult, rebootResultSchema } from './os.ts'
 import { type Plan, selfExecutedLockKindSchema } from './plan.ts'
 import { revisionOf } from './revisions.ts'
 import { serverSecretsSchema } from './sealed-settings.ts'
 
 /** A server's signed statement that it has completed the datastore operation for which it holds the lock. */
-export const outcomeSchema = z.strictObject({
+export const lockOutcomeSchema = z.strictObject({
   act: selfExecutedLockKindSchema.exclude(['reboot', 'run']),
   node: nodeIdSchema,
   attempt: countSchema,
@@ -36,7 +36,7 @@ export const outcomeSchema = z.strictObject({
   revision: countSchema,
   signature: signatureSchema,
 })
-export type LockOutcome = z.infer<typeof outcomeSchema>
+export type LockOutcome = z.infer<typeof lockOutcomeSchema>
 
 /** A machine's signed statement that it has postponed its rollout step, and will not restart for now. */
 export const declineSchema = z.strictObject({
@@ -48,7 +48,7 @@ export const declineSchema = z.strictObject({
 export type Decline = z.infer<typeof declineSchema>
 
 /** A machine's signed result of a guarded command (`muster run`). */
-export const ranSchema = z.strictObject({
+export const guardedCommandResultSchema = z.strictObject({
   node: nodeIdSchema,
   attempt: countSchema,
   /** False if the command never started and never will. */
@@ -57,7 +57,7 @@ export const ranSchema = z.strictObject({
   /** Why the command failed. It is set only for `muster run --all`, and halts the rollout. */
   fault: z.string().min(1).max(GUARDED_COMMAND_ERROR_LENGTH_MAX).optional(),
 })
-export type GuardedCommandResult = z.infer<typeof ranSchema>
+export type GuardedCommandResult = z.infer<typeof guardedCommandResultSchema>
 
 const changeSchemas = [
   z.strictObject({ kind: z.literal('lead') }),
@@ -70,7 +70,7 @@ const changeSchemas = [
   /** Restores the datastore from the snapshot taken before a rollout, on the server that has the snapshot. */
   z.strictObject({ kind: z.literal('restore'), node: nodeIdSchema }),
   z.strictObject({ kind: z.literal('join'), node: nodeIdSchema }),
-  z.strictObject({ kind: z.literal('outcome'), outcome: outcomeSchema }),
+  z.strictObject({ kind: z.literal('outcome'), outcome: lockOutcomeSchema }),
   z.strictObject({ kind: z.literal('declined'), decline: declineSchema }),
   z.strictObject({ kind: z.literal('promote'), sealed: serverSecretsSchema }),
   /** Starts removing a dead server, or a revoked server whose removal was interrupted. */
@@ -138,7 +138,7 @@ const changeSchemas = [
     reason: z.string().min(1).max(400),
   }),
   // The result of a `muster run` command (changes/guarded-command.ts).
-  z.strictObject({ kind: z.literal('ran'), ran: ranSchema }),
+  z.strictObject({ kind: z.literal('ran'), ran: guardedCommandResultSchema }),
   // Lets one node run the command of `muster run --all` (changes/command-rollout.ts).
   z.strictObject({ kind: z.literal('errand'), node: nodeIdSchema }),
   z.strictObject({
@@ -167,7 +167,7 @@ export type CommandChange = Extract<PlanChange['what'], { kind: 'command' }>
 
 export type LockResult = Extract<PlanChange['what'], { kind: 'outcome' | 'declined' | 'landed' | 'ran' }>
 
-export function signedResult(
+export function signedLockResult(
   result: LockResult,
 ): LockOutcome | Decline | RebootResult | GuardedCommandResult {
   switch (result.kind) {
@@ -182,7 +182,7 @@ export function signedResult(
   }
 }
 
-export function isValidResult(crypto: Crypto, plan: Plan, result: LockResult): boolean {
+export function isValidLockResult(crypto: Crypto, plan: Plan, result: LockResult): boolean {
   switch (result.kind) {
     case 'outcome':
       return isValidOutcome(crypto, plan, result.outcome)
@@ -216,7 +216,7 @@ function isValidOutcome(crypto: Crypto, plan: Plan, outcome: LockOutcome): boole
     lock.attempt === outcome.attempt &&
     datastore.epoch === outcome.epoch &&
     revisionOf(plan) === outcome.revision &&
-    (beginsDatastore(lock.kind) || datastore.clusterId === outcome.clusterId) &&
+    (createsDatastore(lock.kind) || datastore.clusterId === outcome.clusterId) &&
     crypto.verify(outcome.node, outcomeStatement(generation, outcome), outcome.signature)
   )
 }

@@ -2,47 +2,64 @@
 
 import type { Crypto } from '../base/crypto.ts'
 import { assertNever } from '../base/ids.ts'
-import { has, levelNeeded, levelOf } from '../base/levels.ts'
+import { levelOf, requiredFormatLevel, supportsField } from '../base/levels.ts'
 import { manifestsOf, sameManifests } from '../kubernetes/settings.ts'
-import { isValidResult, type LockResult, type PlanChange } from './change-schema.ts'
-import { admit } from './changes/admission.ts'
+import { isValidLockResult, type LockResult, type PlanChange } from './change-schema.ts'
+import { admitNode } from './changes/admission.ts'
 import {
-  commandOfRolloutStep,
   endCommandRollout,
   endGuardedCommand,
-  switchCommand,
+  startCommandRolloutStep,
+  switchActiveCommand,
 } from './changes/command-rollout.ts'
 import { applyCommand } from './changes/commands.ts'
-import { abortJoin, declineLock, endLock, initialise, join, rebuild, restore } from './changes/datastore.ts'
+import {
+  abortJoin,
+  beginDatastoreInit,
+  beginDatastoreJoin,
+  beginDatastoreRebuild,
+  beginSnapshotRestore,
+  completeDatastoreOperation,
+  declineLock,
+} from './changes/datastore.ts'
 import { deferRollout } from './changes/deferral.ts'
 import { changeHeartbeat } from './changes/etcd-heartbeat.ts'
-import { noteUnguarded } from './changes/guarded-command.ts'
+import { recordUnguardedReboot } from './changes/guarded-command.ts'
 import { beginAtLevel } from './changes/level.ts'
 import {
+  cancelServerRemoval,
   endRemoval,
-  keepServer,
   leaveDatastore,
-  promoteSpare,
+  promoteAutomatically,
   removeServer,
-  rename,
+  takeOverName,
 } from './changes/membership.ts'
-import { endReboot, failedAgent, movedImage, rebootAgent, rebootServer } from './changes/os.ts'
+import { completeImageStep, endReboot, failAgentImageStep, rebootAgent, rebootServer } from './changes/os.ts'
 import { type CommandRefusal, isRefusal } from './changes/refusal.ts'
 import { endRollout, haltRollout } from './changes/rollout.ts'
-import { completeAgentStep, postponeAgentStep, startAgentStep, upgrade } from './changes/settings-rollout.ts'
+import {
+  completeAgentStep,
+  postponeAgentStep,
+  startAgentStep,
+  startServerStep,
+} from './changes/settings-rollout.ts'
 import type { CommandRequest } from './commands.ts'
-import { HISTORY_MAX, type NextPlan, type Plan } from './plan.ts'
+import { HISTORY_MAX, type NextPlanBuilder, type Plan } from './plan.ts'
 
 /** Returns the next plan, or null if the change is invalid, in which case no honest voter signs it. */
 export function applyChange(crypto: Crypto, plan: Plan, planChange: PlanChange): Plan | null {
-  const result = change(crypto, plan, planChange)
+  const result = applyChangeOrRefuse(crypto, plan, planChange)
   return result === null || isRefusal(result) ? null : result
 }
 
 /** Like {@link applyChange}, but returns the reason if an operator's command is refused. */
-export function change(crypto: Crypto, plan: Plan, planChange: PlanChange): Plan | CommandRefusal | null {
+export function applyChangeOrRefuse(
+  crypto: Crypto,
+  plan: Plan,
+  planChange: PlanChange,
+): Plan | CommandRefusal | null {
   const { what: details } = planChange
-  if (levelNeeded(`cause.${details.kind}`, details) > levelOf(plan)) return null
+  if (requiredFormatLevel(`cause.${details.kind}`, details) > levelOf(plan)) return null
 
   const buildNextPlan = nextPlanBuilder(plan, planChange)
   switch (details.kind) {
@@ -51,26 +68,26 @@ export function change(crypto: Crypto, plan: Plan, planChange: PlanChange): Plan
     case 'level':
       return beginAtLevel(plan, details)
     case 'admit':
-      return admit(crypto, plan, details.record, buildNextPlan)
+      return admitNode(crypto, plan, details.record, buildNextPlan)
     case 'initialise':
-      return initialise(plan, details.node, buildNextPlan)
+      return beginDatastoreInit(plan, details.node, buildNextPlan)
     case 'reset':
-      return rebuild(plan, details.node, buildNextPlan)
+      return beginDatastoreRebuild(plan, details.node, buildNextPlan)
     case 'restore':
-      return restore(plan, details.node, buildNextPlan)
+      return beginSnapshotRestore(plan, details.node, buildNextPlan)
     case 'join':
-      return join(plan, details.node, buildNextPlan)
+      return beginDatastoreJoin(plan, details.node, buildNextPlan)
     case 'outcome':
     case 'declined':
     case 'landed':
     case 'ran':
-      return isValidResult(crypto, plan, details) ? applyLockResult(plan, details, buildNextPlan) : null
+      return isValidLockResult(crypto, plan, details) ? applyLockResult(plan, details, buildNextPlan) : null
     case 'abort':
       return abortJoin(plan, details.node, details.attempt, buildNextPlan)
     case 'pace':
       return changeHeartbeat(plan, details.heartbeatMs, buildNextPlan)
     case 'upgrade':
-      return upgrade(plan, details.node, planChange.by, buildNextPlan)
+      return startServerStep(plan, details.node, planChange.by, buildNextPlan)
     case 'turn':
       return startAgentStep(plan, details.node, buildNextPlan)
     case 'turned':
@@ -88,23 +105,23 @@ export function change(crypto: Crypto, plan: Plan, planChange: PlanChange): Plan
     case 'os-turn':
       return rebootAgent(plan, details.node, buildNextPlan)
     case 'os-moved':
-      return movedImage(plan, details.node, details.number, buildNextPlan)
+      return completeImageStep(plan, details.node, details.number, buildNextPlan)
     case 'os-failed':
-      return failedAgent(plan, details, details.reason, buildNextPlan)
+      return failAgentImageStep(plan, details, details.reason, buildNextPlan)
     case 'os-halt':
       return haltRollout(plan, 'image', details, buildNextPlan)
     case 'errand':
-      return commandOfRolloutStep(plan, details.node, planChange.by, buildNextPlan)
+      return startCommandRolloutStep(plan, details.node, planChange.by, buildNextPlan)
     case 'errand-halt':
       return haltRollout(plan, 'command', details, buildNextPlan)
     case 'errand-done':
       return endCommandRollout(plan, details.number, buildNextPlan)
     case 'errand-switch':
-      return switchCommand(plan, details.number, buildNextPlan)
+      return switchActiveCommand(plan, details.number, buildNextPlan)
     case 'unguarded':
-      return noteUnguarded(plan, details.node, details.since, buildNextPlan)
+      return recordUnguardedReboot(plan, details.node, details.since, buildNextPlan)
     case 'promote':
-      return promoteSpare(plan, details.sealed, buildNextPlan)
+      return promoteAutomatically(plan, details.sealed, buildNextPlan)
     case 'remove':
       return removeServer(plan, details.node, details.why, buildNextPlan)
     case 'datastore-left':
@@ -112,9 +129,9 @@ export function change(crypto: Crypto, plan: Plan, planChange: PlanChange): Plan
     case 'left':
       return endRemoval(plan, details.node, details.attempt, buildNextPlan)
     case 'stay':
-      return keepServer(plan, details.node, details.attempt, buildNextPlan)
+      return cancelServerRemoval(plan, details.node, details.attempt, buildNextPlan)
     case 'rename':
-      return rename(plan, details.node, buildNextPlan)
+      return takeOverName(plan, details.node, buildNextPlan)
     case 'command':
       return applyCommand(crypto, plan, details, planChange, buildNextPlan)
     default:
@@ -123,7 +140,7 @@ export function change(crypto: Crypto, plan: Plan, planChange: PlanChange): Plan
 }
 
 /** Returns the function with which a change's handler builds the next plan, including the change's history entry. */
-function nextPlanBuilder(plan: Plan, { what: details, index, term, at }: PlanChange): NextPlan {
+function nextPlanBuilder(plan: Plan, { what: details, index, term, at }: PlanChange): NextPlanBuilder {
   return (changes, node, historyName = details.kind) => {
     const { errand: commandRollout, ...changedPlan } = { ...plan, ...changes }
     const historyEntry = {
@@ -150,7 +167,7 @@ function nextPlanBuilder(plan: Plan, { what: details, index, term, at }: PlanCha
 function historyVersionField(plan: Plan, { settings }: Plan): { readonly version?: string } {
   const version = settings.k3s?.version ?? null
   const isVersionChanged = version !== null && version !== plan.settings.k3s?.version
-  return isVersionChanged && has(plan, 'plan.history.version') ? { version } : {}
+  return isVersionChanged && supportsField(plan, 'plan.history.version') ? { version } : {}
 }
 
 function historyAppFields(
@@ -158,7 +175,7 @@ function historyAppFields(
   changedPlan: Plan,
   details: PlanChange['what'],
 ): Pick<Plan['history'][number], 'app' | 'changesApps'> {
-  if (details.kind !== 'command' || !has(plan, 'plan.history.app')) return {}
+  if (details.kind !== 'command' || !supportsField(plan, 'plan.history.app')) return {}
 
   const { command } = details.ordered
   if (command.verb === 'manifest') return command.file === null ? {} : { app: command.name }
@@ -169,10 +186,10 @@ function historyAppFields(
     : { changesApps: true }
 }
 
-function applyLockResult(plan: Plan, result: LockResult, buildNextPlan: NextPlan): Plan | null {
+function applyLockResult(plan: Plan, result: LockResult, buildNextPlan: NextPlanBuilder): Plan | null {
   switch (result.kind) {
     case 'outcome':
-      return endLock(plan, result.outcome, buildNextPlan)
+      return completeDatastoreOperation(plan, result.outcome, buildNextPlan)
     case 'declined':
       return declineLock(plan, result.decline, buildNextPlan)
     case 'landed':

@@ -3,7 +3,7 @@
  * is not enough.
  */
 import type { Crypto } from '../base/crypto.ts'
-import { type CommandRequest, commandStatement, isSigned } from './commands.ts'
+import { type CommandRequest, commandStatement, isSignedByOperator } from './commands.ts'
 import { isServer, nameOf, type Plan } from './plan.ts'
 
 /** Returns why a command is unauthorised, or null. The receiving server and every voter run this check. */
@@ -22,7 +22,7 @@ export function authorityError(
   }
 
   const isAuthorised =
-    isSigned(crypto, plan.era, plan.settings.operators, command, operator) &&
+    isSignedByOperator(crypto, plan.era, plan.settings.operators, command, operator) &&
     operator.index === index &&
     id === crypto.hash(commandStatement(plan.era, command, index))
   if (isAuthorised) return null

@@ -7,7 +7,7 @@ import * as z from 'zod'
 import { encode, sameBytes, statement } from '../base/codec.ts'
 import type { Crypto, Statement } from '../base/crypto.ts'
 import type { Digest, NodeId } from '../base/ids.ts'
-import { levelNeeded } from '../base/levels.ts'
+import { requiredFormatLevel } from '../base/levels.ts'
 import { countSchema, digestSchema, levelSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
 import type { ClusterSettings } from '../base/settings.ts'
 import { COMMAND_ANSWER_TIMEOUT_MS } from '../base/timing.ts'
@@ -18,9 +18,9 @@ import { isOldTimeoutAnswer } from '../old-formats/legacy-text.ts'
 import { clusterSettingsSchema } from './cluster-settings.ts'
 import { guardedCommandSchema } from './command-rollout.ts'
 import { keyLabelsSchema } from './key-labels.ts'
-import { limitsSchema } from './os.ts'
-import { osReleaseSchema, policySchema } from './os-schema.ts'
-import { resetMarkSchema } from './plan.ts'
+import { rolloutLimitsSchema } from './os.ts'
+import { osReleaseSchema, rolloutPolicySchema } from './os-schema.ts'
+import { resetIdSchema } from './plan.ts'
 import { revokedKeysSchema } from './revoked-keys.ts'
 import { levelOfSealed, sealedChangeSchema } from './sealed-settings.ts'
 
@@ -56,7 +56,7 @@ export const settingsChangeSchema: z.ZodType<SettingsChange> = z.strictObject(
  * Returns the changed settings. If the operator keys (`operators`) changed, the read-only keys (`readers`) are included
  * too, because a change that has only `operators` clears the read-only keys.
  */
-export function settingsChange(from: ClusterSettings, to: ClusterSettings): SettingsChange {
+export function buildSettingsChange(from: ClusterSettings, to: ClusterSettings): SettingsChange {
   const names = Object.keys({ ...from, ...to }) as (keyof ClusterSettings)[]
   const changedNames = names.filter(
     (name) => !sameBytes(encode(from[name] ?? null), encode(to[name] ?? null)),
@@ -65,7 +65,7 @@ export function settingsChange(from: ClusterSettings, to: ClusterSettings): Sett
   return Object.fromEntries(changedNames.map((name) => [name, to[name] ?? null]))
 }
 
-export const changedSettings = (settings: ClusterSettings, change: SettingsChange): ClusterSettings =>
+export const applySettingsChange = (settings: ClusterSettings, change: SettingsChange): ClusterSettings =>
   Object.fromEntries(
     Object.entries({ ...settings, ...withoutUndefined(change) }).filter(
       ([name, value]) => value !== null || name === 'k3s',
@@ -78,7 +78,7 @@ export const commandSchema = z.discriminatedUnion('verb', [
   z.strictObject({ verb: z.literal('approve'), node: nodeReferenceSchema, as: z.enum(['agent', 'server']) }),
   /** Permanently bans a node's key from the cluster. */
   z.strictObject({ verb: z.literal('revoke'), node: nodeReferenceSchema }),
-  z.strictObject({ verb: z.literal('remove'), node: nodeReferenceSchema, reset: resetMarkSchema.optional() }),
+  z.strictObject({ verb: z.literal('remove'), node: nodeReferenceSchema, reset: resetIdSchema.optional() }),
   /** Replaces the member `old` with the node `new`, which takes over its name. */
   z.strictObject({ verb: z.literal('replace'), old: nodeReferenceSchema, new: nodeReferenceSchema }),
   z.strictObject({ verb: z.literal('promote'), node: nodeReferenceSchema }),
@@ -139,7 +139,7 @@ export const commandSchema = z.discriminatedUnion('verb', [
   z.strictObject({
     verb: z.literal('upgrade'),
     target: osReleaseSchema,
-    policy: policySchema,
+    policy: rolloutPolicySchema,
     dryRun: dryRunSchema,
   }),
   z.strictObject({
@@ -147,7 +147,7 @@ export const commandSchema = z.discriminatedUnion('verb', [
     to: z.enum(['pause', 'resume', 'abort', 'rollback', 'limit']),
     /** Set by `--os`, to apply the `muster rollout` command to the OS rollout if several rollouts are in progress. */
     kind: z.literal('os').optional(),
-    limits: limitsSchema.optional(),
+    limits: rolloutLimitsSchema.optional(),
     /** Rolls back the OS but keeps the current datastore, although the older Kubernetes may be unable to read it. */
     keepDatastore: z.literal(true).optional(),
     /** Also restore the datastore snapshot from before the rollout. Writes since the snapshot are lost. */
@@ -164,8 +164,8 @@ export const levelOfCommand = (command: Command): number =>
   Math.max(
     command.verb === 'sealed-setting'
       ? levelOfSealed(command.name)
-      : levelNeeded(`command.${command.verb}`, command),
-    levelNeeded('settings', command.verb === 'config' ? command.settings : {}),
+      : requiredFormatLevel(`command.${command.verb}`, command),
+    requiredFormatLevel('settings', command.verb === 'config' ? command.settings : {}),
   )
 
 export const signedCommandSchema = z.strictObject({
@@ -212,14 +212,14 @@ export const commandAnswerSchema = z.object({
 })
 export type CommandAnswer = Readonly<z.infer<typeof commandAnswerSchema>>
 
-export const yes = (message: string, hint: string | null = null): CommandAnswer => ({
+export const acceptedAnswer = (message: string, hint: string | null = null): CommandAnswer => ({
   ok: true,
   message,
   hint,
   later: false,
 })
 
-export const no = (message: string, hint: string, isTemporary = false): CommandAnswer => ({
+export const refusedAnswer = (message: string, hint: string, isTemporary = false): CommandAnswer => ({
   ok: false,
   message,
   hint,
@@ -227,7 +227,7 @@ export const no = (message: string, hint: string, isTemporary = false): CommandA
 })
 
 const timeoutAnswer = (message: string, hint: string): CommandAnswer => ({
-  ...no(message, hint, true),
+  ...refusedAnswer(message, hint, true),
   timedOut: true,
 })
 
@@ -247,7 +247,7 @@ export const isTemporaryRefusal = ({ later: isTemporary, timedOut, message }: Co
 export const commandStatement = (generation: Digest, command: Command, index: number): Statement =>
   statement('command', generation, command, index)
 
-export function isSigned(
+export function isSignedByOperator(
   crypto: Crypto,
   generation: Digest,
   operators: readonly NodeId[],

@@ -10,5 +10,5 @@ export const isSpaceAlarm = (problem: Pick<HostProblem, 'message' | 'isSpaceAlar
 /** The problem of a datastore that crashes at every start, for example after a power cut. */
 export const DATA_DAMAGED = 'datastore.damaged'
 
-export const hasDamage = (problems: readonly HostProblem[]): boolean =>
+export const hasDamagedData = (problems: readonly HostProblem[]): boolean =>
   problems.some(({ code }) => code === DATA_DAMAGED)

@@ -6,11 +6,11 @@
 
 import type { NodeId } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
-import { FIELD_LEVELS, has } from '../base/levels.ts'
+import { FIELD_LEVELS, supportsField } from '../base/levels.ts'
 import { type CommandRollout, unfinishedCommands } from './command-rollout.ts'
 import { isOsUnderWay, osBreakText } from './os.ts'
 import { isServer, nameOf, type Plan } from './plan.ts'
-import { agentsLeft, hasOnlyAgentsLeft, isSettingsDeferred, settingsUnderWay } from './revisions.ts'
+import { agentsToUpdate, hasOnlyAgentsLeft, isSettingsDeferred, settingsUnderWay } from './revisions.ts'
 
 export const DEFERRABLE_KINDS = ['command', 'settings'] as const
 export type DeferrableKind = (typeof DEFERRABLE_KINDS)[number]
@@ -25,7 +25,7 @@ export const isCommandDeferred = (plan: Plan, command: CommandRollout): boolean 
 
 /** Returns the agents that a running rollout has left. Returns none if a server is left or a step is in progress. */
 export function onlyAgentsLeft(plan: Plan, kind: DeferrableKind): readonly NodeId[] {
-  if (kind === 'settings') return hasOnlyAgentsLeft(plan) ? agentsLeft(plan) : []
+  if (kind === 'settings') return hasOnlyAgentsLeft(plan) ? agentsToUpdate(plan) : []
   return plan.errand !== undefined && hasOnlyAgentsToRun(plan, plan.errand) ? plan.errand.left : []
 }
 
@@ -49,12 +49,12 @@ export function absentAgentsHint(plan: Plan, agents: readonly NodeId[]): string 
   const names = agents.map((id) => nameOf(plan, id))
   return names.length === 1
     ? `bring ${names[0]} back online so that it catches up, or remove it with \`muster node remove ${names[0]}\``
-    : `bring ${agentNames(plan, agents)} back online so that they catch up, or remove them with \`muster node remove NAME\``
+    : `bring ${formatAgentNames(plan, agents)} back online so that they catch up, or remove them with \`muster node remove NAME\``
 }
 
 const LISTED_NAMES_MAX = 5
 
-export function agentNames(plan: Plan, agents: readonly NodeId[]): string {
+export function formatAgentNames(plan: Plan, agents: readonly NodeId[]): string {
   const names = agents.map((id) => nameOf(plan, id)).sort()
   const overflow = names.length > LISTED_NAMES_MAX ? [`${names.length - LISTED_NAMES_MAX} more`] : []
   return joinNames([...names.slice(0, LISTED_NAMES_MAX), ...overflow])
@@ -70,9 +70,9 @@ export function blockingHint(plan: Plan, kind: DeferrableKind): string {
     return `\`muster rollout status\` shows why the rollout has halted. Fix the cause, and run \`muster rollout resume\`${abortHint}`
   }
 
-  const agents = has(plan, 'cause.defer') ? [] : onlyAgentsLeft(plan, kind)
+  const agents = supportsField(plan, 'cause.defer') ? [] : onlyAgentsLeft(plan, kind)
   if (agents.length === 0) return `let the rollout finish: see \`muster rollout status\`${abortHint}`
-  return `the rollout has only ${agentNames(plan, agents)} left. If it waits for a machine that is off, ${absentAgentsHint(plan, agents)}${abortHint}. From format level ${FIELD_LEVELS['cause.defer']} on, unreachable agents block no other work`
+  return `the rollout has only ${formatAgentNames(plan, agents)} left. If it waits for a machine that is off, ${absentAgentsHint(plan, agents)}${abortHint}. From format level ${FIELD_LEVELS['cause.defer']} on, unreachable agents block no other work`
 }
 
 /** Returns the hint for work that is refused during a settings rollout or an OS upgrade. */

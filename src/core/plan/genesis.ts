@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { hashOf, sortedBy, statement } from '../base/codec.ts'
 import type { Crypto, Statement } from '../base/crypto.ts'
 import { compareText, type Digest, digest, type NodeId } from '../base/ids.ts'
-import { FIRST_LEVEL, levelNeeded } from '../base/levels.ts'
+import { FIRST_LEVEL, requiredFormatLevel } from '../base/levels.ts'
 import {
   BOOTSTRAP_MEMBERS_MAX,
   bytesSchema,
@@ -18,7 +18,7 @@ import {
 } from '../base/record.ts'
 import type { ClusterSettings } from '../base/settings.ts'
 import { clusterSettingsSchema } from './cluster-settings.ts'
-import { addressFor, firstAddressNumber } from './mesh-addresses.ts'
+import { assignAddress, FIRST_ADDRESS_NUMBER } from './mesh-addresses.ts'
 import { uniqueName } from './node-names.ts'
 import { majorityOf } from './quorum.ts'
 import { chooseServers, type ServerRanking } from './server-choice.ts'
@@ -43,7 +43,9 @@ export const genesisSchema = z.strictObject({
   network: z.string().max(63),
   networkId: digestSchema,
   expect: expectSchema,
-  settings: clusterSettingsSchema.refine((settings) => levelNeeded('settings', settings) === FIRST_LEVEL),
+  settings: clusterSettingsSchema.refine(
+    (settings) => requiredFormatLevel('settings', settings) === FIRST_LEVEL,
+  ),
   /** The initial members, sorted by ID. */
   members: z.array(memberSchema).min(1).max(BOOTSTRAP_MEMBERS_MAX),
   /** The servers, sorted by ID. */
@@ -90,7 +92,7 @@ export function genesisIdOf(crypto: Crypto, genesis: Genesis): Digest {
 }
 
 /** Returns a node's sort key, which is a hash of the network ID and the node ID. */
-export const rankOf = (crypto: Crypto, networkId: Digest, id: NodeId): string =>
+export const nodeRank = (crypto: Crypto, networkId: Digest, id: NodeId): string =>
   crypto.hash(statement('rank', networkId, id))
 
 export const acceptanceStatement = (
@@ -117,7 +119,7 @@ export function genesisWithoutSecrets(
 ): Omit<Genesis, 'secrets'> {
   const rankedCandidates = bootstrapMembers.map((candidate) => ({
     founder: candidate,
-    rank: rankOf(crypto, networkId, candidate.node),
+    rank: nodeRank(crypto, networkId, candidate.node),
   }))
   const candidatesByRank = sortedBy(rankedCandidates, ({ rank }) => rank).map(
     ({ founder: candidate }) => candidate,
@@ -131,7 +133,7 @@ export function genesisWithoutSecrets(
     return {
       id: candidate.node,
       name,
-      address: addressFor(settings, firstAddressNumber + position, candidate.claim),
+      address: assignAddress(settings, FIRST_ADDRESS_NUMBER + position, candidate.claim),
       role: voters.includes(candidate.node) ? 'server' : 'agent',
       mayServe: true,
       sealKey: candidate.claim.sealKey,
@@ -147,7 +149,7 @@ export function genesisWithoutSecrets(
     settings: { ...settings },
     members: sortedBy(members, (member) => member.id),
     voters,
-    nextAddress: firstAddressNumber + members.length,
+    nextAddress: FIRST_ADDRESS_NUMBER + members.length,
   }
 }
 

@@ -5,7 +5,7 @@
 import type { NodeId } from '../base/ids.ts'
 import type { Explanation } from '../base/problem.ts'
 import { kubeletLagMax, minorsAhead } from '../kubernetes/version-skew.ts'
-import { absentAgentsHint, agentNames } from './deferral.ts'
+import { absentAgentsHint, formatAgentNames } from './deferral.ts'
 import type { Plan } from './plan.ts'
 import { isSettingsDeferred, laggingLayers, revisionsOfServers } from './revisions.ts'
 import { INTERRUPTED_ROLLOUTS_MAX } from './settings-rollout.ts'
@@ -21,7 +21,7 @@ function skewError(
   if (minorsAhead(desiredVersion, runningVersion) <= maxMinorLag) return null
 
   return {
-    message: `cannot upgrade to ${desiredVersion}: ${agentNames(plan, agents)} may still run ${runningVersion}, and Kubernetes allows an agent to be at most ${maxMinorLag} minor versions behind`,
+    message: `cannot upgrade to ${desiredVersion}: ${formatAgentNames(plan, agents)} may still run ${runningVersion}, and Kubernetes allows an agent to be at most ${maxMinorLag} minor versions behind`,
     hint: absentAgentsHint(plan, agents),
   }
 }
@@ -38,7 +38,7 @@ function unknownVersionError(
   if (!isFurtherUpgrade) return null
 
   return {
-    message: `cannot upgrade to ${desiredVersion}: ${agentNames(plan, agents)} missed the last upgrade, and may still run a preinstalled version that is too old for it`,
+    message: `cannot upgrade to ${desiredVersion}: ${formatAgentNames(plan, agents)} missed the last upgrade, and may still run a preinstalled version that is too old for it`,
     hint: absentAgentsHint(plan, agents),
   }
 }
@@ -51,7 +51,7 @@ export function laggingAgentsError(plan: Plan, desiredVersion: string | null): E
   // Keep one layer free, so that the operator can still correct or roll back the new settings.
   if (isSettingsDeferred(plan) && layers.length >= INTERRUPTED_ROLLOUTS_MAX) {
     return {
-      message: `cannot start another rollout: unreachable agents are on ${layers.length} different revisions of the settings, and ${agentNames(plan, oldestAgents)} on the oldest one`,
+      message: `cannot start another rollout: unreachable agents are on ${layers.length} different revisions of the settings, and ${formatAgentNames(plan, oldestAgents)} on the oldest one`,
       hint: absentAgentsHint(plan, oldestAgents),
     }
   }

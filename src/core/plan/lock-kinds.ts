@@ -30,7 +30,7 @@ export function restartsHolder(kind: LockKind): boolean {
  * Whether the leader may release the lock after a timeout. Releasing the lock of a server that may be down is unsafe
  * (rule 6 of docs/protocol.md), and after a failed rebuild an operator must decide whether to use another server's data.
  */
-export function mayTimeOut(kind: LockKind): kind is 'initialise' | 'join' {
+export function mayLockTimeOut(kind: LockKind): kind is 'initialise' | 'join' {
   switch (kind) {
     case 'initialise':
     case 'join':
@@ -83,7 +83,7 @@ export function endsWithDatastoreOutcome(
 }
 
 /** Whether the operation creates a datastore, which may get a new cluster ID. */
-export function beginsDatastore(kind: LockKind): boolean {
+export function createsDatastore(kind: LockKind): boolean {
   switch (kind) {
     case 'initialise':
     case 'reset':

@@ -5,7 +5,7 @@ import { ipv4FromNumber, ipv4ToNumber } from '../base/ipv4.ts'
 import type { Claim } from '../base/record.ts'
 import type { ClusterSettings } from '../base/settings.ts'
 
-export const firstAddressNumber = 1
+export const FIRST_ADDRESS_NUMBER = 1
 
 export const prefixLength = (cidr: string): number => Number(cidr.split('/')[1])
 
@@ -15,7 +15,7 @@ export const addressCapacity = (cidr: string): number => 2 ** (32 - prefixLength
 export const meshAddress = (cidr: string, addressNumber: number): string =>
   ipv4FromNumber(ipv4ToNumber(cidr.split('/')[0] ?? '') + addressNumber)
 
-export function addressFor(settings: ClusterSettings, addressNumber: number, claim: Claim): string {
+export function assignAddress(settings: ClusterSettings, addressNumber: number, claim: Claim): string {
   if (settings.vpnMode === 'none') return claim.lanAddress ?? ''
   return meshAddress(settings.vpnCidr, addressNumber)
 }

@@ -5,7 +5,7 @@
 import type { NodeId } from '../base/ids.ts'
 import type { Explanation } from '../base/problem.ts'
 import { MISSED_ROTATIONS_MAX } from '../base/token.ts'
-import { absentAgentsHint, agentNames } from './deferral.ts'
+import { absentAgentsHint, formatAgentNames } from './deferral.ts'
 import type { Plan } from './plan.ts'
 
 const missedRotationCount = (plan: Plan, id: NodeId): number =>
@@ -16,7 +16,7 @@ export function missedRotationsError(plan: Plan, absent: readonly NodeId[]): Exp
   const membersAtLimit = absent.filter((id) => missedRotationCount(plan, id) >= MISSED_ROTATIONS_MAX)
   if (membersAtLimit.length === 0) return null
   return {
-    message: `cannot rotate the tokens: ${agentNames(plan, membersAtLimit)} missed the last ${MISSED_ROTATIONS_MAX} rotations, and may be unable to reconnect after another one`,
+    message: `cannot rotate the tokens: ${formatAgentNames(plan, membersAtLimit)} missed the last ${MISSED_ROTATIONS_MAX} rotations, and may be unable to reconnect after another one`,
     hint: absentAgentsHint(plan, membersAtLimit),
   }
 }

@@ -28,7 +28,7 @@ export const osReleaseSchema = z.strictObject({
 })
 
 /** A daily maintenance window. It crosses midnight if its end is earlier than its start. */
-export const windowSchema = z
+export const maintenanceWindowSchema = z
   .string()
   .regex(/^([01][0-9]|2[0-3]):[0-5][0-9]-([01][0-9]|2[0-3]):[0-5][0-9]$/, {
     error: 'must be hours such as 22:30-05:00',
@@ -36,7 +36,7 @@ export const windowSchema = z
   })
   .refine((hours) => hours.slice(0, 5) !== hours.slice(6), 'must not begin and end at the same time')
 
-export const policySchema = z.strictObject({
+export const rolloutPolicySchema = z.strictObject({
   /** How many machines are upgraded first, one at a time. The rollout then pauses for an operator to check them. */
   canary: z.number().int().min(0).max(64),
   maxUnavailable: z.number().int().min(1).max(64),
@@ -47,14 +47,14 @@ export const policySchema = z.strictObject({
   /** Take a datastore snapshot first, for images that change the minor version of Kubernetes. */
   snapshot: z.boolean(),
   /** The maintenance window in each machine's local time. Null allows reboots at any time. */
-  window: windowSchema.nullable(),
+  window: maintenanceWindowSchema.nullable(),
 })
 export const FAILED_STEPS_MAX = 32
 
 /** One machine's rollout step. `attempt` is the ID of the step. */
 const rolloutStepSchema = z.strictObject({ node: nodeIdSchema, attempt: countSchema })
 
-export const osSchema = z.strictObject({
+export const osRolloutSchema = z.strictObject({
   number: countSchema.min(1),
   /** The state stays `running` after every machine has the image, so that machines that join later get it too. */
   state: z.enum(['running', 'paused', 'halted', 'aborted']),
@@ -64,7 +64,7 @@ export const osSchema = z.strictObject({
   isBack: z.boolean(),
   /** The Kubernetes version before this rollout, if Kubernetes is part of the OS image. */
   before: z.string().max(64).nullable(),
-  policy: policySchema,
+  policy: rolloutPolicySchema,
   /** True once the canaries have been approved, or if the rollout has no canaries. */
   isCanaryPassed: z.boolean(),
   /** The machines that have completed their rollout step. */

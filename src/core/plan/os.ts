@@ -9,24 +9,27 @@ import {
   imageIdSchema,
   OS_VERSION_LENGTH_MAX,
   type osReleaseSchema,
-  type osSchema,
-  policySchema,
+  type osRolloutSchema,
+  rolloutPolicySchema,
 } from './os-schema.ts'
 import type { Plan } from './plan.ts'
 
 export type OsRelease = z.infer<typeof osReleaseSchema>
 
 /** Parses `[ARCH=]URL@sha256:DIGEST`. Returns null if the reference has another form. */
-export function imageOf(reference: string, signature: string | null): OsRelease['images'][number] | null {
+export function parseImageReference(
+  reference: string,
+  signature: string | null,
+): OsRelease['images'][number] | null {
   const [, arch = null, source, digest] =
     /^(?:([a-z0-9_]{1,32})=)?((?:https?|file):\/\/[^\s@]{1,900})@sha256:([0-9a-f]{64})$/.exec(reference) ?? []
   return source === undefined || digest === undefined ? null : { digest, arch, size: null, source, signature }
 }
 
-export type RolloutPolicy = z.infer<typeof policySchema>
+export type RolloutPolicy = z.infer<typeof rolloutPolicySchema>
 
 /** The options of an OS rollout that an operator may change while it is in progress. */
-export const limitsSchema = policySchema
+export const rolloutLimitsSchema = rolloutPolicySchema
   .pick({ maxUnavailable: true, acceptDowntime: true, healthDeadlineMs: true, window: true })
   .partial()
 
@@ -39,7 +42,7 @@ export const DEFAULT_ROLLOUT_POLICY: RolloutPolicy = {
   window: null,
 }
 
-export type OsRollout = z.infer<typeof osSchema>
+export type OsRollout = z.infer<typeof osRolloutSchema>
 
 export const isImageOf = ({ images }: OsRelease, digest: string | null): boolean =>
   digest !== null && images.some((image) => image.digest === digest)
@@ -57,7 +60,7 @@ export interface ImageOrigin {
 
 const ORIGIN_SEPARATOR = ' from repositories '
 
-export const versionFrom = (
+export const versionWithOrigin = (
   version: string,
   { repositories, contentFingerprint: offer }: ImageOrigin,
 ): string => `${version}${ORIGIN_SEPARATOR}${repositories} ${offer}`
@@ -66,7 +69,7 @@ export const versionFrom = (
  * Parses the suffix of a machine's reported OS version, which identifies the image's source and content. Returns null
  * if there is no suffix. Machines add it only for sources that can change, such as a mutable tag.
  */
-export function originIn({ version }: OsRelease, reportedVersion: string | null): ImageOrigin | null {
+export function parseImageOrigin({ version }: OsRelease, reportedVersion: string | null): ImageOrigin | null {
   const prefix = `${version ?? ''}${ORIGIN_SEPARATOR}`
   if (reportedVersion?.startsWith(prefix) !== true) return null
 
@@ -89,12 +92,12 @@ export function bootsDesiredImage(
 }
 
 /** Whether a machine still has to roll back its OS image, and reports no problem that prevents the rollback. */
-export const isToRollBack = (
+export const needsOsRollback = (
   os: OsRollout,
   report: Pick<OsReport, 'slot' | 'digest' | 'problem' | 'trial'>,
 ): boolean => report.problem === null && (report.trial !== null || !bootsDesiredImage(os, report))
 
-export const osLeft = (plan: Pick<Plan, 'members'>, os: OsRollout): NodeId[] =>
+export const osRolloutRemainingNodes = (plan: Pick<Plan, 'members'>, os: OsRollout): NodeId[] =>
   plan.members.filter(({ id }) => !os.moved.includes(id)).map(({ id }) => id)
 
 /** Returns the ID of a node's OS upgrade that is in progress, or null if the node is not being upgraded. */

@@ -36,11 +36,11 @@ export function patchBetween(crypto: Crypto, base: Plan, baseIndex: number, plan
     history: historySince(base.history.at(-1), history),
   }
 
-  return planHashOf(crypto, patched(base, patch)) === planHashOf(crypto, plan) ? patch : null
+  return planHashOf(crypto, applyPlanPatch(base, patch)) === planHashOf(crypto, plan) ? patch : null
 }
 
 /** Applies a patch. With the wrong base, the result is a plan that fails signature verification. */
-export function patched(
+export function applyPlanPatch(
   base: Plan,
   { rest: otherFields, members, gone: removedIds, history }: PlanPatch,
 ): Plan {
@@ -69,11 +69,16 @@ function historySince(
 const patchCache = new WeakMap<Plan, Map<Digest, PlanPatch | null>>()
 
 /** Caches the diff from which a received plan was built, so that this node can send the same diff to its peers. */
-export function keepPatch(plan: Plan, patch: PlanPatch): void {
+export function cachePlanPatch(plan: Plan, patch: PlanPatch): void {
   patchCache.set(plan, new Map([[patch.base, patch]]))
 }
 
-export function patchTo(crypto: Crypto, base: Plan, baseIndex: number, plan: Plan): PlanPatch | null {
+export function cachedPatchBetween(
+  crypto: Crypto,
+  base: Plan,
+  baseIndex: number,
+  plan: Plan,
+): PlanPatch | null {
   const patchesByBase = patchCache.get(plan) ?? new Map<Digest, PlanPatch | null>()
   patchCache.set(plan, patchesByBase)
 

@@ -23,7 +23,7 @@ import { type Genesis, type Member, memberSchema } from './genesis.ts'
 import { everyVoter, type JointConfig, voteOutcome } from './joint-config.ts'
 import { keyLabelsSchema } from './key-labels.ts'
 import { lockKindSchema } from './lock-kinds.ts'
-import { osSchema } from './os-schema.ts'
+import { osRolloutSchema } from './os-schema.ts'
 import type { QuorumMember } from './quorum.ts'
 import { revokedKeysSchema } from './revoked-keys.ts'
 import { serverSecretsSchema } from './sealed-settings.ts'
@@ -41,7 +41,7 @@ export const selfExecutedLockKindSchema = lockKindSchema.exclude(['remove'])
  * A random ID of a factory reset. A machine is told the ID in advance, and erases its data only if its removal from the
  * cluster carries the same ID (rule 8 of docs/protocol.md).
  */
-export const resetMarkSchema = z.string().regex(/^[0-9a-f]{8}$/)
+export const resetIdSchema = z.string().regex(/^[0-9a-f]{8}$/)
 
 const lockSchema = z.discriminatedUnion('kind', [
   z.strictObject({
@@ -64,7 +64,7 @@ const lockSchema = z.discriminatedUnion('kind', [
     attempt: countSchema,
     why: z.enum(['removed', 'dead', 'replaced', 'revoked', 'demoted']),
     successor: nodeIdSchema.nullable(),
-    reset: resetMarkSchema.optional(),
+    reset: resetIdSchema.optional(),
   }),
 ])
 export type DisruptionLock = z.infer<typeof lockSchema>
@@ -92,7 +92,7 @@ const departedSchema = z.strictObject({
   /** The name that this removed machine's replacement had before it was renamed. No new machine may take that name. */
   freed: z.string().max(63).nullable(),
   /** Set if the node was removed for a factory reset. */
-  reset: resetMarkSchema.optional(),
+  reset: resetIdSchema.optional(),
 })
 export type DepartedMember = z.infer<typeof departedSchema>
 
@@ -172,7 +172,7 @@ export const planSchema = z.strictObject({
     .optional(),
   rollout: settingsRolloutSchema.nullable(),
   /** The current or most recent OS image rollout. */
-  os: osSchema.nullable(),
+  os: osRolloutSchema.nullable(),
   /** The unfinished rollout of a guarded command (`muster run --all`). */
   errand: commandRolloutSchema.optional(),
   archives: appArchivesSchema.optional(),
@@ -187,18 +187,19 @@ export type Plan = z.infer<typeof planSchema>
  * Attempts to create the datastore are numbered. Returns the number of the attempt that succeeded, or of the current
  * attempt if none has succeeded yet.
  */
-export const madeIn = ({ datastore: { epoch, made: successfulEpoch, clusterId, remains } }: Plan): number =>
-  clusterId === null && remains === null ? epoch : successfulEpoch
+export const datastoreCreationEpoch = ({
+  datastore: { epoch, made: successfulEpoch, clusterId, remains },
+}: Plan): number => (clusterId === null && remains === null ? epoch : successfulEpoch)
 
-export const isThereDatastore = ({ settings, datastore }: Plan): boolean =>
+export const datastoreExists = ({ settings, datastore }: Plan): boolean =>
   settings.distribution !== 'none' && (datastore.clusterId !== null || datastore.remains !== null)
 
 /** Whether the datastore runs on the cluster's servers, so that its quorum depends on them. */
 export const isDatastoreInternal = (plan: Plan): boolean =>
-  isThereDatastore(plan) && plan.settings.k3s?.external !== true
+  datastoreExists(plan) && plan.settings.k3s?.external !== true
 
 /** Builds the next plan from these changes, and adds a history entry. */
-export type NextPlan = (changes: Partial<Plan>, node: NodeId | null, name?: string) => Plan
+export type NextPlanBuilder = (changes: Partial<Plan>, node: NodeId | null, name?: string) => Plan
 
 export const planSignatureSchema = z.strictObject({ node: nodeIdSchema, signature: signatureSchema })
 export type PlanSignature = z.infer<typeof planSignatureSchema>
@@ -259,7 +260,7 @@ export function planStatement(
   )
 }
 
-export function firstPlan(crypto: Crypto, genesis: Genesis, generation: Digest): CommittedPlan {
+export function buildInitialPlan(crypto: Crypto, genesis: Genesis, generation: Digest): CommittedPlan {
   const plan: Plan = {
     rules: 1,
     era: generation,
@@ -375,7 +376,7 @@ export interface GenerationRoot {
 
 export const genesisRoot = (crypto: Crypto, genesis: Genesis, id: Digest): GenerationRoot => ({
   id,
-  first: firstPlan(crypto, genesis, id),
+  first: buildInitialPlan(crypto, genesis, id),
 })
 
 export function votersBefore(
@@ -394,7 +395,8 @@ export function provenVoters(
   let voters: readonly NodeId[] = initialPlan.plan.voters
   for (const change of chain) {
     const electorate = { outgoing: voters, incoming: change.voters }
-    if (!certifies(crypto, id, electorate, change, change.plan, change.base, change.signatures)) return null
+    if (!hasQuorumSignatures(crypto, id, electorate, change, change.plan, change.base, change.signatures))
+      return null
     voters = change.voters
   }
   return voters
@@ -404,7 +406,7 @@ export function provenVoters(
  * Shortens a chain of voter changes by removing cycles that return to the same voters. The shorter chain still
  * verifies, because the signatures of a change depend only on the voters directly before and after it.
  */
-export function withoutDetours(
+export function shortenVoterChain(
   { first: initialPlan }: GenerationRoot,
   chain: CommittedPlan['chain'],
 ): CommittedPlan['chain'] {
@@ -439,10 +441,18 @@ export function verifyCommittedPlan(crypto: Crypto, root: GenerationRoot, commit
   if (voters === null) return false
 
   const electorate = { outgoing: voters, incoming: plan.voters }
-  return certifies(crypto, generation, electorate, committed, planHashOf(crypto, plan), base, signatures)
+  return hasQuorumSignatures(
+    crypto,
+    generation,
+    electorate,
+    committed,
+    planHashOf(crypto, plan),
+    base,
+    signatures,
+  )
 }
 
-export function certifies(
+export function hasQuorumSignatures(
   crypto: Crypto,
   generation: Digest,
   electorate: JointConfig,

@@ -1,6 +1,6 @@
 /** Tracks which revision of the k3s or k0s settings each node runs, and validates new revisions. */
 import type { NodeId } from '../base/ids.ts'
-import { type KubernetesSettings, k3sVersion, sameKubernetes } from '../kubernetes/settings.ts'
+import { type KubernetesSettings, parseK3sVersion, sameKubernetesSettings } from '../kubernetes/settings.ts'
 import { isServer, type Plan } from './plan.ts'
 import { tooFewServers } from './quorum.ts'
 import { INTERRUPTED_ROLLOUTS_MAX, type Revision, type SettingsRollout } from './settings-rollout.ts'
@@ -17,7 +17,7 @@ export const settingsUnderWay = ({
 }: Plan): (SettingsRollout & { readonly before: Revision }) | null =>
   rollout === null || rollout.before === null ? null : { ...rollout, before: rollout.before }
 
-export function runsNewest(plan: Plan, observed: ObservedDistributionState): boolean {
+export function runsNewestSettings(plan: Plan, observed: ObservedDistributionState): boolean {
   const target = newestSettings(plan)
   if (target === null) return true
 
@@ -42,21 +42,21 @@ export function revisionsInUse(plan: Plan): Revision[] {
 export function revisionFor(plan: Plan, node: NodeId): Revision | null {
   const target = newestSettings(plan)
   const rollout = settingsUnderWay(plan)
-  if (target === null || rollout === null || hasMoved(plan, node)) return target
+  if (target === null || rollout === null || hasRolloutReached(plan, node)) return target
   return rollout.left.find(({ nodes }) => nodes.includes(node)) ?? rollout.before
 }
 
 /** Whether a settings rollout has reached this node. A server counts only once it has finished its update. */
-export function hasMoved(plan: Plan, node: NodeId): boolean {
+export function hasRolloutReached(plan: Plan, node: NodeId): boolean {
   const rollout = settingsUnderWay(plan)
   if (rollout === null || rollout.moved.includes(node) || rollout.under.includes(node)) return true
   return isServer(plan, node) && !plan.datastore.members.includes(node)
 }
 
-export const serversLeft = (plan: Plan): NodeId[] =>
-  plan.datastore.members.filter((id) => !hasMoved(plan, id))
+export const serversToUpdate = (plan: Plan): NodeId[] =>
+  plan.datastore.members.filter((id) => !hasRolloutReached(plan, id))
 
-export function agentsLeft(plan: Plan): NodeId[] {
+export function agentsToUpdate(plan: Plan): NodeId[] {
   const rollout = settingsUnderWay(plan)
   if (rollout === null) return []
   return plan.members
@@ -82,7 +82,7 @@ export function laggingLayers(plan: Plan): SettingsRollout['left'] {
   if (rollout === null) return []
 
   const { before, left: olderRevisions, number } = rollout
-  const agents = agentsLeft(plan)
+  const agents = agentsToUpdate(plan)
   const layers = olderRevisions.map((layer) => ({
     ...layer,
     nodes: layer.nodes.filter((id) => agents.includes(id)),
@@ -107,9 +107,10 @@ export function revisionsOfServers(plan: Plan): Revision[] {
 }
 
 /** Returns an error if a running settings rollout now has too few servers to restart one without downtime. */
-export function asksForDowntime(plan: Plan): string | null {
+export function rolloutDowntimeError(plan: Plan): string | null {
   const rollout = settingsUnderWay(plan)
-  if (rollout?.state !== 'running' || rollout.acceptDowntime || serversLeft(plan).length === 0) return null
+  if (rollout?.state !== 'running' || rollout.acceptDowntime || serversToUpdate(plan).length === 0)
+    return null
   return restartError(plan)
 }
 
@@ -143,12 +144,12 @@ export function kubernetesChangeError(
   }
 
   const tooFewServersError = restartError(plan)
-  if (tooFewServersError !== null && !acceptDowntime && !sameKubernetes(settings, current)) {
+  if (tooFewServersError !== null && !acceptDowntime && !sameKubernetesSettings(settings, current)) {
     return `${tooFewServersError}: accept the downtime with --accept-downtime, or add servers first`
   }
 
   const rollout = isSettingsDeferred(plan) ? null : settingsUnderWay(plan)
-  if (isRotatingServers(plan) && !sameKubernetes(settings, current)) {
+  if (isRotatingServers(plan) && !sameKubernetesSettings(settings, current)) {
     return 'the secrets are being rotated: let that finish first'
   }
   if (
@@ -176,7 +177,7 @@ export function replacedSettings(plan: Plan): KubernetesSettings | null {
 }
 
 /** Returns a hint on how to leave the unfinished settings rollout. A rollback is named only if it is possible. */
-export function settingsWayOut(plan: Plan): string {
+export function settingsRolloutExitHint(plan: Plan): string {
   if (isRotatingServers(plan)) {
     return 'remove the machine that holds up the token rotation with `muster node remove NAME`'
   }
@@ -190,7 +191,11 @@ const countOlderLayers = (plan: Plan, { left: olderRevisions }: SettingsRollout)
   olderRevisions.filter(({ revision }) => revision !== revisionOf(plan)).length
 
 /** Records that these nodes may already run the new Kubernetes settings, although their update was interrupted. */
-export function withNewest(plan: Plan, rollout: SettingsRollout, nodes: readonly NodeId[]): SettingsRollout {
+export function withNodesOnNewestSettings(
+  plan: Plan,
+  rollout: SettingsRollout,
+  nodes: readonly NodeId[],
+): SettingsRollout {
   const target = newestSettings(plan)
   if (target === null) return rollout
 
@@ -215,7 +220,7 @@ export function isNewestInUse(plan: Plan): boolean {
 /** Rejects skipping a minor version. Also rejects a minor downgrade, because the data may have been migrated. */
 function versionError(plan: Plan, desiredVersion: string): string | null {
   const { distribution } = plan.settings
-  if (k3sVersion(desiredVersion)?.kind !== distribution) {
+  if (parseK3sVersion(desiredVersion)?.kind !== distribution) {
     return `${desiredVersion} is not a version of ${distribution}`
   }
 
@@ -223,7 +228,7 @@ function versionError(plan: Plan, desiredVersion: string): string | null {
     const error =
       settings.version === null
         ? preinstalledVersionError(plan, revision, desiredVersion)
-        : stepError(settings.version, desiredVersion)
+        : minorVersionStepError(settings.version, desiredVersion)
     if (error !== null) return error
   }
   return null
@@ -235,8 +240,8 @@ function versionError(plan: Plan, desiredVersion: string): string | null {
  */
 function preinstalledVersionError(plan: Plan, revision: number, desiredVersion: string): string | null {
   const pendingVersion = newestSettings(plan)?.settings.version ?? null
-  const from = pendingVersion === null ? null : k3sVersion(pendingVersion)
-  const to = k3sVersion(desiredVersion)
+  const from = pendingVersion === null ? null : parseK3sVersion(pendingVersion)
+  const to = parseK3sVersion(desiredVersion)
   if (from === null || to === null || !isNewestInUse(plan) || minorDistance(from, to) <= 0) return null
 
   const isAnyNodeBehind = plan.members.some(({ id }) => revisionFor(plan, id)?.revision === revision)
@@ -245,9 +250,9 @@ function preinstalledVersionError(plan: Plan, revision: number, desiredVersion: 
     : null
 }
 
-export function stepError(currentVersion: string, desiredVersion: string): string | null {
-  const from = k3sVersion(currentVersion)
-  const to = k3sVersion(desiredVersion)
+export function minorVersionStepError(currentVersion: string, desiredVersion: string): string | null {
+  const from = parseK3sVersion(currentVersion)
+  const to = parseK3sVersion(desiredVersion)
   if (from === null || to === null) return null
 
   const distance = minorDistance(from, to)
@@ -260,9 +265,9 @@ export function stepError(currentVersion: string, desiredVersion: string): strin
   return null
 }
 
-export function isStepBack(currentVersion: string, desiredVersion: string): boolean {
-  const from = k3sVersion(currentVersion)
-  const to = k3sVersion(desiredVersion)
+export function isMinorDowngrade(currentVersion: string, desiredVersion: string): boolean {
+  const from = parseK3sVersion(currentVersion)
+  const to = parseK3sVersion(desiredVersion)
   return from !== null && to !== null && minorDistance(from, to) < 0
 }
 

@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'
 import { nodeIdSchema } from '../base/record.ts'
-import { type ClusterSettings, readKeys, writtenKeys } from '../base/settings.ts'
+import { type ClusterSettings, formatAuthorizedKeys, parseAuthorizedKeys } from '../base/settings.ts'
 
 export const REVOKED_KEYS_MAX = 256
 export const revokedKeysSchema = z.array(nodeIdSchema).max(REVOKED_KEYS_MAX).readonly()
@@ -17,5 +17,5 @@ export function withoutKeys(settings: ClusterSettings, revokedKeys: readonly Nod
   const { operators, readers = [], ...otherSettings } = settings
   const isValid = (key: NodeId): boolean => !revokedKeys.includes(key)
   const validKeys = { operators: operators.filter(isValid), readers: readers.filter(isValid) }
-  return { ...otherSettings, ...readKeys(writtenKeys(validKeys)) }
+  return { ...otherSettings, ...parseAuthorizedKeys(formatAuthorizedKeys(validKeys)) }
 }

@@ -7,10 +7,10 @@
 import type { NodeId } from '../base/ids.ts'
 import type { OsState } from '../os/state.ts'
 import { bootsDesiredImage, isImageOf, type OsRollout, osRolloutStepOf } from './os.ts'
-import { isServer, isThereDatastore, nameOf, type Plan } from './plan.ts'
+import { datastoreExists, isServer, nameOf, type Plan } from './plan.ts'
 
 /** Whether a server must still roll back its OS before it can join the restored datastore. */
-export const isLeftBehind = (plan: Plan, id: NodeId): boolean =>
+export const mustRollBackBeforeJoin = (plan: Plan, id: NodeId): boolean =>
   mustStillRollBack(plan, id) && !plan.datastore.members.includes(id)
 
 const mustStillRollBack = (plan: Plan, id: NodeId): boolean =>
@@ -21,7 +21,7 @@ const mustStillRollBack = (plan: Plan, id: NodeId): boolean =>
  * snapshot: a server can join the restored etcd only after it has rebooted into its previous image.
  */
 export const needsHealthyDatastore = (plan: Plan, node: NodeId): boolean =>
-  isThereDatastore(plan) && !isLeftBehind(plan, node)
+  datastoreExists(plan) && !mustRollBackBeforeJoin(plan, node)
 
 export function isDistributionHeldBack(
   { id, os: { facts: observed } }: { readonly id: NodeId; readonly os: OsState },
@@ -29,7 +29,7 @@ export function isDistributionHeldBack(
 ): boolean {
   const { os } = plan
   if (os === null || os.restore === null) return false
-  if (os.restore.isBegun) return isLeftBehind(plan, id)
+  if (os.restore.isBegun) return mustRollBackBeforeJoin(plan, id)
   if (os.restore.node !== id) return false
 
   const rolloutStep = osRolloutStepOf(plan, id)
@@ -55,12 +55,12 @@ export const firstToRollBack = ({ restore }: OsRollout): NodeId | null =>
 export const isRestoreDue = ({ os }: Plan): boolean =>
   os?.state === 'running' && os.restore?.isBegun === false && os.moved.includes(os.restore.node)
 
-export const snapshotToTake = ({ os, datastore }: Plan): string | null =>
+export const snapshotBeingRestored = ({ os, datastore }: Plan): string | null =>
   os?.restore?.isBegun === true && datastore.remains !== null ? os.restore.name : null
 
 /** Returns an error while a snapshot restore is unfinished, because some servers cannot read the datastore yet. */
-export function restoreError(plan: Plan): string | null {
-  if (snapshotToTake(plan) !== null) return 'the datastore is being restored from a snapshot'
+export function snapshotRestoreError(plan: Plan): string | null {
+  if (snapshotBeingRestored(plan) !== null) return 'the datastore is being restored from a snapshot'
 
   const pendingServers = plan.members
     .filter(({ id }) => mustStillRollBack(plan, id))

@@ -2,9 +2,9 @@
 
 import type { NodeId } from '../base/ids.ts'
 import { withQueue } from './command-rollout.ts'
-import { osLeft } from './os.ts'
+import { osRolloutRemainingNodes } from './os.ts'
 import type { Plan } from './plan.ts'
-import { agentsLeft, serversLeft } from './revisions.ts'
+import { agentsToUpdate, serversToUpdate } from './revisions.ts'
 
 export type RolloutKind = 'settings' | 'image' | 'command'
 export const ROLLOUT_KINDS: readonly RolloutKind[] = ['settings', 'image', 'command']
@@ -56,7 +56,7 @@ export function rolloutOf(plan: Plan, kind: RolloutKind): Rollout | null {
         maxUnavailable,
         ...NO_CANARY,
         completed: moved,
-        left: [...serversLeft(plan), ...agentsLeft(plan)],
+        left: [...serversToUpdate(plan), ...agentsToUpdate(plan)],
         holder: lock?.kind === 'upgrade' ? lock.node : null,
         under: rollout.under.map((node) => ({ node, attempt: 0 })),
         failed: [],
@@ -76,7 +76,7 @@ export function rolloutOf(plan: Plan, kind: RolloutKind): Rollout | null {
         canary,
         isCanaryPassed,
         completed: moved,
-        left: osLeft(plan, os),
+        left: osRolloutRemainingNodes(plan, os),
         holder: lock?.kind === 'reboot' ? lock.node : null,
         under,
         failed,
@@ -161,7 +161,7 @@ export function storeRollout(plan: Plan, updated: Rollout): Partial<Pick<Plan, '
 }
 
 /** Returns the plan's rollouts with every reference to this node removed. */
-export function withoutNode(
+export function rolloutsWithoutNode(
   { rollout, os, errand: commandRollout, act: lock }: Plan,
   node: NodeId,
 ): Pick<Plan, 'rollout' | 'os' | 'errand'> {

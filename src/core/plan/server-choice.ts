@@ -5,7 +5,7 @@ import { type ClusterSettings, isKubernetes, type ServerTarget } from '../base/s
 
 const SERVER_COUNTS = [7, 5, 3, 1] as const
 
-export function serverTarget(target: ServerTarget, nodeCount: number): number {
+export function targetServerCount(target: ServerTarget, nodeCount: number): number {
   if (target !== 'auto') return target
   if (nodeCount < 3) return 1
   return nodeCount <= 6 ? 3 : 5
@@ -33,7 +33,7 @@ const shortfall = (claim: Claim): number => 2 * Number(lacksMemory(claim)) + Num
 /** With `minimum-first`, a machine below the minimum for a Kubernetes server ranks last within its preference. */
 export type ServerRanking = 'minimum-first' | 'size'
 
-export const rankingFor = ({ distribution }: ClusterSettings): ServerRanking =>
+export const serverRankingFor = ({ distribution }: ClusterSettings): ServerRanking =>
   isKubernetes(distribution) ? 'minimum-first' : 'size'
 
 /** Chooses the servers of a new cluster. The result is never empty, because the proposing node is always eligible. */
@@ -43,15 +43,15 @@ export function chooseServers(
   ranking: ServerRanking,
 ): NodeId[] {
   const eligible = candidates.filter(({ claim }) => claim.serverPreference !== 'never')
-  const desiredCount = Math.min(serverTarget(target, candidates.length), eligible.length)
+  const desiredCount = Math.min(targetServerCount(target, candidates.length), eligible.length)
   const count = SERVER_COUNTS.find((size) => size <= desiredCount) ?? 1
 
-  return byFitness(eligible, ranking)
+  return sortByServerFitness(eligible, ranking)
     .slice(0, count)
     .map((candidate) => candidate.node)
 }
 
-export const byFitness = <T extends { readonly claim: Claim }>(
+export const sortByServerFitness = <T extends { readonly claim: Claim }>(
   candidates: readonly T[],
   ranking: ServerRanking,
 ): T[] =>

@@ -7,7 +7,7 @@
  */
 import type { Millis } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
-import { after, type Deadline, log, NEVER, type Step } from '../base/step.ts'
+import { type Deadline, deadlineAfter, log, NEVER, type Step } from '../base/step.ts'
 import {
   APPS_OVERDUE_AFTER_MS,
   APPS_POLL_INTERVAL_MS,
@@ -46,7 +46,7 @@ export function tickAppsWait(step: Step): void {
 /** Tells the other nodes, through the leader's heartbeats, what each rollout waits for. */
 function announceWaits({ state, now }: Step): void {
   const delayedKind = ROLLOUT_KINDS.find((kind) => isDelayed(state.appsWaits.get(kind)?.gap, now))
-  const awaitedText = delayedKind && appsAwaited(state, delayedKind)?.slice(0, 400)
+  const awaitedText = delayedKind && describeAwaitedApps(state, delayedKind)?.slice(0, 400)
 
   // Include the apps that were already broken when each rollout began. Otherwise a new leader would delay the rollout by
   // up to five minutes, waiting for those apps.
@@ -119,19 +119,19 @@ function queryWhenDue(step: Step, gap: StepGap): void {
 
   if (gap.askedAt !== null) {
     const degraded = { state: 'unknown', reason: 'the query timed out' } as const
-    takeApps(step, { kind: 'apps', at: gap.askedAt, lacking: degraded })
+    handleAppsStatus(step, { kind: 'apps', at: gap.askedAt, lacking: degraded })
     return
   }
 
   gap.askedAt = now
-  gap.askAt = after(step, APPS_QUERY_TIMEOUT_MS)
+  gap.askAt = deadlineAfter(step, APPS_QUERY_TIMEOUT_MS)
   step.effects.push({ kind: 'ask-apps', at: now })
 }
 
 // --- deciding whether the next machine may restart -------------------------------------------------------
 
 /** Handles the result of a query. The rollout continues once `gap.short` is empty. */
-export function takeApps(
+export function handleAppsStatus(
   step: Step,
   { at: queriedAt, lacking: degraded }: Extract<Event, { kind: 'apps' }>,
 ): void {
@@ -143,7 +143,7 @@ export function takeApps(
     else if (!awaitsApi(step, kind, wait, gap)) abandonApi(step, wait, gap, degraded.reason)
 
     gap.askedAt = null
-    gap.askAt = gap.short?.length === 0 ? NEVER : after(step, APPS_POLL_INTERVAL_MS)
+    gap.askAt = gap.short?.length === 0 ? NEVER : deadlineAfter(step, APPS_POLL_INTERVAL_MS)
   }
 }
 
@@ -240,7 +240,7 @@ function abandonApps(step: Step, wait: AppsWait, apps: readonly string[]): void 
 // --- reporting the wait ----------------------------------------------------------------------------------
 
 /** Describes what a rollout has stopped waiting for, or returns null. Only the leader knows. */
-export function appsAbandoned({ appsWaits }: NodeState, kind: RolloutKind): string | null {
+export function describeAbandonedApps({ appsWaits }: NodeState, kind: RolloutKind): string | null {
   const wait = appsWaits.get(kind)
   if (wait?.abandoned.length) return `all replicas of ${joinNames(wait.abandoned)}`
   return wait?.isApiAbandoned ? APPS_STATUS_TEXT : null
@@ -249,7 +249,7 @@ export function appsAbandoned({ appsWaits }: NodeState, kind: RolloutKind): stri
 /**
  * Describes the apps that delay a rollout, as a phrase that completes "waits for …". Null if the rollout may continue.
  */
-export function appsAwaited(state: NodeState, kind: RolloutKind): string | null {
+export function describeAwaitedApps(state: NodeState, kind: RolloutKind): string | null {
   if (!isLeader(state)) return state.heartbeats.view.apps ?? null
 
   const gap = state.appsWaits.get(kind)?.gap ?? null
@@ -258,7 +258,7 @@ export function appsAwaited(state: NodeState, kind: RolloutKind): string | null 
   return `all replicas of ${joinNames(gap.short)}`
 }
 
-export const isAwaitedLong = ({ appsWaits }: NodeState, kind: RolloutKind, now: Millis): boolean =>
+export const isAppsWaitOverdue = ({ appsWaits }: NodeState, kind: RolloutKind, now: Millis): boolean =>
   now >= (appsWaits.get(kind)?.gap?.since ?? NEVER) + APPS_OVERDUE_AFTER_MS
 
 export const appsWaitDeadlines = ({ appsWaits }: NodeState): Deadline[] =>

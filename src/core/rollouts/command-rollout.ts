@@ -4,18 +4,18 @@ import type { NodeId } from '../base/ids.ts'
 import { log, type StateAt, type Step } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
-import { handOver } from '../guarded-commands/queue.ts'
+import { handOverLeadership } from '../guarded-commands/queue.ts'
 import { guardedCommandError } from '../plan/changes/guarded-command.ts'
 import { unfinishedCommands } from '../plan/command-rollout.ts'
 import { isOsUnderWay } from '../plan/os.ts'
 import { isServer, type Plan } from '../plan/plan.ts'
 import { isRestoreDue } from '../plan/rollback-restore.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
-import { isAwaited, isReady, stageText } from './node-reports.ts'
+import { isNodeAwaited, isNodeReady, stageText } from './node-reports.ts'
 import { failuresSince, retryingFirst } from './retry.ts'
-import { nextOf, type RolloutStrategy } from './rollout-steps.ts'
+import { nextRolloutNode, type RolloutStrategy } from './rollout-steps.ts'
 
-export function nextGuardedCommand(step: Step, plan: Plan): string | null {
+export function advanceCommandRollout(step: Step, plan: Plan): string | null {
   const rollout = rolloutOf(plan, 'command')
   if (rollout === null) return null
 
@@ -38,11 +38,15 @@ export function nextGuardedCommand(step: Step, plan: Plan): string | null {
   // Choose the next machine for `muster run --all` as if no OS upgrades were running. The command still waits for the
   // running upgrades, but it then counts as pending, so that no new upgrade starts ahead of it.
   const planWithoutOsSteps = { ...plan, os: plan.os && { ...plan.os, under: [] } }
-  const node = nextOf(step, planWithoutOsSteps, commandRolloutStrategy(step, planWithoutOsSteps, rollout))
+  const node = nextRolloutNode(
+    step,
+    planWithoutOsSteps,
+    commandRolloutStrategy(step, planWithoutOsSteps, rollout),
+  )
   if (node === undefined) return null
 
   if (isOsUnderWay(plan)) return pendingWork
-  if (node === step.state.id && plan.voters.length > 1) handOver(step, plan)
+  if (node === step.state.id && plan.voters.length > 1) handOverLeadership(step, plan)
   else propose(step, { kind: 'errand', node })
   return pendingWork
 }
@@ -55,14 +59,14 @@ function commandToRun(view: StateAt, plan: Plan): number {
   const commands = unfinishedCommands(plan)
   const dueCommand = commands.find(
     ({ left: remainingNodes }) =>
-      remainingNodes.length === 0 || remainingNodes.some((id) => isReady(view, plan, id)),
+      remainingNodes.length === 0 || remainingNodes.some((id) => isNodeReady(view, plan, id)),
   )
   return (dueCommand ?? commands.at(-1))?.number ?? 0
 }
 
 export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollout): RolloutStrategy {
   const { left: remainingNodes, acceptDowntime } = rollout
-  const servers = remainingNodes.filter((id) => isServer(plan, id) && isAwaited(view, id))
+  const servers = remainingNodes.filter((id) => isServer(plan, id) && isNodeAwaited(view, id))
   const failedNodes = failuresSince(plan, 'run-all', ['run-failed', 'errand-halt'])
 
   return retryingFirst(view, plan, failedNodes, {
@@ -82,7 +86,7 @@ export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollo
 
 function waitReasonOf(view: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean): string | null {
   if (!isAlive(view.state, id, view.now)) return 'is unreachable, and follows once it is back'
-  if (!isReady(view, plan, id)) return `is not ready: ${stageText(view, plan, id)}`
+  if (!isNodeReady(view, plan, id)) return `is not ready: ${stageText(view, plan, id)}`
 
   // Check the other preconditions as if the disruption lock were free. Waiting for the lock is reported elsewhere.
   const planWithoutLock = { ...plan, act: null }

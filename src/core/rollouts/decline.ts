@@ -9,7 +9,7 @@ import { type Deadline, log, persist, type Step } from '../base/step.ts'
 import { DECLINE_LOCK_AFTER_MS } from '../base/timing.ts'
 import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { planOf } from '../consensus/voters.ts'
-import { isDistributed } from '../datastore/distribution.ts'
+import { isDistributionInDesiredState } from '../datastore/distribution.ts'
 import { hasDeclined, localLock } from '../locks/permits.ts'
 import { isBeforeReboot, osPhase } from '../os/os-phase.ts'
 import { signDecline } from '../plan/change-schema.ts'
@@ -92,7 +92,7 @@ function isStepNotStarted(
 function isStillHealthy(state: NodeState, { kind }: RestartLock): boolean {
   switch (kind) {
     case 'upgrade':
-      return isDistributed(state)
+      return isDistributionInDesiredState(state)
     case 'reboot':
       return state.os.healthySince !== null
     default:

@@ -1,5 +1,5 @@
 /** Defers the rollouts that wait only for unreachable agents (rule 32 of docs/protocol.md). */
-import { has } from '../base/levels.ts'
+import { supportsField } from '../base/levels.ts'
 import { log, type Step } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
@@ -8,7 +8,7 @@ import type { Plan } from '../plan/plan.ts'
 
 /** Returns true if it proposed to defer a rollout. */
 export function deferRollouts(step: Step, plan: Plan): boolean {
-  if (!has(plan, 'cause.defer')) return false
+  if (!supportsField(plan, 'cause.defer')) return false
 
   for (const kind of DEFERRABLE_KINDS) {
     const rollout = kind === 'settings' ? plan.rollout : plan.errand

@@ -4,7 +4,7 @@ import type { Explanation } from '../base/problem.ts'
 import type { StateAt } from '../base/step.ts'
 import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import type { KubernetesSettings } from '../kubernetes/settings.ts'
-import { downgradeIn } from '../kubernetes/version-change.ts'
+import { findDowngrade } from '../kubernetes/version-change.ts'
 import type { Plan } from '../plan/plan.ts'
 import { isNewestInUse, revisionOf, revisionsInUse } from '../plan/revisions.ts'
 
@@ -26,5 +26,5 @@ export function downgradeError(
     .filter(({ revision }) => revision !== revisionOf(plan) || isNewestInUse(plan))
     .flatMap(({ settings }) => settings.version ?? [])
 
-  return downgradeIn(current, desired, [...configuredVersions, ...reportedVersions])
+  return findDowngrade(current, desired, [...configuredVersions, ...reportedVersions])
 }

@@ -12,7 +12,7 @@ import type { Observation } from '../status/apps/workloads.ts'
 import { APPS_STATUS_TEXT } from './apps-wait.ts'
 
 /** A reason not to evict a ready pod yet. */
-export const holdSchema = z.object({
+export const evictionHoldSchema = z.object({
   uid: z.string().max(128),
   app: z.string().max(640),
   /**
@@ -23,7 +23,7 @@ export const holdSchema = z.object({
    */
   cause: z.enum(['last-replica', 'no-place', 'other-drain', 'cordon']),
 })
-export type Hold = z.infer<typeof holdSchema>
+export type EvictionHold = z.infer<typeof evictionHoldSchema>
 
 export interface DrainProgress {
   readonly machine: string
@@ -40,8 +40,8 @@ export interface DrainPass {
   readonly warnings: readonly string[]
 }
 
-export function drainPass(
-  holds: Observation<readonly Hold[]>,
+export function planDrainPass(
+  holds: Observation<readonly EvictionHold[]>,
   { machine, waitedMs, timeoutMs }: DrainProgress,
 ): DrainPass {
   const limitMs = Math.max(APPS_OVERDUE_AFTER_MS, timeoutMs)
@@ -53,7 +53,7 @@ export function drainPass(
       : { mayEvict: () => true, waiting: null, warnings: [`stopped waiting for ${APPS_STATUS_TEXT}`] }
   }
 
-  const isActive = ({ cause }: Hold): boolean =>
+  const isActive = ({ cause }: EvictionHold): boolean =>
     waitedMs < (cause === 'last-replica' ? limitMs : DRAIN_CORDON_GRACE_MS)
 
   const activeHolds = holds.value.filter(isActive)
@@ -75,5 +75,5 @@ export function drainPass(
   }
 }
 
-const appNames = (holds: readonly Hold[], causes: readonly Hold['cause'][]): string =>
+const appNames = (holds: readonly EvictionHold[], causes: readonly EvictionHold['cause'][]): string =>
   joinNames([...new Set(holds.filter(({ cause }) => causes.includes(cause)).map(({ app }) => app))])

@@ -11,12 +11,12 @@ import { isDroppedByRecovery, planOf } from '../consensus/voters.ts'
 import { wantsGuardedCommandPermit } from '../guarded-commands/phase.ts'
 import { hasDeclined, localLock, requestPermits } from '../locks/permits.ts'
 import type { LockStep } from '../locks/state.ts'
-import { stepToPermit } from '../os/os-phase.ts'
-import { type LockOutcome, outcomeStatement, signedResult } from '../plan/change-schema.ts'
-import { beginsDatastore, endsWithDatastoreOutcome } from '../plan/lock-kinds.ts'
+import { osStepNeedingPermit } from '../os/os-phase.ts'
+import { type LockOutcome, outcomeStatement, signedLockResult } from '../plan/change-schema.ts'
+import { createsDatastore, endsWithDatastoreOutcome } from '../plan/lock-kinds.ts'
 import { osRolloutStepOf } from '../plan/os.ts'
 import type { Plan, SelfExecutedLock } from '../plan/plan.ts'
-import { revisionOf, runsNewest } from '../plan/revisions.ts'
+import { revisionOf, runsNewestSettings } from '../plan/revisions.ts'
 import { awaitsBaseline, servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
@@ -33,7 +33,7 @@ export function tickHeldLock(step: Step): void {
 
   const isIdle = plan === null || state.blocked !== null || isCheckingForStaleDisk(state)
   const rolloutStep = isIdle ? null : (lock ?? osRolloutStepOf(plan, state.id))
-  if (lockState.result !== null && signedResult(lockState.result).attempt !== rolloutStep?.attempt) {
+  if (lockState.result !== null && signedLockResult(lockState.result).attempt !== rolloutStep?.attempt) {
     lockState.result = null
   }
 
@@ -45,7 +45,7 @@ export function tickHeldLock(step: Step): void {
 
   // If this server already runs the new settings, report success without asking the other servers for approval again.
   // The original approval is lost if the daemon restarts during the update.
-  const runsNewSettings = lock.kind === 'upgrade' && runsNewest(plan, state.distribution)
+  const runsNewSettings = lock.kind === 'upgrade' && runsNewestSettings(plan, state.distribution)
   if (
     (runsNewSettings || lockState.permittedLockId === lock.attempt) &&
     endsWithDatastoreOutcome(lock.kind)
@@ -81,7 +81,7 @@ function stepNeedingPermit(
 
   switch (lock.kind) {
     case 'reboot':
-      return stepToPermit(state, plan, now)
+      return osStepNeedingPermit(state, plan, now)
     case 'run':
       return wantsGuardedCommandPermit(state, lock) ? 'begin' : null
     case 'initialise':
@@ -113,9 +113,9 @@ function signOutcome(step: Step, plan: Plan, lock: SelfExecutedLock, kind: LockO
   const isSigned = lockState.result?.kind === 'outcome' && lockState.result.outcome.revision === revision
 
   if (isSigned || observed.clusterId === null) return
-  if (!observed.healthy || !observed.voter || !runsNewest(plan, observed)) return
+  if (!observed.healthy || !observed.voter || !runsNewestSettings(plan, observed)) return
   if (observed.dataEpoch !== plan.datastore.epoch || observed.dataGenesis !== state.genesisId) return
-  if (!beginsDatastore(lock.kind) && observed.clusterId !== plan.datastore.clusterId) return
+  if (!createsDatastore(lock.kind) && observed.clusterId !== plan.datastore.clusterId) return
   if (kind === 'upgrade' && !observed.ready) return
   if (kind === 'upgrade' && servingFailure(state) !== null) return
 

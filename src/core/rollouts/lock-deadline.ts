@@ -11,11 +11,11 @@ import {
 import { isReporting } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { joinersReady, proposeInitialiser } from '../datastore/datastore.ts'
-import { mayTimeOut } from '../plan/lock-kinds.ts'
+import { mayLockTimeOut } from '../plan/lock-kinds.ts'
 import type { DisruptionLock, Plan } from '../plan/plan.ts'
-import { forgetError, watchJoiner } from './settings-rollout.ts'
+import { clearJoinError, watchJoiner } from './settings-rollout.ts'
 
-export function watchHolder(step: Step, plan: Plan): void {
+export function watchLockHolder(step: Step, plan: Plan): void {
   const { state, now } = step
   const { act: lock } = plan
   if (lock === null) {
@@ -24,12 +24,12 @@ export function watchHolder(step: Step, plan: Plan): void {
   }
 
   const { kind } = lock
-  if (!mayTimeOut(kind)) return
+  if (!mayLockTimeOut(kind)) return
 
   const { heldSince } = state.locks
   if (heldSince === null || heldSince.attempt !== lock.attempt) {
     state.locks.heldSince = { attempt: lock.attempt, at: now }
-    forgetError(step, lock.node)
+    clearJoinError(step, lock.node)
     return
   }
 

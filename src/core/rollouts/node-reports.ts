@@ -7,8 +7,8 @@ import type { NodeId } from '../base/ids.ts'
 import type { StateAt } from '../base/step.ts'
 import { isAlive, isReporting, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { isLeader } from '../consensus/voters.ts'
-import { datastoreSeen, hasReported } from '../locks/reboot-preview.ts'
-import { osReport } from '../os/os-report.ts'
+import { datastoreStatusOf, hasReported } from '../locks/reboot-preview.ts'
+import { buildOsReport } from '../os/os-report.ts'
 import type { OsReport } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import { stageLabel } from '../plan/vocabulary.ts'
@@ -24,13 +24,13 @@ export function nodeReport(view: StateAt, plan: Plan, id: NodeId): NodeReport | 
   const { state, now } = view
   if (isLeader(state)) return reportedStatusOf(state, id)
 
-  const datastore = datastoreSeen(view, plan, id)
+  const datastore = datastoreStatusOf(view, plan, id)
   if (id === state.id) {
     return {
       stage: stageOf(state, now),
       unready: state.distribution.unready,
       datastore,
-      os: osReport(state, now),
+      os: buildOsReport(state, now),
     }
   }
 
@@ -48,8 +48,8 @@ export function stageText(view: StateAt, plan: Plan, id: NodeId): string {
 }
 
 /** Whether a rollout should wait for this node instead of skipping it: the node is alive and needs no manual repair. */
-export const isAwaited = ({ state, now }: StateAt, id: NodeId): boolean =>
+export const isNodeAwaited = ({ state, now }: StateAt, id: NodeId): boolean =>
   isReporting(state, id, now) && state.heartbeats.view.nodes.get(id)?.stage !== 'blocked'
 
-export const isReady = (view: StateAt, plan: Plan, id: NodeId): boolean =>
+export const isNodeReady = (view: StateAt, plan: Plan, id: NodeId): boolean =>
   isAlive(view.state, id, view.now) && nodeReport(view, plan, id)?.stage === 'ready'

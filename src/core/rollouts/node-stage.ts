@@ -1,8 +1,8 @@
 /** Derives this node's lifecycle stage, from `discovering` to `ready`. */
 import type { Millis } from '../base/ids.ts'
-import { eligibleFounders } from '../bootstrap/bootstrap.ts'
+import { eligibleBootstrapMembers } from '../bootstrap/bootstrap.ts'
 import { isMember, planOf } from '../consensus/voters.ts'
-import { isDistributed } from '../datastore/distribution.ts'
+import { isDistributionInDesiredState } from '../datastore/distribution.ts'
 import { bootstrapQuorum } from '../plan/genesis.ts'
 import { isLeaving } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
@@ -12,7 +12,7 @@ export function stageOf(state: NodeState, now: Millis): NodeStage {
   if (state.blocked !== null) return 'blocked'
   if (state.genesisId === null) {
     if (state.founding.candidacy !== null) return 'founding'
-    const eligibleCount = eligibleFounders(state, now).length
+    const eligibleCount = eligibleBootstrapMembers(state, now).length
     return eligibleCount >= bootstrapQuorum(state.settings.expect) ? 'founding' : 'discovering'
   }
 
@@ -20,5 +20,5 @@ export function stageOf(state: NodeState, now: Millis): NodeStage {
   const plan = planOf(state)
   if (plan !== null && isLeaving(plan, state.id)) return 'leaving'
   if (!state.mesh.up || !state.meshed) return 'meshing'
-  return isDistributed(state) ? 'ready' : 'distributing'
+  return isDistributionInDesiredState(state) ? 'ready' : 'distributing'
 }

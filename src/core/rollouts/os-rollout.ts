@@ -6,7 +6,7 @@
 import { compareText, type NodeId } from '../base/ids.ts'
 import type { StateAt, Step } from '../base/step.ts'
 import { OS_ROLLOUT_STEP_TIMEOUT_MS } from '../base/timing.ts'
-import { livingVoters, transferLeadership } from '../consensus/election.ts'
+import { reachableVoters, transferLeadership } from '../consensus/election.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { quorumShortfallIfDown } from '../locks/reboot-preview.ts'
@@ -15,22 +15,22 @@ import type { PlanChange } from '../plan/change-schema.ts'
 import { downtimeError } from '../plan/changes/os.ts'
 import {
   bootsDesiredImage,
-  isToRollBack,
+  needsOsRollback,
   type OsReport,
   type OsRollout,
   osRolloutStepOf,
   type RolloutPolicy,
 } from '../plan/os.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
-import { firstToRollBack, isLeftBehind } from '../plan/rollback-restore.ts'
+import { firstToRollBack, mustRollBackBeforeJoin } from '../plan/rollback-restore.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import { lockLabel } from '../plan/vocabulary.ts'
-import { isAwaited, isReady, type NodeReport, nodeReport, stageText } from './node-reports.ts'
+import { isNodeAwaited, isNodeReady, type NodeReport, nodeReport, stageText } from './node-reports.ts'
 import { failuresSince, retryingFirst } from './retry.ts'
-import { haltForUnprepared, nextOf, type RolloutStrategy } from './rollout-steps.ts'
+import { haltForUnprepared, nextRolloutNode, type RolloutStrategy } from './rollout-steps.ts'
 
 /** Starts the OS upgrade of the next machine. Always returns null, because no other operation has a lower priority. */
-export function nextImage(step: Step, plan: Plan): null {
+export function advanceOsRollout(step: Step, plan: Plan): null {
   const { os } = plan
   const rollout = rolloutOf(plan, 'image')
   if (os === null || rollout?.state !== 'running') return null
@@ -46,7 +46,7 @@ export function nextImage(step: Step, plan: Plan): null {
     return null
   }
 
-  const node = nextOf(step, plan, strategy)
+  const node = nextRolloutNode(step, plan, strategy)
   if (node === undefined) return null
   if (!isServer(plan, node)) propose(step, { kind: 'os-turn', node })
   else if (node !== step.state.id || plan.voters.length === 1) propose(step, { kind: 'reboot', node })
@@ -57,14 +57,18 @@ export function nextImage(step: Step, plan: Plan): null {
 /** Transfers leadership, so that the next leader can start this server's rollout step. */
 function handOverLeadership(step: Step, plan: Plan): void {
   const { state, now } = step
-  const [successor] = livingVoters(state, plan, now)
+  const [successor] = reachableVoters(state, plan, now)
     .filter((id) => id !== state.id && isServer(plan, id))
     .sort(compareText)
   if (successor !== undefined) transferLeadership(step, successor)
 }
 
 /** Describes what would delay or limit an OS upgrade, for a dry run. */
-export function osOutlook(view: StateAt, plan: Plan, { acceptDowntime }: RolloutPolicy): string {
+export function describeUpgradeObstacles(
+  view: StateAt,
+  plan: Plan,
+  { acceptDowntime }: RolloutPolicy,
+): string {
   const { act: lock, members, voters } = plan
   const slotlessCount = members.filter(({ id }) => isSlotless(view.state, id)).length
   const notes: string[] = []
@@ -75,7 +79,7 @@ export function osOutlook(view: StateAt, plan: Plan, { acceptDowntime }: Rollout
     )
   }
 
-  const isHealthy = (id: NodeId): boolean => isReady(view, plan, id)
+  const isHealthy = (id: NodeId): boolean => isNodeReady(view, plan, id)
   if (lock !== null) {
     notes.push(`the upgrade first waits for ${nameOf(plan, lock.node)} (${lockLabel(lock.kind)})`)
   } else if (
@@ -140,9 +144,9 @@ const osReportOf = (view: StateAt, plan: Plan, id: NodeId): NodeReport['os'] =>
 
 /** Whether the OS rollout should wait for this server. A live server whose status is not known yet is waited for. */
 function isServerPending(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): boolean {
-  if (!isAwaited(view, id)) return false
+  if (!isNodeAwaited(view, id)) return false
   const report = nodeReport(view, plan, id)?.os
-  return report == null || !os.isBack ? report !== null : isToRollBack(os, report)
+  return report == null || !os.isBack ? report !== null : needsOsRollback(os, report)
 }
 
 /**
@@ -150,7 +154,7 @@ function isServerPending(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): 
  */
 function isCanaryPending(view: StateAt, plan: Plan, id: NodeId): boolean {
   const report = nodeReport(view, plan, id)
-  return report === undefined ? isAwaited(view, id) : report.os !== null && isReady(view, plan, id)
+  return report === undefined ? isNodeAwaited(view, id) : report.os !== null && isNodeReady(view, plan, id)
 }
 
 const localTimeText = ({ localTime }: Pick<OsReport, 'localTime'>): string =>
@@ -177,7 +181,7 @@ function waitReasonsFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrate
     if (report === null) return 'has not reported which image it runs'
 
     // An OS upgrade waits until the node is ready. An OS rollback does not, because it may be what repairs the node.
-    if (!isBack && report.trial === null && !isReady(view, plan, id)) {
+    if (!isBack && report.trial === null && !isNodeReady(view, plan, id)) {
       return `is not ready: ${stageText(view, plan, id)}`
     }
     if (awaitsWindow(view, plan, os, id)) {
@@ -199,7 +203,7 @@ function waitReasonsFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrate
 export function awaitsWindow(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): boolean {
   const report = osReportOf(view, plan, id)
   if (report === null || report.open || os.policy.window === null) return false
-  return os.isBack || report.trial !== null || isReady(view, plan, id)
+  return os.isBack || report.trial !== null || isNodeReady(view, plan, id)
 }
 
 /**
@@ -211,7 +215,7 @@ const pendingJoinerName = ({ state, now }: StateAt, plan: Plan): string | undefi
     ? plan.members.find(
         ({ id }) =>
           isServer(plan, id) &&
-          !isLeftBehind(plan, id) &&
+          !mustRollBackBeforeJoin(plan, id) &&
           !plan.datastore.members.includes(id) &&
           !plan.datastore.aborted.includes(id) &&
           isAlive(state, id, now),
@@ -225,12 +229,12 @@ function stepEndChange(view: StateAt, plan: Plan, os: OsRollout, node: NodeId): 
 
   const stepId = osRolloutStepOf(plan, node)?.attempt
   const fallback = osReportOf(view, plan, node)?.fallback
-  if (stepId === undefined || fallback?.attempt !== stepId || !isReady(view, plan, node)) return null
+  if (stepId === undefined || fallback?.attempt !== stepId || !isNodeReady(view, plan, node)) return null
   return { kind: 'os-failed', node, attempt: stepId, reason: fallback.reason }
 }
 
 function isUpdated(view: StateAt, plan: Plan, os: OsRollout, node: NodeId): boolean {
   const report = osReportOf(view, plan, node)
-  if (report === null || !isReady(view, plan, node)) return false
+  if (report === null || !isNodeReady(view, plan, node)) return false
   return bootsDesiredImage(os, report) && report.trial === null && report.healthy
 }

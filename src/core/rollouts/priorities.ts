@@ -9,18 +9,22 @@ import { isProposed } from '../consensus/replication.ts'
 import { isLeader, planOf } from '../consensus/voters.ts'
 import { beginDatastore, proposeJoiner } from '../datastore/datastore.ts'
 import { adaptEtcdHeartbeat } from '../datastore/etcd-heartbeat.ts'
-import { forgetGuardedCommands, guardedCommandDue, watchReboots } from '../guarded-commands/queue.ts'
-import { takeLockResult } from '../locks/lock-result.ts'
-import { serversChange } from '../membership/server-replacement.ts'
+import {
+  forgetGuardedCommands,
+  guardedCommandDue,
+  recordUnguardedReboots,
+} from '../guarded-commands/queue.ts'
+import { proposeLockRelease } from '../locks/lock-result.ts'
+import { describeNextServerChange } from '../membership/server-replacement.ts'
 import type { Plan } from '../plan/plan.ts'
 import { ROLLOUT_KINDS } from '../plan/rollout.ts'
 import type { NodeState } from '../state.ts'
-import { nextGuardedCommand } from './command-rollout.ts'
+import { advanceCommandRollout } from './command-rollout.ts'
 import { deferRollouts } from './deferral.ts'
-import { watchHolder } from './lock-deadline.ts'
-import { nextImage } from './os-rollout.ts'
-import { forgetRolloutSteps } from './rollout-steps.ts'
-import { nextSettings } from './settings-rollout.ts'
+import { watchLockHolder } from './lock-deadline.ts'
+import { advanceOsRollout } from './os-rollout.ts'
+import { resetRolloutStepTimes } from './rollout-steps.ts'
+import { advanceSettingsRollout } from './settings-rollout.ts'
 import { watchRollout } from './strategies.ts'
 
 /**
@@ -33,29 +37,29 @@ const PRIORITIES: readonly ((step: Step, plan: Plan) => string | null)[] = [
   // Create etcd before any maintenance operation. Those wait for healthy nodes, and no node is healthy without etcd.
   beginDatastore,
   // Replace failed servers before joins and rollouts, because until then no server can join etcd or safely restart.
-  serversChange,
+  describeNextServerChange,
   // Add missing servers to the datastore before taking any server down.
   proposeJoiner,
   // `muster run` commands come before rollouts, because an operator is waiting for them.
   guardedCommandDue,
-  nextGuardedCommand,
+  advanceCommandRollout,
   // Settings rollouts come before OS rollouts, because a new OS image may contain a different Kubernetes version.
-  nextSettings,
-  nextImage,
+  advanceSettingsRollout,
+  advanceOsRollout,
 ]
 
 export function tickPriorities(step: Step): void {
   const { state } = step
   const plan = planOf(state)
   if (plan === null || !isLeader(state)) {
-    for (const kind of ROLLOUT_KINDS) forgetRolloutSteps(state.rollouts[kind])
+    for (const kind of ROLLOUT_KINDS) resetRolloutStepTimes(state.rollouts[kind])
     forgetGuardedCommands(state)
     state.heartbeatChange = null
     return
   }
 
   if (!hasUncommittedChange(state)) startNextOperation(step, plan)
-  watchReboots(step, plan)
+  recordUnguardedReboots(step, plan)
 }
 
 /** Whether a change to the cluster state is still uncommitted. The leader starts no new work until it commits. */
@@ -63,16 +67,16 @@ const hasUncommittedChange = (state: NodeState): boolean =>
   isProposed(state, ({ kind }) => kind !== 'lead' && kind !== 'admit')
 
 function startNextOperation(step: Step, plan: Plan): void {
-  if (takeLockResult(step, plan)) return
+  if (proposeLockRelease(step, plan)) return
 
   if (step.state.shutdown !== null) {
     // During a cluster shutdown no rollout step starts, and the timeouts of running steps are reset.
-    for (const kind of ROLLOUT_KINDS) forgetRolloutSteps(step.state.rollouts[kind])
+    for (const kind of ROLLOUT_KINDS) resetRolloutStepTimes(step.state.rollouts[kind])
     step.state.locks.heldSince = null
     return
   }
 
-  watchHolder(step, plan)
+  watchLockHolder(step, plan)
   if (hasUncommittedChange(step.state) || ROLLOUT_KINDS.some((kind) => watchRollout(step, plan, kind))) return
   if (deferRollouts(step, plan)) return
 

@@ -5,7 +5,7 @@
 import type { NodeId } from '../base/ids.ts'
 import type { StateAt } from '../base/step.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
-import { isAwaited } from './node-reports.ts'
+import { isNodeAwaited } from './node-reports.ts'
 import type { RolloutStrategy } from './rollout-steps.ts'
 
 /** Lists the machine of each history entry that has one of the `failureNames`, since the last `beginName` entry. */
@@ -29,7 +29,7 @@ export function retryingFirst(
 ): RolloutStrategy {
   const { rollout, inProgress: nodesInStep, waitReasonOf } = strategy
   const retriedNode = failedNodes.find(
-    (id) => rollout.left.includes(id) && (nodesInStep.includes(id) || isAwaited(view, id)),
+    (id) => rollout.left.includes(id) && (nodesInStep.includes(id) || isNodeAwaited(view, id)),
   )
   if (retriedNode === undefined) return strategy
 

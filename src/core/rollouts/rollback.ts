@@ -6,24 +6,26 @@
 import type { Explanation } from '../base/problem.ts'
 import type { StateAt } from '../base/step.ts'
 import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
-import { savedText } from '../os/os-problems.ts'
+import { rolloutSnapshotHint } from '../os/os-problems.ts'
 import { isImageOf, type OsRollout } from '../plan/os.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
-import { stepError } from '../plan/revisions.ts'
+import { minorVersionStepError } from '../plan/revisions.ts'
 
 /** Returns the Kubernetes versions of the reachable servers, if Kubernetes is part of the OS image. */
-export function servingVersions({ state, now }: StateAt, { settings, datastore }: Plan): string[] {
+export function imageKubernetesVersions({ state, now }: StateAt, { settings, datastore }: Plan): string[] {
   if (settings.k3s === null || settings.k3s.version !== null) return []
   const reachableServers = datastore.members.filter((id) => isAlive(state, id, now))
   return reachableServers.flatMap((id) => reportedStatusOf(state, id)?.distribution?.version ?? [])
 }
 
-export function rollbackError(view: StateAt, plan: Plan): Explanation | null {
+export function osRollbackError(view: StateAt, plan: Plan): Explanation | null {
   const { os } = plan
   const previousVersion = os?.before ?? null
   if (os === null || previousVersion === null) return null
 
-  const errors = servingVersions(view, plan).map((version) => stepError(version, previousVersion))
+  const errors = imageKubernetesVersions(view, plan).map((version) =>
+    minorVersionStepError(version, previousVersion),
+  )
   const [error = null] = errors
   // Allow the OS rollback if some server still runs a Kubernetes version compatible with the previous OS image. That
   // proves that the older Kubernetes can read the current data in etcd.
@@ -38,9 +40,9 @@ export function rollbackError(view: StateAt, plan: Plan): Explanation | null {
 const restoreHint = (plan: Plan, os: OsRollout): string =>
   os.snapshot?.node == null
     ? ''
-    : `; or add --restore-snapshot to restore the datastore too, which loses what was written since${savedText(plan, os)}`
+    : `; or add --restore-snapshot to restore the datastore too, which loses what was written since${rolloutSnapshotHint(plan, os)}`
 
-export function restoreErrorNow({ state, now }: StateAt, plan: Plan): Explanation | null {
+export function snapshotRestorePreconditionError({ state, now }: StateAt, plan: Plan): Explanation | null {
   const snapshotServer = plan.os?.snapshot?.node ?? null
   if (plan.settings.distribution === 'k0s') {
     return {

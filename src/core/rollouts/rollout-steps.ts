@@ -16,7 +16,7 @@ import { GUARDED_COMMAND_ERROR_LENGTH_MAX } from '../plan/command-rollout.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import type { Rollout } from '../plan/rollout.ts'
 import { lockLabel } from '../plan/vocabulary.ts'
-import { appsAwaited } from './apps-wait.ts'
+import { describeAwaitedApps } from './apps-wait.ts'
 import type { RolloutStepTimes } from './state.ts'
 
 export interface RolloutStrategy {
@@ -41,18 +41,23 @@ export interface RolloutStrategy {
 
 // --- choosing the next machine -----------------------------------------------------------------------------
 
-export function nextOf(view: StateAt, plan: Plan, strategy: RolloutStrategy): NodeId | undefined {
+export function nextRolloutNode(view: StateAt, plan: Plan, strategy: RolloutStrategy): NodeId | undefined {
   if (waitForOthersReason(plan, strategy, strategy.nextRole === 'servers') !== null) return undefined
-  return strategy.order.find((id) => waitsFor(view, plan, strategy, id) === null)
+  return strategy.order.find((id) => rolloutWaitReason(view, plan, strategy, id) === null)
 }
 
 /** Returns why a machine must wait for its rollout step, or null if the step may start now. */
-export function waitsFor(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: NodeId): string | null {
+export function rolloutWaitReason(
+  view: StateAt,
+  plan: Plan,
+  strategy: RolloutStrategy,
+  id: NodeId,
+): string | null {
   const isServerStep = isServer(plan, id)
   const waitReason = strategy.waitReasonOf(id) ?? waitForOthersReason(plan, strategy, isServerStep)
   if (waitReason !== null) return waitReason
 
-  const awaitedApps = appsAwaited(view.state, strategy.rollout.kind)
+  const awaitedApps = describeAwaitedApps(view.state, strategy.rollout.kind)
   if (awaitedApps !== null) return `waits for ${awaitedApps}`
   if (!isServerStep) return null
 
@@ -85,10 +90,10 @@ function waitForOthersReason(
 
 // --- detecting failures ------------------------------------------------------------------------------------
 
-export const startRolloutStepTimes = (): RolloutStepTimes => ({ since: new Map(), errorSince: new Map() })
+export const initialRolloutStepTimes = (): RolloutStepTimes => ({ since: new Map(), errorSince: new Map() })
 
 /** Forgets when each machine's rollout step and current error began, which restarts their timeouts. */
-export function forgetRolloutSteps({ since: stepSince, errorSince }: RolloutStepTimes): void {
+export function resetRolloutStepTimes({ since: stepSince, errorSince }: RolloutStepTimes): void {
   stepSince.clear()
   errorSince.clear()
 }
@@ -136,12 +141,12 @@ function haltIfFailed(step: Step, plan: Plan, strategy: RolloutStrategy, id: Nod
   const minutes = Math.round(stepTimeoutMs / 60_000)
   const durationText = minutes === 1 ? 'a minute' : `${minutes} minutes`
   if (!isAlive(state, id, now)) {
-    return halt(step, plan, strategy, id, `silent for ${durationText} in its turn`)
+    return proposeHalt(step, plan, strategy, id, `silent for ${durationText} in its turn`)
   }
   if (rollout.kind !== 'command') {
-    return halt(step, plan, strategy, id, `not healthy for ${durationText} in its turn`)
+    return proposeHalt(step, plan, strategy, id, `not healthy for ${durationText} in its turn`)
   }
-  return halt(
+  return proposeHalt(
     step,
     plan,
     strategy,
@@ -164,7 +169,7 @@ export const haltForUnprepared = (step: Step, plan: Plan, strategy: RolloutStrat
 
 function haltOnLastingError(step: Step, plan: Plan, strategy: RolloutStrategy, id: NodeId): boolean {
   const error = lastingError(step, step.state.rollouts[strategy.rollout.kind], id, strategy.errorOf(id))
-  return error !== null && halt(step, plan, strategy, id, error)
+  return error !== null && proposeHalt(step, plan, strategy, id, error)
 }
 
 /** Returns an error only after it has lasted for `UPGRADE_ERROR_GRACE_MS`, because many start-up errors are transient. */
@@ -184,7 +189,7 @@ export function lastingError(
   return now - firstSeenAt < UPGRADE_ERROR_GRACE_MS ? null : error
 }
 
-export function halt(
+export function proposeHalt(
   step: Step,
   plan: Plan,
   { rollout }: RolloutStrategy,
@@ -209,6 +214,6 @@ export function halt(
     })
   }
 
-  forgetRolloutSteps(step.state.rollouts[kind])
+  resetRolloutStepTimes(step.state.rollouts[kind])
   return true
 }

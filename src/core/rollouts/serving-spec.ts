@@ -4,13 +4,13 @@ import { planOf } from '../consensus/voters.ts'
 import {
   commandRolloutStep,
   guardedCommandDecision,
-  isOver,
+  hasCommandEnded,
   isRestartLock,
 } from '../guarded-commands/phase.ts'
 import { localLock } from '../locks/permits.ts'
 import { bootsDesiredImage, osRolloutStepOf } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
-import { laggingLayers, revisionOf, revisionsInUse, runsNewest } from '../plan/revisions.ts'
+import { laggingLayers, revisionOf, revisionsInUse, runsNewestSettings } from '../plan/revisions.ts'
 import { isSameServingSpec } from '../serving/state.ts'
 import type { ServingSpec } from '../serving/types.ts'
 import type { NodeState } from '../state.ts'
@@ -77,7 +77,7 @@ function specForCommand(state: NodeState, plan: Plan): ServingSpec | null {
   const rollout = commandRolloutStep(plan) === null ? undefined : plan.errand
   const { verdict } = state.guardedCommand
   const hasFailed = verdict?.attempt === lock.attempt && verdict.fault !== null
-  if (hasFailed || (decision !== null && !(decision.began && isOver(state, decision)))) return null
+  if (hasFailed || (decision !== null && !(decision.began && hasCommandEnded(state, decision)))) return null
 
   return {
     ...DEFAULT_CHECK_OPTIONS,
@@ -104,7 +104,7 @@ function specForSettings(state: NodeState, plan: Plan): ServingSpec | null {
   return {
     ...DEFAULT_CHECK_OPTIONS,
     change: `${plan.era} ${hasLock ? `lock ${lock.attempt}` : `settings ${revision}`}`,
-    phase: runsNewest(plan, state.distribution) ? 'after' : 'before',
+    phase: runsNewestSettings(plan, state.distribution) ? 'after' : 'before',
     revision,
   }
 }

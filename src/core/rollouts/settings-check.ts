@@ -5,13 +5,13 @@ import { isKubernetes } from '../base/settings.ts'
 import type { StateAt } from '../base/step.ts'
 import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { alignmentCommand, serverVersions } from '../datastore/member-versions.ts'
-import { BOOTSTRAP_FLAGS, type BootstrapFlag, bootstrapValue } from '../kubernetes/bootstrap-flags.ts'
+import { BOOTSTRAP_FLAGS, type BootstrapFlag, bootstrapFlagValue } from '../kubernetes/bootstrap-flags.ts'
 import { refusedKubeletArguments } from '../kubernetes/kubelet-arguments.ts'
-import { etcdError } from '../kubernetes/releases.ts'
+import { etcdUpgradeError } from '../kubernetes/releases.ts'
 import type { KubernetesSettings } from '../kubernetes/settings.ts'
 import { minorsAhead } from '../kubernetes/version-skew.ts'
 import { isServer, type Plan } from '../plan/plan.ts'
-import { isStepBack, revisionFor, revisionsInUse, stepError } from '../plan/revisions.ts'
+import { isMinorDowngrade, minorVersionStepError, revisionFor, revisionsInUse } from '../plan/revisions.ts'
 import { binaryArchitectureError } from './architecture-check.ts'
 
 export function settingsError(view: StateAt, plan: Plan, settings: KubernetesSettings): Explanation | null {
@@ -79,7 +79,7 @@ function versionError(view: StateAt, plan: Plan, desiredVersion: string): Explan
 
     const isReachable = isAlive(state, id, now)
     const version = isReachable ? (reportedStatusOf(state, id)?.distribution?.version ?? null) : null
-    const versionStepError = version === null ? null : stepError(version, desiredVersion)
+    const versionStepError = version === null ? null : minorVersionStepError(version, desiredVersion)
     if (version !== null && versionStepError !== null) {
       return { message: `${name}: ${versionStepError}`, hint: stepHint(view, plan, version, desiredVersion) }
     }
@@ -87,7 +87,8 @@ function versionError(view: StateAt, plan: Plan, desiredVersion: string): Explan
     if (plan.settings.k3s?.external === true || !plan.datastore.members.includes(id)) continue
     // An unreachable server reports no Kubernetes version, so use the version that the plan assigns to it.
     const effectiveVersion = version ?? revisionFor(plan, id)?.settings.version ?? null
-    const etcdVersionError = effectiveVersion === null ? null : etcdError(effectiveVersion, desiredVersion)
+    const etcdVersionError =
+      effectiveVersion === null ? null : etcdUpgradeError(effectiveVersion, desiredVersion)
     if (etcdVersionError !== null) {
       return { message: `${name}: ${etcdVersionError}`, hint: SKIPPED_VERSION_HINT }
     }
@@ -100,7 +101,7 @@ function stepHint(view: StateAt, plan: Plan, version: string, desiredVersion: st
   if (differsFromServers && plan.settings.k3s?.version === null) {
     return `first bring all machines to the servers’ version: \`${alignmentCommand(view, plan)}\``
   }
-  return isStepBack(version, desiredVersion) ? DOWNGRADE_HINT : SKIPPED_VERSION_HINT
+  return isMinorDowngrade(version, desiredVersion) ? DOWNGRADE_HINT : SKIPPED_VERSION_HINT
 }
 
 /**
@@ -118,15 +119,15 @@ function bootstrapError({ state }: StateAt, plan: Plan, { server }: KubernetesSe
 
   const isAllowedValue = (flag: BootstrapFlag): boolean =>
     allowedSettings.some(
-      (settings) => bootstrapValue(settings.server.args, flag) === bootstrapValue(server.args, flag),
+      (settings) => bootstrapFlagValue(settings.server.args, flag) === bootstrapFlagValue(server.args, flag),
     )
 
   const flag = BOOTSTRAP_FLAGS.find((candidate) => !isAllowedValue(candidate))
   const [currentSettings] = allowedSettings
   if (flag === undefined || currentSettings === undefined) return null
 
-  const currentValue = bootstrapValue(currentSettings.server.args, flag)
-  const desiredValue = bootstrapValue(server.args, flag)
+  const currentValue = bootstrapFlagValue(currentSettings.server.args, flag)
+  const desiredValue = bootstrapFlagValue(server.args, flag)
   return {
     message: `k3s accepts --${flag} only when a cluster is created: in this cluster it is ${currentValue}, and cannot become ${desiredValue}`,
     hint: `keep the current value, or create a new cluster with the new value and migrate your apps`,

@@ -4,7 +4,7 @@
  */
 
 import type { NodeId } from '../base/ids.ts'
-import { has } from '../base/levels.ts'
+import { supportsField } from '../base/levels.ts'
 import { log, type StateAt, type Step } from '../base/step.ts'
 import { UPGRADE_HEALTH_TIMEOUT_MS } from '../base/timing.ts'
 import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
@@ -12,13 +12,19 @@ import { propose } from '../consensus/replication.ts'
 import { isLeader } from '../consensus/voters.ts'
 import { isOsUnderWay, osRolloutStepOf } from '../plan/os.ts'
 import { type DisruptionLock, isServer, type Plan } from '../plan/plan.ts'
-import { isSettingsDeferred, newestSettings, revisionOf, serversLeft } from '../plan/revisions.ts'
+import { isSettingsDeferred, newestSettings, revisionOf, serversToUpdate } from '../plan/revisions.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import type { Revision } from '../plan/settings-rollout.ts'
 import { joinSettingsOf } from '../plan/settings-to-join.ts'
-import { halt, haltForUnprepared, lastingError, nextOf, type RolloutStrategy } from './rollout-steps.ts'
+import {
+  haltForUnprepared,
+  lastingError,
+  nextRolloutNode,
+  proposeHalt,
+  type RolloutStrategy,
+} from './rollout-steps.ts'
 
-export function nextSettings(step: Step, plan: Plan): string | null {
+export function advanceSettingsRollout(step: Step, plan: Plan): string | null {
   const rollout = rolloutOf(plan, 'settings')
   if (rollout === null) return null
 
@@ -42,7 +48,7 @@ export function nextSettings(step: Step, plan: Plan): string | null {
 
   const strategy = settingsStrategy(step, plan, rollout)
   if (state !== 'running' || haltForUnprepared(step, plan, strategy)) return pendingIfRunning
-  const node = nextOf(step, plan, strategy)
+  const node = nextRolloutNode(step, plan, strategy)
   if (node !== undefined) propose(step, { kind: isServer(plan, node) ? 'upgrade' : 'turn', node })
   return pendingWork
 }
@@ -52,7 +58,7 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
   const { number, left: remainingNodes, holder } = rollout
   const target = newestSettings(plan)
   const nodesInStep = rollout.under.map(({ node }) => node)
-  const servers = serversLeft(plan)
+  const servers = serversToUpdate(plan)
   const agents = remainingNodes.filter((id) => !servers.includes(id) && !nodesInStep.includes(id))
 
   const reportOf = (id: NodeId) => reportedStatusOf(state, id)?.distribution
@@ -91,7 +97,7 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
  * continues without it only after an operator has resumed it.
  */
 const isResumedAfterHalt = (plan: Plan, agent: NodeId): boolean =>
-  has(plan, 'cause.turn-postponed') &&
+  supportsField(plan, 'cause.turn-postponed') &&
   plan.history.findLast(({ cause, node }) => node === agent && ['turn', 'halt'].includes(cause))?.cause ===
     'halt'
 
@@ -119,10 +125,10 @@ export function watchJoiner(step: Step, plan: Plan, { node }: DisruptionLock): s
   const isNewest = hasSwitched || joinSettings === null || joinSettings.revision.revision === revisionOf(plan)
 
   if (error !== null && rollout?.state === 'running' && isNewest) {
-    halt(step, plan, settingsStrategy(step, plan, rollout), node, error)
+    proposeHalt(step, plan, settingsStrategy(step, plan, rollout), node, error)
   }
   return error
 }
 
-export const forgetError = ({ state }: Step, node: NodeId): boolean =>
+export const clearJoinError = ({ state }: Step, node: NodeId): boolean =>
   state.rollouts.settings.errorSince.delete(node)

@@ -4,7 +4,7 @@ import type { Plan } from '../plan/plan.ts'
 import { type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
 import { commandRolloutStrategy } from './command-rollout.ts'
 import { imageStrategy } from './os-rollout.ts'
-import { forgetRolloutSteps, type RolloutStrategy, watchRolloutSteps } from './rollout-steps.ts'
+import { type RolloutStrategy, resetRolloutStepTimes, watchRolloutSteps } from './rollout-steps.ts'
 import { settingsStrategy } from './settings-rollout.ts'
 
 const STRATEGIES: Readonly<
@@ -27,6 +27,6 @@ export function watchRollout(step: Step, plan: Plan, kind: RolloutKind): boolean
 
   // This rollout is not active, so clear its per-machine timers. Keep them while the disruption lock is held: the
   // holder may be joining etcd, and the timeout for a failing join uses the same timers.
-  if (plan.act === null) forgetRolloutSteps(step.state.rollouts[kind])
+  if (plan.act === null) resetRolloutStepTimes(step.state.rollouts[kind])
   return false
 }

@@ -12,7 +12,7 @@ import {
   type ServingState,
 } from './types.ts'
 
-export const startServing = (isEnabled: boolean): ServingState => ({
+export const initialServingState = (isEnabled: boolean): ServingState => ({
   isEnabled,
   order: null,
   baseline: null,
@@ -24,7 +24,7 @@ export const startServing = (isEnabled: boolean): ServingState => ({
 export const isSameServingSpec = (a: ServingSpec | null, b: ServingSpec | null): boolean =>
   a?.change === b?.change && a?.phase === b?.phase && a?.revision === b?.revision
 
-export function takeServingEvent({ serving }: NodeState, event: ServingEvent): void {
+export function handleServingEvent({ serving }: NodeState, event: ServingEvent): void {
   if (event.kind === 'serving.baseline') serving.baseline = event.change
   else if (event.kind === 'serving.drain') serving.drainNote = serving.order === null ? null : event.note
   else if (event.kind === 'serving.entry-point') serving.entryPointFailure = event.failure

@@ -22,10 +22,10 @@ export const SERVING_CHECKS = [
   'system',
   'workloads',
 ] as const
-export type Check = (typeof SERVING_CHECKS)[number]
+export type ServingCheck = (typeof SERVING_CHECKS)[number]
 
 /** The checks that need a running test pod on the machine. */
-export const POD_CHECKS: readonly Check[] = [
+export const POD_CHECKS: readonly ServingCheck[] = [
   'pod',
   'service',
   'cross-node',
@@ -37,12 +37,12 @@ export const POD_CHECKS: readonly Check[] = [
 ]
 
 /** The checks that an owner's firewall, network policy or read-only volume may fail on purpose. */
-export const POLICY_CHECKS: readonly Check[] = ['same-node', 'inbound', 'egress', 'volumes']
+export const POLICY_CHECKS: readonly ServingCheck[] = ['same-node', 'inbound', 'egress', 'volumes']
 
 /** The Node annotation in which an operator lists checks to skip, separated by commas, or `all`. */
 export const SKIP_ANNOTATION = 'muster.dev/skip-checks'
 
-export const isWaived = (annotation: string, check: Check): boolean =>
+export const isWaived = (annotation: string, check: ServingCheck): boolean =>
   annotation
     .split(/[\s,]+/)
     .some((entry) => entry === check || entry === 'all' || (entry === 'pod' && POD_CHECKS.includes(check)))
@@ -52,16 +52,16 @@ const outcomeSchema = z.object({
   state: z.enum(['passed', 'failed', 'skipped', 'unknown']),
   reason: z.string(),
 })
-export type Outcome = z.infer<typeof outcomeSchema>
-export type Outcomes = Readonly<Record<Check, Outcome>>
+export type CheckOutcome = z.infer<typeof outcomeSchema>
+export type CheckOutcomes = Readonly<Record<ServingCheck, CheckOutcome>>
 
-export const PASSED: Outcome = { state: 'passed', reason: '' }
-export const failed = (reason: string): Outcome => ({ state: 'failed', reason })
-export const skipped = (reason: string): Outcome => ({ state: 'skipped', reason })
-export const unknown = (reason: string): Outcome => ({ state: 'unknown', reason })
+export const PASSED: CheckOutcome = { state: 'passed', reason: '' }
+export const failedOutcome = (reason: string): CheckOutcome => ({ state: 'failed', reason })
+export const skippedOutcome = (reason: string): CheckOutcome => ({ state: 'skipped', reason })
+export const unknownOutcome = (reason: string): CheckOutcome => ({ state: 'unknown', reason })
 
-export const mapChecks = (outcomeOf: (check: Check) => Outcome): Outcomes =>
-  Object.fromEntries(SERVING_CHECKS.map((check) => [check, outcomeOf(check)])) as Outcomes
+export const mapChecks = (outcomeOf: (check: ServingCheck) => CheckOutcome): CheckOutcomes =>
+  Object.fromEntries(SERVING_CHECKS.map((check) => [check, outcomeOf(check)])) as CheckOutcomes
 
 /**
  * The check results from before a change. Any check names are accepted, because after an OS upgrade the results come
@@ -77,42 +77,43 @@ export const baselineSchema = z.object({
 })
 export type Baseline = z.infer<typeof baselineSchema>
 
-export function outcomeBefore(baseline: Baseline | null, check: Check): Outcome {
-  if (baseline === null) return unknown('no baseline was recorded')
+export function outcomeBefore(baseline: Baseline | null, check: ServingCheck): CheckOutcome {
+  if (baseline === null) return unknownOutcome('no baseline was recorded')
   // muster 0.4.0 has fewer checks. A pod network that worked must carry full-size packets, but an owner may have blocked
   // egress or made a volume read-only on purpose.
   const substitute = check === 'packet-size' ? baseline.outcomes.dns : undefined
-  return baseline.outcomes[check] ?? substitute ?? skipped('the previous muster lacks this check')
+  return baseline.outcomes[check] ?? substitute ?? skippedOutcome('the previous muster lacks this check')
 }
 
 /**
  * Compares a machine's pod and network checks before and after an update, and ignores checks that already failed
  * before. A check that has no earlier result must pass, unless it is listed in `optional`.
  */
-export const compare = (
+export const compareWithBaseline = (
   baseline: Baseline | null,
-  outcomes: Outcomes,
-  optional: readonly Check[],
-): Outcomes =>
+  outcomes: CheckOutcomes,
+  optional: readonly ServingCheck[],
+): CheckOutcomes =>
   mapChecks((check) => {
     const before = outcomeBefore(baseline, check)
     const after = outcomes[check]
 
     if (after.state === 'passed') return after
-    if (before.state === 'failed') return skipped(`failed before the change too${causeOf(check, before)}`)
+    if (before.state === 'failed')
+      return skippedOutcome(`failed before the change too${causeOf(check, before)}`)
     if (before.state === 'skipped') return before
     if (after.state === 'skipped') return after
-    if (before.state === 'passed') return failed(after.reason)
+    if (before.state === 'passed') return failedOutcome(after.reason)
     return optional.includes(check)
-      ? unknown(`unknown before the change: ${before.reason}`)
-      : failed(`${after.reason}; its result before the change is unknown`)
+      ? unknownOutcome(`unknown before the change: ${before.reason}`)
+      : failedOutcome(`${after.reason}; its result before the change is unknown`)
   })
 
 /** The length of a quoted cause, which leaves room in the report for the names of all skipped checks. */
 const CAUSE_LENGTH_MAX = 170
 
 /** Says why no test pod ran, for example because an admission policy refused it. Most other checks depend on that pod. */
-const causeOf = (check: Check, { reason }: Outcome): string =>
+const causeOf = (check: ServingCheck, { reason }: CheckOutcome): string =>
   check === 'pod' ? `: ${reason.slice(-CAUSE_LENGTH_MAX)}` : ''
 
 const PREREQUISITES = {
@@ -129,14 +130,16 @@ export type Prerequisite = keyof typeof PREREQUISITES
 export function comparePrerequisites(
   before: Baseline['prerequisites'],
   after: Record<string, boolean>,
-): Outcome {
+): CheckOutcome {
   const lostPrerequisite = Object.entries(PREREQUISITES).find(([name]) => before?.[name] && !after[name])
-  return lostPrerequisite === undefined ? PASSED : failed(`the machine no longer has ${lostPrerequisite[1]}`)
+  return lostPrerequisite === undefined
+    ? PASSED
+    : failedOutcome(`the machine no longer has ${lostPrerequisite[1]}`)
 }
 
-export const failurePrefix = (check: Check): string => `the ${check} check fails`
+export const failurePrefix = (check: ServingCheck): string => `the ${check} check fails`
 
-export function summarize(outcomes: Outcomes): Omit<ServingResult, 'isOverdue'> {
+export function summarizeOutcomes(outcomes: CheckOutcomes): Omit<ServingResult, 'isOverdue'> {
   const firstFailed = SERVING_CHECKS.find((check) => outcomes[check].state === 'failed')
   const inconclusive = SERVING_CHECKS.filter((check) =>
     ['skipped', 'unknown'].includes(outcomes[check].state),

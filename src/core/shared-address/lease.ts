@@ -20,7 +20,7 @@
 
 import { sameItems } from '../base/codec.ts'
 import { assertNever, type Millis, millis, type NodeId } from '../base/ids.ts'
-import { after, type Deadline, jitter, log, NEVER, type Step, send, sendAll } from '../base/step.ts'
+import { type Deadline, deadlineAfter, jitter, log, NEVER, type Step, send, sendAll } from '../base/step.ts'
 import {
   ADDRESS_LEASE_DURATION_MS,
   ADDRESS_PROMISE_DURATION_MS,
@@ -46,7 +46,7 @@ const FITNESS_GOING_DOWN = 0
 const FITNESS_UNHEALTHY = 1
 const FITNESS_HEALTHY = 2
 
-export const startAddress = (now: Millis): AddressState => ({
+export const initialAddressState = (now: Millis): AddressState => ({
   observed: null,
   promise: null,
   voters: [],
@@ -88,7 +88,8 @@ export function tickAddress(step: Step): void {
   if (isDistributionReady(state)) leaseState.lastHealthyAt = now
   expireLease(step)
 
-  if (leaseState.heldUntil !== null && !mayHold(state)) dropAddress(step, 'this machine cannot hold it')
+  if (leaseState.heldUntil !== null && !mayHoldAddress(state))
+    dropAddress(step, 'this machine cannot hold it')
   if (leaseState.dropping !== null && (leaseState.observed?.done ?? 0) >= leaseState.dropping)
     releaseLease(step)
   if (now >= nextRequestAt(state, now)) requestLease(step)
@@ -107,7 +108,7 @@ const mayVote = (state: NodeState): boolean =>
 export const mayGrantNewLease = (state: NodeState, now: Millis): boolean =>
   mayVote(state) && now >= state.address.votersSince + ADDRESS_PROMISE_DURATION_MS
 
-export function mayHold(state: NodeState): boolean {
+export function mayHoldAddress(state: NodeState): boolean {
   const { observed } = state.address
   return mayVote(state) && observed?.canHold === true && observed.address === planOf(state)?.settings.address
 }
@@ -183,7 +184,7 @@ const FITNESS_DELAY_MS = 2_000
 /** Returns when this server should next request or renew the lease. */
 function nextRequestAt(state: NodeState, now: Millis): Millis {
   const leaseState = state.address
-  if (leaseState.dropping !== null || !mayHold(state)) return NEVER
+  if (leaseState.dropping !== null || !mayHoldAddress(state)) return NEVER
 
   const fitness = fitnessOf(state, now)
   if (leaseState.heldUntil !== null) {
@@ -222,10 +223,10 @@ function requestLease(step: Step): void {
       // remove the IP before letting another server take it.
       if (leaseState.spec.hold === 'as-is') dropAddress(step, 'too few servers answer')
       else releaseLease(step)
-      leaseState.nextRequestAt = after(step, RETRY_DELAY_MS + jitter(state, RETRY_DELAY_MS))
+      leaseState.nextRequestAt = deadlineAfter(step, RETRY_DELAY_MS + jitter(state, RETRY_DELAY_MS))
       return
     }
-    leaseState.nextRequestAt = after(step, ADDRESS_RENEW_INTERVAL_MS)
+    leaseState.nextRequestAt = deadlineAfter(step, ADDRESS_RENEW_INTERVAL_MS)
   }
 
   leaseState.takenBy.clear()
@@ -328,7 +329,7 @@ export function handleAddressRequest(step: Step, from: NodeId, message: MessageO
   dropAddress(step, 'a fitter server wants it')
   // Let the other server take the virtual IP even if this one recovers at once. Conntrack records connections that
   // arrive here during the handover without their DNAT rule, so this server would refuse their retransmissions.
-  leaseState.nextRequestAt = after(step, FITNESS_DELAY_MS)
+  leaseState.nextRequestAt = deadlineAfter(step, FITNESS_DELAY_MS)
 }
 
 /**
@@ -355,7 +356,7 @@ function answerRequest(
   if (!mayGrant(step, request)) return 'refused'
 
   const isSamePromise = promise?.to === from && promise.fitness === fitness
-  const until = after(step, ADDRESS_PROMISE_DURATION_MS)
+  const until = deadlineAfter(step, ADDRESS_PROMISE_DURATION_MS)
   leaseState.promise = {
     to: from,
     until,

@@ -7,7 +7,7 @@ import { isAlive } from '../consensus/heartbeats.ts'
 import { isVoter, votersOf } from '../consensus/voters.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
-import { addressHolder, mayGrantNewLease, mayHold } from './lease.ts'
+import { addressHolder, mayGrantNewLease, mayHoldAddress } from './lease.ts'
 
 /** Returns what the restart of the next daemon must wait for, or null if this machine is no obstacle. */
 export function addressRestartWait(state: NodeState, plan: Plan, now: Millis): string | null {
@@ -24,6 +24,6 @@ export function addressRestartWait(state: NodeState, plan: Plan, now: Millis): s
   if (unconnected.length > 0) return `a connection to ${unconnected.map((id) => nameOf(plan, id)).join(', ')}`
 
   // If this server cannot hold the address either, waiting would not help, and the status shows a problem.
-  const isBetweenHolders = addressHolder(state, now) === null && mayHold(state)
+  const isBetweenHolders = addressHolder(state, now) === null && mayHoldAddress(state)
   return isBetweenHolders ? 'a server to take the shared address' : null
 }

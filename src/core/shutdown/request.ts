@@ -26,7 +26,7 @@ const REQUEST_IDS_MAX = 16
 export const stageSchema = z.enum(['announce', 'apps', 'agents', 'backup', 'servers', 'off'])
 export type ShutdownStage = z.infer<typeof stageSchema>
 
-export const hasReached = (stage: ShutdownStage, targetStage: ShutdownStage): boolean =>
+export const hasReachedStage = (stage: ShutdownStage, targetStage: ShutdownStage): boolean =>
   stageSchema.options.indexOf(stage) >= stageSchema.options.indexOf(targetStage)
 
 export const SHUTDOWN_WARNING_LENGTH_MAX = 300
@@ -67,7 +67,7 @@ export type ShutdownRecord = Inferred<typeof shutdownRecordSchema>
  */
 export type ShutdownHold = 'going' | 'returning' | null
 
-export const holdOf = (record: ShutdownRecord | null): ShutdownHold =>
+export const shutdownHoldOf = (record: ShutdownRecord | null): ShutdownHold =>
   record === null || record.phase === 'over' ? null : record.phase
 
 export interface Uptime {
@@ -102,7 +102,7 @@ export function mergeShutdownRequest(
     until,
     timeoutMs,
     ids: [...record.ids, ...newIds].slice(0, REQUEST_IDS_MAX),
-    stage: hasReached(record.stage, stage) ? record.stage : stage,
+    stage: hasReachedStage(record.stage, stage) ? record.stage : stage,
     remarks: {
       apps: record.remarks.apps ?? request.remarks.apps,
       backup: record.remarks.backup ?? request.remarks.backup,
@@ -111,7 +111,7 @@ export function mergeShutdownRequest(
 }
 
 /** Updates this machine's shutdown phase after a reboot or an expired deadline. */
-export function recordAt(record: ShutdownRecord, { boot, now }: Uptime): ShutdownRecord {
+export function advanceShutdownRecord(record: ShutdownRecord, { boot, now }: Uptime): ShutdownRecord {
   if (record.phase === 'over') return record
 
   if (record.boot !== boot) {
@@ -135,10 +135,10 @@ export function recordAt(record: ShutdownRecord, { boot, now }: Uptime): Shutdow
     record.stage === 'off'
       ? 'it kept running after the power-off call'
       : 'it was frozen until it was too late'
-  return stayingOn(record, failure, now)
+  return markShutdownFailed(record, failure, now)
 }
 
-export const stayingOn = (record: ShutdownRecord, failure: string, now: number): ShutdownRecord => ({
+export const markShutdownFailed = (record: ShutdownRecord, failure: string, now: number): ShutdownRecord => ({
   ...record,
   phase: 'returning',
   until: now + SHUTDOWN_RETURN_TIMEOUT_MS,

@@ -263,13 +263,13 @@ const truncated = (clusterEvent: ClusterEvent): ClusterEvent => ({
   hint: clusterEvent.hint.slice(0, HINT_LENGTH_MAX),
 })
 
-export const endOf = (id: string): string => `${id}:over`
+export const resolvedEventId = (id: string): string => `${id}:over`
 
 /**
  * Returns all IDs under which members may report this event. An ID contains the minute in which the event began, and
  * other members may have recorded one minute earlier or later.
  */
-export function idsOfSame(id: string): string[] {
+export function equivalentEventIds(id: string): string[] {
   const [, prefix, minute, suffix = ''] = /^(.*:)(\d{4}-\d\d-\d\dT\d\d:\d\d)(:over)?$/.exec(id) ?? []
   const beganAt = parseTime(`${minute}Z`)
   if (Number.isNaN(beganAt)) return [id]
@@ -554,5 +554,5 @@ function resolvedEvent({ key, id, about }: OpenEvent, at: string): ClusterEvent 
   if (key === 'quorum') event = 'quorum.regained'
   if (key.startsWith('server ')) event = 'server.back'
   const isShared = !key.startsWith('problem ')
-  return { id: endOf(id), at, event, severity: 'info', message: about, hint: '', isShared }
+  return { id: resolvedEventId(id), at, event, severity: 'info', message: about, hint: '', isShared }
 }

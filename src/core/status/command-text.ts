@@ -3,7 +3,7 @@ import { assertNever } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
 import { changedManifests } from '../plan/backup.ts'
 import type { CommandChange } from '../plan/change-schema.ts'
-import { isCounted } from '../plan/changes/membership.ts'
+import { countsTowardsQuorum } from '../plan/changes/membership.ts'
 import { formatRedactedCommand } from '../plan/command-rollout.ts'
 import type { Command } from '../plan/commands.ts'
 import { memberOf, nameOf, type Plan } from '../plan/plan.ts'
@@ -33,7 +33,7 @@ function cancelledRestoreText({ act: lock, datastore, settings }: Plan, lockId: 
   return '. The backup’s manifests may not match the data that is kept, so the cluster’s manifest list was cleared. No Kubernetes objects are deleted. Apply your manifests again with `muster app apply FILE`'
 }
 
-export function doneText(
+export function commandConfirmationText(
   plan: Plan,
   command: Command,
   { targets, records, shown: displayedKind }: Pick<CommandChange, 'targets' | 'records' | 'shown'>,
@@ -44,7 +44,7 @@ export function doneText(
       records.find(({ record }) => record.id === target)?.record.claim.name ??
       nameOf(plan, target),
   )
-  const isServerLeaving = targets[0] !== undefined && isCounted(plan, targets[0])
+  const isServerLeaving = targets[0] !== undefined && countsTowardsQuorum(plan, targets[0])
   const stepsText = isServerLeaving ? ': it first leaves the datastore, then the servers' : ''
 
   switch (command.verb) {

@@ -1,13 +1,13 @@
 /** Reports differences between this machine's configuration and the cluster's settings, which take precedence. */
 
 import type { HostProblem } from '../base/problem.ts'
-import { PLAIN_SETTINGS, SETTINGS, settingsWhere, writtenValue } from '../base/setting-keys.ts'
-import { type Settings, writtenKeys } from '../base/settings.ts'
+import { configValueOf, PLAIN_SETTINGS, SETTINGS, settingsWhere } from '../base/setting-keys.ts'
+import { formatAuthorizedKeys, type Settings } from '../base/settings.ts'
 import { k3sDifferences } from '../kubernetes/settings.ts'
 import { settingsOf } from '../old-formats/plan.ts'
 import type { Plan } from '../plan/plan.ts'
 
-export function configDiffers({ cluster, omittedKeys = [] }: Settings, plan: Plan): HostProblem[] {
+export function configDifferenceProblems({ cluster, omittedKeys = [] }: Settings, plan: Plan): HostProblem[] {
   const planSettings = settingsOf(plan)
 
   const configKeyOf = (setting: string): string | null => {
@@ -18,13 +18,14 @@ export function configDiffers({ cluster, omittedKeys = [] }: Settings, plan: Pla
   const differences = PLAIN_SETTINGS
     // Compare operator keys only if the configuration file lists any. Otherwise `muster operator` manages the keys.
     .filter(
-      (name) => !omittedKeys.includes(name) && (name !== 'operators' || writtenKeys(cluster).length > 0),
+      (name) =>
+        !omittedKeys.includes(name) && (name !== 'operators' || formatAuthorizedKeys(cluster).length > 0),
     )
     // Skip the `readers` setting (read-only API keys), because its keys are compared as part of `operators`.
     .filter((name) => name !== 'readers')
     .flatMap((name) => {
       const [localValue, clusterValue] = [cluster, planSettings].map(
-        (settings) => String(writtenValue(settings, name) ?? '') || 'none',
+        (settings) => String(configValueOf(settings, name) ?? '') || 'none',
       )
       return localValue === clusterValue
         ? []

@@ -161,11 +161,11 @@ export type ClusterHealth = Inferred<typeof healthSchema>
 const MACHINE_PROBLEM_PATTERN =
   /^(config\.file-unusable|disk\.(filling|noexec)|firewall\.blocks|network\.(duplicate-address|policy-route))$/
 
-export const isOfMachine = ({ code, severity }: StatusProblem): boolean =>
+export const isMachineLocalProblem = ({ code, severity }: StatusProblem): boolean =>
   severity !== 'info' && MACHINE_PROBLEM_PATTERN.test(code)
 
 /** Returns the problems in the health reports of the other machines, each with its machine's name. */
-export const problemsElsewhere = (
+export const problemsOfOtherMachines = (
   { self, nodes }: StatusDocument,
   health: ClusterHealth | null,
 ): StatusProblem[] =>
@@ -188,13 +188,13 @@ export const percent = (ratio: number): string => `${Math.round(100 * ratio)} %`
 
 export const isDiskNearlyFull = ({ used }: DiskHealth): boolean => used >= DISK_NEARLY_FULL_RATIO
 export const isMemoryNearlyFull = ({ memory }: MachineHealth): boolean => memory >= MEMORY_NEARLY_FULL_RATIO
-export const isBusy = ({ load }: MachineHealth): boolean => load >= HIGH_LOAD_PER_CORE
+export const isCpuOverloaded = ({ load }: MachineHealth): boolean => load >= HIGH_LOAD_PER_CORE
 
 /** Describes a machine's resource pressure in phrases that follow "the", such as `disk / is 96 % full`. */
-export const overloads = (machine: MachineHealth): string[] => [
+export const describeOverloads = (machine: MachineHealth): string[] => [
   ...machine.disks.filter(isDiskNearlyFull).map(({ path, used }) => `disk ${path} is ${percent(used)} full`),
   ...(isMemoryNearlyFull(machine) ? [`memory is ${percent(machine.memory)} full`] : []),
-  ...(isBusy(machine) ? ['CPU is overloaded'] : []),
+  ...(isCpuOverloaded(machine) ? ['CPU is overloaded'] : []),
 ]
 
 /** Returns one line for each pod that overloads a machine. */
@@ -209,17 +209,18 @@ export const heavyPodLines = ({ nodes }: StatusDocument, { machines }: ClusterHe
       .map((text) => `${nodes.find((node) => node.id === id)?.name ?? id}: ${text}`),
   )
 
-export const isUp = (app: AppHealth): boolean => app.ready >= app.wanted && !isDown(app) && !app.isCrashing
+export const isAppUp = (app: AppHealth): boolean =>
+  app.ready >= app.wanted && !isAppDown(app) && !app.isCrashing
 
 /** Whether the app should be running, but cannot serve any client. */
-export const isDown = ({ ready, wanted: desired, isUnreachable }: AppHealth): boolean =>
+export const isAppDown = ({ ready, wanted: desired, isUnreachable }: AppHealth): boolean =>
   desired > 0 && (ready === 0 || isUnreachable === true)
 
 export const isSystemApp = ({ namespace }: Pick<AppHealth, 'namespace'>): boolean =>
   namespace === 'kube-system'
 
 /** Separates the users' apps (`people`) from those in kube-system. */
-export function appsBy({
+export function groupAppsByOwner({
   apps,
 }: Pick<ClusterHealth, 'apps'>): Record<'people' | 'kubernetes', AppHealth[]> | null {
   if (apps === null) return null
@@ -233,7 +234,7 @@ export interface HealthVerdict {
 }
 
 /** Summarises the cluster's health. The summary includes app names only if `mayNameApps` is true. */
-export function verdictOf(
+export function summarizeHealth(
   status: StatusDocument,
   health: ClusterHealth | null,
   mayNameApps: boolean,
@@ -251,11 +252,11 @@ export function verdictOf(
     return { tone: cluster.state === 'degraded' ? 'bad' : 'warn', text }
   }
 
-  const apps = health && appsBy(health)
+  const apps = health && groupAppsByOwner(health)
   const unreachable = unreachableText(status)
-  const degradedApps = apps?.people.filter((app) => !isUp(app)) ?? []
+  const degradedApps = apps?.people.filter((app) => !isAppUp(app)) ?? []
   if (apps !== null && degradedApps.length > 0) {
-    const isAnyAppDown = degradedApps.some(isDown)
+    const isAnyAppDown = degradedApps.some(isAppDown)
     const count = `${degradedApps.length} of ${apps.people.length} apps ${degradedApps.length === 1 ? 'is' : 'are'}`
     const names = mayNameApps ? `: ${joinNames(degradedApps.map(({ name }) => name))}` : ''
     const text = `${count} not ${isAnyAppDown ? 'up' : 'fully up'}${names}.${unreachable === null ? '' : ` ${unreachable}.`}`
@@ -292,14 +293,14 @@ function clusterErrorText({ cluster, problems }: StatusDocument): string | null 
 }
 
 function kubernetesError(systemApps: readonly AppHealth[]): string | null {
-  const downNames = systemApps.filter(isDown).map(({ name }) => name)
+  const downNames = systemApps.filter(isAppDown).map(({ name }) => name)
   return downNames.length === 0 ? null : `part of Kubernetes itself is down: ${joinNames(downNames)}`
 }
 
 function pressureOf({ nodes }: StatusDocument, health: ClusterHealth | null): string | null {
   for (const machine of health?.machines ?? []) {
     const name = nodes.find(({ id }) => id === machine.id)?.name
-    const [pressure] = overloads(machine)
+    const [pressure] = describeOverloads(machine)
     if (name !== undefined && pressure !== undefined) return `on ${name} the ${pressure}`
   }
   return health?.remarks?.pressures ? 'Kubernetes keeps new pods off a machine that is under pressure' : null

@@ -3,7 +3,7 @@
 import type { NodeId } from '../base/ids.ts'
 import type { StateAt } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
-import { isLeftover } from '../os/os-phase.ts'
+import { isLeftoverTrial } from '../os/os-phase.ts'
 import { osTargetText } from '../os/os-problems.ts'
 import { bootsDesiredImage, type OsRollout, osRolloutStepOf } from '../plan/os.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
@@ -20,7 +20,7 @@ export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: Node
   if (osReport.problem !== null) return osReport.problem
 
   const deadlineText = `${Math.round(os.policy.healthDeadlineMs / 60_000)} min after its boot`
-  if (osReport.trial !== null && isLeftover(os, osRolloutStepOf(plan, id)?.attempt ?? 0, osReport)) {
+  if (osReport.trial !== null && isLeftoverTrial(os, osRolloutStepOf(plan, id)?.attempt ?? 0, osReport)) {
     return 'discards the image that an earlier rollout step left on trial, then reboots'
   }
   if (osReport.trial !== null) {

@@ -4,7 +4,7 @@
  */
 import type { HostProblem } from '../base/problem.ts'
 import type { StateAt } from '../base/step.ts'
-import { agentNames } from '../plan/deferral.ts'
+import { formatAgentNames } from '../plan/deferral.ts'
 import type { Plan } from '../plan/plan.ts'
 import { nodeReport } from '../rollouts/node-reports.ts'
 
@@ -30,7 +30,7 @@ export function mixedImageProblems(view: StateAt, plan: Plan): HostProblem[] {
   const smallestFirst = [...groups].sort(([, a], [, b]) => a.length - b.length)
   const texts = smallestFirst.slice(0, LISTED_IMAGES_MAX).map(([image, group]) => {
     const ids = group.map(({ id }) => id)
-    return `${image ?? 'an unidentified image'} on ${agentNames(plan, ids)}`
+    return `${image ?? 'an unidentified image'} on ${formatAgentNames(plan, ids)}`
   })
   return [
     {

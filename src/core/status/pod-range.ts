@@ -2,7 +2,7 @@
 
 import type { HostProblem } from '../base/problem.ts'
 import { isKubernetes } from '../base/settings.ts'
-import { bootstrapValue, POD_RANGE } from '../kubernetes/bootstrap-flags.ts'
+import { bootstrapFlagValue, POD_RANGE } from '../kubernetes/bootstrap-flags.ts'
 import { prefixLength } from '../plan/mesh-addresses.ts'
 import type { Plan } from '../plan/plan.ts'
 
@@ -22,7 +22,7 @@ export function podRangeProblems({
   if (!isKubernetes(distribution) || args.join().includes('node-cidr-mask-size')) return []
 
   // Find the pod CIDR, to count how many nodes fit. For k0s, k3s' default CIDR stands in, as it is equally large.
-  const ranges = distribution === 'k3s' ? bootstrapValue(args, 'cluster-cidr') : POD_RANGE
+  const ranges = distribution === 'k3s' ? bootstrapFlagValue(args, 'cluster-cidr') : POD_RANGE
   const range = ranges.split(',').find((cidr) => !cidr.includes(':'))
   const nodeCapacity =
     range === undefined ? Number.POSITIVE_INFINITY : 2 ** (NODE_PREFIX_LENGTH - prefixLength(range))

@@ -3,7 +3,7 @@
 import { type Millis, millis } from '../base/ids.ts'
 import { olderMusterHint } from '../base/older-muster-hint.ts'
 import type { HostProblem } from '../base/problem.ts'
-import { after, type Deadline, log, type Step } from '../base/step.ts'
+import { type Deadline, deadlineAfter, log, type Step } from '../base/step.ts'
 import {
   DISCOVERY_GRACE_MS,
   ELECTION_GRACE_MS,
@@ -14,13 +14,13 @@ import {
   TIMER_SLACK_MS,
   UNREACHABLE_AFTER_MS,
 } from '../base/timing.ts'
-import { eligibleFounders } from '../bootstrap/bootstrap.ts'
+import { eligibleBootstrapMembers } from '../bootstrap/bootstrap.ts'
 import { discoveryEndsAt } from '../bootstrap/extra-machines.ts'
-import { isDataSeen, isSeen, visibleGeneses } from '../bootstrap/joining.ts'
-import { isExhausted } from '../bootstrap/proposal.ts'
+import { isClusterBelieved, isOrphanDataBelieved, visibleGeneses } from '../bootstrap/joining.ts'
+import { isProposalExhausted } from '../bootstrap/proposal.ts'
 import { otherTokenProblem } from '../bootstrap/starting-over.ts'
 import { isAlive, isInRecovery } from '../consensus/heartbeats.ts'
-import { unreachablePeers } from '../consensus/mesh-paths.ts'
+import { meshUnreachablePeers } from '../consensus/mesh-paths.ts'
 import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { planOf } from '../consensus/voters.ts'
 import {
@@ -33,7 +33,7 @@ import { generationProblems } from '../generations/generation-problems.ts'
 import { cloneProblems } from '../gossip/clones.ts'
 import { presentRecords, recordOf } from '../gossip/gossip.ts'
 import { levelProblems, releaseProblems } from '../gossip/release-compatibility.ts'
-import { awaitedReboot, awaitsReboot } from '../guarded-commands/awaited-reboot.ts'
+import { awaitsReboot, missingRebootProblems } from '../guarded-commands/awaited-reboot.ts'
 import { downtimeMs } from '../membership/downtime.ts'
 import { membershipProblems } from '../membership/membership-problems.ts'
 import { smallServerProblems } from '../membership/small-servers.ts'
@@ -46,7 +46,7 @@ import { entryPointProblems } from '../serving/problems.ts'
 import { addressProblems } from '../shared-address/problems.ts'
 import type { NodeState } from '../state.ts'
 import { excusedByShutdown } from './after-shutdown.ts'
-import { configDiffers } from './config-differs.ts'
+import { configDifferenceProblems } from './config-differs.ts'
 import { earlierInstallationProblems, withoutMisleadingHints } from './earlier-installation.ts'
 import { guarded, type OnBug } from './guard.ts'
 import { bootstrapLatencyProblems, latencyProblems } from './latency-problems.ts'
@@ -56,7 +56,7 @@ import { memberNameProblems, placeholderNameProblems, unmatchedRuleProblems } fr
 import { podRangeProblems } from './pod-range.ts'
 import { rolloutProblems, waitingForRollouts } from './rollout-problems.ts'
 import { problemsOfOthers, tickSharedProblems } from './shared-problems.ts'
-import { noteSeen, sinceOf } from './since.ts'
+import { recordConditions, sinceOf } from './since.ts'
 
 type ProblemSource = (state: NodeState, now: Millis) => readonly HostProblem[]
 
@@ -77,7 +77,7 @@ const PROBLEM_SOURCES: Readonly<Record<string, ProblemSource>> = {
   latency: onlyForMembers(latencyProblems),
   'pod-range': onlyForMembers((_state, plan) => podRangeProblems(plan)),
   limits: lifetimeLimitProblems,
-  config: onlyForMembers((state, plan) => configDiffers(state.settings, plan)),
+  config: onlyForMembers((state, plan) => configDifferenceProblems(state.settings, plan)),
   names: (state) => {
     const plan = planOf(state)
     if (plan === null || memberOf(plan, state.id) === undefined) {
@@ -97,7 +97,7 @@ const PROBLEM_SOURCES: Readonly<Record<string, ProblemSource>> = {
     const plan = planOf(state)
     return plan === null ? [] : rolloutProblems({ state, now }, plan)
   },
-  reboot: onlyForMembers(awaitedReboot),
+  reboot: onlyForMembers(missingRebootProblems),
   os: osProblems,
   images: onlyForMembers((state, plan, now) => mixedImageProblems({ state, now }, plan)),
   serving: entryPointProblems,
@@ -223,7 +223,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
     problems.push({
       code: 'founding.datastore-found',
       severity: 'error',
-      message: `there is datastore data of an unknown cluster on ${withData.map((record) => record.claim.name).join(', ')}: ${isDataSeen(state, now) ? 'bootstrap waits until the machines of that cluster have had time to boot' : 'the other machines form a cluster without that data'}`,
+      message: `there is datastore data of an unknown cluster on ${withData.map((record) => record.claim.name).join(', ')}: ${isOrphanDataBelieved(state, now) ? 'bootstrap waits until the machines of that cluster have had time to boot' : 'the other machines form a cluster without that data'}`,
       hint: `${quarantineHint(state, 'there')}; if the data belongs to a running cluster, restore that machine’s muster state directory instead`,
     })
   }
@@ -240,7 +240,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
 
   const isLate = now - state.startedAt >= DISCOVERY_GRACE_MS
   const unconfirmedClaims = presentMachines.filter(
-    ({ genesis }) => genesis !== null && !isSeen(state, genesis, now),
+    ({ genesis }) => genesis !== null && !isClusterBelieved(state, genesis, now),
   )
   if (unconfirmedClaims.length > 0 && isLate) {
     problems.push({
@@ -251,7 +251,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
     })
   }
 
-  problems.push(...bootstrapLatencyProblems(state, eligibleFounders(state, now)))
+  problems.push(...bootstrapLatencyProblems(state, eligibleBootstrapMembers(state, now)))
   const longWait = longWaitProblem(state, now)
   if (longWait !== null) problems.push(longWait)
   return problems
@@ -281,7 +281,7 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
   switch (key) {
     case 'founding':
     case 'settle':
-      if (isExhausted(state.durable.founding.accepted)) return BOOTSTRAP_EXHAUSTED
+      if (isProposalExhausted(state.durable.founding.accepted)) return BOOTSTRAP_EXHAUSTED
       return {
         code: 'founding.unanswered',
         severity: 'warning',
@@ -387,7 +387,7 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
   const problems: HostProblem[] = []
   // Warn about a peer only after the mesh has failed to reach it for MESH_CONNECT_TIMEOUT_MS. Until then, a relayed connection may
   // still come up, or the peer may turn out to be powered off.
-  const unreachable = unreachablePeers(state, now).filter(
+  const unreachable = meshUnreachablePeers(state, now).filter(
     (id) => now - sinceOf(state.problemSince, noPathKey(id), now) >= MESH_CONNECT_TIMEOUT_MS,
   )
 
@@ -408,7 +408,10 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
 }
 
 /** Lists what this node is waiting for. Each item has a stable key under which its start time is tracked. */
-export function waitingFor(state: NodeState, now: Millis): { readonly key: string; readonly text: string }[] {
+export function listPendingWaits(
+  state: NodeState,
+  now: Millis,
+): { readonly key: string; readonly text: string }[] {
   const plan = planOf(state)
   if (state.admission.isRejoining) return [{ key: 'admission', text: 'a server to take this node back' }]
   if (state.blocked !== null) return [{ key: 'person', text: 'an operator (see problems)' }]
@@ -443,7 +446,7 @@ export function waitingFor(state: NodeState, now: Millis): { readonly key: strin
     waits.push({ key: 'mesh', text: `the mesh interface with ${memberOf(plan, state.id)?.address}` })
   }
 
-  const unreachable = unreachablePeers(state, now)
+  const unreachable = meshUnreachablePeers(state, now)
   if (state.mesh.up && !state.meshed && unreachable.length > 0) {
     const names = unreachable.map((id) => memberOf(plan, id)?.name ?? id)
     waits.push({ key: 'paths', text: `mesh paths to ${names.join(', ')}` })
@@ -458,7 +461,7 @@ export function waitingFor(state: NodeState, now: Millis): { readonly key: strin
   return waits
 }
 
-type Wait = ReturnType<typeof waitingFor>[number]
+type Wait = ReturnType<typeof listPendingWaits>[number]
 
 function withAwaitedReboot(state: NodeState, plan: Plan, now: Millis, wait: Wait): Wait {
   const { act: lock } = plan
@@ -475,7 +478,7 @@ function bootstrapWait(state: NodeState, now: Millis): { key: string; text: stri
     return { key: 'genesis', text: 'the discovered cluster to admit this node' }
   }
 
-  const eligible = eligibleFounders(state, now)
+  const eligible = eligibleBootstrapMembers(state, now)
   if (eligible.length > 0 && eligible.every(({ claim }) => claim.serverPreference === 'never')) {
     return { key: 'servers', text: 'a machine that may be a server: all that were found have `role: agent`' }
   }
@@ -532,7 +535,7 @@ const noPathKey = (id: Plan['voters'][number]): string => `waiting.path.${id}`
 export function tickProblems(step: Step): void {
   const { state, now } = step
   if (now < state.nextProblemCheckAt) return
-  state.nextProblemCheckAt = after(step, PROBLEM_CHECK_INTERVAL_MS)
+  state.nextProblemCheckAt = deadlineAfter(step, PROBLEM_CHECK_INTERVAL_MS)
 
   const onBug: OnBug = (part, error) => step.effects.push({ kind: 'bug', part, error })
   // Keep the name `status.troubles`. It appears in the problem code for an exception here, which scripts may match.
@@ -549,13 +552,13 @@ function recordProblems(step: Step, onBug: OnBug): void {
   const currentKeys = new Set([
     ...(plan !== null && missingForQuorum(state, plan, now).length > 0 ? [NO_QUORUM_KEY] : []),
     ...problems.map((problem) => problem.code),
-    ...guarded(onBug, 'status.waiting', () => waitingFor(state, now), []).map(
+    ...guarded(onBug, 'status.waiting', () => listPendingWaits(state, now), []).map(
       (wait) => `waiting.${wait.key}`,
     ),
-    ...unreachablePeers(state, now).map(noPathKey),
+    ...meshUnreachablePeers(state, now).map(noPathKey),
   ])
 
-  const { appeared, gone } = noteSeen(state.problemSince, 'core', currentKeys, (key) =>
+  const { appeared, gone } = recordConditions(state.problemSince, 'core', currentKeys, (key) =>
     beganAt(state, key, now),
   )
   for (const { code, severity, message } of problems) {

@@ -9,12 +9,12 @@ import { pathTo as meshPathTo, relayTo as meshRelayTo, rttTo } from '../consensu
 import { committedOf, planOf } from '../consensus/voters.ts'
 import { distributionVersionOf } from '../datastore/member-versions.ts'
 import { presentRecords, recordOf } from '../gossip/gossip.ts'
-import { lockLine, lockSince, rolloutStepAgeMs } from '../membership/membership-problems.ts'
+import { lockHistoryEntry, lockSince, rolloutStepAgeMs } from '../membership/membership-problems.ts'
 import { fromOldPlan } from '../old-formats/plan.ts'
 import { isSpaceAlarm } from '../plan/datastore-alarms.ts'
 import type { Member } from '../plan/genesis.ts'
 import { departedOf, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
-import { isDistributionHeldBack, isLeftBehind } from '../plan/rollback-restore.ts'
+import { isDistributionHeldBack, mustRollBackBeforeJoin } from '../plan/rollback-restore.ts'
 import { RENDEZVOUS } from '../plan/specs.ts'
 import { stageOf } from '../rollouts/node-stage.ts'
 import { servingReportOf } from '../serving/state.ts'
@@ -23,7 +23,7 @@ import { addressRestartWait } from '../shared-address/restart-readiness.ts'
 import type { NodeState } from '../state.ts'
 import { guarded, type OnBug, rethrow } from './guard.ts'
 import { withKnownCauses } from './known-causes.ts'
-import { problemsOf, waitingFor } from './problems.ts'
+import { listPendingWaits, problemsOf } from './problems.ts'
 import { restoreOf } from './restore-status.ts'
 import { rolloutsOf } from './rollout-status.ts'
 import { sinceOf } from './since.ts'
@@ -106,7 +106,7 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
     ),
     ...computePart('restore', () => (plan === null ? {} : restoreOf(state, plan, now)), {}),
     ...computePart('address-wait', () => addressWait(state, plan, now), {}),
-    waitingFor: computePart('waiting', () => waitingFor(state, now), []).map(
+    waitingFor: computePart('waiting', () => listPendingWaits(state, now), []).map(
       (item) => `${item.text} (since ${sinceText(state, `waiting.${item.key}`, now, host.onBug)})`,
     ),
     problems,
@@ -235,7 +235,7 @@ export const clusterMembers = (state: NodeState, now: Millis): ClusterMember[] =
 function displayedStage(state: NodeState, id: NodeId, stage: NodeStage): NodeStage {
   const plan = planOf(state)
   if (stage !== 'ready' || plan === null) return stage
-  const isStopped = id === state.id ? isDistributionHeldBack(state, plan) : isLeftBehind(plan, id)
+  const isStopped = id === state.id ? isDistributionHeldBack(state, plan) : mustRollBackBeforeJoin(plan, id)
   return isStopped ? 'distributing' : stage
 }
 
@@ -371,7 +371,7 @@ function lockOf(state: NodeState, plan: Plan | null, now: Millis): StatusDocumen
   if (plan === null || lock === null) return null
 
   const ageMs = Math.max(0, Math.round(now - (lockSince(state, plan) ?? now)))
-  const by = lockLine(plan)?.by ?? null
+  const by = lockHistoryEntry(plan)?.by ?? null
   return {
     kind: lock.kind,
     node: nameOf(plan, lock.node),

@@ -1,7 +1,7 @@
 /** Reports the progress of a datastore restore, which lasts until the machines are ready with the restored datastore. */
 
 import type { Millis } from '../base/ids.ts'
-import { after, type Step } from '../base/step.ts'
+import { deadlineAfter, type Step } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { planOf } from '../consensus/voters.ts'
 import type { Member } from '../plan/genesis.ts'
@@ -41,7 +41,7 @@ export function trackRestore(step: Step): void {
   const joiningServers = serversToJoin(state, plan, now)
   const isRebuilding = joiningServers.length > 0 && plan.datastore.remains !== null
   for (const { id } of isRebuilding ? plan.members : joiningServers) {
-    if (isAlive(state, id, now)) state.restoring.set(id, after(step, READY_TIMEOUT_MS))
+    if (isAlive(state, id, now)) state.restoring.set(id, deadlineAfter(step, READY_TIMEOUT_MS))
     else if (isRebuilding) state.restoring.delete(id)
   }
 }

@@ -5,11 +5,16 @@ import type { HostProblem } from '../base/problem.ts'
 import type { StateAt } from '../base/step.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { awaitsReboot, rebootHint } from '../guarded-commands/awaited-reboot.ts'
-import { imageRolloutCommandText, lostText, osTargetText, savedText } from '../os/os-problems.ts'
+import {
+  imageRolloutCommandText,
+  lostMachineHint,
+  osTargetText,
+  rolloutSnapshotHint,
+} from '../os/os-problems.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
-import { settingsWayOut } from '../plan/revisions.ts'
+import { settingsRolloutExitHint } from '../plan/revisions.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
-import { appsAbandoned, appsAwaited, isAwaitedLong } from '../rollouts/apps-wait.ts'
+import { describeAbandonedApps, describeAwaitedApps, isAppsWaitOverdue } from '../rollouts/apps-wait.ts'
 
 const HALTED_CODES = { settings: 'rollout.halted', image: 'os.halted', command: 'errand.halted' } as const
 const PAUSED_CODES = { settings: 'rollout.paused', image: 'os.paused', command: 'errand.paused' } as const
@@ -20,10 +25,12 @@ export const rolloutProblems = (view: StateAt, plan: Plan): HostProblem[] =>
     const remainingNodes = rollout === null ? [] : remainingNodesOf(view, rollout)
     if (rollout?.state === 'halted') return [haltedProblem(view, plan, rollout, remainingNodes.length)]
 
-    const awaitedApps = isAwaitedLong(view.state, kind, view.now) ? appsAwaited(view.state, kind) : null
+    const awaitedApps = isAppsWaitOverdue(view.state, kind, view.now)
+      ? describeAwaitedApps(view.state, kind)
+      : null
     if (awaitedApps !== null) return [awaitedAppsProblem(plan, kind, awaitedApps)]
 
-    const abandoned = rollout?.state === 'running' ? appsAbandoned(view.state, kind) : null
+    const abandoned = rollout?.state === 'running' ? describeAbandonedApps(view.state, kind) : null
     if (abandoned !== null) return [stoppedWaitingProblem(plan, kind, abandoned)]
     return rollout?.state === 'paused' && remainingNodes.length > 0
       ? [pausedProblem(plan, rollout, remainingNodes.length)]
@@ -81,11 +88,11 @@ const resumeHint = (plan: Plan, kind: RolloutKind): string =>
 
 function cancelHint(plan: Plan, kind: RolloutKind): string {
   const { os } = plan
-  if (kind === 'settings') return settingsWayOut(plan)
+  if (kind === 'settings') return settingsRolloutExitHint(plan)
   if (kind === 'command' || os === null) return 'end it with `muster rollout abort`'
   return os.isBack
-    ? `${lostText(plan)}roll out another image with \`muster upgrade\``
-    : `${lostText(plan)}roll all machines back with ${imageRolloutCommandText(plan, 'rollback')}${savedText(plan, os)}`
+    ? `${lostMachineHint(plan)}roll out another image with \`muster upgrade\``
+    : `${lostMachineHint(plan)}roll all machines back with ${imageRolloutCommandText(plan, 'rollback')}${rolloutSnapshotHint(plan, os)}`
 }
 
 function contentText({ settings, rollout, os }: Plan, kind: RolloutKind): string {

@@ -11,9 +11,9 @@ import { DEFERRABLE_KINDS, isDeferred } from '../plan/deferral.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import type { RolloutKind } from '../plan/rollout.ts'
 import { causeInRolloutReason } from '../plan/rollout-reason.ts'
-import { isReady, stageText } from '../rollouts/node-reports.ts'
+import { isNodeReady, stageText } from '../rollouts/node-reports.ts'
 import { awaitsWindow } from '../rollouts/os-rollout.ts'
-import { nextOf, type RolloutStrategy, waitsFor } from '../rollouts/rollout-steps.ts'
+import { nextRolloutNode, type RolloutStrategy, rolloutWaitReason } from '../rollouts/rollout-steps.ts'
 import { strategyOf } from '../rollouts/strategies.ts'
 import { servingReportOf } from '../serving/state.ts'
 import { imagePreparation, imageStepText } from './image-progress.ts'
@@ -141,7 +141,7 @@ function isScheduled(view: StateAt, plan: Plan, { rollout }: RolloutStrategy, id
 
 function rolloutStepText(view: StateAt, plan: Plan, kind: RolloutKind, id: NodeId): string {
   const waiting = servingReportOf(view.state, id)?.waiting
-  if (waiting !== undefined && isReady(view, plan, id)) return waiting
+  if (waiting !== undefined && isNodeReady(view, plan, id)) return waiting
   if (kind === 'image' && plan.os !== null) return imageStepText(view, plan, plan.os, id)
 
   if (!isAlive(view.state, id, view.now)) {
@@ -152,7 +152,7 @@ function rolloutStepText(view: StateAt, plan: Plan, kind: RolloutKind, id: NodeI
   }
 
   const activity = kind === 'command' ? 'is running the command' : 'is changing to the new settings'
-  return isReady(view, plan, id)
+  return isNodeReady(view, plan, id)
     ? `${activity}, and has to be healthy afterwards`
     : `${activity}, or is not healthy yet: ${stageText(view, plan, id)}`
 }
@@ -171,7 +171,7 @@ function waitText(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: Node
   }
 
   const readinessText = imageReadinessText(imageRollout)
-  const waitReason = waitsFor(view, plan, strategy, id)
+  const waitReason = rolloutWaitReason(view, plan, strategy, id)
   if (waitReason !== null) return `${readinessText}${waitReason}`
 
   // `ahead` describes any higher-priority operation that the leader will run before it continues the OS rollout. The
@@ -179,7 +179,7 @@ function waitText(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: Node
   const { ahead } = view.state.heartbeats.view
   if (imageRollout !== null && ahead !== null) return `${readinessText}waits for ${ahead}`
 
-  const nextNode = nextOf(view, plan, strategy)
+  const nextNode = nextRolloutNode(view, plan, strategy)
   return nextNode === undefined || nextNode === id
     ? `${readinessText}is next`
     : `${readinessText}comes after ${nameOf(plan, nextNode)}`

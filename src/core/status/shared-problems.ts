@@ -4,19 +4,19 @@ import { setBounded } from '../base/bounded-map.ts'
 import type { Millis, NodeId } from '../base/ids.ts'
 import { levelOf } from '../base/levels.ts'
 import type { HostProblem } from '../base/problem.ts'
-import { after, type Step, sendAll } from '../base/step.ts'
+import { deadlineAfter, type Step, sendAll } from '../base/step.ts'
 import { SHARED_PROBLEM_RESEND_INTERVAL_MS, SHARED_PROBLEM_TTL_MS } from '../base/timing.ts'
 import { isLeader, planOf } from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import { isBelowLevel } from '../gossip/release-compatibility.ts'
-import { awaitedReboot } from '../guarded-commands/awaited-reboot.ts'
+import { missingRebootProblems } from '../guarded-commands/awaited-reboot.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import { entryPointProblems } from '../serving/problems.ts'
 import type { NodeState, SharedProblem, SharedProblemsState } from '../state.ts'
 import { excusedByShutdown } from './after-shutdown.ts'
 
-export const startSharedProblems = (now: Millis): SharedProblemsState => ({
+export const initialSharedProblems = (now: Millis): SharedProblemsState => ({
   byPeer: new Map(),
   lastSent: '',
   resendAt: now,
@@ -38,7 +38,7 @@ function problemToShare(state: NodeState, now: Millis): SharedProblem | null {
     [...distribution.problems, ...mesh.problems, ...entryPointProblems(state)].find(
       (candidate) => excusedByShutdown(state, candidate).severity === 'error',
     ) ??
-    (plan === null ? undefined : awaitedReboot(state, plan, now)[0]) ??
+    (plan === null ? undefined : missingRebootProblems(state, plan, now)[0]) ??
     state.fallbackBoot
   if (mostSerious === null) return null
 
@@ -62,7 +62,7 @@ export function tickSharedProblems(step: Step): void {
   if (serialized === sharedProblems.lastSent && !isDue) return
 
   sharedProblems.lastSent = serialized
-  sharedProblems.resendAt = after(step, SHARED_PROBLEM_RESEND_INTERVAL_MS)
+  sharedProblems.resendAt = deadlineAfter(step, SHARED_PROBLEM_RESEND_INTERVAL_MS)
 
   const inRecovery = state.fallbackBoot?.code === 'boot.recovery'
   sendAll(step, state.links.keys(), { kind: 'trouble', problem, ...(inRecovery && { inRecovery }) })

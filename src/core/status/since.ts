@@ -14,7 +14,7 @@ export type SinceClock = Map<string, { readonly at: Millis; readonly seenBy: Set
 export const sinceOf = (clock: SinceClock, key: string, now: Millis): Millis => clock.get(key)?.at ?? now
 
 /** Records the set of conditions (`keys`) that one observer currently reports, and returns which began and ended. */
-export function noteSeen(
+export function recordConditions(
   clock: SinceClock,
   observer: Observer,
   keys: ReadonlySet<string>,
@@ -39,6 +39,6 @@ export function noteSeen(
  * Records the start times of problems found by the daemon's I/O layer. The daemon calls this outside its event queue,
  * because the queue stops while the disk is full, and the "disk full" problem needs a start time too.
  */
-export function noteHostProblems(clock: SinceClock, problems: readonly HostProblem[], now: Millis): void {
-  noteSeen(clock, 'host', new Set(problems.map(({ code }) => code)), () => now)
+export function recordHostProblems(clock: SinceClock, problems: readonly HostProblem[], now: Millis): void {
+  recordConditions(clock, 'host', new Set(problems.map(({ code }) => code)), () => now)
 }

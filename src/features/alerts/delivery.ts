@@ -7,7 +7,12 @@
 import { backOffMs } from '../../core/base/back-off.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
-import { type ClusterEvent, clusterEventsOf, endOf, idsOfSame } from '../../core/status/cluster-events.ts'
+import {
+  type ClusterEvent,
+  clusterEventsOf,
+  equivalentEventIds,
+  resolvedEventId,
+} from '../../core/status/cluster-events.ts'
 import { type OnBug, rethrow } from '../../core/status/guard.ts'
 import type { HistoryEntry } from '../../core/status/status.ts'
 import { coalescedSleep } from '../../host/base/shared-timer.ts'
@@ -265,7 +270,8 @@ class EventDeliveryLoop implements EventDelivery {
   /** Whether the event is an alert that is already resolved, or the resolution of an alert that was never sent. */
   #isObsolete({ id }: ClusterEvent): boolean {
     return this.#outbox.entries.some(
-      ({ notice, sentBy }) => notice.id === endOf(id) || (endOf(notice.id) === id && sentBy === 'nobody'),
+      ({ notice, sentBy }) =>
+        notice.id === resolvedEventId(id) || (resolvedEventId(notice.id) === id && sentBy === 'nobody'),
     )
   }
 
@@ -276,7 +282,7 @@ class EventDeliveryLoop implements EventDelivery {
     if (!isDue && now < this.#nextEvent.queryOthersAt) return false
 
     this.#nextEvent.queryOthersAt = now + this.#timings.leaderlessWaitMs
-    const equivalentIds = idsOfSame(notice.id)
+    const equivalentIds = equivalentEventIds(notice.id)
     const deliveredIds = await deliveredByOthers(equivalentIds, this.#stopping.signal)
     return equivalentIds.some((id) => deliveredIds.has(id))
   }

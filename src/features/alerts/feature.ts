@@ -3,7 +3,7 @@
 import { addAbortListener } from 'node:events'
 import { Readable } from 'node:stream'
 import * as z from 'zod'
-import { type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
+import { acceptedAnswer, type CommandAnswer, refusedAnswer } from '../../core/plan/commands.ts'
 import type { ClusterEvent } from '../../core/status/cluster-events.ts'
 import { type BoundRoute, bindRoutes, jsonLines } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
@@ -75,7 +75,7 @@ export function alertsFeature(
     secrets: () => webhook.secrets(),
     aroundCommand: (command, _, send) => withReminder(command, send),
     routes: [
-      ...eventRoutes(context.ask, () => sendTestEvent().then(yes, testFailureAnswer)),
+      ...eventRoutes(context.ask, () => sendTestEvent().then(acceptedAnswer, testFailureAnswer)),
       ...settingHandlers.routes,
     ],
     peerCalls: [
@@ -101,7 +101,7 @@ export function alertsFeature(
 }
 
 function testFailureAnswer(error: unknown): CommandAnswer {
-  if (error instanceof TestError) return no(error.message, error.hint)
+  if (error instanceof TestError) return refusedAnswer(error.message, error.hint)
   throw error
 }
 

@@ -6,7 +6,7 @@ import {
   clusterEventSchema,
   type DeliveredEvents,
   deliveredEventsSchema,
-  endOf,
+  resolvedEventId,
 } from '../../core/status/cluster-events.ts'
 import { writeDurably } from '../../host/base/files/durable-file.ts'
 import { readJsonFile } from '../../host/base/files/json.ts'
@@ -95,7 +95,7 @@ export class ClusterEventOutbox {
 
     const falseAlarmEndIds = this.#content.entries
       .filter(isUnsentFalseAlarm)
-      .map(({ notice: event }) => endOf(event.id))
+      .map(({ notice: event }) => resolvedEventId(event.id))
     const events = newEvents.filter(({ id }) => !falseAlarmEndIds.includes(id))
     const isStateUnchanged =
       JSON.stringify([reportedState, outages]) === JSON.stringify([this.#content.told, this.#content.outages])

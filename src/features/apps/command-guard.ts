@@ -4,7 +4,7 @@ import { manifestObjects } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import { isKubernetes } from '../../core/base/settings.ts'
 import { type Manifest, manifestsOf, sameManifests } from '../../core/kubernetes/settings.ts'
-import { type Command, type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
+import { acceptedAnswer, type Command, type CommandAnswer, refusedAnswer } from '../../core/plan/commands.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { type DeletedObject, mayOwnClaims } from '../volumes/core/claims.ts'
 import type { AppObject } from './app-report.ts'
@@ -81,7 +81,9 @@ async function answerIfImagesStay(
   })
 
   const mayBeNeeded = neededChecksums === null || drop.some((checksum) => neededChecksums.has(checksum))
-  return mayBeNeeded ? yes(`the images of ${app} stay until no kept version and no pod needs them`) : null
+  return mayBeNeeded
+    ? acceptedAnswer(`the images of ${app} stay until no kept version and no pod needs them`)
+    : null
 }
 
 /** Returns the manifests that the plan has after a command, or null if the command is not about manifests. */
@@ -156,7 +158,7 @@ async function refusalOfBreakage(
 
     if (needs.length === 0) continue
     const { message, hint } = explainNeededObjects(name, needs)
-    return no(message, hint)
+    return refusedAnswer(message, hint)
   }
   return null
 }
@@ -175,7 +177,7 @@ async function holdClaims(
     return null
   } catch (error) {
     dependencies.context.log('warn', 'app.not-protected', { message: errorText(error) })
-    return no(
+    return refusedAnswer(
       `cannot protect the volumes that this change may delete: ${errorText(error)}`,
       'nothing was changed. Run the command on a ready server, or pass --skip-volume-backup ("allowUnchecked" in the API) to continue without a backup',
     )

@@ -5,14 +5,14 @@
 
 import * as z from 'zod'
 import { CHART_DIGEST_ANNOTATION } from '../../config/manifest/chart-manifest.ts'
-import { crashLoopOf, judgeApps } from '../../core/status/apps/app-health.ts'
+import { crashLoopOf, evaluateApps } from '../../core/status/apps/app-health.ts'
 import { endpointsOf } from '../../core/status/apps/endpoints.ts'
 import { ingressGroupsOf } from '../../core/status/apps/ingress.ts'
 import { traefikInstallation } from '../../core/status/apps/unreachable.ts'
 import {
   type AppPod,
   fullName,
-  keyOf as indexKeyOf,
+  workloadKey as indexKeyOf,
   WorkloadIndex,
 } from '../../core/status/apps/workloads.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
@@ -99,7 +99,7 @@ export async function readClusterForReadiness(
     events: events.sort((a, b) => (a.lastTimestamp ?? 0) - (b.lastTimestamp ?? 0)),
     pods: Map.groupBy(pods, ({ owner }) => owner),
     workloads: new Map(index.snapshot.workloads.map((app) => [keyOf(app.kind, app), app])),
-    health: new Map(judgeApps(index, wallMs).map((app) => [keyOf(app.kind, app), app])),
+    health: new Map(evaluateApps(index, wallMs).map((app) => [keyOf(app.kind, app), app])),
     endpoints: endpointsOf(index, cluster.address?.address),
   }
 }

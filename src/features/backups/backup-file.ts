@@ -21,10 +21,10 @@ import { pipe } from 'it-pipe'
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import { type Digest, digest } from '../../core/base/ids.ts'
-import { FIRST_LEVEL, has } from '../../core/base/levels.ts'
+import { FIRST_LEVEL, supportsField } from '../../core/base/levels.ts'
 import { digestSchema } from '../../core/base/record.ts'
 import { backupKey, type Token } from '../../core/base/token.ts'
-import { commentReader, commentWriter } from '../../core/old-formats/backup.ts'
+import { gzipCommentReader, gzipCommentWriter } from '../../core/old-formats/backup.ts'
 import { hashFile } from '../../host/base/files/checksum.ts'
 import { makeDirectoryDurably, moveDurably, writeDurably } from '../../host/base/files/durable-file.ts'
 import {
@@ -130,7 +130,7 @@ export async function encryptBackup(
   path: string,
   level = FIRST_LEVEL,
 ): Promise<void> {
-  const isOldFormat = !has({ level }, 'backup.settings')
+  const isOldFormat = !supportsField({ level }, 'backup.settings')
   const salt = randomBytes(SALT_BYTES)
   const header: BackupHeader = { ...fields, salt: salt.toString('base64'), lock: keyCheckOf(token, salt) }
   const headerBytes = Buffer.from(`${isOldFormat ? OLD_MAGIC : MAGIC}${JSON.stringify(header)}\n`)
@@ -156,7 +156,7 @@ export async function encryptBackup(
   try {
     const plain = plaintextChunks(snapshot, isOldFormat ? [secrets] : [secrets, settings])
     const addSettingsComment = mapChunks(
-      isOldFormat && settings !== null ? commentWriter(Buffer.from(JSON.stringify(settings))) : null,
+      isOldFormat && settings !== null ? gzipCommentWriter(Buffer.from(JSON.stringify(settings))) : null,
     )
     const file = createWriteStream(partialPath, { mode: 0o600 })
     await pipeline(plain, createGzip({ level: 1 }), addSettingsComment, cipher, addHeaderAndTrailer, file)
@@ -260,7 +260,7 @@ export async function openBackup(
     await pipeline(
       ciphertext,
       decipher,
-      mapChunks(isOldFormat ? commentReader(settingsChunks, SETTINGS_BYTES_MAX) : null),
+      mapChunks(isOldFormat ? gzipCommentReader(settingsChunks, SETTINGS_BYTES_MAX) : null),
       createGunzip(),
       (plain: AsyncIterable<Uint8Array>) =>
         pipe(

@@ -1,7 +1,7 @@
 /** Validates a restore command and adds the backup's manifests to it, before the command is sent to the leader. */
 import type { Manifest } from '../../core/kubernetes/settings.ts'
-import { isSameSet } from '../../core/plan/backup.ts'
-import { type Command, type CommandAnswer, no } from '../../core/plan/commands.ts'
+import { isSameManifestSet } from '../../core/plan/backup.ts'
+import { type Command, type CommandAnswer, refusedAnswer } from '../../core/plan/commands.ts'
 import type { Backups } from './backups.ts'
 
 interface RestoreContext {
@@ -28,7 +28,7 @@ export async function prepareRestore(
   // backup, and without an unpacked backup the restore would wait forever.
   if (![self.id, self.name].includes(command.node)) {
     const hint = 'run `muster snapshot restore` on the server that should restore it'
-    return no(
+    return refusedAnswer(
       'cannot start a restore on another server: this machine cannot check whether that server has unpacked the backup',
       hint,
     )
@@ -36,7 +36,7 @@ export async function prepareRestore(
 
   const backupManifests = await backups.retainUnpacked(command.backup)
   if (backupManifests === null) {
-    return no(
+    return refusedAnswer(
       'cannot restore: this machine no longer has the unpacked backup',
       'run `muster snapshot restore` again, and confirm within an hour',
     )
@@ -44,11 +44,11 @@ export async function prepareRestore(
 
   const { manifests = backupManifests, ...baseCommand } = command
   if (!isSigned)
-    return isSameSet(manifests, currentManifests)
+    return isSameManifestSet(manifests, currentManifests)
       ? baseCommand
       : { ...baseCommand, manifests: [...manifests] }
-  if (command.manifests !== undefined || isSameSet(backupManifests, currentManifests)) return command
-  return no(
+  if (command.manifests !== undefined || isSameManifestSet(backupManifests, currentManifests)) return command
+  return refusedAnswer(
     'cannot restore: the signed command does not list the backup’s manifests, probably because an older muster sent it. The cluster would keep its current manifests, and applying them would delete restored objects',
     'update muster on the computer that has your operator key, or run `muster snapshot restore` on the server without --key',
   )

@@ -5,7 +5,7 @@ import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
 import * as z from 'zod'
 import { withDefaults } from '../../core/base/setting-keys.ts'
-import { BOOTSTRAP_FLAGS, bootstrapValue } from '../../core/kubernetes/bootstrap-flags.ts'
+import { BOOTSTRAP_FLAGS, bootstrapFlagValue } from '../../core/kubernetes/bootstrap-flags.ts'
 import { MANIFESTS_MAX, manifestListSchema } from '../../core/kubernetes/settings.ts'
 import { keyLabelsSchema } from '../../core/plan/key-labels.ts'
 import { revokedKeysSchema } from '../../core/plan/revoked-keys.ts'
@@ -65,7 +65,7 @@ export const setupOf = ({ settings, config, driver }: FeatureContext): ClusterSe
 })
 
 export const fixedFlagsOf = (args: readonly string[]): SavedSettings['fixed'] =>
-  Object.fromEntries(BOOTSTRAP_FLAGS.map((flag) => [flag, bootstrapValue(args, flag)]))
+  Object.fromEntries(BOOTSTRAP_FLAGS.map((flag) => [flag, bootstrapFlagValue(args, flag)]))
 
 /**
  * Collects the cluster settings and manifests for a backup. `find` returns the path of the file with a given checksum.

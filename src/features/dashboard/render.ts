@@ -6,17 +6,17 @@ import { lockLabel, stageLabel } from '../../core/plan/vocabulary.ts'
 import { guarded, type OnBug, rethrow } from '../../core/status/guard.ts'
 import {
   type AppHealth,
-  appsBy,
   type ClusterHealth,
+  groupAppsByOwner,
   heavyPodLines,
-  isBusy,
+  isAppDown,
+  isAppUp,
+  isCpuOverloaded,
   isDiskNearlyFull,
-  isDown,
   isMemoryNearlyFull,
-  isUp,
   type MachineHealth,
   percent,
-  verdictOf,
+  summarizeHealth,
 } from '../../core/status/health.ts'
 import {
   countDone,
@@ -127,7 +127,7 @@ function renderHeader(
   showsNames: boolean,
 ): Html {
   const { cluster, self, nodes } = status
-  const { tone, text } = verdictOf(status, health, showsNames)
+  const { tone, text } = summarizeHealth(status, health, showsNames)
   const leader = nodes.find(({ id }) => id === cluster.leader)
   const problemCount = status.problems.filter(({ severity }) => severity !== 'info').length
 
@@ -226,7 +226,7 @@ ${actions.forRollout(rollout)}<details id="rollout-${kind}-machines"><summary>Ma
 const DISPLAYED_APPS_MAX = 60
 
 function renderApps(status: StatusDocument, health: ClusterHealth | null, showsNames: boolean): Html {
-  const apps = health && appsBy(health)
+  const apps = health && groupAppsByOwner(health)
   const sharedAddress = status.cluster.address?.address
 
   return html`<section id="apps" aria-labelledby="apps-title"${apps !== null || hasKubernetes(status) ? '' : html` hidden`}>
@@ -269,7 +269,7 @@ function renderWarnings(status: StatusDocument, health: ClusterHealth, showsName
   return cards.length === 0 ? html`` : html`<ul class="cards">${cards}</ul>`
 }
 
-type Apps = NonNullable<ReturnType<typeof appsBy>>
+type Apps = NonNullable<ReturnType<typeof groupAppsByOwner>>
 
 /** Shows only the number of apps, because the unauthenticated dashboard must not reveal their names. */
 const renderAppCounts = ({
@@ -278,10 +278,11 @@ const renderAppCounts = ({
 }: Apps): Html => html`<p>${formatUpCount(userApps)} apps and ${formatUpCount(systemApps)} Kubernetes components are up.</p>
 <p><small>Run <code>muster dashboard</code> to see app names, links and volume backups.</small></p>`
 
-const formatUpCount = (apps: readonly AppHealth[]): string => `${apps.filter(isUp).length} of ${apps.length}`
+const formatUpCount = (apps: readonly AppHealth[]): string =>
+  `${apps.filter(isAppUp).length} of ${apps.length}`
 
 function renderAppDetails({ people: userApps, kubernetes: systemApps }: Apps): Html {
-  const areAllUp = systemApps.every(isUp)
+  const areAllUp = systemApps.every(isAppUp)
   return html`${userApps.length === 0 ? html`<p>No apps are deployed yet.</p>` : renderAppList(userApps)}
 ${systemApps.length === 0 ? '' : html`<details id="apps-kubernetes"${areAllUp ? '' : html` open`}><summary>Kubernetes components: ${formatUpCount(systemApps)} up</summary>${renderAppList(systemApps)}</details>`}`
 }
@@ -289,8 +290,8 @@ ${systemApps.length === 0 ? '' : html`<details id="apps-kubernetes"${areAllUp ? 
 const APP_RANKS = { down: 0, degraded: 1, upWithEndpoints: 2, up: 3 } as const
 
 function appRank(app: AppHealth): number {
-  if (isUp(app)) return app.endpoints ? APP_RANKS.upWithEndpoints : APP_RANKS.up
-  return isDown(app) ? APP_RANKS.down : APP_RANKS.degraded
+  if (isAppUp(app)) return app.endpoints ? APP_RANKS.upWithEndpoints : APP_RANKS.up
+  return isAppDown(app) ? APP_RANKS.down : APP_RANKS.degraded
 }
 
 /** Lists all unhealthy apps first, then apps with endpoints, then the remaining apps. */
@@ -307,8 +308,8 @@ ${apps.length > displayedApps.length ? html`<p><small>and ${apps.length - displa
 }
 
 function appBadge(app: AppHealth): { readonly tone: string; readonly state: string } {
-  if (isDown(app)) return { tone: 'bad', state: 'down' }
-  if (!isUp(app)) return { tone: 'warn', state: 'degraded' }
+  if (isAppDown(app)) return { tone: 'bad', state: 'down' }
+  if (!isAppUp(app)) return { tone: 'warn', state: 'degraded' }
   return app.wanted > 0 ? { tone: 'good', state: 'up' } : { tone: 'plain', state: 'off' }
 }
 
@@ -368,7 +369,7 @@ function renderUsageMeters(machine: MachineHealth | null, isAlive: boolean): Htm
   }
 
   const fullestDisk = machine.disks.toSorted((a, b) => b.used - a.used)[0]
-  return html`${renderMeter('load', machine.load, isBusy(machine))}${renderMeter('memory', machine.memory, isMemoryNearlyFull(machine))}${
+  return html`${renderMeter('load', machine.load, isCpuOverloaded(machine))}${renderMeter('memory', machine.memory, isMemoryNearlyFull(machine))}${
     fullestDisk === undefined
       ? html`<td></td>`
       : renderMeter('disk', fullestDisk.used, isDiskNearlyFull(fullestDisk), fullestDisk.path)

@@ -1,7 +1,7 @@
 /** Declares the API routes for factory resets. */
 
 import * as z from 'zod'
-import { resetMarkSchema } from '../../core/plan/plan.ts'
+import { resetIdSchema } from '../../core/plan/plan.ts'
 import { boundedText, post, type RouteTable } from '../../host/api/route.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 
@@ -11,7 +11,7 @@ export const FACTORY_RESET_ROUTES = {
    * the same random ID (`mark`). If `mark` is null, the request is a dry run.
    */
   prepareReset: post('/v1/factory-reset', 'others', {
-    request: z.strictObject({ node: boundedText(128), mark: resetMarkSchema.nullable() }),
+    request: z.strictObject({ node: boundedText(128), mark: resetIdSchema.nullable() }),
     answer: outcomeOf(z.object({ way: z.enum(['muster', 'kairos']) })),
     needsServer: true,
   }),

@@ -15,7 +15,7 @@ import { errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { pinToken, type Token } from '../../core/base/token.ts'
 import { RESET_ID_UNKNOWN } from '../../core/membership/factory-reset.ts'
-import { resetMarkSchema } from '../../core/plan/plan.ts'
+import { resetIdSchema } from '../../core/plan/plan.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import { removeDurably, writeDurably } from '../../host/base/files/durable-file.ts'
@@ -33,7 +33,7 @@ const POLL_INTERVAL_MS = 2_000
 const RETRY_DELAY_MS = 60_000
 
 const resetRecordSchema = z.object({
-  mark: resetMarkSchema,
+  mark: resetIdSchema,
   /** The kernel's boot ID at the time the disk erase was scheduled, or null if the erase is not scheduled yet. */
   orderedIn: z.string().nullable(),
 })

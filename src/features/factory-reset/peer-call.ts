@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import type { NodeId } from '../../core/base/ids.ts'
-import { resetMarkSchema } from '../../core/plan/plan.ts'
+import { resetIdSchema } from '../../core/plan/plan.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { jsonCodec } from '../../host/net/p2p/streams/typed-stream.ts'
 import type { DedicatedCall, PeerCallHandler } from '../../host/net/rpc/call.ts'
@@ -14,7 +14,7 @@ import { PeerCallError } from '../../host/net/rpc/protocol.ts'
 import { NoResetError } from './errors.ts'
 import type { FactoryReset } from './factory-reset.ts'
 
-const requestSchema = z.object({ mark: resetMarkSchema.nullable() })
+const requestSchema = z.object({ mark: resetIdSchema.nullable() })
 const methodSchema = z.enum(['muster', 'kairos'])
 const responseSchema = z.discriminatedUnion('ok', [
   z.object({ ok: z.literal(true), way: methodSchema }),

@@ -1,6 +1,6 @@
 /** Decides how a recovery restores what a backup has besides the cluster settings, such as the webhook. */
 import { isDeepStrictEqual } from 'node:util'
-import { has, levelOf } from '../../core/base/levels.ts'
+import { levelOf, supportsField } from '../../core/base/levels.ts'
 import type { Command } from '../../core/plan/commands.ts'
 import type { Plan } from '../../core/plan/plan.ts'
 import { levelOfSealed } from '../../core/plan/sealed-settings.ts'
@@ -45,7 +45,7 @@ function restoreLabels(
 ): Command | UnrestoredItem | null {
   const missingLabels = labels.filter(({ key }) => !plan.labels?.some((label) => label.key === key))
   if (missingLabels.length === 0) return null
-  if (has(plan, 'plan.labels')) {
+  if (supportsField(plan, 'plan.labels')) {
     return { verb: 'config', settings: {}, acceptDowntime: false, labels: missingLabels }
   }
   return {
@@ -60,7 +60,8 @@ function restoreRevocations(
 ): Command | UnrestoredItem | null {
   const revoke = revokedKeys.filter((key) => !plan.revokedKeys?.includes(key))
   if (revoke.length === 0) return null
-  if (has(plan, 'plan.revokedKeys')) return { verb: 'config', settings: {}, acceptDowntime: false, revoke }
+  if (supportsField(plan, 'plan.revokedKeys'))
+    return { verb: 'config', settings: {}, acceptDowntime: false, revoke }
   return {
     what: 'the list of revoked keys',
     why: 'the format level is too low; run `muster level raise`, and apply the fleet folder again',

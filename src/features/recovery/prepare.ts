@@ -3,7 +3,7 @@
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import { joinNames } from '../../core/base/join-names.ts'
-import { isKubernetes, writtenKeys } from '../../core/base/settings.ts'
+import { formatAuthorizedKeys, isKubernetes } from '../../core/base/settings.ts'
 import { parseToken } from '../../core/base/token.ts'
 import { withoutKeys } from '../../core/plan/revoked-keys.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
@@ -150,8 +150,8 @@ function volumeWarnings(volumes: RecoveryPreview['volumes'] | string, lacksVolum
 
 /** Warns about the keys that the cluster will have after the recovery, but that are not in the backup. */
 function extraKeyWarnings(desired: ClusterSetup['settings'], savedSetup: ClusterSetup | null): string[] {
-  return writtenKeys(desired)
-    .filter((key) => savedSetup === null || !writtenKeys(savedSetup.settings).includes(key))
+  return formatAuthorizedKeys(desired)
+    .filter((key) => savedSetup === null || !formatAuthorizedKeys(savedSetup.settings).includes(key))
     .map((key) => `the key ${key} stays authorized, although the backup does not list it`)
 }
 

@@ -1,7 +1,7 @@
 /** Checks whether a restored cluster works. Whatever cannot be checked counts as not working yet. */
 import { errorText } from '../../core/base/error-text.ts'
 import { joinNames } from '../../core/base/join-names.ts'
-import { isUp } from '../../core/status/health.ts'
+import { isAppUp } from '../../core/status/health.ts'
 import { hasKubernetes } from '../../core/status/status.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { withLocalApi } from '../../host/distribution/control-plane.ts'
@@ -76,7 +76,7 @@ async function awaitedApps(context: FeatureContext): Promise<UnrestoredItem[]> {
     const apps = await itemsFromAnyServer(context, APPS_CALL, { brief: false })
     if (apps === null) throw new Error('no server has reported their state')
     return apps
-      .filter((app) => !isUp(app))
+      .filter((app) => !isAppUp(app))
       .map(({ namespace, name, why: reason }) => ({
         what: `the app ${namespace}/${name}`,
         why: reason ?? 'it is not ready',

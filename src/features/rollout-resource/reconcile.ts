@@ -9,8 +9,8 @@ import * as z from 'zod'
 import { assertNever } from '../../core/base/ids.ts'
 import { retryHint } from '../../core/os/repeated-upgrade.ts'
 import type { Command, CommandAnswer, IdempotencyKey } from '../../core/plan/commands.ts'
-import { imageOf, type OsRelease } from '../../core/plan/os.ts'
-import { policySchema } from '../../core/plan/os-schema.ts'
+import { type OsRelease, parseImageReference } from '../../core/plan/os.ts'
+import { rolloutPolicySchema } from '../../core/plan/os-schema.ts'
 import { countDone, type HistoryEntry, type StatusRollout } from '../../core/status/status.ts'
 import type { ImageAnswer, ImageRequest } from '../../host/api/view.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
@@ -242,7 +242,7 @@ function commandOf(
   const { canary, maxUnavailable, snapshot, acceptDowntime, window = null } = spec
   const healthDeadlineMs = millisecondsOf(spec.healthDeadline)
   const limits = { maxUnavailable, acceptDowntime, window, healthDeadlineMs }
-  const policy = policySchema.safeParse({ canary, snapshot, ...limits })
+  const policy = rolloutPolicySchema.safeParse({ canary, snapshot, ...limits })
   if (!policy.success) return { refused: 'healthDeadline is out of range: write 30s to 24h' }
   if (action !== 'upgrade') return { verb: 'rollout', to: action, kind: 'os', limits }
   const target = targetOf(spec, image)
@@ -262,7 +262,9 @@ function targetOf(spec: RolloutSpec, image: ImageAnswer | null): OsRelease | Ima
 
   const source = references.find((reference) => /^(?:docker|ref):/.test(reference))
   if (source === undefined) {
-    const images = references.flatMap((reference, i) => imageOf(reference, signatures[i] ?? null) ?? [])
+    const images = references.flatMap(
+      (reference, i) => parseImageReference(reference, signatures[i] ?? null) ?? [],
+    )
     if (images.length < references.length) {
       return { refused: 'one of the images is not valid: write [ARCH=]URL@sha256:DIGEST' }
     }

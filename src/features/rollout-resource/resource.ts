@@ -1,7 +1,7 @@
 /** Defines the spec and status of Rollout, the custom resource that upgrades every machine's operating system. */
 import * as z from 'zod'
 import { DEFAULT_ROLLOUT_POLICY } from '../../core/plan/os.ts'
-import { OS_VERSION_LENGTH_MAX, windowSchema } from '../../core/plan/os-schema.ts'
+import { maintenanceWindowSchema, OS_VERSION_LENGTH_MAX } from '../../core/plan/os-schema.ts'
 
 /** Matches an OS image reference: a URL with a digest, a container image, or a `ref:` for the OS's own upgrade tool. */
 const IMAGE_REFERENCE =
@@ -58,7 +58,7 @@ export const rolloutSpecSchema = z
       .describe(
         'How long a machine may take from its boot until it is healthy, 30s to 24h. After that it boots what it ran before.',
       ),
-    window: windowSchema
+    window: maintenanceWindowSchema
       .optional()
       .describe('When machines may go down, by their own clocks, such as 22:30-05:00.'),
     snapshot: z

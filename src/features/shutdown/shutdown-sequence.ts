@@ -2,7 +2,11 @@
 
 import { errorText } from '../../core/base/error-text.ts'
 import { joinNames } from '../../core/base/join-names.ts'
-import { SHUTDOWN_WARNING_LENGTH_MAX, type ShutdownRecord, stayingOn } from '../../core/shutdown/request.ts'
+import {
+  markShutdownFailed,
+  SHUTDOWN_WARNING_LENGTH_MAX,
+  type ShutdownRecord,
+} from '../../core/shutdown/request.ts'
 import type { ClusterMember } from '../../core/status/report.ts'
 import { hasKubernetes, type StatusDocument } from '../../core/status/status.ts'
 import { stopApps } from './apps.ts'
@@ -175,7 +179,7 @@ export class ShutdownSequence {
       this.#isPoweringOff = error === null
       if (error === null || this.#ending.signal.aborted) return
       if (attempt === POWER_OFF_ATTEMPTS) {
-        return this.#record.change(stayingOn(this.#record.current(), error, uptime().now))
+        return this.#record.change(markShutdownFailed(this.#record.current(), error, uptime().now))
       }
       await clock.sleep(POWER_OFF_RETRY_DELAY_MS)
     }

@@ -6,14 +6,14 @@ import { aborted, isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../core/base/error-text.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
-import { type CommandAnswer, no } from '../../core/plan/commands.ts'
+import { type CommandAnswer, refusedAnswer } from '../../core/plan/commands.ts'
 import { memberOf } from '../../core/plan/plan.ts'
 import {
-  holdOf,
+  advanceShutdownRecord,
   mergeShutdownRequest,
-  recordAt,
   type ShutdownRecord,
   type ShutdownRequestMessage,
+  shutdownHoldOf,
 } from '../../core/shutdown/request.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
@@ -71,11 +71,14 @@ export class Shutdown {
     const { id } = this.#machine
     const plan = this.#machine.plan()
     if (plan === null || memberOf(plan, id) === undefined) {
-      return no('this machine is not in a cluster', 'run `poweroff` to shut down only this machine')
+      return refusedAnswer(
+        'this machine is not in a cluster',
+        'run `poweroff` to shut down only this machine',
+      )
     }
     if (!mayRequestShutdown(plan, id)) {
       const servers = plan.members.flatMap(({ name, role }) => (role === 'server' ? name : []))
-      return no(
+      return refusedAnswer(
         'only a server can shut the cluster down',
         `run the command on ${servers.join(' or ')}, or with --cluster and an operator’s key`,
       )
@@ -104,7 +107,7 @@ export class Shutdown {
   }
 
   suppressesAlerts(about: 'machines' | 'apps'): boolean {
-    if (holdOf(this.#record) !== null) return true
+    if (shutdownHoldOf(this.#record) !== null) return true
     return about === 'apps' && this.#machine.uptime().now < this.#heldAt + APPS_START_GRACE_MS
   }
 
@@ -130,7 +133,7 @@ export class Shutdown {
   }
 
   #expireRecord(): void {
-    if (this.#record !== null) this.#updateRecord(recordAt(this.#record, this.#machine.uptime()))
+    if (this.#record !== null) this.#updateRecord(advanceShutdownRecord(this.#record, this.#machine.uptime()))
   }
 
   async *#streamProgress(sequence: ShutdownSequence): AsyncGenerator<ShutdownProgress> {
@@ -162,7 +165,7 @@ export class Shutdown {
     if (phase === 'going' && stage !== previous?.stage) log('info', 'shutdown.stage', { stage, ...remarks })
 
     if (phase === previous?.phase) return
-    onHold(holdOf(record))
+    onHold(shutdownHoldOf(record))
     if (phase === 'over') log('info', 'shutdown.over', {})
 
     if (previous?.phase !== 'going') return
@@ -217,7 +220,7 @@ export class Shutdown {
   }
 
   #pollIntervalMs(): number {
-    const hold = holdOf(this.#record)
+    const hold = shutdownHoldOf(this.#record)
     if (hold === 'going') return SHUTDOWN_POLL_INTERVAL_MS
     return hold === 'returning' || this.#restart.areAppsStopped
       ? RESTART_POLL_INTERVAL_MS

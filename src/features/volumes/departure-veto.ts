@@ -5,7 +5,7 @@
 import * as z from 'zod'
 import { isKubernetes } from '../../core/base/settings.ts'
 import type { Disruption, Veto } from '../../core/membership/vetoes.ts'
-import { isThereDatastore } from '../../core/plan/plan.ts'
+import { datastoreExists } from '../../core/plan/plan.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { handleCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
 import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
@@ -63,7 +63,7 @@ export async function departureVeto(
   // `muster reset` deletes nothing, and is the way out of a cluster whose Kubernetes cannot be repaired.
   if (kind === 'reset' || volumes.hadNoVolumes) return null
   const plan = context.driver.plan()
-  if (plan === null || !isThereDatastore(plan)) return null
+  if (plan === null || !datastoreExists(plan)) return null
   return {
     isUnknown: true,
     message:

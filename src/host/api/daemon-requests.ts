@@ -1,5 +1,5 @@
 import type { Artefact } from '../../core/file-sources.ts'
-import { type Command, type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
+import { acceptedAnswer, type Command, type CommandAnswer, refusedAnswer } from '../../core/plan/commands.ts'
 import type { OsRelease } from '../../core/plan/os.ts'
 import { DatastoreError } from '../distribution/datastore-problems.ts'
 import type { Distribution } from '../distribution/reconciler/reconciler.ts'
@@ -93,11 +93,11 @@ export function adoptDisk(driver: CoreDriver): CommandAnswer {
   const needsAdoption = driver.status().problems.some((problem) => problem.code === 'state.other-machine')
   if (!needsAdoption) {
     const message = 'there is nothing to adopt: the state directory was created on this machine'
-    return no(message, '`muster status` shows what this node is waiting for')
+    return refusedAnswer(message, '`muster status` shows what this node is waiting for')
   }
 
   driver.handle({ kind: 'adopt' })
-  return yes(
+  return acceptedAnswer(
     'this machine has adopted the disk that was moved from another machine, and now uses the node identity on that disk',
   )
 }
@@ -111,7 +111,7 @@ export async function resetMachine(
   await leave()
 
   const { aside: backupDirectory } = await resetDirectory(stateDirectory)
-  return yes(
+  return acceptedAnswer(
     `this machine’s state was moved to ${backupDirectory}, and nothing was deleted; \`systemctl restart muster\` or \`muster up\` starts the machine as a new node`,
   )
 }

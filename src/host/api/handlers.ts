@@ -4,8 +4,8 @@
  */
 
 import { mapTexts, plainText } from '../../core/base/redact.ts'
-import { settingsAt } from '../../core/old-formats/settings.ts'
-import { yes } from '../../core/plan/commands.ts'
+import { settingsAtLevel } from '../../core/old-formats/settings.ts'
+import { acceptedAnswer } from '../../core/plan/commands.ts'
 import {
   COMMAND_OUTPUT_CALL,
   LOGS_CALL,
@@ -110,8 +110,8 @@ const createBuiltinHandlers = (view: DaemonParts) =>
       if (planSettings === null) return errorResponse(404, NO_PLAN_ERROR)
 
       const { index, settings, before: k3s } = planSettings
-      const before = k3s && settingsAt(level, { ...settings, k3s }).k3s
-      return { apiVersion, index, settings: settingsAt(level, settings), before }
+      const before = k3s && settingsAtLevel(level, { ...settings, k3s }).k3s
+      return { apiVersion, index, settings: settingsAtLevel(level, settings), before }
     },
     networkToken: () => ({ apiVersion, ...view.networkToken() }),
     image: (imageRequest, signal, isLocal) =>
@@ -124,11 +124,11 @@ const createBuiltinHandlers = (view: DaemonParts) =>
     recover: ({ era, operator }) => view.recover(era, operator),
     cancelGuardedCommand({ attempt: lockId }) {
       view.cancelGuardedCommand(lockId)
-      return yes('heard')
+      return acceptedAnswer('heard')
     },
     endGuardedCommand({ process, code }) {
       view.endGuardedCommand(process, code)
-      return yes('heard')
+      return acceptedAnswer('heard')
     },
   }) satisfies Partial<Handlers<typeof ROUTES>>
 

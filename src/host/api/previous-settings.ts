@@ -4,7 +4,7 @@
  */
 import { join } from 'node:path'
 import * as z from 'zod'
-import { kubernetesSettingsSchema, needsRollout, withSharedOf } from '../../core/kubernetes/settings.ts'
+import { kubernetesSettingsSchema, needsRollout, withManifestsFrom } from '../../core/kubernetes/settings.ts'
 import { fromOldKubernetes } from '../../core/old-formats/settings.ts'
 import { guarded } from '../../core/status/guard.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
@@ -72,7 +72,7 @@ export function trackPreviousSettings(
       const before = plan.before ?? stored?.before ?? null
       // A rollback restores the previous settings but keeps the current manifests. Reverting a manifest would delete
       // the Kubernetes objects that were added to it since.
-      return { ...plan, before: before && withSharedOf(before, plan.settings.k3s) }
+      return { ...plan, before: before && withManifestsFrom(before, plan.settings.k3s) }
     },
     stop: async () => {
       stopPolling()

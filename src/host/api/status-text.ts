@@ -3,7 +3,7 @@
 import { compareText } from '../../core/base/ids.ts'
 import { isRootCause } from '../../core/base/problem.ts'
 import { stageLabel } from '../../core/plan/vocabulary.ts'
-import { type AppWarnings, appsBy, type ClusterHealth, isUp } from '../../core/status/health.ts'
+import { type AppWarnings, type ClusterHealth, groupAppsByOwner, isAppUp } from '../../core/status/health.ts'
 import type { StatusDocument, StatusNode, StatusProblem } from '../../core/status/status.ts'
 
 /** Formats a duration, rounded down: `0.4 s`, `42 s`, `7 min`, `3 h 12 min`, `5 days`. */
@@ -32,7 +32,7 @@ export function statusFigures(
   showsNames = false,
 ): (readonly [label: string, fact: string])[] {
   const members = nodes.filter(({ role }) => role !== 'pending')
-  const apps = (health && appsBy(health)?.people) ?? []
+  const apps = (health && groupAppsByOwner(health)?.people) ?? []
   // Show no backup time if there are no etcd members. The datastore is then external, and muster does not back it up.
   const backup = distribution.members.length === 0 ? null : (health?.backup ?? null)
   const saved = health?.remarks?.saved
@@ -50,7 +50,7 @@ export function statusFigures(
             ),
           ] as const,
         ]),
-    ...(apps.length === 0 ? [] : [['apps up', formatShare(apps.filter(isUp), apps)] as const]),
+    ...(apps.length === 0 ? [] : [['apps up', formatShare(apps.filter(isAppUp), apps)] as const]),
     ...(backup === null ? [] : [['last backup', backupText(backup, now)] as const]),
     ...(saved === undefined ? [] : [volumeBackupFigure(saved, now, showsNames)]),
     ...protectionFigures(health?.remarks?.protection, now, showsNames),

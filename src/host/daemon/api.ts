@@ -1,7 +1,7 @@
 /** Starts the local and remote API servers, and connects their routes to the daemon's components. */
 
 import { printablePlan } from '../../config.ts'
-import { yes } from '../../core/plan/commands.ts'
+import { acceptedAnswer } from '../../core/plan/commands.ts'
 import {
   adoptDisk,
   kubeconfigOf,
@@ -98,7 +98,7 @@ export function viewOf(context: DaemonContext, parts: Parts, ask: AskPeer): Daem
     },
     checkDeparture: async ({ allowUnchecked, ...departure }) =>
       (await refusalToLeave(features, departure, allowUnchecked)) ??
-      yes('the safety checks allow this machine to leave the cluster'),
+      acceptedAnswer('the safety checks allow this machine to leave the cluster'),
     ...fileHandlers(parts, ask),
     askPeer: ask,
     featureRoutes: () => features.flatMap(({ routes = [] }) => routes),

@@ -7,7 +7,7 @@ import type { ClusterSettings } from '../../core/base/settings.ts'
 import { deriveKeys, type Token } from '../../core/base/token.ts'
 import type { NodeStart } from '../../core/events.ts'
 import type { ShutdownRecord } from '../../core/shutdown/request.ts'
-import type { Durable, StandIn } from '../../core/state.ts'
+import type { Durable, FallbackBoot } from '../../core/state.ts'
 import { type Bugs, createBugs } from '../base/bugs.ts'
 import type { Log, WriteLog } from '../base/log/log.ts'
 import { pollEvery } from '../base/shared-timer.ts'
@@ -48,7 +48,7 @@ export interface DaemonContext extends DaemonOptions {
   /** The record of the last `muster shutdown`, as read when the daemon started. */
   readonly shutdown: ShutdownRecord | null
   /** Set if the machine has booted a fallback system, such as the recovery image, instead of its regular OS. */
-  readonly standIn: StandIn | null
+  readonly standIn: FallbackBoot | null
   readonly identity: Identity
   readonly crypto: Crypto
   readonly token: TokenHistory

@@ -5,7 +5,7 @@ import { configuredHosts } from '../../config.ts'
 import { withDefaults } from '../../core/base/setting-keys.ts'
 import type { NodeStart } from '../../core/events.ts'
 import { meshNames } from '../../core/mesh-spec.ts'
-import { holdOf } from '../../core/shutdown/request.ts'
+import { shutdownHoldOf } from '../../core/shutdown/request.ts'
 import { guarded } from '../../core/status/guard.ts'
 import { stackOf } from '../base/as-error.ts'
 import type { Failover } from '../distribution/failover/failover.ts'
@@ -83,7 +83,7 @@ export function startCore(
     bootstrapLevels: BOOTSTRAP_LEVELS_FILE.read(stateDirectory) ?? [],
     reachedMembers: REACHED_MEMBERS_FILE.read(stateDirectory),
     boot: bootId(),
-    shutdown: holdOf(context.shutdown),
+    shutdown: shutdownHoldOf(context.shutdown),
     ephemeral: ephemeralReason(stateDirectory),
     standIn: context.standIn,
     damaged: context.damaged,

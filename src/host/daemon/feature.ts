@@ -9,7 +9,7 @@ import type { Token } from '../../core/base/token.ts'
 import type { Disruption, Veto } from '../../core/membership/vetoes.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { ShutdownRecord } from '../../core/shutdown/request.ts'
-import type { StandIn } from '../../core/state.ts'
+import type { FallbackBoot } from '../../core/state.ts'
 import type { VolumeAge } from '../../core/status/apps/volumes.ts'
 import type { ClusterEvent } from '../../core/status/cluster-events.ts'
 import type { OnBug } from '../../core/status/guard.ts'
@@ -40,7 +40,7 @@ export interface FeatureContext extends LocalControlPlane, PeerClient {
   /** The network token as written in the configuration files. It is outdated if the cluster has rotated its token. */
   readonly configuredToken: Token
   /** Set if the machine has booted a fallback system, such as the recovery image, instead of its regular OS. */
-  readonly standIn: StandIn | null
+  readonly standIn: FallbackBoot | null
   /** The record of the last `muster shutdown`, as read when the daemon started. */
   readonly shutdown: ShutdownRecord | null
   readonly config: NodeConfig

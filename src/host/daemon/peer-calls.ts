@@ -10,7 +10,7 @@ import { DATA_AT_RISK_PATTERN } from '../../core/status/cluster-events.ts'
 import {
   type AppHealth,
   BACKUP_PROBLEMS_MAX,
-  isOfMachine,
+  isMachineLocalProblem,
   MACHINE_PROBLEMS_MAX,
 } from '../../core/status/health.ts'
 import { STORE_MANIFEST_CALL } from '../api/replicate-manifests.ts'
@@ -197,7 +197,7 @@ function createHealthHandlers(context: DaemonContext, { driver, distribution }: 
   return [
     handleCall(HEALTH_CALL, async () => {
       const { problems } = driver.status()
-      const machineProblems = problems.filter(isOfMachine).slice(0, MACHINE_PROBLEMS_MAX)
+      const machineProblems = problems.filter(isMachineLocalProblem).slice(0, MACHINE_PROBLEMS_MAX)
       const backupProblems = problems.filter(({ code }) => DATA_AT_RISK_PATTERN.test(code))
       return [
         {

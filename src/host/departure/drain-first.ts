@@ -8,7 +8,12 @@ import type { NodeId } from '../../core/base/ids.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { DeparturePreview } from '../../core/departure-drain.ts'
 import type { DrainMode } from '../../core/membership/drain-mode.ts'
-import { type Command, type CommandAnswer, no, type SignedCommand } from '../../core/plan/commands.ts'
+import {
+  type Command,
+  type CommandAnswer,
+  refusedAnswer,
+  type SignedCommand,
+} from '../../core/plan/commands.ts'
 import type { Member } from '../../core/plan/genesis.ts'
 import type { ClusterCaller } from '../net/rpc/collect.ts'
 import { PeerCallError } from '../net/rpc/protocol.ts'
@@ -84,7 +89,7 @@ interface DrainProgress {
 function progressAnswer(unfinished: readonly DrainProgress[]): CommandAnswer {
   const names = joinNames(unfinished.map(({ name }) => name))
   const reasons = unfinished.map(({ waiting }) => waiting).join(', and ')
-  return { ...no(`the drain of ${names} ${reasons}`, 'repeat the request', true), draining: true }
+  return { ...refusedAnswer(`the drain of ${names} ${reasons}`, 'repeat the request', true), draining: true }
 }
 
 function drainWarnings({ name, waiting, warnings }: DrainProgress): string[] {

@@ -1,11 +1,11 @@
 /** Defines the interface for draining a machine before it reboots. */
-import type { Hold } from '../../core/rollouts/drain-pass.ts'
+import type { EvictionHold } from '../../core/rollouts/drain-pass.ts'
 import type { Observation } from '../../core/status/apps/workloads.ts'
 import type { WriteLog } from '../base/log/log.ts'
 
 /** Connects a drain to the rest of the cluster, because a kubelet's credentials show only its own pods. */
 export interface DrainGuard {
-  holds(signal: AbortSignal): Promise<Observation<readonly Hold[]>>
+  holds(signal: AbortSignal): Promise<Observation<readonly EvictionHold[]>>
   /** Shows in the status what the drain waits for or warns about. */
   show(note: string | null): void
 }

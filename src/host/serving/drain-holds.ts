@@ -1,8 +1,8 @@
 /** The peer RPC by which a draining machine asks a server which of its pods must stay (core/rollouts/drain-pass.ts). */
 import * as z from 'zod'
 import { DRAIN_ANSWER_TTL_MS } from '../../core/base/timing.ts'
-import { type Hold, holdSchema } from '../../core/rollouts/drain-pass.ts'
-import { holdsOn } from '../../core/status/apps/disruption.ts'
+import { type EvictionHold, evictionHoldSchema } from '../../core/rollouts/drain-pass.ts'
+import { evictionHoldsOn } from '../../core/status/apps/disruption.ts'
 import { type Observation, WorkloadIndex } from '../../core/status/apps/workloads.ts'
 import { machinesInMaintenance } from '../../core/status/cluster-events.ts'
 import type { LocalControlPlane } from '../distribution/control-plane.ts'
@@ -16,7 +16,7 @@ import { readWorkloads } from '../observe/health/read-workloads.ts'
 const HOLDS_CALL = peerCall({
   about: 'drain-holds',
   request: z.object({}),
-  item: holdSchema,
+  item: evictionHoldSchema,
   itemsMax: 4_000,
   isRoutine: true,
 })
@@ -30,7 +30,7 @@ export const answerDrainHolds = (controlPlane: LocalControlPlane): PeerCallHandl
     const caller = status.nodes.find(({ id }) => id === from)
     if (caller === undefined) throw new Error('the caller is not a member')
 
-    return holdsOn(
+    return evictionHoldsOn(
       caller.name,
       new WorkloadIndex(workloads, status.nodes, Date.now()),
       machinesInMaintenance(status),
@@ -40,7 +40,7 @@ export const answerDrainHolds = (controlPlane: LocalControlPlane): PeerCallHandl
 export async function queryDrainHolds(
   { status, ask }: ClusterCaller,
   signal: AbortSignal,
-): Promise<Observation<readonly Hold[]>> {
+): Promise<Observation<readonly EvictionHold[]>> {
   let outdatedServers = 0
 
   const askAndCountOutdated: AskPeer = (...call) =>

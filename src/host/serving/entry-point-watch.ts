@@ -1,11 +1,11 @@
 /** Periodically checks that the Ingress controller is reachable through this server, using two TCP connections. */
-import type { Outcome } from '../../core/serving/verdict.ts'
+import type { CheckOutcome } from '../../core/serving/verdict.ts'
 import type { EntryPoint } from './node-scan.ts'
 
 export interface EntryPointWatchOptions {
   /** Returns the Ingress address to probe, or null if there is none. Throws if the Kubernetes API is unavailable. */
   find(): Promise<EntryPoint | null>
-  probe(entryPoint: EntryPoint): Promise<Outcome>
+  probe(entryPoint: EntryPoint): Promise<CheckOutcome>
   onChange(failure: string | null): void
 }
 

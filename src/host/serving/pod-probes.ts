@@ -1,6 +1,13 @@
 /** Probes the network from inside the test pod, without sending requests to any app. */
 import * as z from 'zod'
-import { failed, type Outcome, type Outcomes, PASSED, skipped, unknown } from '../../core/serving/verdict.ts'
+import {
+  type CheckOutcome,
+  type CheckOutcomes,
+  failedOutcome,
+  PASSED,
+  skippedOutcome,
+  unknownOutcome,
+} from '../../core/serving/verdict.ts'
 import { jsonOrNull } from '../base/files/json.ts'
 import { runProgram } from '../base/run-program.ts'
 import { selfCommandLine } from '../base/self-command-line.ts'
@@ -62,11 +69,11 @@ const parseProbeErrors = (stdout: string): ProbeErrors | undefined =>
   probeErrorsSchema.safeParse(jsonOrNull(stdout)).data
 
 export type PodNetwork = Pick<
-  Outcomes,
+  CheckOutcomes,
   'service' | 'cross-node' | 'packet-size' | 'dns' | 'same-node' | 'egress'
 >
 
-export const wholePodNetwork = (outcome: Outcome): PodNetwork => ({
+export const wholePodNetwork = (outcome: CheckOutcome): PodNetwork => ({
   service: outcome,
   'cross-node': outcome,
   'packet-size': outcome,
@@ -79,16 +86,20 @@ export const wholePodNetwork = (outcome: Outcome): PodNetwork => ({
  * A pod gets the same answers from the router as its machine only if its traffic is forwarded and masqueraded. A
  * refusal counts as an answer.
  */
-function judgeEgress(router: string | null, machineErrors: ProbeErrors, podErrors: ProbeErrors): Outcome {
+function judgeEgress(
+  router: string | null,
+  machineErrors: ProbeErrors,
+  podErrors: ProbeErrors,
+): CheckOutcome {
   const answeredProtocols = ['TCP', 'UDP'].filter(
     (protocol) => machineErrors[protocol] === null || machineErrors[protocol] === 'ECONNREFUSED',
   )
-  if (answeredProtocols.length === 0) return unknown('no router answers this machine')
+  if (answeredProtocols.length === 0) return unknownOutcome('no router answers this machine')
 
   const lostProtocol = answeredProtocols.find((protocol) => podErrors[protocol] !== machineErrors[protocol])
   return lostProtocol === undefined
     ? PASSED
-    : failed(
+    : failedOutcome(
         `a new pod cannot reach the router ${router} over ${lostProtocol}, although its machine can (${podErrors[lostProtocol]})`,
       )
 }
@@ -122,34 +133,34 @@ export async function probeFromPod(
     runProgram('nsenter', ['-t', pid, '-n', '--', nodeBinary, ...args, JSON.stringify(targets)], runOptions),
     router === null ? null : runProgram(nodeBinary, [...args, JSON.stringify({ router })], runOptions),
   ])
-  if (podRun.errno === 'ENOENT') return wholePodNetwork(unknown('nsenter is not installed'))
+  if (podRun.errno === 'ENOENT') return wholePodNetwork(unknownOutcome('nsenter is not installed'))
 
   const errors = parseProbeErrors(podRun.stdout)
   const machineErrors = parseProbeErrors(machineRun?.stdout ?? '') ?? {}
   if (errors === undefined) {
-    return wholePodNetwork(failed(`the probe did not run: ${podRun.why.slice(0, 100)}`))
+    return wholePodNetwork(failedOutcome(`the probe did not run: ${podRun.why.slice(0, 100)}`))
   }
 
-  const outcomeOf = (probe: string, failureText: string): Outcome => {
-    if (errors[probe] === NO_METRICS) return skipped(NO_METRICS)
-    return errors[probe] === null ? PASSED : failed(`a new pod ${failureText} (${errors[probe]})`)
+  const outcomeOf = (probe: string, failureText: string): CheckOutcome => {
+    if (errors[probe] === NO_METRICS) return skippedOutcome(NO_METRICS)
+    return errors[probe] === null ? PASSED : failedOutcome(`a new pod ${failureText} (${errors[probe]})`)
   }
 
-  const noDns = skipped('no ready DNS pod')
+  const noDns = skippedOutcome('no ready DNS pod')
   return {
     service: service
       ? outcomeOf('service', `cannot reach the Service kubernetes at ${service}`)
-      : skipped('no Service'),
+      : skippedOutcome('no Service'),
     'cross-node': peers[0]
       ? outcomeOf('peers', `cannot reach pods on other machines, such as ${peers[0].host}`)
-      : skipped('no add-on runs on another machine'),
+      : skippedOutcome('no add-on runs on another machine'),
     dns: dns ? outcomeOf('dns', `gets no answer from the cluster DNS at ${dns}`) : noDns,
     'packet-size': dns
       ? outcomeOf('metrics', 'can connect but loses full-size packets, as with a wrong MTU')
       : noDns,
     'same-node': neighbour
       ? outcomeOf('neighbour', `cannot reach the pod ${neighbour.host} on its own machine`)
-      : skipped('no ready load balancer pod'),
+      : skippedOutcome('no ready load balancer pod'),
     egress: judgeEgress(router, machineErrors, errors),
   }
 }

@@ -5,7 +5,7 @@ import { connect } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import ipaddr from 'ipaddr.js'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
-import { failed, type Outcome, PASSED, skipped } from '../../core/serving/verdict.ts'
+import { type CheckOutcome, failedOutcome, PASSED, skippedOutcome } from '../../core/serving/verdict.ts'
 import { listProcesses } from '../base/processes.ts'
 import type { EntryPoint, NodeScan, Target } from './node-scan.ts'
 
@@ -40,7 +40,7 @@ export async function sendFullSize({ host, port }: Target): Promise<void> {
   }
 }
 
-export async function probeTcp(target: Target, attempt = connectOnce): Promise<Outcome> {
+export async function probeTcp(target: Target, attempt = connectOnce): Promise<CheckOutcome> {
   try {
     await attempt(target)
     return PASSED
@@ -48,7 +48,7 @@ export async function probeTcp(target: Target, attempt = connectOnce): Promise<O
     const reason = errorCode(error) === 'ABORT_ERR' ? 'timeout' : errorCode(error)
     return await Promise.any(Array.from({ length: PROBE_RETRIES }, () => attempt(target))).then(
       () => PASSED,
-      () => failed(`cannot connect to ${target.host} port ${target.port} (${reason})`),
+      () => failedOutcome(`cannot connect to ${target.host} port ${target.port} (${reason})`),
     )
   }
 }
@@ -60,9 +60,9 @@ export async function probeTcp(target: Target, attempt = connectOnce): Promise<O
 export async function probeEntryPoint(
   { host, port, balancer }: EntryPoint,
   lan: string | null,
-): Promise<Outcome> {
+): Promise<CheckOutcome> {
   if (balancer === null) return await probeTcp({ host, port })
-  if (balancer.host === null) return failed('the load balancer pod (svclb) is not ready')
+  if (balancer.host === null) return failedOutcome('the load balancer pod (svclb) is not ready')
 
   const outcomes = await Promise.all(
     [lan ?? host, balancer.host].map((probedHost) => probeTcp({ host: probedHost, port })),
@@ -92,11 +92,11 @@ export async function runningContainers(): Promise<Map<string, string>> {
 }
 
 /** Checks that the directories of this machine's volumes exist and are writable, even if no pod uses them now. */
-export async function probeVolumes(paths: NodeScan['volumes']): Promise<Outcome> {
-  if (paths === undefined) return skipped('the server runs muster 0.4.0')
+export async function probeVolumes(paths: NodeScan['volumes']): Promise<CheckOutcome> {
+  if (paths === undefined) return skippedOutcome('the server runs muster 0.4.0')
   for (const path of paths) {
     const reason = await access(path, constants.W_OK).then(() => null, errorText)
-    if (reason !== null) return failed(`a volume is not writable: ${reason}`)
+    if (reason !== null) return failedOutcome(`a volume is not writable: ${reason}`)
   }
   return PASSED
 }

@@ -9,25 +9,25 @@ import type { ServingEvent, ServingSpec } from '../../core/serving/types.ts'
 import {
   awaitedPods,
   type Baseline,
-  type Check,
-  compare,
+  type CheckOutcome,
+  type CheckOutcomes,
   comparePrerequisites,
-  failed,
+  compareWithBaseline,
+  failedOutcome,
   failurePrefix,
   isWaived,
   mapChecks,
-  type Outcome,
-  type Outcomes,
   outcomeBefore,
   PASSED,
   POD_CHECKS,
   POLICY_CHECKS,
   readyWorkloads,
   SERVING_CHECKS,
+  type ServingCheck,
   SKIP_ANNOTATION,
-  skipped,
-  summarize,
-  unknown,
+  skippedOutcome,
+  summarizeOutcomes,
+  unknownOutcome,
   type WorkloadPod,
   withoutStaleStatus,
 } from '../../core/serving/verdict.ts'
@@ -51,10 +51,10 @@ export interface CheckedMachine {
   scanNode(pod: TestPodRequest): Promise<NodeScan | null>
   runningContainers(): Promise<ReadonlyMap<string, string>>
   probeFromPod(pid: string, scan: NodeScan): Promise<PodNetwork>
-  probeEntryPoint(entryPoint: EntryPoint): Promise<Outcome>
-  probeFromLan(port: number): Promise<Outcome>
-  probeVolumes(paths: NodeScan['volumes']): Promise<Outcome>
-  probeInbound(): Promise<Outcome>
+  probeEntryPoint(entryPoint: EntryPoint): Promise<CheckOutcome>
+  probeFromLan(port: number): Promise<CheckOutcome>
+  probeVolumes(paths: NodeScan['volumes']): Promise<CheckOutcome>
+  probeInbound(): Promise<CheckOutcome>
   prerequisites(): Promise<Record<string, boolean>>
   uncordon(): Promise<void>
   saveBaseline(baseline: Baseline): Promise<void>
@@ -72,10 +72,10 @@ interface CheckRun {
   /** The monotonic time when the test pod first left the `starting` state, or null if it is still starting. */
   settledAt: number | null
   /** The health checks that have passed at least once. Later failures of these checks are ignored. */
-  readonly passed: Set<Check>
+  readonly passed: Set<ServingCheck>
   pods: readonly WorkloadPod[]
   podFailure: string | null
-  lastMeasured: Outcomes | null
+  lastMeasured: CheckOutcomes | null
   isPodRefused: boolean
   hasSaveFailed: boolean
   isDone: boolean
@@ -216,7 +216,7 @@ export class RolloutChecks {
 
       if (!(await this.#saveBaseline(run, baseline))) return
       this.#storedBaseline = baseline
-      log('info', 'serving.baseline', { ...summarize(outcomes), tookMs: elapsedMs(run) })
+      log('info', 'serving.baseline', { ...summarizeOutcomes(outcomes), tookMs: elapsedMs(run) })
     }
     run.isDone = true
     report({ kind: 'serving.baseline', change })
@@ -256,10 +256,10 @@ export class RolloutChecks {
     const areWorkloadsKnown = baseline !== null && outcomeBefore(baseline, 'workloads').state !== 'unknown'
     const workloads = areWorkloadsKnown ? baseline.workloads : null
     const currentOutcomes = await this.#runRound(run, image, workloads)
-    const outcomes = compare(baseline, currentOutcomes, optionalIfUnknown(run, baseline))
+    const outcomes = compareWithBaseline(baseline, currentOutcomes, optionalIfUnknown(run, baseline))
 
     // Without Kubernetes, the checks of pods are not missing, so the status does not list them.
-    const summary = { ...summarize(outcomes), ...(!hasKubernetes() && { skipped: null }) }
+    const summary = { ...summarizeOutcomes(outcomes), ...(!hasKubernetes() && { skipped: null }) }
     run.isDone = summary.failure === null
     if (run.isDone) log('info', 'serving.passed', { skipped: summary.skipped, tookMs: elapsedMs(run) })
     report({ kind: 'serving.result', order: run.spec, result: { ...summary, isOverdue: isOverdue(run) } })
@@ -278,8 +278,8 @@ export class RolloutChecks {
     run: CheckRun,
     image: string | null,
     workloads: Baseline['workloads'] | null,
-  ): Promise<Outcomes> {
-    let outcomes: Outcomes
+  ): Promise<CheckOutcomes> {
+    let outcomes: CheckOutcomes
     try {
       outcomes = await this.#measure(run, image, workloads)
       run.lastMeasured = outcomes
@@ -289,7 +289,7 @@ export class RolloutChecks {
       outcomes = mapChecks((check) => {
         const lastOutcome = run.lastMeasured?.[check]
         const previousReason = lastOutcome?.state === 'failed' ? `${lastOutcome.reason}; now ` : ''
-        return unknown(`${previousReason}Kubernetes does not answer: ${errorText(error)}`)
+        return unknownOutcome(`${previousReason}Kubernetes does not answer: ${errorText(error)}`)
       })
     }
 
@@ -309,21 +309,21 @@ export class RolloutChecks {
     run: CheckRun,
     image: string | null,
     workloads: Baseline['workloads'] | null,
-  ): Promise<Outcomes> {
+  ): Promise<CheckOutcomes> {
     const machine = this.#machine
     const system = comparePrerequisites(this.#baselineOf(run)?.prerequisites, await machine.prerequisites())
 
     // Without the checks of pods, only a new image is checked, because the machine may have no Node to annotate.
-    const withoutPods = async (reason: string): Promise<Outcomes> => {
+    const withoutPods = async (reason: string): Promise<CheckOutcomes> => {
       const isChecked = run.spec.isTrial && !(system.state === 'failed' && (await this.#skipsSystemCheck()))
-      return { ...mapChecks(() => skipped(reason)), ...(isChecked && { system }) }
+      return { ...mapChecks(() => skippedOutcome(reason)), ...(isChecked && { system }) }
     }
 
     if (image === null) return await withoutPods('no built-in containerd')
     if (!machine.canScanNode()) return await withoutPods('all servers run muster 0.3.0 or older')
 
     // Delete the test pod as soon as no check needs it, because it counts towards the Node's pod limit.
-    const isRequired = (check: Check): boolean =>
+    const isRequired = (check: ServingCheck): boolean =>
       ['passed', 'unknown'].includes(outcomeBefore(this.#baselineOf(run), check).state)
 
     const needsPod = POD_CHECKS.some((check) => isRequired(check) && !run.passed.has(check))
@@ -336,13 +336,13 @@ export class RolloutChecks {
     const [awaitedPod] = awaitedPods(workloads, run.pods)
 
     const { entryPoint } = scan
-    const noIngress = skipped('no ready Ingress controller')
+    const noIngress = skippedOutcome('no ready Ingress controller')
     const [podOutcomes, ingress, lan] = await Promise.all([
       this.#checkPod(run, scan, containerPids),
       entryPoint === null ? noIngress : machine.probeEntryPoint(entryPoint),
       entryPoint === null || run.passed.has('lan') ? noIngress : machine.probeFromLan(entryPoint.nodePort),
     ])
-    const outcomes: Outcomes = {
+    const outcomes: CheckOutcomes = {
       ...podOutcomes,
       ingress,
       lan,
@@ -351,7 +351,7 @@ export class RolloutChecks {
       workloads:
         awaitedPod === undefined
           ? PASSED
-          : failed(`${awaitedPod.owner} is not ready again: ${awaitedPod.reason}`),
+          : failedOutcome(`${awaitedPod.owner} is not ready again: ${awaitedPod.reason}`),
     }
 
     const mayRepeat =
@@ -359,12 +359,14 @@ export class RolloutChecks {
       !hasRetried(run, POLICY_RETRY_WINDOW_MS) &&
       elapsedMs(run) < run.spec.baselineTimeoutMs / 2
     return mapChecks((check) => {
-      if (isWaived(scan.skipAnnotation, check)) return skipped(`the Node has ${SKIP_ANNOTATION}`)
+      if (isWaived(scan.skipAnnotation, check)) return skippedOutcome(`the Node has ${SKIP_ANNOTATION}`)
       const { state, reason } = outcomes[check]
       // A probe without a result is repeated first, because a check that the baseline skips stays off for the step.
       if (state !== 'unknown' || mayRepeat) return outcomes[check]
       // The machine cannot run this check. If the check passed before, the change may have broken what it needs.
-      return outcomeBefore(this.#baselineOf(run), check).state === 'passed' ? failed(reason) : skipped(reason)
+      return outcomeBefore(this.#baselineOf(run), check).state === 'passed'
+        ? failedOutcome(reason)
+        : skippedOutcome(reason)
     })
   }
 
@@ -379,7 +381,7 @@ export class RolloutChecks {
     run: CheckRun,
     scan: NodeScan,
     containerPids: ReadonlyMap<string, string>,
-  ): Promise<PodNetwork & Pick<Outcomes, 'pod' | 'inbound'>> {
+  ): Promise<PodNetwork & Pick<CheckOutcomes, 'pod' | 'inbound'>> {
     const { state, container = '', reason } = scan.testPod
     run.isPodRefused = state === 'refused'
     if (state !== 'starting') run.settledAt ??= performance.now()
@@ -389,15 +391,15 @@ export class RolloutChecks {
     if (state !== 'running') {
       const pod =
         state === 'full'
-          ? skipped('the Node is full')
-          : failed(`a new pod does not start: ${run.podFailure ?? reason}`)
+          ? skippedOutcome('the Node is full')
+          : failedOutcome(`a new pod does not start: ${run.podFailure ?? reason}`)
       return { pod, inbound: pod, ...wholePodNetwork(pod) }
     }
 
     const pid = containerPids.get(container)
     const [network, inbound] = await Promise.all([
       pid === undefined
-        ? wholePodNetwork(unknown('the process of the test pod is not visible'))
+        ? wholePodNetwork(unknownOutcome('the process of the test pod is not visible'))
         : this.#machine.probeFromPod(pid, scan),
       run.passed.has('inbound') ? PASSED : this.#machine.probeInbound(),
     ])
@@ -406,7 +408,7 @@ export class RolloutChecks {
 }
 
 /** Returns the health checks that may fail after a rollout step if it is unknown whether they passed before it. */
-function optionalIfUnknown(run: CheckRun, baseline: Baseline | null): readonly Check[] {
+function optionalIfUnknown(run: CheckRun, baseline: Baseline | null): readonly ServingCheck[] {
   // The Kubernetes API was already down before this rollout step. Tolerate all failed checks, because the rollout may
   // be the fix and may have to reach every machine first. Only a newly booted OS image must still pass them.
   if (baseline !== null) return run.spec.isTrial ? [] : SERVING_CHECKS

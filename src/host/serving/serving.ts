@@ -9,13 +9,13 @@ import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { ServingSpec } from '../../core/serving/types.ts'
 import {
   baselineSchema,
-  failed,
+  type CheckOutcome,
+  failedOutcome,
   isWaived,
-  type Outcome,
   PASSED,
   SKIP_ANNOTATION,
-  skipped,
-  unknown,
+  skippedOutcome,
+  unknownOutcome,
   workloadPodSchema,
 } from '../../core/serving/verdict.ts'
 import type { StatusNode } from '../../core/status/status.ts'
@@ -108,7 +108,7 @@ const WRONG_IMAGE_REFUSAL = {
 export function startServing(options: ServingOptions): Serving {
   const baselinePath = join(options.stateDirectory, 'serving-baseline.json')
 
-  const probe = (entryPoint: EntryPoint): Promise<Outcome> =>
+  const probe = (entryPoint: EntryPoint): Promise<CheckOutcome> =>
     probeEntryPoint(entryPoint, addressInSubnetOf(options.settings().address))
 
   const hasKubernetes = (): boolean => options.settings().k3s != null
@@ -218,10 +218,10 @@ async function scanLocalNode(options: ServingOptions, pod: TestPodRequest): Prom
 }
 
 /** Asks the other servers to connect to this machine's LAN address, which tests the firewall as a client would. */
-async function probeFromLan(options: ServingOptions, port: number): Promise<Outcome> {
+async function probeFromLan(options: ServingOptions, port: number): Promise<CheckOutcome> {
   const status = options.status()
   const host = addressInSubnetOf(options.settings().address)
-  if (host === null || status.self.role !== 'server') return skipped('cannot hold a shared address')
+  if (host === null || status.self.role !== 'server') return skippedOutcome('cannot hold a shared address')
 
   const servers = otherServers(options)
   const answers = (
@@ -229,17 +229,19 @@ async function probeFromLan(options: ServingOptions, port: number): Promise<Outc
   ).flat()
 
   if (answers.includes(true)) return PASSED
-  if (answers.length > 0 && !answers.includes(false)) return failed('no other server has answered')
+  if (answers.length > 0 && !answers.includes(false)) return failedOutcome('no other server has answered')
   return answers.includes(false)
-    ? failed(`other servers cannot connect to ${host} port ${port}, or lose full-size packets`)
-    : skipped('no other server is on the same LAN')
+    ? failedOutcome(`other servers cannot connect to ${host} port ${port}, or lose full-size packets`)
+    : skippedOutcome('no other server is on the same LAN')
 }
 
-async function probeInbound(options: ServingOptions): Promise<Outcome> {
+async function probeInbound(options: ServingOptions): Promise<CheckOutcome> {
   const requests = otherServers(options).map(({ id }) => itemsFrom(options.ask, id, INBOUND_CALL, {}))
   const answers = (await Promise.all(requests)).flatMap((items) => items ?? [])
-  if (answers.length === 0) return unknown('no other server can probe pods')
-  return answers.includes(true) ? PASSED : failed('other servers cannot reach the pods on this machine')
+  if (answers.length === 0) return unknownOutcome('no other server can probe pods')
+  return answers.includes(true)
+    ? PASSED
+    : failedOutcome('other servers cannot reach the pods on this machine')
 }
 
 function createProbeHandlers(options: ServingOptions): PeerCallHandler[] {

@@ -29,12 +29,12 @@ import {
 import type { Effect, Event, NodeStart } from '../../core/events.ts'
 import type { ClusterGeneration } from '../../core/generations/generation.ts'
 import type { RecoveryScan } from '../../core/generations/recovery-scan.ts'
-import { mayPromise } from '../../core/gossip/gossip.ts'
+import { mayTakePartInBootstrap } from '../../core/gossip/gossip.ts'
 import type { CommandStartRequest } from '../../core/guarded-commands/state.ts'
 import { withoutHeartbeat } from '../../core/kubernetes/etcd-heartbeat.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { mayLeave } from '../../core/membership/departure.ts'
-import { resetMarkOf } from '../../core/membership/factory-reset.ts'
+import { factoryResetIdOf } from '../../core/membership/factory-reset.ts'
 import type { HardwareIds } from '../../core/membership/hardware-ids.ts'
 import type { SavedDowntime } from '../../core/membership/state.ts'
 import { nextDeadline, start, step } from '../../core/node.ts'
@@ -42,7 +42,7 @@ import { fromOldPlan } from '../../core/old-formats/plan.ts'
 import { rollbackWhileDiskFull } from '../../core/os/rollback-while-disk-full.ts'
 import type { ReachedMembers } from '../../core/os/state.ts'
 import type { GuardedCommandSpec } from '../../core/plan/command-rollout.ts'
-import { type Command, type CommandAnswer, no } from '../../core/plan/commands.ts'
+import { type Command, type CommandAnswer, refusedAnswer } from '../../core/plan/commands.ts'
 import type { OsSpec } from '../../core/plan/os.ts'
 import { type GenerationRoot, isServer, memberOf, type Plan } from '../../core/plan/plan.ts'
 import { replacedSettings } from '../../core/plan/revisions.ts'
@@ -67,7 +67,7 @@ import {
   statusOf,
   toStatusProblem,
 } from '../../core/status/report.ts'
-import { noteHostProblems } from '../../core/status/since.ts'
+import { recordHostProblems } from '../../core/status/since.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import type { Bugs } from '../base/bugs.ts'
 import type { WriteLog } from '../base/log/log.ts'
@@ -187,7 +187,7 @@ const LEAVE_POLL_INTERVAL_MS = 50
 /** How many events the state machine handles per disk write. Replies wait for that write, so this bounds latency. */
 const BATCH_EVENTS_MAX = 256
 
-const STOPPED_ANSWER = no(
+const STOPPED_ANSWER = refusedAnswer(
   'the daemon stopped before it responded',
   'the command may still have been carried out: see `muster history`',
 )
@@ -224,7 +224,7 @@ function statusWithBugs(state: NodeState, bugs: Bugs, problems: readonly HostPro
   const status = statusOf(state, now, { problems, onBug: bugs.note })
 
   const bugProblems = bugs.problems()
-  noteHostProblems(state.problemSince, [...problems, ...bugProblems], now)
+  recordHostProblems(state.problemSince, [...problems, ...bugProblems], now)
   const displayedBugs = bugProblems.map((problem) => toStatusProblem(state, problem, now, bugs.note))
   return { ...status, problems: [...status.problems, ...displayedBugs] }
 }
@@ -387,7 +387,7 @@ class RunningCoreDriver implements CoreDriver {
   readonly skewContext: CoreDriver['skewContext'] = () => skewContext({ state: this.#state, now: clock() })
 
   readonly knownWhileForming: CoreDriver['knownWhileForming'] = () =>
-    mayPromise(this.#state) ? this.#state.gossip.records : null
+    mayTakePartInBootstrap(this.#state) ? this.#state.gossip.records : null
 
   readonly isMember: CoreDriver['isMember'] = (id) => {
     const plan = planOf(this.#state)
@@ -401,7 +401,7 @@ class RunningCoreDriver implements CoreDriver {
 
   readonly resetMark: CoreDriver['resetMark'] = () => {
     const plan = planOf(this.#state)
-    return plan && resetMarkOf(plan, this.#state.id)
+    return plan && factoryResetIdOf(plan, this.#state.id)
   }
 
   readonly advertisedAddresses: CoreDriver['advertisedAddresses'] = (self) =>
@@ -671,7 +671,7 @@ class RunningCoreDriver implements CoreDriver {
     if (now - this.#problemsTrackedAt < PROBLEM_CHECK_INTERVAL_MS) return
 
     this.#problemsTrackedAt = now
-    noteHostProblems(this.#state.problemSince, [...this.#hostProblems(), ...this.#bugs.problems()], now)
+    recordHostProblems(this.#state.problemSince, [...this.#hostProblems(), ...this.#bugs.problems()], now)
   }
 
   /** Builds the context for calling the core outside the event loop. Effects that the core adds to it are discarded. */
@@ -687,7 +687,7 @@ class RunningCoreDriver implements CoreDriver {
 export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, startOptions: NodeStart): CoreDriver {
   const { state } = start(crypto, clock(), startOptions)
   const refusal = startOptions.damaged ?? { message: STOPPED_ANSWER.message, hint: '' }
-  const answer = no(refusal.message, refusal.hint)
+  const answer = refusedAnswer(refusal.message, refusal.hint)
 
   return {
     handle: () => undefined,

@@ -8,7 +8,7 @@ import { errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import type { Explanation, HostProblem } from '../../core/base/problem.ts'
 import type { Event } from '../../core/events.ts'
-import { type CommandAnswer, no } from '../../core/plan/commands.ts'
+import { type CommandAnswer, refusedAnswer } from '../../core/plan/commands.ts'
 
 /** The retry interval for saving the state, so that the daemon resumes soon after an operator frees space. */
 const SAVE_RETRY_DELAY_MS = 1_000
@@ -41,7 +41,7 @@ export const refusalWhileDiskFull = ({ message, hint }: HostProblem): Explanatio
 
 /** Answers a command that was accepted before the save failed. It cannot be withdrawn from the state in memory. */
 export const unsavedCommand = ({ message, hint }: HostProblem): CommandAnswer =>
-  no(
+  refusedAnswer(
     `the command has not finished, because this node cannot write to its disk: ${message}`,
     `${hint}. The command may still be carried out: see \`muster history\` afterwards`,
   )

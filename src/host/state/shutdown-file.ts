@@ -5,7 +5,7 @@
 import { uptime } from 'node:os'
 import { join } from 'node:path'
 import {
-  recordAt,
+  advanceShutdownRecord,
   type ShutdownRecord,
   shutdownRecordSchema,
   type Uptime,
@@ -24,7 +24,7 @@ export const uptimeNow = (): Uptime => ({ boot: BOOT_ID, now: Math.round(uptime(
 /** Returns the shutdown record, adjusted to the current uptime, or null if the file is missing or damaged. */
 export function readShutdown(directory: string, now = uptimeNow()): ShutdownRecord | null {
   const record = readJsonFile(join(directory, SHUTDOWN_FILE), shutdownRecordSchema)
-  return record && recordAt(record, now)
+  return record && advanceShutdownRecord(record, now)
 }
 
 export const keepShutdown = (directory: string, record: ShutdownRecord): Promise<void> =>

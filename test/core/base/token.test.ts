@@ -7,7 +7,6 @@ import { digest } from '../../../src/core/base/ids.ts'
 import {
   deriveKeys,
   encodeToken,
-  foreignToken,
   makeToken,
   parseToken,
   pinToken,
@@ -15,6 +14,7 @@ import {
   rotatedToken,
   TokenError,
   type TokenIssue,
+  tokenFromEdgeVpn,
 } from '../../../src/core/base/token.ts'
 
 const SECRET = Uint8Array.from({ length: 32 }, (_, i) => i)
@@ -225,9 +225,9 @@ describe('key derivation from a network token', () => {
   })
 
   test('gives a different network ID if a secret field of a Kairos (EdgeVPN) token differs', () => {
-    const one = deriveKeys(foreignToken(['a', 'b'], null, 'kairos')).networkId
-    expect(deriveKeys(foreignToken(['a', 'c'], null, 'kairos')).networkId).not.toBe(one)
-    expect(deriveKeys(foreignToken(['ab', ''], null, 'kairos')).networkId).not.toBe(one)
-    expect(deriveKeys(foreignToken(['a', 'b'], 3, 'kairos')).networkId).toBe(one)
+    const one = deriveKeys(tokenFromEdgeVpn(['a', 'b'], null, 'kairos')).networkId
+    expect(deriveKeys(tokenFromEdgeVpn(['a', 'c'], null, 'kairos')).networkId).not.toBe(one)
+    expect(deriveKeys(tokenFromEdgeVpn(['ab', ''], null, 'kairos')).networkId).not.toBe(one)
+    expect(deriveKeys(tokenFromEdgeVpn(['a', 'b'], 3, 'kairos')).networkId).toBe(one)
   })
 })

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { sortedBy } from '../../../src/core/base/codec.ts'
 import { BOOTSTRAP_MAJORITY_TIMEOUT_MS, RECORD_TTL_MS } from '../../../src/core/base/timing.ts'
-import { rankOf } from '../../../src/core/plan/genesis.ts'
+import { nodeRank } from '../../../src/core/plan/genesis.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, createWorld, genesisIn, statusIn, type TestWorld } from '../harness.ts'
 
@@ -48,7 +48,7 @@ describe('the wait for more machines than expected', () => {
   test('restarts with each new machine, but ends after six times `settle`', async () => {
     const world = await rack(11, 0)
     const ranked = sortedBy(world.actors, ({ keys, settings }) =>
-      rankOf(keys.crypto, settings.networkId, keys.id),
+      nodeRank(keys.crypto, settings.networkId, keys.id),
     )
     for (const actor of ranked.slice(0, 3)) world.switchOn(actor)
     for (const actor of ranked.slice(3)) {

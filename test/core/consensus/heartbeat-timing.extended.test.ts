@@ -9,7 +9,7 @@ import {
   MEMBER_HEARTBEAT_INTERVAL_MS,
   UNREACHABLE_AFTER_MS,
 } from '../../../src/core/base/timing.ts'
-import { livingVoters } from '../../../src/core/consensus/election.ts'
+import { reachableVoters } from '../../../src/core/consensus/election.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { followersOf, formed, leaderOf, patchPlan, planIn, sent, statusIn } from '../harness.ts'
 
@@ -73,7 +73,7 @@ describe('the cluster leader', () => {
     const [voter] = atLeast(1, followersOf(world))
     const isCounted = (downtimeMs: number): boolean => {
       state.replication.ackedAt.set(voter.id, millis(world.now - downtimeMs))
-      return livingVoters(state, planIn(voter).plan, world.now).includes(voter.id)
+      return reachableVoters(state, planIn(voter).plan, world.now).includes(voter.id)
     }
     expect([
       isCounted(2 * LEADER_HEARTBEAT_INTERVAL_MS + 1_000),

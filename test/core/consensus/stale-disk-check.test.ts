@@ -6,7 +6,7 @@ import {
   STALE_DISK_CHECK_TIMEOUT_MS,
 } from '../../../src/core/base/timing.ts'
 import { type LeaderRecord, voteStatement } from '../../../src/core/consensus/leader-record.ts'
-import { keepEntry, keepVote } from '../../../src/core/consensus/stale-disk-check.ts'
+import { rememberSignedEntry, rememberSignedVote } from '../../../src/core/consensus/stale-disk-check.ts'
 import { simpleConfig } from '../../../src/core/plan/joint-config.ts'
 import { planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
 import type { Message } from '../../../src/core/protocol.ts'
@@ -72,10 +72,10 @@ describe('a server whose disk was restored from an old copy', () => {
     const { world, voter } = await backup()
     const [other] = atLeast(1, followersOf(world))
     const known = defined(other?.state.staleDiskCheck.entries.get(voter.id))
-    keepEntry(other.state, voter.id, { ...known, index: known.index + 5 })
-    keepEntry(other.state, voter.id, known)
+    rememberSignedEntry(other.state, voter.id, { ...known, index: known.index + 5 })
+    rememberSignedEntry(other.state, voter.id, known)
     expect(other.state.staleDiskCheck.entries.get(voter.id)?.index).toBe(known.index + 5)
-    keepEntry(other.state, other.id, known)
+    rememberSignedEntry(other.state, other.id, known)
     expect(other.state.staleDiskCheck.entries.has(other.id)).toBe(false)
   })
 
@@ -251,7 +251,7 @@ describe('while checking at startup that its disk is not an old copy, a server',
     const [voter, other] = atLeast(2, followersOf(world))
     const signature = new Uint8Array(1)
     for (const inTerm of [7, 6])
-      keepVote(other.state, voter.id, { term: term(inTerm), candidate: other.id, signature })
+      rememberSignedVote(other.state, voter.id, { term: term(inTerm), candidate: other.id, signature })
     expect(other.state.staleDiskCheck.votes.get(voter.id)?.term).toBe(7)
   })
 

@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest'
 import { term } from '../../../src/core/base/ids.ts'
 import { ETCD_HEARTBEAT_SLOWER_AFTER_MS } from '../../../src/core/base/timing.ts'
-import { heartbeatIn } from '../../../src/core/kubernetes/etcd-heartbeat.ts'
-import { kubernetesSettingsSchema, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { effectiveHeartbeatInterval } from '../../../src/core/kubernetes/etcd-heartbeat.ts'
+import { defaultKubernetesSettings, kubernetesSettingsSchema } from '../../../src/core/kubernetes/settings.ts'
 import {
   type Actor,
   createWorld,
@@ -33,8 +33,9 @@ function setLatency(world: TestWorld, far: Actor, ms: number | null): void {
   }
 }
 
-const heartbeat = (world: TestWorld): number | null => heartbeatIn(planIn(leaderOf(world)).plan.settings)
-const K0S = { distribution: 'k0s', k3s: plainKubernetes() } as const
+const heartbeat = (world: TestWorld): number | null =>
+  effectiveHeartbeatInterval(planIn(leaderOf(world)).plan.settings)
+const K0S = { distribution: 'k0s', k3s: defaultKubernetesSettings() } as const
 
 describe('the etcd heartbeat interval', () => {
   test('is raised before the datastore is initialised if the latency between servers is high', async () => {
@@ -70,17 +71,25 @@ describe('the etcd heartbeat interval', () => {
     expect(statusIn(world, world.actor(0)).problems.map(({ code }) => code)).not.toContain('config.differs')
 
     // New settings from an operator keep the heartbeat interval.
-    configure(world, { version: null, rules: [], server: plainKubernetes().server, flannel: 'none' })
+    configure(world, {
+      version: null,
+      rules: [],
+      server: defaultKubernetesSettings().server,
+      flannel: 'none',
+    })
     expect(heartbeat(world)).toBe(250)
     reconcileUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
     // An explicit interval in the settings overrides the tuned interval.
     const env = { ETCD_HEARTBEAT_INTERVAL: '120' }
-    configure(world, { server: { ...plainKubernetes().server, env } })
+    configure(world, { server: { ...defaultKubernetesSettings().server, env } })
     expect(planIn(world.actor(0)).plan.settings.k3s?.server.env).toEqual(env)
   })
 
   test('stays at the k3s default if the latency between k3s servers is 400 ms', async () => {
-    const world = await formed({ count: 3, cluster: { distribution: 'k3s', k3s: plainKubernetes() } })
+    const world = await formed({
+      count: 3,
+      cluster: { distribution: 'k3s', k3s: defaultKubernetesSettings() },
+    })
     setLatency(world, world.actor(2), 400)
     reconcileUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
     expect(planIn(world.actor(0)).plan.rollout).toBeNull()
@@ -91,7 +100,7 @@ test('muster does not add a tuned etcd heartbeat interval to Kubernetes settings
   const world = await formed({ count: 3, cluster: K0S })
   setLatency(world, world.actor(2), 180)
   reconcileUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
-  const { server, ...others } = plainKubernetes()
+  const { server, ...others } = defaultKubernetesSettings()
   const filled = (count: number) => {
     const env = Object.fromEntries(Array.from({ length: count }, (_, i) => [`V${i}`, 'xxxxx']))
     return { ...others, server: { ...server, env } }

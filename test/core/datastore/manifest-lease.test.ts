@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import type { Term } from '../../../src/core/base/ids.ts'
 import { MANIFEST_HANDOVER_DELAY_MS, MANIFEST_LEASE_DURATION_MS } from '../../../src/core/base/timing.ts'
 import { manifestDeadlines, tickManifests } from '../../../src/core/datastore/manifest-lease.ts'
-import { type Manifest, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings, type Manifest } from '../../../src/core/kubernetes/settings.ts'
 import { isServer } from '../../../src/core/plan/plan.ts'
 import { defined } from '../../defined.ts'
 import { copyOf } from '../detached-node.ts'
@@ -77,7 +77,9 @@ describe('a server’s lease to apply Kubernetes manifests', async () => {
       },
       /** Gives this server a plan that no other server has yet. */
       plan(manifests: Manifest[]): void {
-        patchPlan(actor, { settings: { ...plan.settings, k3s: { ...plainKubernetes(), manifests } } })
+        patchPlan(actor, {
+          settings: { ...plan.settings, k3s: { ...defaultKubernetesSettings(), manifests } },
+        })
         Object.assign(planIn(actor), { index: index + 1 })
       },
     }

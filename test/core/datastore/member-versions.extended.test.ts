@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { CURRENT_CORE, coreOf } from '../../../sim/engine/releases.ts'
 import { skewContext } from '../../../src/core/datastore/member-versions.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, leaderOf, planIn, runCommand, statusIn, type TestWorld } from '../harness.ts'
 import { agentsOf, reconcile, reconcileUntil, running } from '../k3s-harness.ts'
@@ -23,7 +23,7 @@ const mixedProblem = (world: TestWorld, actor = leaderOf(world)) =>
 const upgrade = (world: TestWorld, version: string, allowDowngrade = false) =>
   runCommand(world, leaderOf(world), {
     verb: 'config',
-    settings: { k3s: { ...plainKubernetes(), version } },
+    settings: { k3s: { ...defaultKubernetesSettings(), version } },
     acceptDowntime: false,
     ...(allowDowngrade && { allowDowngrade }),
   })

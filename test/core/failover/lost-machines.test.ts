@@ -10,10 +10,10 @@ import {
 import {
   failoverDeadlines,
   handleProbeAnswer,
-  noteDirectPaths,
+  recordLostDirectPaths,
   tickFailover,
 } from '../../../src/core/failover/lost-machines.ts'
-import { handleProbe, takeProbed } from '../../../src/core/failover/witness.ts'
+import { handleProbe, handleProbeResult } from '../../../src/core/failover/witness.ts'
 import type { ObservedMeshState } from '../../../src/core/plan/specs.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
 import { type Actor, patchPlan, planIn } from '../harness.ts'
@@ -39,7 +39,7 @@ function leaderWithout(...dead: Actor[]) {
     if (witnesses.has(second)) answer(second)
     if (!witnesses.has(leader)) return
     handleProbe(step(), leader.id, request)
-    takeProbed(step(), { kind: 'probed', at: step().now, unanswered: request.nodes })
+    handleProbeResult(step(), { kind: 'probed', at: step().now, unanswered: request.nodes })
   }
   const orders = () => effects.flatMap((each) => (each.kind === 'failover' ? each.order : []))
   return {
@@ -57,7 +57,7 @@ function leaderWithout(...dead: Actor[]) {
     path(path: ObservedMeshState['peers'][number]['path'] | null): void {
       const others = state.mesh.peers.filter(({ id }) => id !== agent.id)
       const facts = { ...state.mesh, peers: path === null ? others : [...others, { id: agent.id, path }] }
-      noteDirectPaths(step(), facts)
+      recordLostDirectPaths(step(), facts)
       state.mesh = facts
     },
     failingRequests: ({ id }: Actor, ms: number) =>

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { millis, type NodeId } from '../../../src/core/base/ids.ts'
 import { KUBELET_PROBE_INTERVAL_MS, KUBELET_PROBE_TIMEOUT_MS } from '../../../src/core/base/timing.ts'
-import { handleProbe, takeProbed } from '../../../src/core/failover/witness.ts'
+import { handleProbe, handleProbeResult } from '../../../src/core/failover/witness.ts'
 import type { NodeState } from '../../../src/core/state.ts'
 import { agent, agents, alone, leader, second, third } from './harness.ts'
 
@@ -23,7 +23,7 @@ function requestProbe({
     ...node,
     at,
     knocked: (tookMs = KUBELET_PROBE_TIMEOUT_MS, begunAt = at) =>
-      takeProbed(node.step(tookMs), { kind: 'probed', at: begunAt, unanswered: nodes }),
+      handleProbeResult(node.step(tookMs), { kind: 'probed', at: begunAt, unanswered: nodes }),
     answers: () =>
       node.sentTo(from).flatMap((each) => (each.kind === 'probe.answer' ? [each.unreachable] : [])),
   }

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import { VOTER_CHANGES_MAX } from '../../../src/core/base/timing.ts'
 import { generationStatement } from '../../../src/core/generations/generation.ts'
-import { serversChange } from '../../../src/core/membership/server-replacement.ts'
+import { describeNextServerChange } from '../../../src/core/membership/server-replacement.ts'
 import { planStatement, type VoterChange } from '../../../src/core/plan/plan.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, createWorld, leaderOf, planIn, type TestWorld } from '../harness.ts'
@@ -74,7 +74,7 @@ test('a cluster stops replacing servers, but still accepts settings changes, onc
   const { plan } = planIn(leader)
   expect(plan).toMatchObject({ voters, act: null })
   const step = { now: world.now, state: leader.state, crypto: leader.keys.crypto, effects: [], dirty: false }
-  expect(serversChange(step, plan)).toBeNull()
+  expect(describeNextServerChange(step, plan)).toBeNull()
   runCommand(world, { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false })
   expect(planIn(leader).plan.settings.admission).toBe('approve')
 })

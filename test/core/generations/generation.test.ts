@@ -3,16 +3,16 @@ import { digest, type NodeId } from '../../../src/core/base/ids.ts'
 import {
   addressGap,
   type ClusterGeneration,
-  follows,
   type GenerationStart,
+  generationProofOf,
+  generationRootOf,
   generationStatement,
   keepsDatastore,
-  proofOf,
-  rootOf,
+  verifyNextGeneration,
   withConfirmations,
 } from '../../../src/core/generations/generation.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import { beginOs } from '../../../src/core/plan/changes/os.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
+import { beginOsRollout } from '../../../src/core/plan/changes/os.ts'
 import { DEFAULT_ROLLOUT_POLICY, type OsRollout } from '../../../src/core/plan/os.ts'
 import type { CommittedPlan, Plan } from '../../../src/core/plan/plan.ts'
 import { decodeMessage, encodeMessage } from '../../../src/core/protocol.ts'
@@ -55,7 +55,7 @@ describe('the first plan after a quorum recovery', () => {
     const { left } = await lostQuorum()
     const base = planIn(left)
     const os: OsRollout = {
-      ...beginOs(base.plan, { target: target('good-1'), policy: DEFAULT_ROLLOUT_POLICY }, null),
+      ...beginOsRollout(base.plan, { target: target('good-1'), policy: DEFAULT_ROLLOUT_POLICY }, null),
       isBack: true,
       restore: { name: 'before', node: left.id, isBegun: false },
     }
@@ -72,7 +72,9 @@ describe('the first plan after a quorum recovery', () => {
     expect(addressGap(small, 200)).toBe(27)
     // Without a mesh, the counter is not an address and cannot run out.
     expect(addressGap({ ...small, settings: { ...small.settings, vpnMode: 'none' } }, 200)).toBe(64)
-    expect(rootOf(left.keys.crypto, startOf(left, { nextAddress: plan.nextAddress - 1 }))).toBeNull()
+    expect(
+      generationRootOf(left.keys.crypto, startOf(left, { nextAddress: plan.nextAddress - 1 })),
+    ).toBeNull()
   })
 
   test('gets a different cluster generation ID if the surviving servers or the time of the recovery differ', async () => {
@@ -90,7 +92,7 @@ describe('the first plan after a quorum recovery', () => {
     const { world, left } = await lostQuorum()
     const all = world.actors.map(({ id }) => id).sort()
     const isValid = (survivors: NodeId[]): boolean =>
-      rootOf(left.keys.crypto, startOf(left, { survivors })) !== null
+      generationRootOf(left.keys.crypto, startOf(left, { survivors })) !== null
     expect(isValid(all)).toBe(true)
     expect(isValid([...all].reverse())).toBe(false)
     expect(isValid([left.id, left.id])).toBe(false)
@@ -104,7 +106,7 @@ describe('the first plan after a quorum recovery', () => {
     const isValidWith = (changes: Partial<Plan>): boolean => {
       const changed = { ...base, plan: { ...base.plan, ...changes } }
       const start = startOf(left, { survivors: [left.id, other].sort(), base: changed })
-      return rootOf(left.keys.crypto, start) !== null
+      return generationRootOf(left.keys.crypto, start) !== null
     }
     expect(isValidWith({})).toBe(true)
     // A revoked server loses its membership immediately, but stays a voter until it is removed from the datastore.
@@ -153,8 +155,8 @@ describe('the first plan after a quorum recovery', () => {
         remains: { clusterId: 'd1', nodes: [left.id] },
       },
     })
-    expect(rootOf(left.keys.crypto, { ...lost, sources: [] })).toBeNull()
-    expect(rootOf(left.keys.crypto, { ...lost, sources: [b.id] })).toBeNull()
+    expect(generationRootOf(left.keys.crypto, { ...lost, sources: [] })).toBeNull()
+    expect(generationRootOf(left.keys.crypto, { ...lost, sources: [b.id] })).toBeNull()
     const kept = startOf(left, { base: formedPlan([left.id]) })
     expect(keepsDatastore(kept.base.plan, [left.id])).toBe(true)
     expect(generationRoot(left, kept).first.plan).toMatchObject({
@@ -165,9 +167,9 @@ describe('the first plan after a quorum recovery', () => {
     const bare = { ...base.plan.settings, distribution: 'none' as const }
     const datastore = { ...base.plan.datastore, clusterId: null, initialiser: left.id }
     const begin = { ...base, plan: { ...base.plan, settings: bare, datastore } }
-    expect(rootOf(left.keys.crypto, startOf(left, { base: begin, sources: [left.id] }))).toBeNull()
+    expect(generationRootOf(left.keys.crypto, startOf(left, { base: begin, sources: [left.id] }))).toBeNull()
     // An external datastore does not depend on any server.
-    const settings = { ...base.plan.settings, k3s: { ...plainKubernetes(), external: true } }
+    const settings = { ...base.plan.settings, k3s: { ...defaultKubernetesSettings(), external: true } }
     expect(keepsDatastore({ ...kept.base.plan, settings }, [])).toBe(true)
   })
 })
@@ -179,14 +181,16 @@ describe('validation of a new cluster generation', () => {
     const survivors = world.actors.map(({ id }) => id).sort()
     const start = startOf(left, { survivors })
     const { id } = generationRoot(left, start)
-    expect(proofOf(crypto, id, confirmedBy(id, start, left, ...gone))).toBe('confirmed')
-    expect(proofOf(crypto, id, confirmedBy(id, start, left))).toBe('proposed')
-    expect(proofOf(crypto, id, confirmedBy(id, start, left, left, left))).toBe('proposed')
-    expect(proofOf(crypto, id, confirmedBy(id, start))).toBeNull()
+    expect(generationProofOf(crypto, id, confirmedBy(id, start, left, ...gone))).toBe('confirmed')
+    expect(generationProofOf(crypto, id, confirmedBy(id, start, left))).toBe('proposed')
+    expect(generationProofOf(crypto, id, confirmedBy(id, start, left, left, left))).toBe('proposed')
+    expect(generationProofOf(crypto, id, confirmedBy(id, start))).toBeNull()
     const alone = startOf(left)
     const aloneId = generationRoot(left, alone).id
-    expect(proofOf(crypto, aloneId, confirmedBy(aloneId, alone, ...gone))).toBeNull()
-    expect(proofOf(crypto, id, confirmedBy(digest('0'.repeat(64)), start, left, ...gone))).toBeNull()
+    expect(generationProofOf(crypto, aloneId, confirmedBy(aloneId, alone, ...gone))).toBeNull()
+    expect(
+      generationProofOf(crypto, id, confirmedBy(digest('0'.repeat(64)), start, left, ...gone)),
+    ).toBeNull()
   })
 
   test('discards a server’s confirmation that carries another server’s signature', async () => {
@@ -223,9 +227,9 @@ describe('validation of a new cluster generation', () => {
       operator: { operator, signature },
       confirmations: [],
     })
-    expect(proofOf(left.keys.crypto, id, era(person.id))).toBe('operator')
-    expect(proofOf(left.keys.crypto, id, era(left.id))).toBeNull()
-    expect(proofOf(left.keys.crypto, id, { ...era(person.id), start: startOf(left) })).toBeNull()
+    expect(generationProofOf(left.keys.crypto, id, era(person.id))).toBe('operator')
+    expect(generationProofOf(left.keys.crypto, id, era(left.id))).toBeNull()
+    expect(generationProofOf(left.keys.crypto, id, { ...era(person.id), start: startOf(left) })).toBeNull()
     expect(world.actors).toHaveLength(3)
   })
 
@@ -235,10 +239,14 @@ describe('validation of a new cluster generation', () => {
     const { root } = left.state
     if (root === null) throw new Error('no generation')
     const era = (start: GenerationStart): ClusterGeneration => ({ start, operator: null, confirmations: [] })
-    expect(follows(crypto, root, era(startOf(left)))?.id).toBe(generationRoot(left, startOf(left)).id)
+    expect(verifyNextGeneration(crypto, root, era(startOf(left)))?.id).toBe(
+      generationRoot(left, startOf(left)).id,
+    )
     const base = planIn(left)
     const forged = { ...base, plan: { ...base.plan, nextAddress: 99 } }
-    expect(follows(crypto, root, era(startOf(left, { base: forged, nextAddress: 99 })))).toBeNull()
+    expect(
+      verifyNextGeneration(crypto, root, era(startOf(left, { base: forged, nextAddress: 99 }))),
+    ).toBeNull()
   })
 })
 

@@ -4,8 +4,8 @@ import type { Digest } from '../../../src/core/base/ids.ts'
 import {
   type ClusterGeneration,
   type GenerationStart,
+  generationRootOf,
   generationStatement,
-  rootOf,
 } from '../../../src/core/generations/generation.ts'
 import type { RecoveryScan } from '../../../src/core/generations/recovery-scan.ts'
 import type { CommandAnswer } from '../../../src/core/plan/commands.ts'
@@ -94,7 +94,7 @@ export function startOf(left: Actor, more: Partial<GenerationStart> = {}): Gener
 }
 
 export const generationRoot = (actor: Actor, start: GenerationStart): GenerationRoot =>
-  defined(rootOf(actor.keys.crypto, start))
+  defined(generationRootOf(actor.keys.crypto, start))
 
 export const confirmedBy = (
   id: Digest,

@@ -3,7 +3,7 @@ import { NO_DATASTORE } from '../../../sim/engine/defaults.ts'
 import { digest, nodeId } from '../../../src/core/base/ids.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { GENERATIONS_MAX } from '../../../src/core/generations/generation.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import type { ObservedDistributionState } from '../../../src/core/plan/specs.ts'
 import { type Actor, patchPlan, planIn, sent, type TestWorld } from '../harness.ts'
@@ -37,7 +37,7 @@ async function etcdWithoutQuorum() {
   return { ...fixture, datastore, settings }
 }
 
-const EXTERNAL = { distribution: 'k3s', k3s: { ...plainKubernetes(), external: true } } as const
+const EXTERNAL = { distribution: 'k3s', k3s: { ...defaultKubernetesSettings(), external: true } } as const
 
 /** Reports datastore data on this server's disk. The datastore is healthy by default. */
 function reportDatastore(
@@ -163,7 +163,7 @@ describe('`muster recover`', () => {
     const why = (): string | undefined => survey(world, left).refused?.message
     expect(why()).toMatch(/^no server .* datastore data/)
     reportDatastore(world, left)
-    settings({ distribution: 'k0s', k3s: plainKubernetes() })
+    settings({ distribution: 'k0s', k3s: defaultKubernetesSettings() })
     expect(why()).toBeUndefined()
     settings({ distribution: 'none' })
     datastore({ clusterId: null, members: [] })

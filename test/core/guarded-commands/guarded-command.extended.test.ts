@@ -7,7 +7,7 @@ import {
   UNREACHABLE_LOCK_HOLDER_GRACE_MS,
 } from '../../../src/core/base/timing.ts'
 import type { Effect, Event } from '../../../src/core/events.ts'
-import { guardedCommandDecision, isOver } from '../../../src/core/guarded-commands/phase.ts'
+import { guardedCommandDecision, hasCommandEnded } from '../../../src/core/guarded-commands/phase.ts'
 import { commandLockError } from '../../../src/core/guarded-commands/queue.ts'
 import { type PlanChange, signGuardedCommandResult } from '../../../src/core/plan/change-schema.ts'
 import { applyChange } from '../../../src/core/plan/changes.ts'
@@ -373,10 +373,10 @@ describe('the on-disk record that a guarded command has started', () => {
     const begun = defined(guardedCommandDecision(a.state, plan, attempt))
     expect(guardedCommandDecision(a.state, plan, attempt + 1)).toBeNull()
     expect(guardedCommandDecision(a.state, { ...plan, era: planIn(a).base }, attempt)).toBeNull()
-    expect(isOver(a.state, begun)).toBe(false)
-    expect(isOver(a.state, { ...begun, boot: 'another' })).toBe(true)
+    expect(hasCommandEnded(a.state, begun)).toBe(false)
+    expect(hasCommandEnded(a.state, { ...begun, boot: 'another' })).toBe(true)
     // If the boot ID was unknown when the command started, a reboot cannot be detected.
-    expect(isOver(a.state, { ...begun, boot: null })).toBe(false)
+    expect(hasCommandEnded(a.state, { ...begun, boot: null })).toBe(false)
   })
 })
 

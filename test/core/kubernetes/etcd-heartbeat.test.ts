@@ -3,20 +3,20 @@ import { describe, expect, test } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import {
-  heartbeatFor,
-  heartbeatIn,
-  heartbeatsOf,
+  allowedHeartbeatIntervals,
+  chooseHeartbeatInterval,
+  effectiveHeartbeatInterval,
   heartbeatToStore,
   withHeartbeat,
   withoutHeartbeat,
 } from '../../../src/core/kubernetes/etcd-heartbeat.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { clusterSettingsSchema } from '../../../src/core/plan/cluster-settings.ts'
 
 const settingsOf = (distribution: ClusterSettings['distribution']): ClusterSettings => ({
   ...CLUSTER,
   distribution,
-  k3s: distribution === 'k3s' || distribution === 'k0s' ? plainKubernetes() : null,
+  k3s: distribution === 'k3s' || distribution === 'k0s' ? defaultKubernetesSettings() : null,
 })
 
 describe('automatic tuning of the etcd heartbeat interval', () => {
@@ -32,18 +32,20 @@ describe('automatic tuning of the etcd heartbeat interval', () => {
   ] as const)(
     'for %s with a latency of %i ms between servers chooses %i ms',
     (kind, longestMs, heartbeatMs) => {
-      expect(heartbeatFor(kind, longestMs, heartbeatsOf(kind)[0] ?? 0)).toBe(heartbeatMs)
+      expect(chooseHeartbeatInterval(kind, longestMs, allowedHeartbeatIntervals(kind)[0] ?? 0)).toBe(
+        heartbeatMs,
+      )
     },
   )
 
   test('keeps the current interval while the latency stays between the lower and the upper threshold', () => {
-    expect(heartbeatFor('k0s', 95, 250)).toBe(250)
-    expect(heartbeatFor('k0s', 45, 250)).toBe(100)
+    expect(chooseHeartbeatInterval('k0s', 95, 250)).toBe(250)
+    expect(chooseHeartbeatInterval('k0s', 45, 250)).toBe(100)
     fc.assert(
       fc.property(fc.nat(2_000), fc.constantFrom('k0s', 'k3s', 'etcd'), (ms, kind) => {
-        for (const current of heartbeatsOf(kind)) {
-          const next = heartbeatFor(kind, ms, current)
-          expect(heartbeatFor(kind, ms, next)).toBe(next)
+        for (const current of allowedHeartbeatIntervals(kind)) {
+          const next = chooseHeartbeatInterval(kind, ms, current)
+          expect(chooseHeartbeatInterval(kind, ms, next)).toBe(next)
         }
       }),
     )
@@ -56,10 +58,10 @@ describe('the automatically tuned etcd heartbeat interval', () => {
     (kind) => {
       const plain = settingsOf(kind)
       const tuned = withHeartbeat(plain, 1_000)
-      expect(heartbeatIn(tuned)).toBe(1_000)
+      expect(effectiveHeartbeatInterval(tuned)).toBe(1_000)
       expect(clusterSettingsSchema.safeParse(tuned).success).toBe(true)
       expect(withoutHeartbeat(tuned)).toEqual(plain)
-      expect(heartbeatToStore(plain, heartbeatsOf(kind)[0] ?? null)).toBeUndefined()
+      expect(heartbeatToStore(plain, allowedHeartbeatIntervals(kind)[0] ?? null)).toBeUndefined()
     },
   )
 
@@ -69,7 +71,7 @@ describe('the automatically tuned etcd heartbeat interval', () => {
     { env: { ETCD_HEARTBEAT_INTERVAL: '300' } },
     { replaceArgs: true },
   ])('is not applied if the operator overrides etcd’s timing or all k3s arguments, as in %j', (fields) => {
-    const k3s = plainKubernetes()
+    const k3s = defaultKubernetesSettings()
     const settings = { ...settingsOf('k3s'), k3s: { ...k3s, server: { ...k3s.server, ...fields } } }
     expect(heartbeatToStore(settings, 1_000)).toBeUndefined()
   })

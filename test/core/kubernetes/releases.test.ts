@@ -1,5 +1,9 @@
 import { describe, expect, it } from 'vitest'
-import { etcdError, type ReleaseFeature, releasesWith } from '../../../src/core/kubernetes/releases.ts'
+import {
+  etcdUpgradeError,
+  type ReleaseFeature,
+  releasesWithMissingFeature,
+} from '../../../src/core/kubernetes/releases.ts'
 
 describe('the table of k3s and k0s features', () => {
   it.each<[ReleaseFeature, string, string | null, boolean]>([
@@ -18,11 +22,11 @@ describe('the table of k3s and k0s features', () => {
     ['registry', 'assumed to be supported in the unknown', null, true],
     ['registry', 'assumed to be supported in the unparsable', 'a build of my own', true],
   ])('says that the feature "%s" is %s version %j', (feature, _result, version, hasIt) => {
-    expect(releasesWith(feature, version) === null).toBe(hasIt)
+    expect(releasesWithMissingFeature(feature, version) === null).toBe(hasIt)
   })
 
   it('names the first patch release that supports token rotation for each of k3s 1.25 to 1.28', () => {
-    expect(releasesWith('token-rotation', 'v1.21.3+k3s1')).toBe(
+    expect(releasesWithMissingFeature('token-rotation', 'v1.21.3+k3s1')).toBe(
       'v1.25.15, v1.26.10, v1.27.7, v1.28.3 and later',
     )
   })
@@ -38,9 +42,9 @@ describe('the check that a Kubernetes upgrade can safely move to etcd 3.6', () =
   ])(
     'rejects a direct upgrade from %s to %s, and names a version to install first',
     (before, wanted, between) => {
-      expect(etcdError(before, wanted)).toContain(`to ${between} first`)
-      expect(etcdError(before, between)).toBeNull()
-      expect(etcdError(between, wanted)).toBeNull()
+      expect(etcdUpgradeError(before, wanted)).toContain(`to ${between} first`)
+      expect(etcdUpgradeError(before, between)).toBeNull()
+      expect(etcdUpgradeError(between, wanted)).toBeNull()
     },
   )
 
@@ -56,10 +60,10 @@ describe('the check that a Kubernetes upgrade can safely move to etcd 3.6', () =
     ['v1.30.0+k3s1', 'v1.31.2+k3s1'],
     ['a build of my own', 'v1.34.1+k3s1'],
   ])('raises no objection if the installed version string is %j and the target is %j', (before, wanted) => {
-    expect(etcdError(before, wanted)).toBeNull()
+    expect(etcdUpgradeError(before, wanted)).toBeNull()
   })
 })
 
 it.each(['v1.36.0+k3s1', 'v1.36.1+k3s1'])('the step from %s to etcd 3.7 requires v1.36.2 first', (before) => {
-  expect(etcdError(before, 'v1.37.0+k3s1')).toContain('v1.36.2+k3s1')
+  expect(etcdUpgradeError(before, 'v1.37.0+k3s1')).toContain('v1.36.2+k3s1')
 })

@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest'
 import {
+  defaultKubernetesSettings,
   k3sDifferences,
-  k3sVersion,
   kubernetesSettingsSchema,
   matchesRule,
-  plainKubernetes,
-  sameKubernetes,
+  parseK3sVersion,
+  sameKubernetesSettings,
 } from '../../../src/core/kubernetes/settings.ts'
 
 describe('parsing a k3s or k0s version', () => {
@@ -15,45 +15,54 @@ describe('parsing a k3s or k0s version', () => {
     ['v1.33.4+k0s.0', { kind: 'k0s', major: 1, minor: 33, patch: 4, release: 0 }],
     ['v1.34.0-rc.1+k0s.1', { kind: 'k0s', major: 1, minor: 34, patch: 0, release: 1 }],
   ])('accepts %s', (text, version) => {
-    expect(k3sVersion(text)).toEqual(version)
+    expect(parseK3sVersion(text)).toEqual(version)
   })
 
   test.each(['1.33.4+k3s1', 'v1.33.4', 'v1.33+k3s1', 'v1.33.4+k3s', 'stable', 'v1.33.4+rke2r1', ''])(
     'rejects %j, which is not a full k3s or k0s version such as v1.33.4+k3s1',
     (text) => {
-      expect(k3sVersion(text)).toBeNull()
+      expect(parseK3sVersion(text)).toBeNull()
     },
   )
 })
 
 describe('k3s settings', () => {
   test('are valid with only defaults', () => {
-    expect(kubernetesSettingsSchema.parse(plainKubernetes())).toEqual(plainKubernetes())
+    expect(kubernetesSettingsSchema.parse(defaultKubernetesSettings())).toEqual(defaultKubernetesSettings())
   })
 
   test('may assign labels and taints to the nodes that match a name pattern and a role', () => {
     const match = { names: ['till-*'], role: 'agent' as const }
     const rules = [{ match, labels: { 'shop.example/tier': 'shelf' }, taints: ['till=yes:NoSchedule'] }]
-    expect(kubernetesSettingsSchema.parse({ ...plainKubernetes(), rules })).toMatchObject({ rules })
+    expect(kubernetesSettingsSchema.parse({ ...defaultKubernetesSettings(), rules })).toMatchObject({ rules })
   })
 
   test.each([
-    ['an unknown key', { ...plainKubernetes(), color: 'red' }],
-    ['an invalid version', { ...plainKubernetes(), version: 'latest' }],
-    ['an invalid checksum', { ...plainKubernetes(), images: [{ name: 'a', url: null, sha256: 'abc' }] }],
+    ['an unknown key', { ...defaultKubernetesSettings(), color: 'red' }],
+    ['an invalid version', { ...defaultKubernetesSettings(), version: 'latest' }],
+    [
+      'an invalid checksum',
+      { ...defaultKubernetesSettings(), images: [{ name: 'a', url: null, sha256: 'abc' }] },
+    ],
     [
       'path traversal in an archive name',
-      { ...plainKubernetes(), images: [{ name: '../a', url: null, sha256: '0'.repeat(64) }] },
+      { ...defaultKubernetesSettings(), images: [{ name: '../a', url: null, sha256: '0'.repeat(64) }] },
     ],
     [
       'an invalid environment variable name',
-      { ...plainKubernetes(), server: { ...plainKubernetes().server, env: { 'A B': '' } } },
+      {
+        ...defaultKubernetesSettings(),
+        server: { ...defaultKubernetesSettings().server, env: { 'A B': '' } },
+      },
     ],
     [
       'more data than the size limit',
       {
-        ...plainKubernetes(),
-        server: { ...plainKubernetes().server, args: Array.from({ length: 60 }, () => 'x'.repeat(500)) },
+        ...defaultKubernetesSettings(),
+        server: {
+          ...defaultKubernetesSettings().server,
+          args: Array.from({ length: 60 }, () => 'x'.repeat(500)),
+        },
       },
     ],
   ])('are rejected if they contain %s', (_what, settings) => {
@@ -61,20 +70,23 @@ describe('k3s settings', () => {
   })
 
   test('are reported field by field where a machine’s configuration differs from the cluster’s', () => {
-    const other = { ...plainKubernetes(), version: 'v1.33.10+k3s1', registry: true }
-    expect(sameKubernetes(plainKubernetes(), plainKubernetes())).toBe(true)
-    expect(sameKubernetes(other, plainKubernetes())).toBe(false)
-    expect(k3sDifferences(other, plainKubernetes())).toEqual([
+    const other = { ...defaultKubernetesSettings(), version: 'v1.33.10+k3s1', registry: true }
+    expect(sameKubernetesSettings(defaultKubernetesSettings(), defaultKubernetesSettings())).toBe(true)
+    expect(sameKubernetesSettings(other, defaultKubernetesSettings())).toBe(false)
+    expect(k3sDifferences(other, defaultKubernetesSettings())).toEqual([
       'version is v1.33.10+k3s1 here, not set in the cluster',
       'different registry',
     ])
-    expect(k3sDifferences(null, plainKubernetes())).toEqual([])
+    expect(k3sDifferences(null, defaultKubernetesSettings())).toEqual([])
   })
 
   test('are reported as differing if the configuration file lists manifests and the cluster has none, or vice versa', () => {
-    const withApp = { ...plainKubernetes(), manifests: [{ name: 'shop', url: null, sha256: 'a'.repeat(64) }] }
-    expect(k3sDifferences(plainKubernetes(), withApp)).toEqual(['different manifests'])
-    expect(k3sDifferences(withApp, plainKubernetes())).toEqual(['different manifests'])
+    const withApp = {
+      ...defaultKubernetesSettings(),
+      manifests: [{ name: 'shop', url: null, sha256: 'a'.repeat(64) }],
+    }
+    expect(k3sDifferences(defaultKubernetesSettings(), withApp)).toEqual(['different manifests'])
+    expect(k3sDifferences(withApp, defaultKubernetesSettings())).toEqual(['different manifests'])
   })
 })
 

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { Step } from '../../../src/core/base/step.ts'
 import { quorumShortfallIfDown } from '../../../src/core/locks/reboot-preview.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
-import { type RolloutStrategy, waitsFor } from '../../../src/core/rollouts/rollout-steps.ts'
+import { type RolloutStrategy, rolloutWaitReason } from '../../../src/core/rollouts/rollout-steps.ts'
 import { followersOf, leaderOf, planIn } from '../harness.ts'
 import { reconcile, running } from '../k3s-harness.ts'
 
@@ -59,8 +59,10 @@ test('a rollout waits before updating a server if etcd has a voting member that 
     errorOf: () => null,
     stepEndOf: () => null,
   }
-  expect(waitsFor(step, plan, strategy, goes)).toBeNull()
+  expect(rolloutWaitReason(step, plan, strategy, goes)).toBeNull()
   const members = plan.datastore.members.slice(1)
   const uncounted: Plan = { ...plan, datastore: { ...plan.datastore, members } }
-  expect(waitsFor(step, uncounted, strategy, goes)).toBe('waits for another server to join the datastore')
+  expect(rolloutWaitReason(step, uncounted, strategy, goes)).toBe(
+    'waits for another server to join the datastore',
+  )
 })

@@ -2,11 +2,11 @@ import { expect, test } from 'vitest'
 import { digest } from '../../../src/core/base/ids.ts'
 import { UNREACHABLE_LOCK_HOLDER_GRACE_MS } from '../../../src/core/base/timing.ts'
 import {
-  lockLine,
+  lockHistoryEntry,
   membershipProblems,
   rolloutStepAgeMs,
 } from '../../../src/core/membership/membership-problems.ts'
-import { beginOs } from '../../../src/core/plan/changes/os.ts'
+import { beginOsRollout } from '../../../src/core/plan/changes/os.ts'
 import { DEFAULT_ROLLOUT_POLICY } from '../../../src/core/plan/os.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { atLeast, defined } from '../../defined.ts'
@@ -117,7 +117,7 @@ test('in an OS rollout, the status reports an agent’s overdue upgrade as a pro
     UNREACHABLE_LOCK_HOLDER_GRACE_MS,
   )
   const os = {
-    ...beginOs(plan, { target: target('good-1'), policy: DEFAULT_ROLLOUT_POLICY }, null),
+    ...beginOsRollout(plan, { target: target('good-1'), policy: DEFAULT_ROLLOUT_POLICY }, null),
     under: [{ node: agent.id, attempt: 1 }],
   }
   expect(problemCodes(world, leader, { history, os })).toEqual([])
@@ -134,5 +134,5 @@ test('muster takes the disruption lock’s start time from the history entry abo
     { ...entry, node },
     { ...entry, node: other, at: 2 },
   ]
-  expect(lockLine({ ...plan, history, act: { kind: 'join', node, attempt: 2 } })?.at).toBe(1)
+  expect(lockHistoryEntry({ ...plan, history, act: { kind: 'join', node, attempt: 2 } })?.at).toBe(1)
 })

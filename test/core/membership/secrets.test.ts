@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { digest } from '../../../src/core/base/ids.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { formed, leaderOf, logged, patchPlan, planIn, sent, type WorldOptions } from '../harness.ts'
 
-const K3S = { distribution: 'k3s', k3s: plainKubernetes(), servers: 3 } as const
+const K3S = { distribution: 'k3s', k3s: defaultKubernetesSettings(), servers: 3 } as const
 const OTHER_ID = digest('e'.repeat(64))
 
 /** Returns a k3s cluster with three servers and one agent. */

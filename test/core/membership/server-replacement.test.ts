@@ -2,16 +2,16 @@ import { describe, expect, test } from 'vitest'
 import { term } from '../../../src/core/base/ids.ts'
 import { STATUS_RESEND_INTERVAL_MS } from '../../../src/core/base/timing.ts'
 import { isProposed } from '../../../src/core/consensus/replication.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { tickMembership } from '../../../src/core/membership/server-replacement.ts'
 import {
+  cancelServerRemoval,
   endRemoval,
-  keepServer,
   leaveDatastore,
   removeMember,
 } from '../../../src/core/plan/changes/membership.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
-import type { NextPlan, Plan, RemoveLock } from '../../../src/core/plan/plan.ts'
+import type { NextPlanBuilder, Plan, RemoveLock } from '../../../src/core/plan/plan.ts'
 import { statusOf } from '../../../src/core/status/report.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { copyOf } from '../detached-node.ts'
@@ -375,10 +375,10 @@ describe('a cluster', () => {
       acts: 1,
       act: { kind: 'remove', node, attempt: 1, why, successor: null },
     })
-    const next: NextPlan = (changes) => ({ ...plan, ...changes })
-    expect(keepServer(act('demoted'), node, 1, next)?.act).toBeNull()
-    expect(keepServer(act('revoked'), node, 1, next)).toBeNull()
-    expect(keepServer(act('demoted'), node, 2, next)).toBeNull()
+    const next: NextPlanBuilder = (changes) => ({ ...plan, ...changes })
+    expect(cancelServerRemoval(act('demoted'), node, 1, next)?.act).toBeNull()
+    expect(cancelServerRemoval(act('revoked'), node, 1, next)).toBeNull()
+    expect(cancelServerRemoval(act('demoted'), node, 2, next)).toBeNull()
   })
 
   test('lets a server keep voting on the plan if that server unexpectedly disappears from etcd’s member list', async () => {
@@ -387,7 +387,7 @@ describe('a cluster', () => {
     const [node, other] = atLeast(2, plan.voters)
     const datastore = { ...plan.datastore, members: [node, other] }
     const dropped: Plan = { ...plan, acts: 4, act: null, datastore }
-    const next: NextPlan = (changes) => ({ ...dropped, ...changes })
+    const next: NextPlanBuilder = (changes) => ({ ...dropped, ...changes })
     expect(leaveDatastore(dropped, node, 4, next)).toMatchObject({
       voters: plan.voters,
       datastore: { members: [other] },
@@ -409,7 +409,7 @@ describe('a cluster', () => {
       reason: null,
       acceptDowntime: false,
       maxUnavailable: 1,
-      before: { revision: 0, settings: plainKubernetes() },
+      before: { revision: 0, settings: defaultKubernetesSettings() },
       left: [],
       moved: [member.id],
       under: [],
@@ -420,7 +420,7 @@ describe('a cluster', () => {
     const serving = { ...plan, rollout, act, datastore: { ...plan.datastore, members: [...plan.voters] } }
     const revoked = removeMember(serving, member, 'revoked', null)
     expect(revoked?.rollout?.moved).toEqual([member.id])
-    const next: NextPlan = (changes) => ({ ...plan, ...changes })
+    const next: NextPlanBuilder = (changes) => ({ ...plan, ...changes })
     const out = { ...serving, ...revoked, datastore: plan.datastore }
     expect(endRemoval(out, member.id, 1, next)?.rollout?.moved).toEqual([])
   })

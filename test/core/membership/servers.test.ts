@@ -4,10 +4,10 @@ import { millis, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import { STATUS_RESEND_INTERVAL_MS, UNSAFE_REMOVAL_TIMEOUT_MS } from '../../../src/core/base/timing.ts'
 import {
   deadServers,
+  describeNextServerChange,
+  pickNextLeader,
   promotionError,
   removalObstacle,
-  serversChange,
-  successorOf,
 } from '../../../src/core/membership/server-replacement.ts'
 import type { DepartedMember, Plan } from '../../../src/core/plan/plan.ts'
 import type { DatastoreView } from '../../../src/core/protocol.ts'
@@ -106,7 +106,7 @@ describe('a server', () => {
 
   test('is not chosen to take over leadership unless it meets the outgoing leader’s criteria for a successor', async () => {
     const { world, state, server, plan } = await setUp()
-    const next = (suits: (id: NodeId) => boolean) => successorOf(state, plan, world.now, suits)
+    const next = (suits: (id: NodeId) => boolean) => pickNextLeader(state, plan, world.now, suits)
     expect(next((id) => id === server.id)).toBe(server.id)
     expect(next(() => false)).toBeNull()
   })
@@ -117,10 +117,10 @@ describe('the leader', () => {
     const { world, leader, state, server, plan, nameOf } = await setUp()
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     state.membership.droppedSince.set(server.id, millis(world.now - 2 * STATUS_RESEND_INTERVAL_MS))
-    expect(serversChange(step, plan)).toBe(`${nameOf(server.id)} to join the datastore again`)
+    expect(describeNextServerChange(step, plan)).toBe(`${nameOf(server.id)} to join the datastore again`)
     const members = plan.datastore.members.filter((id) => id !== server.id)
     const known = { ...plan, datastore: { ...plan.datastore, members } }
-    expect(serversChange(step, known)).toBe('the servers to be complete again')
+    expect(describeNextServerChange(step, known)).toBe('the servers to be complete again')
   })
 
   test('passes a removed machine’s name on to the replacement machine only if the replacement is an agent', async () => {
@@ -128,11 +128,11 @@ describe('the leader', () => {
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const settings = { ...plan.settings, distribution: 'none' as const }
     const withSuccessor = { ...plan, settings, departed: [gone({ successor: server.id })] }
-    expect(serversChange(step, withSuccessor)).toBeNull()
+    expect(describeNextServerChange(step, withSuccessor)).toBeNull()
     const members = plan.members.map((member) =>
       member.id === server.id ? { ...member, role: 'agent' as const } : member,
     )
-    expect(serversChange(step, { ...withSuccessor, members })).toBe(
+    expect(describeNextServerChange(step, { ...withSuccessor, members })).toBe(
       `${nameOf(server.id)} to get its old name back`,
     )
   })
@@ -145,9 +145,9 @@ describe('when managing the set of servers, the leader', () => {
     const departed = [gone({ id: server.id, name: nameOf(server.id), why: 'revoked' })]
     const members = plan.members.filter(({ id }) => id !== server.id)
     const revoked: Plan = { ...plan, members, departed }
-    expect(serversChange(step, revoked)).toBe(`${nameOf(server.id)} to be removed`)
+    expect(describeNextServerChange(step, revoked)).toBe(`${nameOf(server.id)} to be removed`)
     state.replication.ackedAt.delete(other.id)
-    expect(serversChange(step, revoked)).toBeNull()
+    expect(describeNextServerChange(step, revoked)).toBeNull()
   })
 
   test('delays replacing a dead server while another member is still joining the datastore', async () => {
@@ -163,12 +163,12 @@ describe('when managing the set of servers, the leader', () => {
           voter: !ids.some((id) => nameOf(id) === member.name),
         }))
     state.heartbeats.view.datastore = view({ members: seen([]) })
-    expect(serversChange(step, { ...plan, settings })).toBe(`${nameOf(server.id)} to be removed`)
+    expect(describeNextServerChange(step, { ...plan, settings })).toBe(`${nameOf(server.id)} to be removed`)
     state.heartbeats.view.datastore = view({ members: seen([other.id]) })
-    expect(serversChange(step, { ...plan, settings })).toBe('the servers to be complete again')
+    expect(describeNextServerChange(step, { ...plan, settings })).toBe('the servers to be complete again')
     // An unhealthy datastore may never recover, so the delayed replacement must not block other operations.
     state.heartbeats.view.datastore = view({ members: seen([]), healthy: false })
-    expect(serversChange(step, { ...plan, settings })).toBeNull()
+    expect(describeNextServerChange(step, { ...plan, settings })).toBeNull()
   })
 
   test('does not reuse a removed machine’s name while etcd or Kubernetes still lists that name', async () => {
@@ -178,7 +178,7 @@ describe('when managing the set of servers, the leader', () => {
       member.id === server.id ? { ...member, role: 'agent' as const } : member,
     )
     const isNameReused = (changes: Partial<DepartedMember>, of: Partial<Plan> = {}): boolean =>
-      serversChange(step, {
+      describeNextServerChange(step, {
         ...plan,
         members: agents,
         departed: [gone({ successor: server.id, ...changes })],

@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest'
 import {
   type CommittedPlan,
-  certifies,
   genesisRoot,
+  hasQuorumSignatures,
   type Plan,
   planStatement,
   verifyCommittedPlan,
@@ -76,7 +76,7 @@ describe('the set of server signatures on a plan', () => {
     const position = { term: 3, index: 7 }
     const electorate = { outgoing: [a, b, c], incoming: [c, d, e] }
     const by = (...signers: readonly string[]) =>
-      certifies(
+      hasQuorumSignatures(
         crypto,
         era,
         electorate,

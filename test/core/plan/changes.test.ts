@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { digest, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import type { SignedRecord } from '../../../src/core/base/record.ts'
 import type { CommandChange } from '../../../src/core/plan/change-schema.ts'
-import { change } from '../../../src/core/plan/changes.ts'
+import { applyChangeOrRefuse } from '../../../src/core/plan/changes.ts'
 import { COMMAND_WINDOW_COMMITS, type Command } from '../../../src/core/plan/commands.ts'
 import { memberOf, type Plan, planSchema } from '../../../src/core/plan/plan.ts'
 import { defined } from '../../defined.ts'
@@ -49,7 +49,7 @@ async function setUp() {
     }
   }
   const result = (to: Plan, what: CommandChange, index = INDEX) =>
-    change(crypto, to, { what, by: leaderOf(world).id, term: 1, index, at: 3 })
+    applyChangeOrRefuse(crypto, to, { what, by: leaderOf(world).id, term: 1, index, at: 3 })
   const executed = (to: Plan, what: CommandChange, index = INDEX): Plan => {
     const next = result(to, what, index)
     if (next === null || 'refused' in next) throw new Error(next?.refused ?? 'it does not follow')

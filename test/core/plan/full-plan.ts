@@ -1,9 +1,9 @@
 /** A plan fixture in which every section is populated. */
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import type { SignedRecord } from '../../../src/core/base/record.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import type { PlanChange } from '../../../src/core/plan/change-schema.ts'
-import { beginOs } from '../../../src/core/plan/changes/os.ts'
+import { beginOsRollout } from '../../../src/core/plan/changes/os.ts'
 import { applyChange } from '../../../src/core/plan/changes.ts'
 import { DEFAULT_ROLLOUT_POLICY, type OsRollout } from '../../../src/core/plan/os.ts'
 import type { DepartedMember, DisruptionLock, Plan } from '../../../src/core/plan/plan.ts'
@@ -33,7 +33,7 @@ export interface PlanFixture {
 }
 
 export async function planFixture(): Promise<PlanFixture> {
-  const k3s = plainKubernetes()
+  const k3s = defaultKubernetesSettings()
   const world = await formed({ count: 5, cluster: { servers: 3, distribution: 'k3s', k3s } })
   const { plan } = planIn(leaderOf(world))
   const { id: leader, keys } = leaderOf(world)
@@ -62,7 +62,7 @@ export async function planFixture(): Promise<PlanFixture> {
     snapshot: null,
   }
   const os = {
-    ...beginOs(healthy, { target: target('good-1'), policy: DEFAULT_ROLLOUT_POLICY }, null),
+    ...beginOsRollout(healthy, { target: target('good-1'), policy: DEFAULT_ROLLOUT_POLICY }, null),
     number: 4,
   }
   return {

@@ -4,7 +4,7 @@ import { nodeId } from '../../../src/core/base/ids.ts'
 import { NAME_PATTERN } from '../../../src/core/base/record.ts'
 import { addressCapacity, meshAddress } from '../../../src/core/plan/mesh-addresses.ts'
 import { uniqueName } from '../../../src/core/plan/node-names.ts'
-import { chooseServers, serverTarget } from '../../../src/core/plan/server-choice.ts'
+import { chooseServers, targetServerCount } from '../../../src/core/plan/server-choice.ts'
 import { createWorld, type TestWorld } from '../harness.ts'
 
 describe('the node name that muster assigns to a new member', () => {
@@ -68,7 +68,7 @@ describe('the number of servers:', () => {
     [3, 100, 3],
     [7, 100, 7],
   ] as const)('`servers: %s` gives a %i-machine cluster a server count of %i', (target, nodes, count) => {
-    expect(serverTarget(target, nodes)).toBe(count)
+    expect(targetServerCount(target, nodes)).toBe(count)
   })
 
   test.each([

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { commandLockError } from '../../../src/core/guarded-commands/queue.ts'
 import { endRemoval } from '../../../src/core/plan/changes/membership.ts'
-import { type NextPlan, nameOf, type Plan } from '../../../src/core/plan/plan.ts'
+import { type NextPlanBuilder, nameOf, type Plan } from '../../../src/core/plan/plan.ts'
 import { isDistributionHeldBack } from '../../../src/core/plan/rollback-restore.ts'
 import { defined } from '../../defined.ts'
 import { copyOf } from '../detached-node.ts'
@@ -273,7 +273,7 @@ describe('an OS rollback with a datastore restore', () => {
       const os = rolloutAfter(plan, 'rollback', {}, true)
       if (typeof os === 'string') throw new Error(os)
       const act = { kind: 'remove', node: holder.id, attempt: 99, why, successor: null } as const
-      const next: NextPlan = (changes) => ({ ...plan, ...changes })
+      const next: NextPlanBuilder = (changes) => ({ ...plan, ...changes })
       const datastore = { ...plan.datastore, members: [] }
       expect(endRemoval({ ...plan, os, act, datastore }, holder.id, 99, next)?.os).toMatchObject({
         state: 'aborted',

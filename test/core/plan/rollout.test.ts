@@ -1,6 +1,11 @@
 /** The plan stores a rollout in one of three fields, depending on its kind. */
 import { beforeAll, describe, expect, test } from 'vitest'
-import { completed, failedAt, paused, resumed } from '../../../src/core/plan/changes/rollout.ts'
+import {
+  pausedRollout,
+  resumedRollout,
+  withStepCompleted,
+  withStepFailed,
+} from '../../../src/core/plan/changes/rollout.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { ROLLOUT_KINDS, type Rollout, rolloutOf, storeRollout } from '../../../src/core/plan/rollout.ts'
 import { defined } from '../../defined.ts'
@@ -52,28 +57,28 @@ describe.for([...ROLLOUT_KINDS])('a rollout of the kind "%s"', (kind) => {
   })
 
   test('cannot be paused if already paused, or resumed if already running', () => {
-    const running = resumed(rolloutIn(kind))
+    const running = resumedRollout(rolloutIn(kind))
     expect(running).toMatchObject({ state: 'running', reason: null, failed: [] })
-    expect(running && resumed(running)).toBeNull()
-    const held = running && paused(running)
+    expect(running && resumedRollout(running)).toBeNull()
+    const held = running && pausedRollout(running)
     expect(held?.state).toBe('paused')
-    expect(held && paused(held)).toBeNull()
+    expect(held && pausedRollout(held)).toBeNull()
   })
 
   test('keeps running when a machine’s update succeeds, and halts when a machine’s update fails', () => {
-    const running = resumed(rolloutIn(kind)) ?? rolloutIn(kind)
+    const running = resumedRollout(rolloutIn(kind)) ?? rolloutIn(kind)
     const { agent: node } = fixture
     const hasStep = ({ holder, under }: Rollout) =>
       holder === node || under.some((step) => step.node === node)
     expect(hasStep(running)).toBe(true)
-    const succeeded = completed(plans[kind], running, node)
+    const succeeded = withStepCompleted(plans[kind], running, node)
     expect([
       succeeded.state,
       hasStep(succeeded),
       succeeded.completed.includes(node),
       succeeded.left.includes(node),
     ]).toEqual([...['running', false, true, false]])
-    const failed = failedAt(plans[kind], running, { node, attempt: 3 }, 'it died')
+    const failed = withStepFailed(plans[kind], running, { node, attempt: 3 }, 'it died')
     expect([
       failed.state,
       hasStep(failed),

@@ -1,14 +1,14 @@
 import { describe, expect, test } from 'vitest'
 import { UPGRADE_ERROR_GRACE_MS, UPGRADE_HEALTH_TIMEOUT_MS } from '../../../src/core/base/timing.ts'
-import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings, type KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { type LockOutcome, outcomeStatement, type PlanChange } from '../../../src/core/plan/change-schema.ts'
-import { haltedWithoutLock } from '../../../src/core/plan/changes/rollout.ts'
-import { changeKubernetes } from '../../../src/core/plan/changes/settings-rollout.ts'
+import { haltRolloutOfBrokenLock } from '../../../src/core/plan/changes/rollout.ts'
+import { beginKubernetesChange } from '../../../src/core/plan/changes/settings-rollout.ts'
 import { applyChange } from '../../../src/core/plan/changes.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
-import { asksForDowntime, kubernetesChangeError, revisionFor } from '../../../src/core/plan/revisions.ts'
-import { withoutNode } from '../../../src/core/plan/rollout.ts'
+import { kubernetesChangeError, revisionFor, rolloutDowntimeError } from '../../../src/core/plan/revisions.ts'
+import { rolloutsWithoutNode } from '../../../src/core/plan/rollout.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, leaderOf, planIn, sendCommand, sent, statusIn, type TestWorld } from '../harness.ts'
 import {
@@ -40,9 +40,9 @@ async function setUp(count = 5) {
     return next
   }
   const change = (to: Plan, k3s: Partial<KubernetesSettings>, acceptDowntime = false): Plan | string => {
-    const settings = { ...(to.settings.k3s ?? plainKubernetes()), ...k3s }
+    const settings = { ...(to.settings.k3s ?? defaultKubernetesSettings()), ...k3s }
     const error = kubernetesChangeError(to, { settings, acceptDowntime })
-    return error ?? { ...to, ...changeKubernetes(to, { settings, acceptDowntime }) }
+    return error ?? { ...to, ...beginKubernetesChange(to, { settings, acceptDowntime }) }
   }
   const changed = (to: Plan, k3s: Partial<KubernetesSettings>): Plan => {
     const next = change(to, k3s)
@@ -111,7 +111,10 @@ describe('new k3s settings', () => {
 
   test('are refused if they request a second minor k3s upgrade while some machines have not finished the first', async () => {
     const { plan, change, changed, must: mustApply, done, first } = await setUp()
-    const unnamed = { ...plan, settings: { ...plan.settings, k3s: { ...plainKubernetes(), version: null } } }
+    const unnamed = {
+      ...plan,
+      settings: { ...plan.settings, k3s: { ...defaultKubernetesSettings(), version: null } },
+    }
     const one = mustApply(changed(unnamed, { version: NEW }), { kind: 'upgrade', node: first.id })
     const moved = mustApply(one, done(one, first))
     for (const to of [one, moved]) {
@@ -140,7 +143,7 @@ describe('new k3s settings', () => {
     const { plan, change } = await setUp()
     const two = { ...plan, datastore: { ...plan.datastore, members: plan.datastore.members.slice(0, 2) } }
     expect(change(two, { registry: true })).toMatch(/^with 2 servers the API is down .*--accept-downtime/)
-    const k3s = { ...plainKubernetes(), external: true }
+    const k3s = { ...defaultKubernetesSettings(), external: true }
     const external = { ...two, settings: { ...two.settings, k3s } }
     expect(change(external, { registry: true })).toContain('only one is left')
     expect(typeof change(two, { registry: true }, true)).toBe('object')
@@ -166,7 +169,7 @@ describe('new k3s settings', () => {
     expect(revisionFor(next, agent.id)).toMatchObject({ revision: 0 })
     expect(
       kubernetesChangeError(next, {
-        settings: { ...plainKubernetes(), version: OLD },
+        settings: { ...defaultKubernetesSettings(), version: OLD },
         acceptDowntime: false,
       }),
     ).toContain('is an older minor version')
@@ -202,14 +205,14 @@ describe('in a rollout of k3s settings,', () => {
   test('a server keeps the new settings if an operator breaks the disruption lock during the server’s update', async () => {
     const { plan, changed, must: mustApply, first, second } = await setUp()
     const held = mustApply(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
-    const { rollout = null } = haltedWithoutLock(held, 'a person')
+    const { rollout = null } = haltRolloutOfBrokenLock(held, 'a person')
     expect(rollout?.state).toBe('halted')
     const broken = { ...held, act: null, rollout }
     expect(revisionFor(broken, first.id)).toMatchObject({ revision: 1, settings: { version: NEW } })
     expect(revisionFor(broken, second.id)).toMatchObject({ revision: 0 })
-    const left = withoutNode(broken, first.id).rollout
+    const left = rolloutsWithoutNode(broken, first.id).rollout
     expect(left?.left.flatMap(({ nodes }) => nodes)).toEqual([])
-    expect(withoutNode(broken, second.id).rollout).toEqual(rollout)
+    expect(rolloutsWithoutNode(broken, second.id).rollout).toEqual(rollout)
   })
 
   test('no agent is updated until the servers have been updated', async () => {
@@ -480,9 +483,9 @@ describe('a k3s settings rollout', () => {
     configure(world, { version: NEW })
     const { plan } = planIn(leaderOf(world))
     const left: Plan = { ...plan, datastore: { ...plan.datastore, members: plan.voters.slice(1) } }
-    expect([plan, left].map(asksForDowntime)).toEqual([null, expect.stringContaining('with 2 servers')])
+    expect([plan, left].map(rolloutDowntimeError)).toEqual([null, expect.stringContaining('with 2 servers')])
     expect(limited({ window: null })).toMatch(/does not support `limit`, except for --accept-downtime/)
     expect(limited({ acceptDowntime: true })).toMatch(/continues with the new limits/)
-    expect(asksForDowntime({ ...left, rollout: rolloutIn(world) })).toBeNull()
+    expect(rolloutDowntimeError({ ...left, rollout: rolloutIn(world) })).toBeNull()
   })
 })

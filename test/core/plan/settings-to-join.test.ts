@@ -1,17 +1,17 @@
 import { describe, expect, test } from 'vitest'
 import { UPGRADE_ERROR_GRACE_MS } from '../../../src/core/base/timing.ts'
-import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings, type KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { joinSettingsOf } from '../../../src/core/plan/settings-to-join.ts'
 import { type Actor, formed, planIn, type TestWorld } from '../harness.ts'
 import { configure, factsOf, orderOf, reconcile, reconcileUntil, serversOf } from '../k3s-harness.ts'
 
 const server = (...args: string[]): Partial<KubernetesSettings> => ({
-  server: { ...plainKubernetes().server, args },
+  server: { ...defaultKubernetesSettings().server, args },
 })
 
 /** Two servers are running and a third waits to join when an operator changes the settings. */
 async function changed(k3s: Partial<KubernetesSettings>): Promise<{ world: TestWorld; late: Actor }> {
-  const world = await formed({ count: 3, cluster: { distribution: 'k3s', k3s: plainKubernetes() } })
+  const world = await formed({ count: 3, cluster: { distribution: 'k3s', k3s: defaultKubernetesSettings() } })
   const late = serversOf(world)[2]
   if (late === undefined) throw new Error('no third server')
   const unprepared = (actor: Actor) => (actor === late ? { prepared: null } : {})

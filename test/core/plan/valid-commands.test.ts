@@ -1,11 +1,11 @@
 /** Tests the checks that every voter makes on an operator's command before it signs the change (rule 9). */
 import { beforeAll, describe, expect, test } from 'vitest'
 import { type Digest, digest, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import type { CommandChange } from '../../../src/core/plan/change-schema.ts'
 import { SERVERS_MAX } from '../../../src/core/plan/changes/membership.ts'
 import { isRefusal } from '../../../src/core/plan/changes/refusal.ts'
-import { change } from '../../../src/core/plan/changes.ts'
+import { applyChangeOrRefuse } from '../../../src/core/plan/changes.ts'
 import { COMMAND_WINDOW_COMMITS, type Command, commandStatement } from '../../../src/core/plan/commands.ts'
 import { DEFAULT_ROLLOUT_POLICY } from '../../../src/core/plan/os.ts'
 import { type DepartedMember, type Plan, RECENT_COMMANDS_MAX } from '../../../src/core/plan/plan.ts'
@@ -52,7 +52,13 @@ function causeOf(
 }
 
 function execute(plan: Plan, what: CommandChange): Plan | string {
-  const done = change(fixture.keys.crypto, plan, { what, by: fixture.leader, term: 1, index: AT, at: 3 })
+  const done = applyChangeOrRefuse(fixture.keys.crypto, plan, {
+    what,
+    by: fixture.leader,
+    term: 1,
+    index: AT,
+    at: 3,
+  })
   if (done === null) throw new Error('it was not even refused')
   return isRefusal(done) ? done.refused : done
 }
@@ -262,7 +268,7 @@ describe('a server that validates an operator’s command', () => {
     expect(typeof configured(plan, { vpnCidr, servers: 5 })).toBe('object')
     expect(configured(plan, { k3s: null })).toContain('a k3s or k0s cluster must have Kubernetes settings')
     expect(configured(plan, { maxNodes: 4 })).toMatch(/^max_nodes .* 5 nodes/)
-    expect(configured({ ...plan, act: null }, { k3s: plainKubernetes() })).toMatchObject({
+    expect(configured({ ...plan, act: null }, { k3s: defaultKubernetesSettings() })).toMatchObject({
       rollout: plan.rollout,
     })
   })

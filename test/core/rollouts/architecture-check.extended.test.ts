@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { CURRENT_CORE, coreOf } from '../../../sim/engine/releases.ts'
-import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings, type KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { DEFAULT_ROLLOUT_POLICY, type OsRelease } from '../../../src/core/plan/os.ts'
 import { leaderOf, planIn, runCommand, type TestWorld, type WorldOptions } from '../harness.ts'
 import { reconcile, running } from '../k3s-harness.ts'
@@ -20,7 +20,7 @@ const binaries = (...architectures: readonly ('amd64' | 'arm64')[]): Partial<Kub
 
 function change(world: TestWorld, k3s: Partial<KubernetesSettings>) {
   world.pass(10_000)
-  const settings = { k3s: { ...plainKubernetes(), ...k3s } }
+  const settings = { k3s: { ...defaultKubernetesSettings(), ...k3s } }
   return runCommand(world, leaderOf(world), { verb: 'config', settings, acceptDowntime: false })
 }
 

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { coreOf } from '../../../sim/engine/releases.ts'
 import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
 import type { Step } from '../../../src/core/base/step.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { localLock } from '../../../src/core/locks/permits.ts'
 import { UNFINISHED_COMMANDS_MAX } from '../../../src/core/plan/command-rollout.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
@@ -285,7 +285,7 @@ describe('beside a deferred rollout, the status and `muster rollout`', () => {
 })
 
 test('in a cluster with a server of 0.8.0, refusals name the absent agent and a way out that works', async () => {
-  const k3s = { ...plainKubernetes(), version: 'v1.30.0+k3s1' }
+  const k3s = { ...defaultKubernetesSettings(), version: 'v1.30.0+k3s1' }
   const world = await slotCluster({
     count: 4,
     cluster: { distribution: 'k3s', k3s },

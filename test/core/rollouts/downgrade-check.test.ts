@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import type { KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
-import { downgradeIn } from '../../../src/core/kubernetes/version-change.ts'
+import { findDowngrade } from '../../../src/core/kubernetes/version-change.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
 import { leaderOf, planIn, sendCommand, type TestWorld } from '../harness.ts'
 import { reconcile, reconcileUntil, running, serversOf } from '../k3s-harness.ts'
@@ -87,14 +87,14 @@ test.each([
   ['no downgrade', 'v1.30.10+k3s1', 'v1.30.9+k3s1', false],
   ['no downgrade', 'v1.31.0+k0s.0', 'v1.30.9+k0s.1', false],
 ])('the Kubernetes version check reports %s if %s replaces %s', (_, version, before, isDowngrade) => {
-  expect(downgradeIn({ ...UNNAMED, version: before }, { ...UNNAMED, version }, [before]) !== null).toBe(
+  expect(findDowngrade({ ...UNNAMED, version: before }, { ...UNNAMED, version }, [before]) !== null).toBe(
     isDowngrade,
   )
 })
 
 test('removing either the k3s version or the k3s download entry from the settings, but not both, does not count as a downgrade', () => {
   for (const half of [{ version: null }, { artefacts: [] }])
-    expect(downgradeIn(UPGRADED, { ...UPGRADED, ...half }, [NEW])).toBeNull()
+    expect(findDowngrade(UPGRADED, { ...UPGRADED, ...half }, [NEW])).toBeNull()
 })
 
 test('the new k3s version appears both in the reply to an upgrade request and in the cluster history', async () => {

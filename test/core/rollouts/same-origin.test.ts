@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type ImageOrigin, versionFrom } from '../../../src/core/plan/os.ts'
+import { type ImageOrigin, versionWithOrigin } from '../../../src/core/plan/os.ts'
 import { type Actor, leaderOf, planIn } from '../harness.ts'
 import { type SlotWorld, slotCluster, upgrade } from '../os-harness.ts'
 
@@ -15,7 +15,7 @@ async function runRollout(originOf: (position: number) => ImageOrigin | null): P
       if (slot.facts.armed !== null && !origins.has(actor)) origins.set(actor, originOf(origins.size))
       const origin = origins.get(actor) ?? null
       if (origin === null) continue
-      const version = versionFrom('dup', origin)
+      const version = versionWithOrigin('dup', origin)
       const { booted, armed } = slot.facts
       slot.facts = {
         ...slot.facts,

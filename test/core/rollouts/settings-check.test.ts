@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings, type KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { leaderOf, planIn, type TestWorld } from '../harness.ts'
 import { agentsOf, configure, reconcile, reconcileUntil, running, serversOf } from '../k3s-harness.ts'
 
@@ -19,7 +19,7 @@ function requestChange(world: TestWorld, k3s: Partial<KubernetesSettings>) {
 }
 
 const withArgs = (...args: string[]): Partial<KubernetesSettings> => ({
-  server: { ...plainKubernetes().server, args },
+  server: { ...defaultKubernetesSettings().server, args },
 })
 
 describe('an upgrade to a k3s release with etcd 3.6', () => {
@@ -104,7 +104,9 @@ describe('changing the k3s flags of an existing cluster', () => {
     // Simulate a cluster in which an older muster release has applied this change to all nodes.
     for (const actor of world.actors) {
       const { plan } = planIn(actor)
-      Object.assign(plan, { settings: { ...plan.settings, k3s: { ...plainKubernetes(), ...changed } } })
+      Object.assign(plan, {
+        settings: { ...plan.settings, k3s: { ...defaultKubernetesSettings(), ...changed } },
+      })
     }
     reconcile(world)
     world.pass(2_000)

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import type { ShutdownHold } from '../../../src/core/shutdown/request.ts'
 import { formed, leaderOf, planIn, sent, type TestWorld } from '../harness.ts'
 import { agentsOf, configure, reconcile, reconcileUntil, running, serversOf } from '../k3s-harness.ts'
@@ -24,7 +24,10 @@ describe('during a cluster shutdown or restart', () => {
   })
 
   test('the leader does not probe unreachable machines for failover', async () => {
-    const world = await running({ count: 4, cluster: { failoverAfterMs: 6_000 } }, plainKubernetes())
+    const world = await running(
+      { count: 4, cluster: { failoverAfterMs: 6_000 } },
+      defaultKubernetesSettings(),
+    )
     const probes = (): number => sent(leaderOf(world), 'probe').length
     const before = probes()
     hold(world, 'going')

@@ -1,12 +1,12 @@
 import { describe, expect, test } from 'vitest'
 import {
-  holdOf,
+  advanceShutdownRecord,
   mergeShutdownRequest,
-  recordAt,
   SHUTDOWN_OVERDUE_AFTER_MS,
   SHUTDOWN_RETURN_TIMEOUT_MS,
   type ShutdownRecord,
   type ShutdownRequestMessage,
+  shutdownHoldOf,
 } from '../../../src/core/shutdown/request.ts'
 import { ORDER, SHUTTING_DOWN, TIMEOUT_MS } from './fixtures.ts'
 
@@ -45,21 +45,23 @@ describe('a cluster shutdown request to a machine', () => {
     ['resumes the shutdown if sent again after the machine has rebooted midway', 'servers', 'going'],
   ] as const)('%s', (_, stage, phase) => {
     const again = at(0, 'boot 2')
-    expect(take(recordAt({ ...SHUTTING_DOWN, stage }, again), { boot: 'boot 2' }, again)?.phase).toBe(phase)
+    expect(
+      take(advanceShutdownRecord({ ...SHUTTING_DOWN, stage }, again), { boot: 'boot 2' }, again)?.phase,
+    ).toBe(phase)
   })
 })
 
 test('failover is suspended for ten minutes after the first boot that follows a cluster shutdown, but not after later boots', () => {
-  const back = recordAt(SHUTTING_DOWN, at(0, 'boot 2'))
-  const over = recordAt(back, at(SHUTDOWN_RETURN_TIMEOUT_MS, 'boot 2'))
+  const back = advanceShutdownRecord(SHUTTING_DOWN, at(0, 'boot 2'))
+  const over = advanceShutdownRecord(back, at(SHUTDOWN_RETURN_TIMEOUT_MS, 'boot 2'))
   const records = [
     null,
     SHUTTING_DOWN,
-    recordAt(back, at(SHUTDOWN_RETURN_TIMEOUT_MS - 1, 'boot 2')),
+    advanceShutdownRecord(back, at(SHUTDOWN_RETURN_TIMEOUT_MS - 1, 'boot 2')),
     over,
-    recordAt(over, at(0, 'boot 3')),
+    advanceShutdownRecord(over, at(0, 'boot 3')),
   ]
-  expect(records.map(holdOf)).toEqual([null, 'going', 'returning', null, null])
+  expect(records.map(shutdownHoldOf)).toEqual([null, 'going', 'returning', null, null])
 })
 
 test.each([
@@ -69,8 +71,8 @@ test.each([
   'a machine abandons a cluster shutdown and records the reason if the machine is still %s well after the shutdown’s deadline',
   (_, stage, why) => {
     const record = { ...SHUTTING_DOWN, stage }
-    expect(recordAt(record, at(TIMEOUT_MS + SHUTDOWN_OVERDUE_AFTER_MS - 1))).toEqual(record)
-    expect(recordAt(record, at(TIMEOUT_MS + SHUTDOWN_OVERDUE_AFTER_MS))).toMatchObject({
+    expect(advanceShutdownRecord(record, at(TIMEOUT_MS + SHUTDOWN_OVERDUE_AFTER_MS - 1))).toEqual(record)
+    expect(advanceShutdownRecord(record, at(TIMEOUT_MS + SHUTDOWN_OVERDUE_AFTER_MS))).toMatchObject({
       phase: 'returning',
       failure: expect.stringContaining(why),
     })

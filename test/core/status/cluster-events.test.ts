@@ -6,7 +6,7 @@ import {
   clusterEventsOf,
   type DeliveredEvents,
   deliveredEventsSchema,
-  idsOfSame,
+  equivalentEventIds,
   MAINTENANCE_EVENT_DELAY_MS,
   PROBLEM_EVENT_DELAY_MS,
   QUORUM_EVENT_DELAY_MS,
@@ -186,7 +186,7 @@ describe('cluster events', () => {
     expect(new Set(ids).size).toBe(4)
     expect(ids).not.toContain(undefined)
     const [first = '', , second] = ids
-    expect(idsOfSame(first)).not.toContain(second)
+    expect(equivalentEventIds(first)).not.toContain(second)
   })
 
   it('include server.lost once a server has been unreachable for a minute, and server.back once the server is ready again', () => {
@@ -387,13 +387,13 @@ it('two members’ events for the same cluster-wide problem are recognised as du
   })
   expect(first.map(({ message }) => message)).toEqual(codes)
   expect(first.every(({ isShared }) => isShared)).toBe(true)
-  for (const [n, { id }] of second.entries()) expect(idsOfSame(id)).toContain(first[n]?.id)
+  for (const [n, { id }] of second.entries()) expect(equivalentEventIds(id)).toContain(first[n]?.id)
   one.change({ problems: [] })
   const over = one.poll()
   expect(over.map(({ event, isShared }) => [event, isShared])).toEqual(
     codes.map(() => ['problem.gone', true]),
   )
-  expect(idsOfSame(over[0]?.id ?? '')).toContain(`${second[0]?.id}:over`)
+  expect(equivalentEventIds(over[0]?.id ?? '')).toContain(`${second[0]?.id}:over`)
 })
 
 it('each volume.set-aside problem (an outdated copy of a volume was kept) produces exactly one problem.appeared event', () => {

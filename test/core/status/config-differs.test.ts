@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
-import { configDiffers } from '../../../src/core/status/config-differs.ts'
+import { configDifferenceProblems } from '../../../src/core/status/config-differs.ts'
 import { makeFiles, read, TOKEN } from '../../config/config-files.ts'
 import { formed, planIn } from '../harness.ts'
 
@@ -17,9 +17,10 @@ const configOf = (keys: string) =>
 
 function mismatches(keys: string, settings: ClusterSettings): string[] {
   const own = configOf(keys)
-  return configDiffers({ ...own.settings, omittedKeys: own.omittedKeys }, { ...plan, settings }).flatMap(
-    ({ message }) => message.replace(/^.*?: /, '').split('; '),
-  )
+  return configDifferenceProblems(
+    { ...own.settings, omittedKeys: own.omittedKeys },
+    { ...plan, settings },
+  ).flatMap(({ message }) => message.replace(/^.*?: /, '').split('; '))
 }
 
 const SUM = 'a'.repeat(64)

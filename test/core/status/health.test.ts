@@ -1,12 +1,12 @@
 import { describe, expect, it } from 'vitest'
-import { type AppHealth, type ClusterHealth, verdictOf } from '../../../src/core/status/health.ts'
+import { type AppHealth, type ClusterHealth, summarizeHealth } from '../../../src/core/status/health.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import { formingStatus, node, readyStatus } from '../../host/api/fixtures.ts'
 import { healthOf, STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
 
 const WELL: ClusterHealth = { ...healthOf(STOCK), machines: [] }
 const summary = (status: StatusDocument, health: ClusterHealth | null = WELL): string => {
-  const { tone, text } = verdictOf(status, health, true)
+  const { tone, text } = summarizeHealth(status, health, true)
   return `${tone}: ${text}`
 }
 const unreachableStatus = (): StatusDocument => ({

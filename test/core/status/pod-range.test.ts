@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import type { DistributionKind } from '../../../src/core/base/settings.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { podRangeProblems } from '../../../src/core/status/pod-range.ts'
 
 const warningFor = (
@@ -8,7 +8,7 @@ const warningFor = (
   distribution: DistributionKind,
   ...args: string[]
 ): string | undefined => {
-  const plain = plainKubernetes()
+  const plain = defaultKubernetesSettings()
   const settings = { distribution, k3s: { ...plain, server: { ...plain.server, args } } }
   return podRangeProblems({ members: Array(machines), settings })[0]?.message
 }

@@ -1,12 +1,12 @@
 import { expect, it } from 'vitest'
 import { millis } from '../../../src/core/base/ids.ts'
-import { noteSeen, type SinceClock, sinceOf } from '../../../src/core/status/since.ts'
+import { recordConditions, type SinceClock, sinceOf } from '../../../src/core/status/since.ts'
 
 const CODE = 'mesh.range-overlap'
 const LATER = millis(100)
 
 const see = (clock: SinceClock, observer: 'core' | 'host', at: number, ...keys: string[]) =>
-  noteSeen(clock, observer, new Set(keys), () => millis(at))
+  recordConditions(clock, observer, new Set(keys), () => millis(at))
 
 it('a problem in the status keeps its start time as long as at least one daemon component still reports the problem', () => {
   const clock: SinceClock = new Map()

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { type ClusterEvent, endOf } from '../../../src/core/status/cluster-events.ts'
+import { type ClusterEvent, resolvedEventId } from '../../../src/core/status/cluster-events.ts'
 import type { AppHealth } from '../../../src/core/status/health.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import { type RiskState, watchRisks } from '../../../src/features/alerts/core/lasting-risks.ts'
@@ -43,7 +43,7 @@ it('an app that is down for over a minute causes one app.down event with the rea
     'app.down: shop/till is down: cannot get its image',
   ])
   expect(leader.observe(3_600, TILL, STOCK)).toEqual(['app.up: shop/till is up again'])
-  expect(leader.events[1]?.id).toBe(endOf(leader.events[0]?.id ?? ''))
+  expect(leader.events[1]?.id).toBe(resolvedEventId(leader.events[0]?.id ?? ''))
   expect(leader.state.outages).toEqual([])
   expect(leader.observe(70, TILL_DOWN)).toHaveLength(1)
   expect(leader.events.map(({ event }) => event).slice(0, 2)).toEqual(['app.down', 'app.up'])

@@ -8,7 +8,7 @@ import { createServer, type IncomingMessage, type Server } from 'node:http'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { EventFormat } from '../../../src/config/local/events.ts'
 import { Secret } from '../../../src/core/base/secret.ts'
-import { no, yes } from '../../../src/core/plan/commands.ts'
+import { acceptedAnswer, refusedAnswer } from '../../../src/core/plan/commands.ts'
 import { startEventDelivery } from '../../../src/features/alerts/delivery.ts'
 import { buildWebhookPayload, type EventDocument } from '../../../src/features/alerts/webhook-payload.ts'
 import type { TestError } from '../../../src/features/sealed-settings/serve.ts'
@@ -93,7 +93,9 @@ async function test(format: EventFormat, path = '/shop'): Promise<{ ok: boolean;
     deliveredByOthers: async () => new Set<string>(),
     log: () => undefined,
   })
-  const answer = await delivery.test().then(yes, ({ message, hint }: TestError) => no(message, hint))
+  const answer = await delivery
+    .test()
+    .then(acceptedAnswer, ({ message, hint }: TestError) => refusedAnswer(message, hint))
   await delivery.stop()
   return answer
 }

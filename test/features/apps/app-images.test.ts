@@ -8,7 +8,7 @@ import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { archivesInUse } from '../../../src/core/kubernetes/app-archives.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { HISTORY_ROUTES } from '../../../src/features/apps/api.ts'
 import { noKubernetesApiError } from '../../../src/features/apps/apps.ts'
 import { openArchive } from '../../../src/features/apps/cli/image-archive.ts'
@@ -25,7 +25,12 @@ import { run } from '../../cli/run.ts'
 import { putFile } from '../../directories.ts'
 
 const lab = useDaemon()
-const settings: ClusterSettings = { ...CLUSTER, maxNodes: 1_000, distribution: 'k3s', k3s: plainKubernetes() }
+const settings: ClusterSettings = {
+  ...CLUSTER,
+  maxNodes: 1_000,
+  distribution: 'k3s',
+  k3s: defaultKubernetesSettings(),
+}
 const SHOP = 'docker.io/library/shop:2'
 const FORMER = {
   app: 'shop',

@@ -5,7 +5,7 @@ import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { listenOnLoopback } from '../../../lab/machines/free-port.ts'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
 import type { AppObject, AppReport } from '../../../src/features/apps/app-report.ts'
 import { noKubernetesApiError } from '../../../src/features/apps/apps.ts'
@@ -26,7 +26,12 @@ const stock: AppObject = { group: '', kind: 'PersistentVolumeClaim', namespace: 
 const appWith = (name: string, objects: AppObject[] | null): AppReport => ({
   ...{ name, sha256: sumOf(name), state: 'applied', reason: null, objects },
 })
-const settings: ClusterSettings = { ...CLUSTER, maxNodes: 1_000, distribution: 'k3s', k3s: plainKubernetes() }
+const settings: ClusterSettings = {
+  ...CLUSTER,
+  maxNodes: 1_000,
+  distribution: 'k3s',
+  k3s: defaultKubernetesSettings(),
+}
 
 const ELSEWHERE = HOURS.replace('shop}', 'other}')
 
@@ -333,7 +338,7 @@ it.for([
 describe('the preview of a change to the manifests in the cluster settings', () => {
   const withManifest = (name: string, sha256: string, distribution: 'k3s' | 'k0s'): ClusterSettings => ({
     ...{ ...settings, distribution },
-    k3s: { ...plainKubernetes(), manifests: [{ name, url: null, sha256 }] },
+    k3s: { ...defaultKubernetesSettings(), manifests: [{ name, url: null, sha256 }] },
   })
   const old = appWith('shop-1-4', [hours, stock])
   const warnings = (name: string, distribution: 'k3s' | 'k0s'): Promise<string[]> =>

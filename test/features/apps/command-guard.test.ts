@@ -2,8 +2,8 @@ import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { manifestObjects } from '../../../src/config.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import { yes } from '../../../src/core/plan/commands.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
+import { acceptedAnswer } from '../../../src/core/plan/commands.ts'
 import type { Stray } from '../../../src/features/apps/app-report.ts'
 import { guardAppCommands } from '../../../src/features/apps/command-guard.ts'
 import { parseManifestContent, wholeAppPlaceholder } from '../../../src/features/apps/manifest-content.ts'
@@ -41,14 +41,14 @@ async function change(
     return { url: null, sha256: sha256Hex(text) }
   }
   const k3s = {
-    ...plainKubernetes(),
+    ...defaultKubernetesSettings(),
     manifests: before === null ? [] : [{ name: 'cafe', ...fileOf(before) }],
   }
   const reachKubernetes = async (): Promise<void> => {
     if (isKubernetesDown) throw new Error('connection refused')
   }
   const holdClaimsOf = vi.fn(reachKubernetes)
-  const send = vi.fn(async () => yes('done'))
+  const send = vi.fn(async () => acceptedAnswer('done'))
   const guard = guardAppCommands({
     context: {
       content: {
@@ -163,7 +163,7 @@ it.for<[string, () => Promise<ReadonlySet<string> | null>, number]>([
   ['is passed on if nothing needs the image', async () => new Set<string>(), 1],
 ])('an older client’s request to delete an uploaded image %s', async ([, needed, deletions]) => {
   const guard = guardAppCommands({ context: { log: () => undefined }, history: { needed } } as never)
-  const send = vi.fn(async () => yes('done'))
+  const send = vi.fn(async () => acceptedAnswer('done'))
   const by = { who: 'test', why: null, operator: null }
   const answer = await guard({ verb: 'archives', app: 'cafe', add: null, drop: ['upload'] }, by, send)
   expect([answer.ok, send.mock.calls.length]).toEqual([true, deletions])

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
 import type { AppReport } from '../../../src/features/apps/app-report.ts'
 import { noKubernetesApiError } from '../../../src/features/apps/apps.ts'
@@ -43,7 +43,10 @@ const WITH_PODS = terminating('notes', 'NamespaceContentRemaining', 'pods. has 1
 async function removeNotes(answers: (object[] | null)[], ...flags: string[]): Promise<CommandResult> {
   const { daemon } = lab()
   const timeout = new AbortController()
-  daemon.planSettings = { index: 4, settings: { ...CLUSTER, distribution: 'k3s', k3s: plainKubernetes() } }
+  daemon.planSettings = {
+    index: 4,
+    settings: { ...CLUSTER, distribution: 'k3s', k3s: defaultKubernetesSettings() },
+  }
   daemon.appsNow = [NOTES]
   daemon.onOrder = () => {
     daemon.appsNow = [{ ...NOTES, sha256: EMPTY_MANIFEST_SHA256, objects: [] }]

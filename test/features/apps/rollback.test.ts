@@ -3,8 +3,8 @@ import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { parseManifestValues } from '../../../src/config/manifest/read-manifest.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import { LEADER_TIMEOUT_ANSWER, yes } from '../../../src/core/plan/commands.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
+import { acceptedAnswer, LEADER_TIMEOUT_ANSWER } from '../../../src/core/plan/commands.ts'
 import { HISTORY_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
 import { noKubernetesApiError } from '../../../src/features/apps/apps.ts'
 import { definitionsIn } from '../../../src/features/apps/cli/manifest-source.ts'
@@ -72,7 +72,7 @@ beforeEach(async () => {
   namespaces = []
   daemon.planSettings = {
     index: 4,
-    settings: { ...CLUSTER, maxNodes: 9, distribution: 'k3s', k3s: plainKubernetes() },
+    settings: { ...CLUSTER, maxNodes: 9, distribution: 'k3s', k3s: defaultKubernetesSettings() },
   }
   daemon.onOrder = () => {
     const sent = daemon.receivedManifests.at(-1)
@@ -129,7 +129,7 @@ beforeEach(async () => {
   Object.defineProperty(daemon, 'planSettings', {
     get: () => {
       const manifests = daemon.appsNow.map(({ name, sha256 }) => ({ name, sha256, url: null }))
-      return { index: 4, settings: { ...settings, k3s: { ...plainKubernetes(), manifests } } }
+      return { index: 4, settings: { ...settings, k3s: { ...defaultKubernetesSettings(), manifests } } }
     },
   })
   await lab().start()
@@ -222,7 +222,7 @@ describe('muster app rollback', () => {
       code: 1,
       stderr: expect.stringContaining('To repeat this rollback, pass `--to'),
     })
-    lab().daemon.answer = yes('done')
+    lab().daemon.answer = acceptedAnswer('done')
     expect(await app('rollback', 'till', ...flags)).toMatchObject({
       code: 0,
       stderr: expect.stringContaining('Continuing the unfinished rollback'),

@@ -14,7 +14,11 @@ import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { digest, nodeId } from '../../../src/core/base/ids.ts'
-import { type Manifest, plainKubernetes, withManifests } from '../../../src/core/kubernetes/settings.ts'
+import {
+  defaultKubernetesSettings,
+  type Manifest,
+  withManifests,
+} from '../../../src/core/kubernetes/settings.ts'
 import { backupProblems } from '../../../src/features/backups/backup-problems.ts'
 import { type BackupSettings, type Backups, startBackups } from '../../../src/features/backups/backups.ts'
 import { prepareRestore } from '../../../src/features/backups/prepare-restore.ts'
@@ -63,7 +67,7 @@ function setUp(
   const settings = {
     ...CLUSTER,
     distribution: kind,
-    k3s: kind === 'etcd' ? null : withManifests(plainKubernetes(), shopOf(shop)),
+    k3s: kind === 'etcd' ? null : withManifests(defaultKubernetesSettings(), shopOf(shop)),
   }
   const backups = startBackups({
     directory: join(directory, 'backups'),
@@ -558,7 +562,7 @@ it('a drill refuses a backup whose kube-vip would take an address in this machin
     version: 'v1',
     image: 'kube-vip',
   } as const
-  const k3s = { ...plainKubernetes(), kubevip }
+  const k3s = { ...defaultKubernetesSettings(), kubevip }
   const settings = { ...CLUSTER, distribution: 'k3s', k3s } as const
   const live = setUp({}, 'k3s', testDirectory(), {
     cluster: { setup: { settings, configured: settings, archives: [] } },

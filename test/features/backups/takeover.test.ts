@@ -1,12 +1,12 @@
 import { describe, expect, it } from 'vitest'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { fixedFlagsOf, type SavedSettings } from '../../../src/features/backups/saved-settings.ts'
 import { type RestoringCluster, takeoverOf } from '../../../src/features/backups/takeover.ts'
 
 const saved = (...args: string[]): SavedSettings => ({ manifests: [], fixed: fixedFlagsOf(args), args })
 
 function cluster(...args: string[]): RestoringCluster {
-  const plain = plainKubernetes()
+  const plain = defaultKubernetesSettings()
   return { kind: 'k3s', isSame: false, settings: { ...plain, server: { ...plain.server, args } } }
 }
 

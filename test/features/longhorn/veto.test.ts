@@ -5,7 +5,7 @@ import { beforeEach, expect, it } from 'vitest'
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import { oldResetReason } from '../../../src/core/old-formats/plan.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
-import { yes } from '../../../src/core/plan/commands.ts'
+import { acceptedAnswer } from '../../../src/core/plan/commands.ts'
 import { longhornFeature } from '../../../src/features/longhorn/feature.ts'
 import { connectTo } from '../../../src/host/api/client.ts'
 import type { ApiIssuer } from '../../../src/host/api/request-schemas.ts'
@@ -41,7 +41,7 @@ beforeEach(async () => {
   const driver = {
     plan: () => null,
     targetsOf: () => [RACK_2],
-    command: async (command: Command) => yes(String(sent.push(command))),
+    command: async (command: Command) => acceptedAnswer(String(sent.push(command))),
   }
   const longhorn = longhornFeature({
     self: node(0).id,
@@ -55,7 +55,7 @@ beforeEach(async () => {
   features = [{}, longhorn]
   daemon.order = (command, by) => sendThroughFeatures(features, driver, command, by)
   daemon.checkDeparture = async (request) =>
-    (await refusalToLeave(features, request, request.allowUnchecked)) ?? yes('')
+    (await refusalToLeave(features, request, request.allowUnchecked)) ?? acceptedAnswer('')
   await lab().start()
   return () => longhorn.stop?.()
 })

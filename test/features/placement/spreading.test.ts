@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { judgeApps } from '../../../src/core/status/apps/app-health.ts'
+import { evaluateApps } from '../../../src/core/status/apps/app-health.ts'
 import { risksOf } from '../../../src/core/status/apps/risks.ts'
 import { NOT_SPREADING, spreadApps } from '../../../src/features/placement/core/spreading.ts'
 import {
@@ -129,7 +129,7 @@ it.each<[string, Lists, string]>([
   'muster evicts no pod to spread an app across machines, and gives the reason in a hint, if %s',
   async (_, lists, hint) => {
     expect(await new Leader().observe(600, lists)).toEqual([])
-    const apps = judgeApps(await indexOf({ ...CROWDED, ...lists }), Date.now())
+    const apps = evaluateApps(await indexOf({ ...CROWDED, ...lists }), Date.now())
     expect(apps.find(({ name }) => name === 'shop')?.risk?.hint).toContain(hint)
   },
 )

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { nodeId } from '../../../src/core/base/ids.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { lastRestore } from '../../../src/features/backups/core/last-restore.ts'
 import {
   isMisdated,
@@ -47,7 +47,7 @@ describe('in a disaster recovery, the cluster settings', () => {
   })
 
   it('take the k3s arguments from the backup, but keep the k3s version of the new cluster', () => {
-    const k3s = plainKubernetes()
+    const k3s = defaultKubernetesSettings()
     const server = { ...k3s.server, args: ['--disable=traefik'] }
     const { wanted, missing } = merge({ k3s }, { k3s: { ...k3s, server, version: 'v1.36.3+k3s1' } }, { k3s })
     expect(wanted.k3s).toEqual({ ...k3s, server })

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { NodeId } from '../../../src/core/base/ids.ts'
-import { stayingOn } from '../../../src/core/shutdown/request.ts'
+import { markShutdownFailed } from '../../../src/core/shutdown/request.ts'
 import {
   afterCall,
   answerToCall,
@@ -38,5 +38,7 @@ test('a member that refuses a cluster shutdown request or cannot power off gives
   expect(answerToCall(SHUTTING_DOWN, ORDER, true)).toEqual({ stage: 'announce', stays: null })
   expect(answerToCall(null, null, true)).toEqual({ stage: null, stays: null })
   expect(answerToCall(null, ORDER, false).stays).toBe('it does not know the requesting server')
-  expect(answerToCall(stayingOn(SHUTTING_DOWN, 'Access denied', 0), ORDER, true).stays).toBe('Access denied')
+  expect(answerToCall(markShutdownFailed(SHUTTING_DOWN, 'Access denied', 0), ORDER, true).stays).toBe(
+    'Access denied',
+  )
 })

@@ -1,5 +1,5 @@
 import { beforeEach, describe, expect, it } from 'vitest'
-import { no } from '../../../src/core/plan/commands.ts'
+import { refusedAnswer } from '../../../src/core/plan/commands.ts'
 import type { ShutdownProgress } from '../../../src/features/shutdown/core/stages.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { laptop, startMember } from '../../cli/remote-member.ts'
@@ -71,7 +71,7 @@ describe('muster shutdown', () => {
       code: 1,
       stderr: expect.stringContaining('continue to shut down'),
     })
-    lab().daemon.answer = no('only a server can shut the cluster down', 'run it on rack-1')
+    lab().daemon.answer = refusedAnswer('only a server can shut the cluster down', 'run it on rack-1')
     expect(await type(['--yes'])).toMatchObject({
       code: 1,
       stderr: expect.stringContaining('run it on rack-1'),

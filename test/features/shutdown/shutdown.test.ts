@@ -6,7 +6,7 @@
 import { afterEach, describe, expect, it } from 'vitest'
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import {
-  recordAt,
+  advanceShutdownRecord,
   SHUTDOWN_OVERDUE_AFTER_MS,
   SHUTDOWN_RETURN_TIMEOUT_MS,
   type ShutdownRecord,
@@ -103,7 +103,7 @@ function startDaemon(machine: Machine): void {
       onHold: () => undefined,
       log: () => undefined,
     },
-    machine.disk && recordAt(machine.disk, uptime()),
+    machine.disk && advanceShutdownRecord(machine.disk, uptime()),
   )
 }
 

@@ -6,7 +6,7 @@ import { connect, Socket } from 'node:net'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { yes } from '../../../src/core/plan/commands.ts'
+import { acceptedAnswer } from '../../../src/core/plan/commands.ts'
 import { connectTo, type DaemonClient } from '../../../src/host/api/client.ts'
 import type { ApiIssuer } from '../../../src/host/api/request-schemas.ts'
 import { get } from '../../../src/host/api/route.ts'
@@ -148,7 +148,7 @@ describe('a command for an older daemon', () => {
       if (fields.some((field) => unknownFields.includes(field))) {
         response.writeHead(400).end(JSON.stringify({ error: { code, message: 'rejected', hint: '' } }))
       } else {
-        response.end(JSON.stringify(yes('done')))
+        response.end(JSON.stringify(acceptedAnswer('done')))
       }
     })
     return { client, requests }
@@ -161,13 +161,13 @@ describe('a command for an older daemon', () => {
     ['0.3.0', 4],
   ])('is sent again with all the fields that %s knows', async (_, unknownCount) => {
     const { client, requests } = await startOlderDaemon(NEWER_FIELDS.slice(0, unknownCount))
-    expect(await client.order({ verb: 'remove', node: 'rack-2' }, issuer)).toEqual(yes('done'))
+    expect(await client.order({ verb: 'remove', node: 'rack-2' }, issuer)).toEqual(acceptedAnswer('done'))
     expect(requests.at(-1)).toEqual(NEWER_FIELDS.slice(unknownCount))
   })
 
   it('keeps --allow-unchecked for a reset if the daemon cannot drain', async () => {
     const { client, requests } = await startOlderDaemon(['drain'])
-    expect(await client.reset(true, 'poll')).toEqual(yes('done'))
+    expect(await client.reset(true, 'poll')).toEqual(acceptedAnswer('done'))
     expect(requests).toEqual([['drain', 'allowUnchecked'], ['allowUnchecked']])
   })
 

@@ -2,7 +2,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
-import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings, type KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { trackPreviousSettings } from '../../../src/host/api/previous-settings.ts'
 import type { PlanSettings } from '../../../src/host/api/view.ts'
 import { testDirectory } from '../../directories.ts'
@@ -20,7 +20,7 @@ afterEach(async () => {
   for (const stop of stops) await stop()
 })
 
-const version = (name: string): KubernetesSettings => ({ ...plainKubernetes(), version: name })
+const version = (name: string): KubernetesSettings => ({ ...defaultKubernetesSettings(), version: name })
 const [first, second, third] = ['v1.33.1+k3s1', 'v1.34.1+k3s1', 'v1.35.1+k3s1'].map(version)
 
 function planned(k3s: KubernetesSettings | undefined, before: KubernetesSettings | null = null): void {

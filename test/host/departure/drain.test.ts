@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { NodeId } from '../../../src/core/base/ids.ts'
-import { type CommandAnswer, no, yes } from '../../../src/core/plan/commands.ts'
+import { acceptedAnswer, type CommandAnswer, refusedAnswer } from '../../../src/core/plan/commands.ts'
 import { isServer, memberOf } from '../../../src/core/plan/plan.ts'
 import type { DrainRequest } from '../../../src/host/departure/drain-call.ts'
 import { drainFirst, type PlannedDeparture, signedRequest } from '../../../src/host/departure/drain-first.ts'
@@ -73,7 +73,7 @@ async function departingAgent() {
   async function remove(changes: Partial<PlannedDeparture> = {}): Promise<CommandAnswer> {
     const execute = async (): Promise<CommandAnswer> => {
       steps.push('remove')
-      return yes('removed')
+      return acceptedAnswer('removed')
     }
     const departure = { machines: [member], busy: null, signed: null, veto: async () => null, execute }
     const answer = drainFirst(caller, { ...departure, mode: 'wait', ...changes })
@@ -94,7 +94,7 @@ describe('the removal of a reachable machine', () => {
     expect(await remove({ mode: 'poll' })).toMatchObject({ ok: false, draining: true, message })
     expect(await remove({ mode: 'poll' })).toMatchObject({ draining: true })
     finishDrain()
-    expect(await remove({ mode: 'poll' })).toEqual(yes('removed'))
+    expect(await remove({ mode: 'poll' })).toEqual(acceptedAnswer('removed'))
     expect(steps).toEqual(['drain', 'remove'])
   })
 
@@ -120,12 +120,12 @@ describe('the removal of a reachable machine', () => {
   it('does not wait for a drain that is skipped, even if an earlier command has started it', async () => {
     const { remove } = await departingAgent()
     await remove({ mode: 'poll' })
-    expect(await remove({ mode: 'skip' })).toEqual(yes('removed'))
+    expect(await remove({ mode: 'skip' })).toEqual(acceptedAnswer('removed'))
   })
 
   it('drains nothing if it is vetoed or must wait for the disruption lock', async () => {
     const { steps, remove } = await departingAgent()
-    const refusal = no('not now', 'wait')
+    const refusal = refusedAnswer('not now', 'wait')
     expect(await remove({ veto: async () => refusal })).toBe(refusal)
     expect(await remove({ busy: refusal })).toBe(refusal)
     expect(steps).toEqual([])
@@ -137,7 +137,7 @@ describe('the removal of a reachable machine', () => {
     finishDrain()
     cluster.calls = 0
     const began = performance.now()
-    while (performance.now() - began < 60_000) await remove({ busy: no('not now', 'wait', true) })
+    while (performance.now() - began < 60_000) await remove({ busy: refusedAnswer('not now', 'wait', true) })
     expect(cluster.calls).toBeLessThan(30)
     expect(steps).toEqual(['drain'])
   })
@@ -148,7 +148,7 @@ describe('the removal of a reachable machine', () => {
   ])('goes ahead with a warning if the machine cannot be asked (%#)', async (failure, reason) => {
     const { member, cluster, remove } = await departingAgent()
     cluster.failure = failure
-    expect(await remove()).toEqual(yes(`removed; ${member.name} was not drained: ${reason}`))
+    expect(await remove()).toEqual(acceptedAnswer(`removed; ${member.name} was not drained: ${reason}`))
   })
 
   it('asks the machine again after a short interruption, and then has no warning', async () => {
@@ -156,7 +156,7 @@ describe('the removal of a reachable machine', () => {
     cluster.failure = new Error('the connection broke')
     setTimeout(() => Object.assign(cluster, { failure: null }), 10_000)
     finishDrain()
-    expect(await remove()).toEqual(yes('removed'))
+    expect(await remove()).toEqual(acceptedAnswer('removed'))
     expect(steps).toEqual(['drain', 'remove'])
   })
 
@@ -166,7 +166,7 @@ describe('the removal of a reachable machine', () => {
   ])('goes ahead with a warning if the machine’s Kubernetes is %o', async (facts, warning) => {
     const { member, kubernetes, remove } = await departingAgent()
     Object.assign(kubernetes, facts)
-    expect(await remove()).toEqual(yes(`removed; ${member.name} ${warning}`))
+    expect(await remove()).toEqual(acceptedAnswer(`removed; ${member.name} ${warning}`))
   })
 })
 
@@ -189,7 +189,9 @@ describe('the removal of the machine that holds the shared address', () => {
 
     address.holder = nextHolder
     finishDrain()
-    expect(await remove()).toEqual(yes(warning === '' ? 'removed' : `removed; ${member.name} ${warning}`))
+    expect(await remove()).toEqual(
+      acceptedAnswer(warning === '' ? 'removed' : `removed; ${member.name} ${warning}`),
+    )
     expect(steps).toEqual(['drain', 'remove'])
   })
 })

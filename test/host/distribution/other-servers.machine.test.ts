@@ -3,7 +3,7 @@ import { readFileSync, rmSync } from 'node:fs'
 import type { RequestListener } from 'node:http'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import type { KubernetesSpec } from '../../../src/core/plan/specs.ts'
 import { k0sDistro } from '../../../src/host/distribution/k0s/k0s.ts'
 import { k0sPaths } from '../../../src/host/distribution/k0s/paths.ts'
@@ -107,7 +107,7 @@ describe.each([
 
 describe('the poll of a k3s server', () => {
   // With an external datastore, the poll uses no other port than the API server's.
-  const order = k3sOrder({ settings: { ...plainKubernetes(), external: true } })
+  const order = k3sOrder({ settings: { ...defaultKubernetesSettings(), external: true } })
   const paths = pathsIn(root)
   const node = {
     metadata: { name: 'ada', annotations: { 'k3s.io/node-args': '--node-external-ip' } },

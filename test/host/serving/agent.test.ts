@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import type { NodeId } from '../../../src/core/base/ids.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import type { SharedHandler } from '../../../src/host/net/rpc/call.ts'
 import { unreachableError } from '../../../src/host/net/rpc/client.ts'
 import type { ClusterCaller } from '../../../src/host/net/rpc/collect.ts'
@@ -94,7 +94,7 @@ describe('the serving checks of an agent', () => {
       ...agent,
       stateDirectory: directory,
       dataDirectory: directory,
-      settings: () => ({ ...CLUSTER, distribution: 'k3s', k3s: plainKubernetes() }),
+      settings: () => ({ ...CLUSTER, distribution: 'k3s', k3s: defaultKubernetesSettings() }),
       distribution: () => null,
       kubeconfig: () => Promise.reject(new Error('an agent has no kubeconfig')),
       uncordon: async () => undefined,

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { expect, it } from 'vitest'
-import { failed, PASSED, unknown } from '../../../src/core/serving/verdict.ts'
+import { failedOutcome, PASSED, unknownOutcome } from '../../../src/core/serving/verdict.ts'
 import type { NodeScan } from '../../../src/host/serving/node-scan.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 
@@ -38,16 +38,18 @@ it('the cross-node check passes if only the second pod accepts connections', asy
 it('each check names its own cause if pods refuse connections and the cluster DNS hangs', async () => {
   const hungDns = `createSocket('udp4').bind(53); createServer().listen(9153)`
   expect(await probe({ peers, dns: '127.0.0.10' }, hungDns)).toMatchObject({
-    'cross-node': failed('a new pod cannot reach pods on other machines, such as 127.0.0.1 (ECONNREFUSED)'),
-    dns: failed('a new pod gets no answer from the cluster DNS at 127.0.0.10 (timeout)'),
+    'cross-node': failedOutcome(
+      'a new pod cannot reach pods on other machines, such as 127.0.0.1 (ECONNREFUSED)',
+    ),
+    dns: failedOutcome('a new pod gets no answer from the cluster DNS at 127.0.0.10 (timeout)'),
     'packet-size': { state: 'failed', reason: expect.stringMatching(/wrong MTU \(timeout\)$/) },
-    egress: unknown('no router answers this machine'),
+    egress: unknownOutcome('no router answers this machine'),
   })
 })
 
 it('the checks are unknown if nsenter is missing', async () => {
   expect(await probe({ peers }, `process.env.PATH = '/nowhere'`)).toMatchObject({
-    'cross-node': unknown('nsenter is not installed'),
+    'cross-node': unknownOutcome('nsenter is not installed'),
   })
 })
 

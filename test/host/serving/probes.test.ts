@@ -1,7 +1,7 @@
 import { createServer, type Socket } from 'node:net'
 import { expect, it, vi } from 'vitest'
 import { freePort } from '../../../lab/machines/free-port.ts'
-import { failed, PASSED } from '../../../src/core/serving/verdict.ts'
+import { failedOutcome, PASSED } from '../../../src/core/serving/verdict.ts'
 import { probeEntryPoint, probeTcp, sendFullSize } from '../../../src/host/serving/probes.ts'
 import { startFrozenListener, startHungServer, useFakeClock } from '../base/faults.ts'
 import { listen } from '../base/outbound/tinyproxy.ts'
@@ -11,7 +11,7 @@ const host = '127.0.0.1'
 it('a probe names the cause if the port stays closed', async () => {
   const port = await freePort()
   expect(await probeTcp({ host, port })).toEqual(
-    failed(`cannot connect to ${host} port ${port} (ECONNREFUSED)`),
+    failedOutcome(`cannot connect to ${host} port ${port} (ECONNREFUSED)`),
   )
 })
 
@@ -20,7 +20,7 @@ it('a probe fails after two timeouts of two seconds if packets are dropped', asy
   useFakeClock()
   const outcome = probeTcp({ host, port })
   await vi.advanceTimersByTimeAsync(4_000)
-  expect(await outcome).toEqual(failed(`cannot connect to ${host} port ${port} (timeout)`))
+  expect(await outcome).toEqual(failedOutcome(`cannot connect to ${host} port ${port} (timeout)`))
 })
 
 it('a probe passes if a Service routes only its last retry to a working pod', async () => {
@@ -64,7 +64,7 @@ it.each([
   async (_, lan, pod, refusing) => {
     const { port } = await startHungServer()
     expect(await probeEntryPoint({ host, port, nodePort: port, balancer: { host: pod } }, lan)).toEqual(
-      failed(`cannot connect to ${refusing} port ${port} (ECONNREFUSED)`),
+      failedOutcome(`cannot connect to ${refusing} port ${port} (ECONNREFUSED)`),
     )
   },
 )

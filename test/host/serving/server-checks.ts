@@ -8,7 +8,7 @@ import { getEachMessage, sendMessage } from 'execa'
 import { createAuthority, sign } from '../../../lab/kubernetes/pki.ts'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import type { NodeId } from '../../../src/core/base/ids.ts'
-import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { baselineSchema } from '../../../src/core/serving/verdict.ts'
 import type { SharedHandler } from '../../../src/host/net/rpc/call.ts'
 import { startServing } from '../../../src/host/serving/serving.ts'
@@ -85,7 +85,12 @@ async function run(scenario: Scenario): Promise<object> {
   const serving = startServing({
     stateDirectory: directory.path,
     dataDirectory: directory.path,
-    settings: () => ({ ...CLUSTER, distribution: 'k3s', k3s: plainKubernetes(), address: '192.168.50.10' }),
+    settings: () => ({
+      ...CLUSTER,
+      distribution: 'k3s',
+      k3s: defaultKubernetesSettings(),
+      address: '192.168.50.10',
+    }),
     status: () => ({ ...readyStatus(), nodes }),
     distribution: () => null,
     // The comment makes the client open new connections to this scenario's server.

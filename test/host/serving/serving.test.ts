@@ -2,9 +2,9 @@ import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
 import type { ServingResult, ServingSpec } from '../../../src/core/serving/types.ts'
 import {
   type Baseline,
-  failed,
+  failedOutcome,
   PASSED,
-  unknown,
+  unknownOutcome,
   type WorkloadPod,
 } from '../../../src/core/serving/verdict.ts'
 import { watchEntryPoint } from '../../../src/host/serving/entry-point-watch.ts'
@@ -288,7 +288,7 @@ test.each([
   const [left, changes] = [[...rounds], [] as (string | null)[]]
   const round = watchEntryPoint({
     find: async () => HEALTHY.entryPoint,
-    probe: async () => (left.shift() === 'x' ? failed('refused') : PASSED),
+    probe: async () => (left.shift() === 'x' ? failedOutcome('refused') : PASSED),
     onChange: (failure) => changes.push(failure),
   })
   while (left.length > 0) await round()
@@ -310,16 +310,16 @@ test.each([
 ])('if muster 0.4.0 saved the pre-upgrade health results, a new OS image %s', async (_, check, failure) => {
   const outcomes = { pod: PASSED, service: PASSED, dns: PASSED, workloads: PASSED }
   const { machine, round } = start({}, {}, { change: 'a', image: 'pause', outcomes, workloads: [] })
-  machine.probeFromPod = async () => ({ ...wholePodNetwork(PASSED), [check]: failed('timeout') })
+  machine.probeFromPod = async () => ({ ...wholePodNetwork(PASSED), [check]: failedOutcome('timeout') })
   expect(await round()).toMatchObject({ failure })
 })
 
 test.each([
-  ['inbound', 'other servers cannot reach its pods', { probeInbound: async () => failed('') }],
+  ['inbound', 'other servers cannot reach its pods', { probeInbound: async () => failedOutcome('') }],
   [
     'service',
     'the check can no longer run, for example without nsenter',
-    { probeFromPod: async () => wholePodNetwork(unknown('')) },
+    { probeFromPod: async () => wholePodNetwork(unknownOutcome('')) },
   ],
   ['system', 'no DNS server is configured any more', { prerequisites: async () => ({ nameServer: false }) }],
 ])('a machine fails the "%s" health check after an OS upgrade if %s', async (check, _, defect) => {
@@ -332,7 +332,7 @@ test.each([
 
 test('muster repeats a pre-upgrade serving check whose first result is inconclusive', async () => {
   const { machine, checks, round } = start({ phase: 'before' }, {})
-  machine.probeFromLan.mockResolvedValueOnce(unknown('no server answers'))
+  machine.probeFromLan.mockResolvedValueOnce(unknownOutcome('no server answers'))
   while (checks.awaitsBaseline) await round()
   expect(machine.saveBaseline.mock.lastCall?.[0].outcomes.lan).toEqual(PASSED)
 })

@@ -8,16 +8,16 @@ import type { Crypto } from '../../base/crypto.ts'
 import type { NodeId } from '../../base/ids.ts'
 import { type SignedRecord, verifyRecord } from '../../base/record.ts'
 import type { Member } from '../genesis.ts'
-import { addressFor, isOutOfAddresses } from '../mesh-addresses.ts'
+import { assignAddress, isOutOfAddresses } from '../mesh-addresses.ts'
 import { uniqueName } from '../node-names.ts'
-import { departedOf, memberOf, type NextPlan, type Plan } from '../plan.ts'
-import { isCounted, takenNames } from './membership.ts'
+import { departedOf, memberOf, type NextPlanBuilder, type Plan } from '../plan.ts'
+import { countsTowardsQuorum, takenNames } from './membership.ts'
 
-export function admit(
+export function admitNode(
   crypto: Crypto,
   plan: Plan,
   signedRecord: SignedRecord,
-  buildNextPlan: NextPlan,
+  buildNextPlan: NextPlanBuilder,
 ): Plan | null {
   if (departedOf(plan, signedRecord.record.id) !== undefined) {
     return readmit(crypto, plan, signedRecord, buildNextPlan)
@@ -32,13 +32,13 @@ export function admit(
 }
 
 /** Whether the node is a server that was removed as dead and may rejoin, which needs no approval. */
-export function mayComeBack(plan: Plan, id: NodeId): boolean {
+export function mayRejoin(plan: Plan, id: NodeId): boolean {
   const departure = departedOf(plan, id)
   return (
     departure?.why === 'dead' &&
     departure.successor === null &&
     departure.freed === null &&
-    !isCounted(plan, id) &&
+    !countsTowardsQuorum(plan, id) &&
     plan.members.length < plan.settings.maxNodes &&
     !plan.members.some(({ name }) => name === departure.name)
   )
@@ -52,12 +52,12 @@ function readmit(
   crypto: Crypto,
   plan: Plan,
   signedRecord: SignedRecord,
-  buildNextPlan: NextPlan,
+  buildNextPlan: NextPlanBuilder,
 ): Plan | null {
   const { id, claim } = signedRecord.record
   const departure = departedOf(plan, id)
-  if (departure === undefined || !mayComeBack(plan, id) || !verifyRecord(crypto, signedRecord)) return null
-  if (isTooOld(plan, signedRecord)) return null
+  if (departure === undefined || !mayRejoin(plan, id) || !verifyRecord(crypto, signedRecord)) return null
+  if (isTooOldForLevel(plan, signedRecord)) return null
 
   const { name, address } = departure
   const { sealKey, wireguardKey } = claim
@@ -71,7 +71,8 @@ function readmit(
   return buildNextPlan(changes, id, 'readmitted')
 }
 
-export const isTooOld = ({ level = 0 }: Plan, { record }: SignedRecord): boolean => record.rules < level
+export const isTooOldForLevel = ({ level = 0 }: Plan, { record }: SignedRecord): boolean =>
+  record.rules < level
 
 export function admissionError(crypto: Crypto, plan: Plan, signedRecord: SignedRecord): string | null {
   const { record } = signedRecord
@@ -82,7 +83,7 @@ export function admissionError(crypto: Crypto, plan: Plan, signedRecord: SignedR
 
   if (memberOf(plan, record.id) !== undefined) return 'it is already a member'
   if (!verifyRecord(crypto, signedRecord)) return 'its record is not signed by it'
-  if (isTooOld(plan, signedRecord)) {
+  if (isTooOldForLevel(plan, signedRecord)) {
     return `its muster is too old for the cluster’s format level ${plan.level}`
   }
 
@@ -105,7 +106,7 @@ export function admitMember(
   const member: Member = {
     id: record.id,
     name: uniqueName(record.claim.name, record.id, takenNames(plan)),
-    address: addressFor(plan.settings, plan.nextAddress, record.claim),
+    address: assignAddress(plan.settings, plan.nextAddress, record.claim),
     role: 'agent',
     mayServe,
     sealKey: record.claim.sealKey,

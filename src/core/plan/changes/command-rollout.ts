@@ -12,21 +12,21 @@ import {
 import type { Command } from '../commands.ts'
 import {
   absentAgentsHint,
-  agentNames,
   blockingHint,
+  formatAgentNames,
   isCommandDeferred,
   isSettingsBlocking,
 } from '../deferral.ts'
-import type { NextPlan, Plan } from '../plan.ts'
+import type { NextPlanBuilder, Plan } from '../plan.ts'
 import { tooFewServers } from '../quorum.ts'
 import { rolloutOf, storeRollout } from '../rollout.ts'
 import {
   type GuardedCommandError,
   grantCommandLock,
   guardedCommandError,
-  leaderError,
+  leaderLockError,
 } from './guarded-command.ts'
-import { completed, endRollout, failedAt } from './rollout.ts'
+import { endRollout, withStepCompleted, withStepFailed } from './rollout.ts'
 
 type RunAllCommand = Extract<Command, { verb: 'run-all' }>
 
@@ -48,7 +48,7 @@ export function runAllError(
   const [oldestRollout] = earlierRollouts
   if (oldestRollout !== undefined && earlierRollouts.length >= UNFINISHED_COMMANDS_MAX) {
     return {
-      message: `cannot start another \`muster run --all\`: ${earlierRollouts.length} earlier commands already wait for unreachable agents, the oldest for ${agentNames(plan, oldestRollout.left)}`,
+      message: `cannot start another \`muster run --all\`: ${earlierRollouts.length} earlier commands already wait for unreachable agents, the oldest for ${formatAgentNames(plan, oldestRollout.left)}`,
       hint: absentAgentsHint(plan, oldestRollout.left),
       later: false,
     }
@@ -84,7 +84,7 @@ function earlierCommands(plan: Plan, args: readonly string[]): CommandRollout[] 
   return isRepeat ? commands.slice(0, -1) : commands
 }
 
-export function beginGuardedCommands(plan: Plan, command: RunAllCommand, number: number): Plan['errand'] {
+export function beginCommandRollout(plan: Plan, command: RunAllCommand, number: number): Plan['errand'] {
   const { words: args, reboots, drains, timeoutMs, acceptDowntime } = command
   const rollout: CommandRollout = {
     words: args,
@@ -112,7 +112,7 @@ const hasEarlierCommand = ({ errand: activeCommand }: Plan, node: NodeId): boole
     ({ number, left: remainingNodes }) => number < activeCommand.number && remainingNodes.includes(node),
   ) === true
 
-export function switchCommand(plan: Plan, number: number, buildNextPlan: NextPlan): Plan | null {
+export function switchActiveCommand(plan: Plan, number: number, buildNextPlan: NextPlanBuilder): Plan | null {
   const { errand: activeCommand } = plan
   const commands = unfinishedCommands(plan)
   const chosenCommand = commands.find((command) => command.number === number)
@@ -130,18 +130,18 @@ export function switchCommand(plan: Plan, number: number, buildNextPlan: NextPla
 }
 
 /** Ends the active command. The history distinguishes an older command, because the status shows the newest one. */
-export function endCommandRollout(plan: Plan, number: number, buildNextPlan: NextPlan): Plan | null {
+export function endCommandRollout(plan: Plan, number: number, buildNextPlan: NextPlanBuilder): Plan | null {
   const isOlder = plan.history.some(({ cause, index }) => cause === 'run-all' && index > number)
   return endRollout(plan, 'command', number, (changes, node) =>
     buildNextPlan(changes, node, isOlder ? 'errand-caught-up' : 'errand-done'),
   )
 }
 
-export function commandOfRolloutStep(
+export function startCommandRolloutStep(
   plan: Plan,
   node: NodeId,
   leader: NodeId,
-  buildNextPlan: NextPlan,
+  buildNextPlan: NextPlanBuilder,
 ): Plan | null {
   const { errand: activeCommand } = plan
   if (
@@ -154,7 +154,7 @@ export function commandOfRolloutStep(
 
   const { acceptDowntime } = activeCommand
   if (guardedCommandError(plan, { node, origin: node, acceptDowntime }) !== null) return null
-  if (leaderError(plan, node, leader) !== null) return null
+  if (leaderLockError(plan, node, leader) !== null) return null
 
   const lockChanges = grantCommandLock(plan, node, acceptDowntime)
   return buildNextPlan(
@@ -167,7 +167,7 @@ export function commandOfRolloutStep(
 export const endGuardedCommand = (
   plan: Plan,
   result: GuardedCommandResult,
-  buildNextPlan: NextPlan,
+  buildNextPlan: NextPlanBuilder,
 ): Plan => {
   const historyName = historyNameOf(result)
   return buildNextPlan({ act: null, ...rolloutAfterResult(plan, result) }, result.node, historyName)
@@ -184,8 +184,9 @@ function rolloutAfterResult(plan: Plan, result: GuardedCommandResult): Pick<Plan
   const rollout = rolloutOf(plan, 'command')
   if (activeCommand === undefined || rollout?.holder !== result.node) return {}
 
-  if (result.fault !== undefined) return storeRollout(plan, failedAt(plan, rollout, result, result.fault))
+  if (result.fault !== undefined)
+    return storeRollout(plan, withStepFailed(plan, rollout, result, result.fault))
   return result.began
-    ? storeRollout(plan, completed(plan, rollout, result.node))
+    ? storeRollout(plan, withStepCompleted(plan, rollout, result.node))
     : { errand: { ...activeCommand, attempt: null } }
 }

@@ -2,31 +2,31 @@
 
 import type { Crypto } from '../../base/crypto.ts'
 import { assertNever, type NodeId } from '../../base/ids.ts'
-import { FIRST_LEVEL, has, levelOf } from '../../base/levels.ts'
+import { FIRST_LEVEL, levelOf, supportsField } from '../../base/levels.ts'
 import type { SignedRecord } from '../../base/record.ts'
 import { PLAIN_SETTINGS, SETTINGS } from '../../base/setting-keys.ts'
-import { AUTHORIZED_KEYS_MAX, isKubernetes, writtenKeys } from '../../base/settings.ts'
-import { heartbeatIn } from '../../kubernetes/etcd-heartbeat.ts'
+import { AUTHORIZED_KEYS_MAX, formatAuthorizedKeys, isKubernetes } from '../../base/settings.ts'
+import { effectiveHeartbeatInterval } from '../../kubernetes/etcd-heartbeat.ts'
 import {
   type KubernetesSettings,
   kubernetesSettingsSchema,
   manifestsOf,
-  sameKubernetes,
+  sameKubernetesSettings,
 } from '../../kubernetes/settings.ts'
-import { markInReason, settingsOf } from '../../old-formats/plan.ts'
-import { fromOldChange, withOldFailoverOf } from '../../old-formats/settings.ts'
+import { resetIdInReason, settingsOf } from '../../old-formats/plan.ts'
+import { fromOldSettingsChange, withOldFailoverOf } from '../../old-formats/settings.ts'
 import {
-  backupError,
-  backupToTake,
-  beginFromBackup,
-  isReplaceable,
+  backupRestoreError,
+  backupToRestore,
+  beginBackupRestore,
+  isLockFreeForRestore,
   settingsAfterCancelledRestore,
   withoutBackup,
 } from '../backup.ts'
 import type { CommandChange, PlanChange } from '../change-schema.ts'
 import { authorityError } from '../command-authority.ts'
 import { type CommandRollout, formatRedactedCommand } from '../command-rollout.ts'
-import { COMMAND_WINDOW_COMMITS, type Command, changedSettings, levelOfCommand } from '../commands.ts'
+import { applySettingsChange, COMMAND_WINDOW_COMMITS, type Command, levelOfCommand } from '../commands.ts'
 import {
   blockingCommand,
   blockingHint,
@@ -42,36 +42,43 @@ import { isOsUnderWay } from '../os.ts'
 import {
   departedOf,
   memberOf,
-  type NextPlan,
+  type NextPlanBuilder,
   nameOf,
   type Plan,
   RECENT_COMMANDS_MAX,
   revokedWithSecrets,
 } from '../plan.ts'
 import { kubernetesChangeError, restartError } from '../revisions.ts'
-import { snapshotToTake } from '../rollback-restore.ts'
+import { snapshotBeingRestored } from '../rollback-restore.ts'
 import { lockLabel } from '../vocabulary.ts'
-import { admissionError, admitMember, isTooOld } from './admission.ts'
+import { admissionError, admitMember, isTooOldForLevel } from './admission.ts'
 import { changeArchives } from './app-archives.ts'
-import { beginGuardedCommands, runAllError } from './command-rollout.ts'
-import { abortedWith } from './datastore.ts'
+import { beginCommandRollout, runAllError } from './command-rollout.ts'
+import { withAbortedJoin } from './datastore.ts'
 import { settingsWithHeartbeat } from './etcd-heartbeat.ts'
 import {
   grantCommandLock,
   guardedCommandError,
-  leaderError,
+  leaderLockError,
   withoutGuardedCommand,
 } from './guarded-command.ts'
 import { levelRefusal, raiseLevel } from './level.ts'
 import { changeManifest, changeManifests } from './manifests.ts'
-import { beginRemoval, isCounted, promote, removeMember, replaceMember, SERVERS_MAX } from './membership.ts'
-import { beginOs, upgradeError } from './os.ts'
+import {
+  beginRemoval,
+  countsTowardsQuorum,
+  promoteToServer,
+  removeMember,
+  replaceMember,
+  SERVERS_MAX,
+} from './membership.ts'
+import { beginOsRollout, osUpgradeError } from './os.ts'
 import { type CommandRefusal, isRefusal, refusal } from './refusal.ts'
 import { changeRevokedKeys } from './revoked-keys.ts'
-import { breakRolloutStep, haltedWithoutLock } from './rollout.ts'
-import { steer } from './rollout-control.ts'
+import { breakRolloutStep, haltRolloutOfBrokenLock } from './rollout.ts'
+import { controlRollout } from './rollout-control.ts'
 import { changeSealedSetting, hasCurrentCopies } from './sealed-settings.ts'
-import { changeKubernetes, rotateK3s } from './settings-rollout.ts'
+import { beginKubernetesChange, beginTokenRotation } from './settings-rollout.ts'
 
 interface CommandEffect {
   readonly changes: Partial<Plan>
@@ -87,7 +94,7 @@ export function applyCommand(
   plan: Plan,
   commandChange: CommandChange,
   proposed: Pick<PlanChange, 'by' | 'index'>,
-  buildNextPlan: NextPlan,
+  buildNextPlan: NextPlanBuilder,
 ): Plan | CommandRefusal {
   // Determine the current plan version, by which operator commands expire. Do not rely only on the version that the
   // leader states, because a malicious leader could state an old one to replay an expired command.
@@ -190,7 +197,10 @@ function executeCommand(
     case 'upgrade':
       return beginUpgrade(plan, commandChange, command)
     case 'rollout':
-      return clusterWideOutcome(ROLLOUT_HISTORY_NAMES[command.to], steer(plan, command, commandChange.shown))
+      return clusterWideOutcome(
+        ROLLOUT_HISTORY_NAMES[command.to],
+        controlRollout(plan, command, commandChange.shown),
+      )
     case 'rotate':
       return rotateSecrets(plan, commandChange, command.acceptDowntime)
     default:
@@ -215,8 +225,8 @@ function executeOnNode(
     case 'revoke':
       return revokeNode(crypto, plan, id, findRecord(commandChange, id))
     case 'remove':
-      if (!has(plan, 'plan.departed.reset')) return removeNode(plan, id, null)
-      return removeNode(plan, id, null, command.reset ?? markInReason(commandChange.ordered.why))
+      if (!supportsField(plan, 'plan.departed.reset')) return removeNode(plan, id, null)
+      return removeNode(plan, id, null, command.reset ?? resetIdInReason(commandChange.ordered.why))
     case 'demote':
       return demoteServer(plan, id)
     case 'promote':
@@ -227,7 +237,7 @@ function executeOnNode(
       const { acceptDowntime } = command
       const error =
         guardedCommandError(plan, { node: id, origin: commandChange.ordered.origin, acceptDowntime }) ??
-        leaderError(plan, id, leader)
+        leaderLockError(plan, id, leader)
       if (error !== null) return refusal(error.message, error.hint, error.later)
       return { changes: grantCommandLock(plan, id, acceptDowntime), node: id, name: 'run' }
     }
@@ -261,7 +271,7 @@ const clusterWideOutcome = (historyName: string, changes: Partial<Plan> | Comman
 function runOnAll(plan: Plan, command: Extract<Command, { verb: 'run-all' }>, index: number): CommandOutcome {
   const error = runAllError(plan, command)
   if (error !== null) return refusal(error.message, error.hint, error.later)
-  return clusterWideOutcome('run-all', { errand: beginGuardedCommands(plan, command, index) })
+  return clusterWideOutcome('run-all', { errand: beginCommandRollout(plan, command, index) })
 }
 
 function beginUpgrade(
@@ -269,11 +279,11 @@ function beginUpgrade(
   { before: kubernetesVersionBefore }: CommandChange,
   command: Extract<Command, { verb: 'upgrade' }>,
 ): CommandOutcome {
-  const error = upgradeError(plan, command)
+  const error = osUpgradeError(plan, command)
   const hint = isSettingsRunning(plan) ? blockingHint(plan, 'settings') : 'see `muster rollout status`'
   if (error !== null) return refusal(error, hint, isOsUnderWay(plan) || isSettingsRunning(plan))
 
-  return clusterWideOutcome('upgrade-begun', { os: beginOs(plan, command, kubernetesVersionBefore) })
+  return clusterWideOutcome('upgrade-begun', { os: beginOsRollout(plan, command, kubernetesVersionBefore) })
 }
 
 function restoreBackup(
@@ -281,11 +291,11 @@ function restoreBackup(
   id: NodeId,
   command: Extract<Command, { verb: 'restore' }>,
 ): CommandOutcome {
-  if (!isReplaceable(plan)) return lockHeldRefusal(plan)
-  const error = backupError(plan, id)
+  if (!isLockFreeForRestore(plan)) return lockHeldRefusal(plan)
+  const error = backupRestoreError(plan, id)
   if (error !== null) return refusal(error.message, error.hint)
 
-  const changes = beginFromBackup(plan, id, command)
+  const changes = beginBackupRestore(plan, id, command)
   if (
     command.manifests !== undefined &&
     !kubernetesSettingsSchema.nullable().safeParse(changes.settings.k3s).success
@@ -346,7 +356,7 @@ function approveNode(
 const notAdmitted = (plan: Plan, signedRecord: SignedRecord, error: string): CommandRefusal =>
   refusal(
     `${signedRecord.record.claim.name} cannot be admitted: ${error}`,
-    isTooOld(plan, signedRecord)
+    isTooOldForLevel(plan, signedRecord)
       ? 'update muster on that machine first'
       : 'if the machine was in the cluster before, run `muster reset` on the machine so that it joins as a new node',
   )
@@ -385,7 +395,7 @@ function revokeNode(
   if (departed === null) return TOO_MANY_REVOKED
 
   const settings = { ...plan.settings, admission: 'approve' as const }
-  const lockRelease = isCounted(plan, id) ? {} : withoutGuardedCommand(plan, id)
+  const lockRelease = countsTowardsQuorum(plan, id) ? {} : withoutGuardedCommand(plan, id)
   return { changes: { ...lockRelease, ...removal, ...departed, settings }, node: id, name: 'revoked' }
 }
 
@@ -393,7 +403,7 @@ function revokeNode(
 function revokedRemoval(plan: Plan, id: NodeId): Partial<Pick<Plan, 'acts' | 'act'>> | CommandRefusal {
   const { act: lock } = plan
   if (lock?.kind === 'remove' && lock.node === id) return { act: { ...lock, why: 'revoked' } }
-  return isCounted(plan, id) ? serverRemoval(plan, id, 'revoked', null) : {}
+  return countsTowardsQuorum(plan, id) ? serverRemoval(plan, id, 'revoked', null) : {}
 }
 
 const hasValidSignature = (crypto: Crypto, plan: Plan, record: SignedRecord): boolean =>
@@ -482,7 +492,7 @@ function promoteAgent(plan: Plan, sealed: SealedSecret): CommandOutcome {
     return refusal('the bucket or the webhook changed during the promotion', 'repeat the command', true)
   }
 
-  const changes = promote(plan, sealed)
+  const changes = promoteToServer(plan, sealed)
   return changes === null ? notPromoted(plan, sealed.node) : { changes, node: sealed.node, name: 'promoted' }
 }
 
@@ -514,16 +524,16 @@ function breakLock(plan: Plan, lockId: number): CommandOutcome {
     )
   }
 
-  const aborted = lock.kind === 'join' ? abortedWith(plan, lock.node) : datastore.aborted
+  const aborted = lock.kind === 'join' ? withAbortedJoin(plan, lock.node) : datastore.aborted
   // `muster lock break` cancels a running restore from backup, except with k0s, where the restore is retried. The
   // exception matches older muster releases, because servers of all releases must compute the same plan.
-  const keepsRestore = plan.settings.distribution === 'k0s' && backupToTake(plan) !== null
-  const shouldTryNextSource = lock.kind === 'reset' && snapshotToTake(plan) === null && !keepsRestore
+  const keepsRestore = plan.settings.distribution === 'k0s' && backupToRestore(plan) !== null
+  const shouldTryNextSource = lock.kind === 'reset' && snapshotBeingRestored(plan) === null && !keepsRestore
   const remains = shouldTryNextSource ? withoutFirstSource(datastore.remains) : datastore.remains
   const baseDatastore = keepsRestore ? datastore : withoutBackup(datastore)
 
   // Do not reword this reason: it is part of the signed plan, which every release must compute identically.
-  const haltedRollout = haltedWithoutLock(plan, `a person ended the act of ${nameOf(plan, lock.node)}`)
+  const haltedRollout = haltRolloutOfBrokenLock(plan, `a person ended the act of ${nameOf(plan, lock.node)}`)
   const settings = keepsRestore ? plan.settings : settingsAfterCancelledRestore(plan)
   const changes = { ...haltedRollout, settings, act: null, datastore: { ...baseDatastore, aborted, remains } }
   return { changes, node: lock.node, name: 'act-broken' }
@@ -546,7 +556,7 @@ function changeSettings(
 ): CommandOutcome {
   const command =
     levelOf(plan) > FIRST_LEVEL
-      ? { ...providedCommand, settings: fromOldChange(providedCommand.settings) }
+      ? { ...providedCommand, settings: fromOldSettingsChange(providedCommand.settings) }
       : providedCommand
   return manifestsAtOnce ? configureAtOnce(plan, command, request.index) : configure(plan, command)
 }
@@ -573,10 +583,11 @@ function configure(plan: Plan, command: ConfigCommand): CommandOutcome {
     )
   }
 
-  const requestedSettings = changedSettings(plan.settings, settingsChange)
+  const requestedSettings = applySettingsChange(plan.settings, settingsChange)
   // Keep the current etcd heartbeat interval, which settings from an operator do not include.
   const settings =
-    settingsWithHeartbeat(plan, requestedSettings, heartbeatIn(settingsOf(plan))) ?? requestedSettings
+    settingsWithHeartbeat(plan, requestedSettings, effectiveHeartbeatInterval(settingsOf(plan))) ??
+    requestedSettings
 
   if ((settings.k3s !== null) !== isKubernetes(settings.distribution)) {
     return refusal(
@@ -585,7 +596,7 @@ function configure(plan: Plan, command: ConfigCommand): CommandOutcome {
     )
   }
 
-  if (writtenKeys(settings).length > AUTHORIZED_KEYS_MAX) {
+  if (formatAuthorizedKeys(settings).length > AUTHORIZED_KEYS_MAX) {
     return refusal(
       `a cluster can have at most ${AUTHORIZED_KEYS_MAX} operator and read-only keys in total`,
       'remove an existing key first',
@@ -626,7 +637,7 @@ function beginSettingsRollout(
   acceptDowntime: boolean,
 ): Partial<Plan> | CommandRefusal {
   const current = plan.settings.k3s
-  if (k3s === null || current === null || sameKubernetes(k3s, current)) return {}
+  if (k3s === null || current === null || sameKubernetesSettings(k3s, current)) return {}
 
   const change = { settings: k3s, acceptDowntime }
   const command = blockingCommand(plan)
@@ -645,7 +656,7 @@ function beginSettingsRollout(
 
   const laggingError = laggingAgentsError(plan, k3s.version)
   if (laggingError !== null) return refusal(laggingError.message, laggingError.hint)
-  return changeKubernetes(plan, change) ?? {}
+  return beginKubernetesChange(plan, change) ?? {}
 }
 
 const commandRolloutRefusal = (plan: Plan, { words: args }: CommandRollout): CommandRefusal =>
@@ -699,7 +710,7 @@ function rotateSecrets(
     return refusal(tooFewServersError, 'accept the downtime with --accept-downtime, or add servers first')
   }
 
-  return clusterWideOutcome('rotated', { ...secrets, ...rotateK3s(plan, acceptDowntime) })
+  return clusterWideOutcome('rotated', { ...secrets, ...beginTokenRotation(plan, acceptDowntime) })
 }
 
 const ROLLOUT_HISTORY_NAMES = {

@@ -7,12 +7,12 @@ import { assertNever, type NodeId } from '../../base/ids.ts'
 import { withoutBackup } from '../backup.ts'
 import type { Decline, LockOutcome } from '../change-schema.ts'
 import { isOsUnderWay } from '../os.ts'
-import { ABORTED_JOINS_MAX, isServer, type NextPlan, type Plan } from '../plan.ts'
-import { snapshotToTake } from '../rollback-restore.ts'
-import { movedBy, withSnapshot } from './settings-rollout.ts'
+import { ABORTED_JOINS_MAX, isServer, type NextPlanBuilder, type Plan } from '../plan.ts'
+import { snapshotBeingRestored } from '../rollback-restore.ts'
+import { withNodeUpdated, withSnapshotTaken } from './settings-rollout.ts'
 
 /** Assigns a server to initialise the datastore. It may replace an earlier server that never finished. */
-export function initialise(plan: Plan, node: NodeId, buildNextPlan: NextPlan): Plan | null {
+export function beginDatastoreInit(plan: Plan, node: NodeId, buildNextPlan: NextPlanBuilder): Plan | null {
   if (plan.datastore.clusterId !== null || plan.datastore.remains !== null || !isServer(plan, node)) {
     return null
   }
@@ -27,7 +27,7 @@ export function initialise(plan: Plan, node: NodeId, buildNextPlan: NextPlan): P
  * Assigns a server to rebuild the datastore from its own data. `epoch` gives each attempt a new number (rule 4 of
  * docs/protocol.md).
  */
-export function rebuild(plan: Plan, node: NodeId, buildNextPlan: NextPlan): Plan | null {
+export function beginDatastoreRebuild(plan: Plan, node: NodeId, buildNextPlan: NextPlanBuilder): Plan | null {
   const { datastore } = plan
   if (plan.act !== null || datastore.remains?.nodes[0] !== node || !isServer(plan, node)) return null
 
@@ -43,7 +43,7 @@ export function rebuild(plan: Plan, node: NodeId, buildNextPlan: NextPlan): Plan
  * Starts restoring the datastore snapshot from before an OS rollout. The other servers keep their data, in case the
  * snapshot is unusable.
  */
-export function restore(plan: Plan, node: NodeId, buildNextPlan: NextPlan): Plan | null {
+export function beginSnapshotRestore(plan: Plan, node: NodeId, buildNextPlan: NextPlanBuilder): Plan | null {
   const { datastore, os } = plan
   if (os?.state !== 'running' || os.restore === null || os.restore.isBegun || os.restore.node !== node) {
     return null
@@ -74,9 +74,9 @@ export function restore(plan: Plan, node: NodeId, buildNextPlan: NextPlan): Plan
 }
 
 /** Cancels the restore of an etcd snapshot. etcd is then rebuilt from another server's current data. */
-export function abandonSnapshot(plan: Plan): Pick<Plan, 'act' | 'datastore'> | null {
+export function cancelSnapshotRestore(plan: Plan): Pick<Plan, 'act' | 'datastore'> | null {
   const { datastore, act: lock, os } = plan
-  if (snapshotToTake(plan) === null || os === null || datastore.remains === null) return null
+  if (snapshotBeingRestored(plan) === null || os === null || datastore.remains === null) return null
 
   const { remains } = datastore
   const otherServers = remains.nodes.filter((id) => id !== os.restore?.node && isServer(plan, id))
@@ -87,7 +87,7 @@ export function abandonSnapshot(plan: Plan): Pick<Plan, 'act' | 'datastore'> | n
   }
 }
 
-export function join(plan: Plan, node: NodeId, buildNextPlan: NextPlan): Plan | null {
+export function beginDatastoreJoin(plan: Plan, node: NodeId, buildNextPlan: NextPlanBuilder): Plan | null {
   const { datastore } = plan
   if (datastore.clusterId === null || plan.act !== null || !isServer(plan, node)) return null
   if (datastore.members.includes(node)) return null
@@ -96,9 +96,13 @@ export function join(plan: Plan, node: NodeId, buildNextPlan: NextPlan): Plan | 
   return buildNextPlan({ acts: lockId, act: { kind: 'join', node, attempt: lockId } }, node)
 }
 
-export function endLock(plan: Plan, outcome: LockOutcome, buildNextPlan: NextPlan): Plan | null {
+export function completeDatastoreOperation(
+  plan: Plan,
+  outcome: LockOutcome,
+  buildNextPlan: NextPlanBuilder,
+): Plan | null {
   const { datastore } = plan
-  const rollout = movedBy(plan.rollout, outcome.node)
+  const rollout = withNodeUpdated(plan.rollout, outcome.node)
 
   switch (outcome.act) {
     case 'initialise': {
@@ -124,14 +128,14 @@ export function endLock(plan: Plan, outcome: LockOutcome, buildNextPlan: NextPla
       return buildNextPlan({ act: null, rollout, datastore: newDatastore }, outcome.node, 'joined')
     }
     case 'upgrade':
-      return buildNextPlan({ act: null, rollout: withSnapshot(rollout) }, outcome.node, 'upgraded')
+      return buildNextPlan({ act: null, rollout: withSnapshotTaken(rollout) }, outcome.node, 'upgraded')
     default:
       return assertNever(outcome.act)
   }
 }
 
 /** Releases the lock or rollout step of a machine that postponed its update. The machine is retried later. */
-export function declineLock(plan: Plan, decline: Decline, buildNextPlan: NextPlan): Plan | null {
+export function declineLock(plan: Plan, decline: Decline, buildNextPlan: NextPlanBuilder): Plan | null {
   const { node, attempt: lockId } = decline
   if (plan.act?.attempt === lockId) return buildNextPlan({ act: null }, node)
 
@@ -139,11 +143,16 @@ export function declineLock(plan: Plan, decline: Decline, buildNextPlan: NextPla
   return buildNextPlan({ os: plan.os === null ? null : { ...plan.os, under: remainingSteps } }, node)
 }
 
-export const abortedWith = ({ datastore }: Plan, node: NodeId): NodeId[] =>
+export const withAbortedJoin = ({ datastore }: Plan, node: NodeId): NodeId[] =>
   [...datastore.aborted.filter((id) => id !== node), node].slice(-ABORTED_JOINS_MAX)
 
-export function abortJoin(plan: Plan, node: NodeId, lockId: number, buildNextPlan: NextPlan): Plan | null {
+export function abortJoin(
+  plan: Plan,
+  node: NodeId,
+  lockId: number,
+  buildNextPlan: NextPlanBuilder,
+): Plan | null {
   const { act: lock, datastore } = plan
   if (lock === null || lock.kind !== 'join' || lock.node !== node || lock.attempt !== lockId) return null
-  return buildNextPlan({ act: null, datastore: { ...datastore, aborted: abortedWith(plan, node) } }, node)
+  return buildNextPlan({ act: null, datastore: { ...datastore, aborted: withAbortedJoin(plan, node) } }, node)
 }

@@ -1,12 +1,12 @@
 /** Records that a rollout waits only for unreachable agents (rule 32 of docs/protocol.md). */
 import { type DeferrableKind, isDeferred, onlyAgentsLeft } from '../deferral.ts'
-import type { NextPlan, Plan } from '../plan.ts'
+import type { NextPlanBuilder, Plan } from '../plan.ts'
 
 export function deferRollout(
   plan: Plan,
   kind: DeferrableKind,
   number: number,
-  buildNextPlan: NextPlan,
+  buildNextPlan: NextPlanBuilder,
 ): Plan | null {
   const { rollout, errand: commandRollout } = plan
   const [agent] = onlyAgentsLeft(plan, kind)

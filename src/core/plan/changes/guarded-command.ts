@@ -6,7 +6,7 @@
 import type { NodeId } from '../../base/ids.ts'
 import type { Explanation } from '../../base/problem.ts'
 import { isOsUnderWay, osBreakText } from '../os.ts'
-import { isServer, memberOf, type NextPlan, nameOf, type Plan } from '../plan.ts'
+import { isServer, memberOf, type NextPlanBuilder, nameOf, type Plan } from '../plan.ts'
 import { tooFewServers } from '../quorum.ts'
 import { settingsUnderWay } from '../revisions.ts'
 import { lockLabel } from '../vocabulary.ts'
@@ -16,7 +16,7 @@ export interface GuardedCommandError extends Explanation {
   readonly later: boolean
 }
 
-export const waitError = (message: string): GuardedCommandError => ({
+export const temporaryCommandError = (message: string): GuardedCommandError => ({
   message,
   hint: 'wait, then try again; `muster run` retries automatically',
   later: true,
@@ -60,7 +60,7 @@ export function guardedCommandError(
     )
   }
   if (lock !== null) {
-    return waitError(
+    return temporaryCommandError(
       `${nameOf(plan, lock.node)} holds the disruption lock: act ${lock.attempt} (${lockLabel(lock.kind)})`,
     )
   }
@@ -68,7 +68,7 @@ export function guardedCommandError(
   // Wait for the datastore to avoid a deadlock. The command keeps the disruption lock until its node is healthy, which
   // needs a datastore, and creating the datastore needs the same lock.
   if (plan.settings.distribution !== 'none' && plan.datastore.clusterId === null) {
-    return waitError('there is no datastore yet')
+    return temporaryCommandError('there is no datastore yet')
   }
 
   const nodesInRolloutStep = [
@@ -76,7 +76,7 @@ export function guardedCommandError(
     ...(settingsUnderWay(plan)?.under ?? []),
   ]
   if (nodesInRolloutStep.length > 0) {
-    const error = waitError(
+    const error = temporaryCommandError(
       `a rollout is changing ${nodesInRolloutStep.map((id) => nameOf(plan, id)).join(', ')}`,
     )
     const hint = `wait until that rollout step ends; if it is stuck, run ${osBreakText(plan)}`
@@ -89,9 +89,9 @@ export function guardedCommandError(
  * Refuses to give the disruption lock to the leader, which must transfer leadership first so that another server can
  * monitor the reboot. A single-server cluster is exempt.
  */
-export const leaderError = (plan: Plan, node: NodeId, leader: NodeId): GuardedCommandError | null =>
+export const leaderLockError = (plan: Plan, node: NodeId, leader: NodeId): GuardedCommandError | null =>
   node === leader && plan.voters.length > 1
-    ? waitError(`${nameOf(plan, node)} is the leader, and must transfer leadership first`)
+    ? temporaryCommandError(`${nameOf(plan, node)} is the leader, and must transfer leadership first`)
     : null
 
 /** Grants the disruption lock, which the node holds from before its command starts until it is healthy again. */
@@ -111,11 +111,11 @@ export const withoutGuardedCommand = ({ act: lock }: Plan, node: NodeId): Partia
 export const isRebootRecorded = ({ history }: Plan, node: NodeId, sinceIndex: number): boolean =>
   history.some((entry) => entry.cause === 'unguarded' && entry.node === node && entry.index > sinceIndex)
 
-export function noteUnguarded(
+export function recordUnguardedReboot(
   plan: Plan,
   node: NodeId,
   sinceIndex: number,
-  buildNextPlan: NextPlan,
+  buildNextPlan: NextPlanBuilder,
 ): Plan | null {
   return isServer(plan, node) && !isRebootRecorded(plan, node, sinceIndex) ? buildNextPlan({}, node) : null
 }

@@ -1,11 +1,11 @@
 /** Raises the plan's format level (base/levels.ts). The level is never lowered. */
 
-import { has, levelNeeded, levelOf, MAX_FORMAT_LEVEL } from '../../base/levels.ts'
+import { levelOf, MAX_FORMAT_LEVEL, requiredFormatLevel, supportsField } from '../../base/levels.ts'
 import { labelsInHistory } from '../../old-formats/key-labels.ts'
 import { fromOldPlan } from '../../old-formats/plan.ts'
 import type { PlanChange } from '../change-schema.ts'
 import { labelsOfKeys } from '../key-labels.ts'
-import { isOsUnderWay, osBreakText, osLeft } from '../os.ts'
+import { isOsUnderWay, osBreakText, osRolloutRemainingNodes } from '../os.ts'
 import type { Plan } from '../plan.ts'
 import { type CommandRefusal, refusal } from './refusal.ts'
 
@@ -29,7 +29,7 @@ export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
       true,
     )
   }
-  if (os?.isBack === true && os.state !== 'aborted' && osLeft(plan, os).length > 0) {
+  if (os?.isBack === true && os.state !== 'aborted' && osRolloutRemainingNodes(plan, os).length > 0) {
     return refusal(
       'cannot raise the format level: machines are rolling back to their previous image, which may have an older muster version',
       'let the rollback finish, or end it with `muster rollout abort --os`',
@@ -37,7 +37,7 @@ export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
   }
 
   const raisedPlan = { ...fromOldPlan(plan), level, raisedFrom: levelOf(plan) }
-  return has(raisedPlan, 'plan.labels') && !has(plan, 'plan.labels')
+  return supportsField(raisedPlan, 'plan.labels') && !supportsField(plan, 'plan.labels')
     ? withLabelsOfHistory(raisedPlan)
     : raisedPlan
 }
@@ -57,7 +57,7 @@ export function beginAtLevel(
   { level, settings }: Extract<PlanChange['what'], { kind: 'level' }>,
 ): Plan | null {
   const isSupportedLevel =
-    level > levelOf(plan) && level <= MAX_FORMAT_LEVEL && levelNeeded('settings', settings) <= level
+    level > levelOf(plan) && level <= MAX_FORMAT_LEVEL && requiredFormatLevel('settings', settings) <= level
   if (!isSupportedLevel || plan.level !== undefined || plan.commands.length > 0) return null
 
   const convertedPlan = fromOldPlan(plan)

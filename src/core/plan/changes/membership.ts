@@ -16,12 +16,12 @@ import {
   isObsoleteRevocation,
   isServer,
   memberOf,
-  type NextPlan,
+  type NextPlanBuilder,
   nameOf,
   type Plan,
   type RemoveLock,
 } from '../plan.ts'
-import { rolloutOf, storeRollout, withoutNode } from '../rollout.ts'
+import { rolloutOf, rolloutsWithoutNode, storeRollout } from '../rollout.ts'
 import type { ServerSecrets } from '../sealed-settings.ts'
 import { resumedIfComplete } from './rollout.ts'
 import { hasCurrentCopies } from './sealed-settings.ts'
@@ -30,7 +30,7 @@ import { hasCurrentCopies } from './sealed-settings.ts'
 export const SERVERS_MAX = 7
 
 /** Makes an agent a server. The server joins the datastore later, under a separate disruption lock. */
-export function promote(plan: Plan, sealed: ServerSecrets): Partial<Plan> | null {
+export function promoteToServer(plan: Plan, sealed: ServerSecrets): Partial<Plan> | null {
   const member = memberOf(plan, sealed.node)
   if (plan.act !== null || member?.role !== 'agent' || plan.voters.length >= SERVERS_MAX) return null
 
@@ -45,13 +45,17 @@ export function promote(plan: Plan, sealed: ServerSecrets): Partial<Plan> | null
 }
 
 /** Promotes an agent automatically, if the agent is eligible to become a server. */
-export function promoteSpare(plan: Plan, sealed: ServerSecrets, buildNextPlan: NextPlan): Plan | null {
+export function promoteAutomatically(
+  plan: Plan,
+  sealed: ServerSecrets,
+  buildNextPlan: NextPlanBuilder,
+): Plan | null {
   const mayServe = plan.settings.promote === 'any' || memberOf(plan, sealed.node)?.mayServe === true
-  const changes = mayServe && hasCurrentCopies(plan, sealed) ? promote(plan, sealed) : null
+  const changes = mayServe && hasCurrentCopies(plan, sealed) ? promoteToServer(plan, sealed) : null
   return changes === null ? null : buildNextPlan(changes, sealed.node)
 }
 
-export const isCounted = (plan: Plan, id: NodeId): boolean =>
+export const countsTowardsQuorum = (plan: Plan, id: NodeId): boolean =>
   plan.voters.includes(id) || plan.datastore.members.includes(id)
 
 export function beginRemoval(
@@ -62,7 +66,7 @@ export function beginRemoval(
   resetId?: string,
 ): Pick<Plan, 'acts' | 'act'> | null {
   const isLastVoter = plan.voters.every((id) => id === node)
-  if (plan.act !== null || isLastVoter || !isCounted(plan, node)) return null
+  if (plan.act !== null || isLastVoter || !countsTowardsQuorum(plan, node)) return null
 
   const lockId = plan.acts + 1
   return {
@@ -82,7 +86,7 @@ export function removeServer(
   plan: Plan,
   node: NodeId,
   reason: 'dead' | 'revoked',
-  buildNextPlan: NextPlan,
+  buildNextPlan: NextPlanBuilder,
 ): Plan | null {
   const isRevoked = departedOf(plan, node)?.why === 'revoked'
   if ((reason === 'revoked') !== isRevoked) return null
@@ -104,7 +108,7 @@ export function leaveDatastore(
   plan: Plan,
   node: NodeId,
   lockId: number,
-  buildNextPlan: NextPlan,
+  buildNextPlan: NextPlanBuilder,
 ): Plan | null {
   const { act: lock, acts: latestLockId, datastore } = plan
   const wasJustCancelled = lock === null && latestLockId === lockId && isServer(plan, node)
@@ -116,7 +120,12 @@ export function leaveDatastore(
   return buildNextPlan({ datastore: { ...datastore, ...changes } }, node)
 }
 
-export function endRemoval(plan: Plan, node: NodeId, lockId: number, buildNextPlan: NextPlan): Plan | null {
+export function endRemoval(
+  plan: Plan,
+  node: NodeId,
+  lockId: number,
+  buildNextPlan: NextPlanBuilder,
+): Plan | null {
   const lock = findRemovalLock(plan, node, lockId)
   const voters = plan.voters.filter((id) => id !== node)
   if (lock === null || voters.length === 0 || plan.datastore.members.includes(node)) return null
@@ -125,7 +134,7 @@ export function endRemoval(plan: Plan, node: NodeId, lockId: number, buildNextPl
   const changes = { act: null, voters }
   const secrets = plan.secrets.filter((secret) => secret.node !== node)
   if (member === undefined) {
-    return buildNextPlan({ ...changes, secrets, rollout: withoutNode(plan, node).rollout }, node)
+    return buildNextPlan({ ...changes, secrets, rollout: rolloutsWithoutNode(plan, node).rollout }, node)
   }
 
   if (lock.why === 'demoted') {
@@ -138,7 +147,12 @@ export function endRemoval(plan: Plan, node: NodeId, lockId: number, buildNextPl
 }
 
 /** Cancels a server's removal. If the datastore has already dropped the server, the server joins again. */
-export function keepServer(plan: Plan, node: NodeId, lockId: number, buildNextPlan: NextPlan): Plan | null {
+export function cancelServerRemoval(
+  plan: Plan,
+  node: NodeId,
+  lockId: number,
+  buildNextPlan: NextPlanBuilder,
+): Plan | null {
   const lock = findRemovalLock(plan, node, lockId)
   return lock === null || lock.why === 'revoked' ? null : buildNextPlan({ act: null }, node)
 }
@@ -173,7 +187,7 @@ export function removeMember(
   if (dropped === undefined) return null
 
   const members = plan.members.filter((member) => member.id !== id)
-  const rollouts = withoutNode(plan, id)
+  const rollouts = rolloutsWithoutNode(plan, id)
   const planAfterRemoval = { ...plan, members, os: withoutSnapshotServer(rollouts.os, { id, name }) }
   const imageRollout = rolloutOf(planAfterRemoval, 'image')
   return {
@@ -236,12 +250,13 @@ export function pendingName(plan: Plan, id: NodeId): string | null {
   return predecessor?.name ?? null
 }
 
-export function rename(plan: Plan, node: NodeId, buildNextPlan: NextPlan): Plan | null {
+export function takeOverName(plan: Plan, node: NodeId, buildNextPlan: NextPlanBuilder): Plan | null {
   const member = memberOf(plan, node)
   const predecessor =
     plan.departed.findLast(({ successor }) => successor === node) ??
     plan.departed.findLast((departure) => member !== undefined && collidedWithNameOf(member, departure))
-  if (member?.role !== 'agent' || predecessor === undefined || isCounted(plan, predecessor.id)) return null
+  if (member?.role !== 'agent' || predecessor === undefined || countsTowardsQuorum(plan, predecessor.id))
+    return null
   if (plan.members.some(({ name }) => name === predecessor.name)) return null
 
   const departed = plan.departed.map((departure) =>

@@ -11,30 +11,30 @@ import {
   type OsRelease,
   type OsRollout,
   osBreakText,
-  osLeft,
+  osRolloutRemainingNodes,
   osRolloutSteps,
   type RebootResult,
   type RolloutPolicy,
 } from '../os.ts'
-import { isServer, memberOf, type NextPlan, nameOf, type Plan } from '../plan.ts'
+import { isServer, memberOf, type NextPlanBuilder, nameOf, type Plan } from '../plan.ts'
 import { tooFewServers } from '../quorum.ts'
-import { restoreError } from '../rollback-restore.ts'
+import { snapshotRestoreError } from '../rollback-restore.ts'
 import { rolloutOf, storeRollout } from '../rollout.ts'
-import { completed, failedAt } from './rollout.ts'
+import { withStepCompleted, withStepFailed } from './rollout.ts'
 
 export interface ImageUpgrade {
   readonly target: OsRelease
   readonly policy: RolloutPolicy
 }
 
-export function upgradeError(plan: Plan, { target, policy }: ImageUpgrade): string | null {
+export function osUpgradeError(plan: Plan, { target, policy }: ImageUpgrade): string | null {
   const upgradingNames = osRolloutSteps(plan).map(({ node }) => nameOf(plan, node))
   if (upgradingNames.length > 0) {
     return `${upgradingNames.join(', ')} ${upgradingNames.length === 1 ? 'is' : 'are'} changing to another image: wait until that is done, or end it with ${osBreakText(plan)}`
   }
   if (isSettingsRunning(plan)) return 'a rollout of Kubernetes settings is under way'
 
-  const error = restoreError(plan) ?? downtimeError(plan, policy)
+  const error = snapshotRestoreError(plan) ?? downtimeError(plan, policy)
   if (error !== null) return error
   if (policy.snapshot && !supportsSnapshots(plan)) {
     return 'muster cannot take a snapshot of this cluster’s datastore: leave out --snapshot'
@@ -55,7 +55,7 @@ export function downtimeError(
     : `${tooFewServersError}: accept the downtime with --accept-downtime, or add servers first`
 }
 
-export function beginOs(
+export function beginOsRollout(
   plan: Plan,
   { target, policy }: ImageUpgrade,
   kubernetesVersionBefore: string | null,
@@ -100,7 +100,7 @@ export function beginOsRollback(plan: Plan, withDatastore: boolean): OsRollout |
   const { target, before: kubernetesVersionBefore, snapshot, restore } = os
   const policy = { ...os.policy, canary: 0, snapshot: false }
   const rollback = {
-    ...beginOs(plan, { target, policy }, kubernetesVersionBefore),
+    ...beginOsRollout(plan, { target, policy }, kubernetesVersionBefore),
     isBack: true,
     before: kubernetesVersionBefore,
     snapshot,
@@ -124,10 +124,15 @@ export function beginOsRollback(plan: Plan, withDatastore: boolean): OsRollout |
   return { ...rollback, restore: { name: snapshot.name, node: snapshot.node, isBegun: false } }
 }
 
-export function rebootServer(plan: Plan, node: NodeId, leader: NodeId, buildNextPlan: NextPlan): Plan | null {
+export function rebootServer(
+  plan: Plan,
+  node: NodeId,
+  leader: NodeId,
+  buildNextPlan: NextPlanBuilder,
+): Plan | null {
   const { os } = plan
   if (os?.state !== 'running' || plan.act !== null || isSettingsRunning(plan)) return null
-  if (!isServer(plan, node) || !osLeft(plan, os).includes(node)) return null
+  if (!isServer(plan, node) || !osRolloutRemainingNodes(plan, os).includes(node)) return null
 
   // The leader may not reboot itself. It must first transfer leadership, unless it is the only server.
   if (node === leader && plan.voters.length > 1) return null
@@ -138,10 +143,10 @@ export function rebootServer(plan: Plan, node: NodeId, leader: NodeId, buildNext
   return buildNextPlan({ acts: lockId, act: { kind: 'reboot', node, attempt: lockId } }, node)
 }
 
-export function rebootAgent(plan: Plan, node: NodeId, buildNextPlan: NextPlan): Plan | null {
+export function rebootAgent(plan: Plan, node: NodeId, buildNextPlan: NextPlanBuilder): Plan | null {
   const { os } = plan
   if (os?.state !== 'running' || isSettingsRunning(plan)) return null
-  if (isServer(plan, node) || !osLeft(plan, os).includes(node)) return null
+  if (isServer(plan, node) || !osRolloutRemainingNodes(plan, os).includes(node)) return null
   if (os.under.some((rolloutStep) => rolloutStep.node === node)) return null
 
   const maxConcurrent = os.isCanaryPassed ? os.policy.maxUnavailable : 1
@@ -151,15 +156,20 @@ export function rebootAgent(plan: Plan, node: NodeId, buildNextPlan: NextPlan): 
   return buildNextPlan({ acts: stepId, os: { ...os, under: [...os.under, { node, attempt: stepId }] } }, node)
 }
 
-export function movedImage(plan: Plan, node: NodeId, number: number, buildNextPlan: NextPlan): Plan | null {
+export function completeImageStep(
+  plan: Plan,
+  node: NodeId,
+  number: number,
+  buildNextPlan: NextPlanBuilder,
+): Plan | null {
   const rollout = rolloutOf(plan, 'image')
   if (rollout?.number !== number || memberOf(plan, node) === undefined || rollout.completed.includes(node)) {
     return null
   }
-  return buildNextPlan(storeRollout(plan, completed(plan, rollout, node)), node)
+  return buildNextPlan(storeRollout(plan, withStepCompleted(plan, rollout, node)), node)
 }
 
-export function endReboot(plan: Plan, result: RebootResult, buildNextPlan: NextPlan): Plan | null {
+export function endReboot(plan: Plan, result: RebootResult, buildNextPlan: NextPlanBuilder): Plan | null {
   const { node, fault: error } = result
   const planWithSnapshot = withOsSnapshot(plan, node)
   const rollout = rolloutOf(planWithSnapshot, 'image')
@@ -167,12 +177,15 @@ export function endReboot(plan: Plan, result: RebootResult, buildNextPlan: NextP
 
   return error === null
     ? buildNextPlan(
-        { act: null, ...storeRollout(planWithSnapshot, completed(planWithSnapshot, rollout, node)) },
+        { act: null, ...storeRollout(planWithSnapshot, withStepCompleted(planWithSnapshot, rollout, node)) },
         node,
         'rebooted',
       )
     : buildNextPlan(
-        { act: null, ...storeRollout(planWithSnapshot, failedAt(planWithSnapshot, rollout, result, error)) },
+        {
+          act: null,
+          ...storeRollout(planWithSnapshot, withStepFailed(planWithSnapshot, rollout, result, error)),
+        },
         node,
         'fell-back',
       )
@@ -185,11 +198,11 @@ function withOsSnapshot(plan: Plan, node: NodeId): Plan {
   return { ...plan, os: { ...plan.os, snapshot: { ...snapshot, node } } }
 }
 
-export function failedAgent(
+export function failAgentImageStep(
   plan: Plan,
   rolloutStep: { readonly node: NodeId; readonly attempt: number },
   reason: string,
-  buildNextPlan: NextPlan,
+  buildNextPlan: NextPlanBuilder,
 ): Plan | null {
   const rollout = rolloutOf(plan, 'image')
   const isCurrentStep = rollout?.under.some(
@@ -197,5 +210,8 @@ export function failedAgent(
   )
   if (rollout === null || isCurrentStep !== true) return null
 
-  return buildNextPlan(storeRollout(plan, failedAt(plan, rollout, rolloutStep, reason)), rolloutStep.node)
+  return buildNextPlan(
+    storeRollout(plan, withStepFailed(plan, rollout, rolloutStep, reason)),
+    rolloutStep.node,
+  )
 }

@@ -4,24 +4,24 @@
  */
 
 import { assertNever } from '../../base/ids.ts'
-import { has } from '../../base/levels.ts'
+import { supportsField } from '../../base/levels.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Command } from '../commands.ts'
 import { DEFERRABLE_KINDS, isDeferred, onlyAgentsLeft } from '../deferral.ts'
 import type { RolloutPolicy } from '../os.ts'
 import type { Plan } from '../plan.ts'
-import { settingsWayOut } from '../revisions.ts'
-import { restoreError, snapshotToTake } from '../rollback-restore.ts'
+import { settingsRolloutExitHint } from '../revisions.ts'
+import { snapshotBeingRestored, snapshotRestoreError } from '../rollback-restore.ts'
 import { type Rollout, type RolloutKind, rolloutOf, storeRollout } from '../rollout.ts'
-import { abandonSnapshot } from './datastore.ts'
-import { beginOsRollback, downtimeError, upgradeError } from './os.ts'
+import { cancelSnapshotRestore } from './datastore.ts'
+import { beginOsRollback, downtimeError, osUpgradeError } from './os.ts'
 import { type CommandRefusal, refusal } from './refusal.ts'
-import { paused, resumed } from './rollout.ts'
+import { pausedRollout, resumedRollout } from './rollout.ts'
 
 type RolloutControl = Omit<Extract<Command, { verb: 'rollout' }>, 'verb'>
-export type SteeringCommand = RolloutControl['to']
+export type RolloutControlCommand = RolloutControl['to']
 
-export function steer(
+export function controlRollout(
   plan: Plan,
   { kind: requestedKind, to: command, limits, restoreSnapshot }: RolloutControl,
   displayedKind?: RolloutKind,
@@ -45,7 +45,7 @@ export function steer(
   switch (command) {
     case 'pause':
     case 'resume': {
-      const updatedRollout = command === 'pause' ? paused(rollout) : resumed(rollout)
+      const updatedRollout = command === 'pause' ? pausedRollout(rollout) : resumedRollout(rollout)
       return updatedRollout === null
         ? refuse(`the rollout is already ${rollout.state}`)
         : storeRollout(limitedPlan, updatedRollout)
@@ -60,7 +60,7 @@ export function steer(
     case 'rollback': {
       const rollback = beginOsRollback(limitedPlan, restoreSnapshot === true)
       if (typeof rollback === 'string') return refuse(rollback)
-      const error = upgradeError(limitedPlan, rollback)
+      const error = osUpgradeError(limitedPlan, rollback)
       return error === null ? { os: rollback } : refuse(error)
     }
     default:
@@ -74,13 +74,14 @@ const refuse = (error: string): CommandRefusal => refusal(error, 'see `muster ro
 function targetKind(
   plan: Plan,
   requestedKind: RolloutControl['kind'],
-  command: SteeringCommand,
+  command: RolloutControlCommand,
 ): RolloutKind {
   if (requestedKind === 'os') return 'image'
 
   const unfinished = DEFERRABLE_KINDS.filter((kind) => rolloutOf(plan, kind) !== null)
   const [firstKind = plan.os === null ? 'settings' : 'image'] = unfinished
-  if (!has(plan, 'cause.defer') || (command === 'abort' && firstKind === 'command')) return firstKind
+  if (!supportsField(plan, 'cause.defer') || (command === 'abort' && firstKind === 'command'))
+    return firstKind
 
   // Several rollouts can be unfinished. Prefer one that is not deferred, and that the command can change.
   const deferred = unfinished.filter((kind) => isDeferred(plan, kind))
@@ -106,7 +107,7 @@ function isImageRolloutPreferred(plan: Plan): boolean {
 function unsupportedError(
   plan: Plan,
   kind: 'settings' | 'command',
-  command: SteeringCommand,
+  command: RolloutControlCommand,
   { acceptDowntime, ...otherLimits }: Partial<RolloutPolicy>,
 ): CommandRefusal | null {
   const isLimit = command === 'limit'
@@ -121,7 +122,7 @@ function unsupportedError(
       )
     : refusal(
         `a settings rollout does not support ${commandText}`,
-        `${settingsWayOut(plan)}${plan.os === null ? '' : '; add `--os` if you mean the operating system’s rollout'}`,
+        `${settingsRolloutExitHint(plan)}${plan.os === null ? '' : '; add `--os` if you mean the operating system’s rollout'}`,
       )
 }
 
@@ -135,9 +136,9 @@ function abortRollout(plan: Plan, rollout: Rollout): Partial<Plan> | CommandRefu
 
   // Refuse to abort an OS rollback that has restored an etcd snapshot, until all servers have rolled back. Aborting
   // during the restore itself is allowed, because a corrupt snapshot would otherwise block the cluster forever.
-  const error = snapshotToTake(plan) === null ? restoreError(plan) : null
+  const error = snapshotBeingRestored(plan) === null ? snapshotRestoreError(plan) : null
   if (error !== null) return refuse(error)
 
   const planWithoutRestore = { ...plan, os: plan.os && { ...plan.os, restore: null } }
-  return { ...storeRollout(planWithoutRestore, aborted), ...abandonSnapshot(plan) }
+  return { ...storeRollout(planWithoutRestore, aborted), ...cancelSnapshotRestore(plan) }
 }

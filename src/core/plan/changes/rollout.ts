@@ -7,14 +7,14 @@
  */
 import type { NodeId } from '../../base/ids.ts'
 import { FAILED_STEPS_MAX } from '../os-schema.ts'
-import { type NextPlan, nameOf, type Plan } from '../plan.ts'
-import { withNewest } from '../revisions.ts'
+import { type NextPlanBuilder, nameOf, type Plan } from '../plan.ts'
+import { withNodesOnNewestSettings } from '../revisions.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf, storeRollout } from '../rollout.ts'
 
 const REASON_LENGTH_MAX = 512
 
 /** Halts a rollout after a failure, even if the rollout is paused. Machines that are being updated still finish. */
-export function halted(rollout: Rollout, node: NodeId, fullReason: string): Rollout {
+export function haltedRollout(rollout: Rollout, node: NodeId, fullReason: string): Rollout {
   const { kind, state } = rollout
   // Leave an aborted rollout unchanged. An OS rollout that is already halted keeps its first error, whereas other
   // rollouts record the latest error, as in older muster releases.
@@ -27,11 +27,11 @@ export function halted(rollout: Rollout, node: NodeId, fullReason: string): Roll
   return { ...rollout, state: 'halted', reason, failed }
 }
 
-export const paused = (rollout: Rollout): Rollout | null =>
+export const pausedRollout = (rollout: Rollout): Rollout | null =>
   rollout.state === 'running' ? { ...rollout, state: 'paused', reason: null } : null
 
 /** Resumes a paused or halted rollout. Failed machines are retried. */
-export function resumed(rollout: Rollout): Rollout | null {
+export function resumedRollout(rollout: Rollout): Rollout | null {
   const { state, canary, completed: updatedNodes } = rollout
   if (state !== 'paused' && state !== 'halted') return null
 
@@ -46,7 +46,7 @@ const withoutRolloutStep = (rollout: Rollout, node: NodeId): Rollout => ({
   under: rollout.under.filter((rolloutStep) => rolloutStep.node !== node),
 })
 
-export function completed(plan: Plan, rollout: Rollout, node: NodeId): Rollout {
+export function withStepCompleted(plan: Plan, rollout: Rollout, node: NodeId): Rollout {
   const { kind, completed: updatedNodes, left: remainingNodes, failed } = rollout
   // In an OS rollout, do not list a machine as updated twice. Other rollouts must keep such duplicates, because older
   // muster releases do, and all servers must compute the same plan.
@@ -83,7 +83,7 @@ function pauseAfterCanaries(plan: Plan, rollout: Rollout): Rollout {
   return { ...rollout, state: 'paused', reason: `${names} run it and are healthy: look at them, then resume` }
 }
 
-export function failedAt(
+export function withStepFailed(
   plan: Plan,
   rollout: Rollout,
   { node, attempt: stepId }: { readonly node: NodeId; readonly attempt: number },
@@ -91,7 +91,7 @@ export function failedAt(
 ): Rollout {
   const reason = `${nameOf(plan, node)}: ${error}`.slice(0, REASON_LENGTH_MAX)
   const failed = [...rollout.failed, { node, attempt: stepId, reason }].slice(-FAILED_STEPS_MAX)
-  return halted({ ...withoutRolloutStep(rollout, node), failed }, node, reason)
+  return haltedRollout({ ...withoutRolloutStep(rollout, node), failed }, node, reason)
 }
 
 // --- changes that the leader proposes ----------------------------------------------------------------------
@@ -102,20 +102,25 @@ interface Halt {
   readonly reason: string
 }
 
-export function haltRollout(plan: Plan, kind: RolloutKind, halt: Halt, buildNextPlan: NextPlan): Plan | null {
+export function haltRollout(
+  plan: Plan,
+  kind: RolloutKind,
+  halt: Halt,
+  buildNextPlan: NextPlanBuilder,
+): Plan | null {
   const { node, number, reason } = halt
   const rollout = rolloutOf(plan, kind)
   if (rollout?.number !== number || rollout.state !== 'running') return null
 
   const haltReason = kind === 'image' ? `${nameOf(plan, node)}: ${reason}` : reason
-  return buildNextPlan(storeRollout(plan, halted(rollout, node, haltReason)), node)
+  return buildNextPlan(storeRollout(plan, haltedRollout(rollout, node, haltReason)), node)
 }
 
 export function endRollout(
   plan: Plan,
   kind: RolloutKind,
   number: number,
-  buildNextPlan: NextPlan,
+  buildNextPlan: NextPlanBuilder,
 ): Plan | null {
   const rollout = rolloutOf(plan, kind)
   if (rollout?.number !== number || rollout.holder !== null || rollout.left.length > 0) return null
@@ -125,15 +130,17 @@ export function endRollout(
 // --- ending a rollout step without the lock holder's result ------------------------------------------------
 
 /** Halts a rollout if one of its machines holds the disruption lock. Call this when the lock is forcibly released. */
-export function haltedWithoutLock(plan: Plan, reason: string): ReturnType<typeof storeRollout> {
+export function haltRolloutOfBrokenLock(plan: Plan, reason: string): ReturnType<typeof storeRollout> {
   const { act: lock } = plan
   const rollout = ROLLOUT_KINDS.map((kind) => rolloutOf(plan, kind)).find(
     (candidate) => candidate !== null && candidate.holder !== null,
   )
   if (lock === null || rollout == null) return {}
 
-  const changes = storeRollout(plan, halted(withoutRolloutStep(rollout, lock.node), lock.node, reason))
-  return changes.rollout == null ? changes : { rollout: withNewest(plan, changes.rollout, [lock.node]) }
+  const changes = storeRollout(plan, haltedRollout(withoutRolloutStep(rollout, lock.node), lock.node, reason))
+  return changes.rollout == null
+    ? changes
+    : { rollout: withNodesOnNewestSettings(plan, changes.rollout, [lock.node]) }
 }
 
 export function breakRolloutStep(
@@ -147,5 +154,5 @@ export function breakRolloutStep(
   const { node } = rolloutStep
   // Do not reword this reason: it is part of the signed plan, which every release must compute identically.
   const reason = `a person ended the turn of ${nameOf(plan, node)}`
-  return { node, changes: storeRollout(plan, halted(withoutRolloutStep(rollout, node), node, reason)) }
+  return { node, changes: storeRollout(plan, haltedRollout(withoutRolloutStep(rollout, node), node, reason)) }
 }

@@ -1,40 +1,42 @@
 /** Applies a settings rollout to the plan: one server at a time with the leader last, then the agents. */
 
 import type { NodeId } from '../../base/ids.ts'
-import { sameKubernetes } from '../../kubernetes/settings.ts'
+import { sameKubernetesSettings } from '../../kubernetes/settings.ts'
 import { isSettingsBlocking } from '../deferral.ts'
 import { laggingAgentsError } from '../lagging-agents.ts'
-import type { NextPlan, Plan } from '../plan.ts'
+import type { NextPlanBuilder, Plan } from '../plan.ts'
 import {
-  agentsLeft,
-  asksForDowntime,
+  agentsToUpdate,
   isNewestInUse,
   isSettingsDeferred,
   type KubernetesChange,
   kubernetesChangeError,
   laggingLayers,
   newestSettings,
-  serversLeft,
+  rolloutDowntimeError,
+  serversToUpdate,
   settingsUnderWay,
-  withNewest,
+  withNodesOnNewestSettings,
 } from '../revisions.ts'
 import { rolloutOf, storeRollout } from '../rollout.ts'
 import type { Revision, SettingsRollout } from '../settings-rollout.ts'
-import { completed } from './rollout.ts'
+import { withStepCompleted } from './rollout.ts'
 
 /**
  * Starts a rollout of new Kubernetes settings. A server that is still applying the previous settings keeps the
  * disruption lock, because it may be down. That server needs a new approval before it applies the new settings.
  */
-export function changeKubernetes(plan: Plan, change: KubernetesChange): Partial<Plan> | null {
+export function beginKubernetesChange(plan: Plan, change: KubernetesChange): Partial<Plan> | null {
   const target = newestSettings(plan)
   if (target === null || kubernetesChangeError(plan, change) !== null) return null
   if (laggingAgentsError(plan, change.settings.version) !== null) return null
-  return sameKubernetes(change.settings, target.settings) ? null : beginRollout(plan, target, change, false)
+  return sameKubernetesSettings(change.settings, target.settings)
+    ? null
+    : beginRollout(plan, target, change, false)
 }
 
 /** Starts a secret rotation. Every server must have finished the last one, because it keeps only two secrets. */
-export function rotateK3s(plan: Plan, acceptDowntime: boolean): Partial<Plan> | null {
+export function beginTokenRotation(plan: Plan, acceptDowntime: boolean): Partial<Plan> | null {
   const target = newestSettings(plan)
   if (target === null || isSettingsBlocking(plan) || plan.act !== null) return null
   return beginRollout(plan, target, { settings: target.settings, acceptDowntime }, true)
@@ -93,37 +95,42 @@ function previousRevisions(plan: Plan): Pick<SettingsRollout, 'before' | 'left'>
 
   const nodes = [...rollout.moved, ...rollout.under]
   if (plan.act?.kind === 'upgrade') nodes.push(plan.act.node)
-  return { before: rollout.before, left: withNewest(plan, rollout, nodes).left }
+  return { before: rollout.before, left: withNodesOnNewestSettings(plan, rollout, nodes).left }
 }
 
-export function upgrade(plan: Plan, node: NodeId, leader: NodeId, buildNextPlan: NextPlan): Plan | null {
+export function startServerStep(
+  plan: Plan,
+  node: NodeId,
+  leader: NodeId,
+  buildNextPlan: NextPlanBuilder,
+): Plan | null {
   const rollout = settingsUnderWay(plan)
   if (rollout?.state !== 'running' || plan.act !== null) return null
 
-  const remainingServers = serversLeft(plan)
+  const remainingServers = serversToUpdate(plan)
   if (!remainingServers.includes(node) || (node === leader && remainingServers.length > 1)) return null
-  if (asksForDowntime(plan) !== null) return null
+  if (rolloutDowntimeError(plan) !== null) return null
 
   const lockId = plan.acts + 1
   return buildNextPlan({ acts: lockId, act: { kind: 'upgrade', node, attempt: lockId } }, node)
 }
 
-export function movedBy(rollout: SettingsRollout | null, node: NodeId): SettingsRollout | null {
+export function withNodeUpdated(rollout: SettingsRollout | null, node: NodeId): SettingsRollout | null {
   if (rollout === null || rollout.before === null || rollout.moved.includes(node)) return rollout
   return { ...rollout, moved: [...rollout.moved, node] }
 }
 
 /** Records that the etcd snapshot that precedes a settings rollout has been taken. */
-export const withSnapshot = (rollout: SettingsRollout | null): SettingsRollout | null =>
+export const withSnapshotTaken = (rollout: SettingsRollout | null): SettingsRollout | null =>
   rollout === null || rollout.snapshot === null
     ? rollout
     : { ...rollout, snapshot: { ...rollout.snapshot, taken: true } }
 
-export function startAgentStep(plan: Plan, node: NodeId, buildNextPlan: NextPlan): Plan | null {
+export function startAgentStep(plan: Plan, node: NodeId, buildNextPlan: NextPlanBuilder): Plan | null {
   const rollout = settingsUnderWay(plan)
-  if (rollout?.state !== 'running' || serversLeft(plan).length > 0) return null
+  if (rollout?.state !== 'running' || serversToUpdate(plan).length > 0) return null
   if (rollout.under.length >= rollout.maxUnavailable) return null
-  if (!agentsLeft(plan).includes(node) || rollout.under.includes(node)) return null
+  if (!agentsToUpdate(plan).includes(node) || rollout.under.includes(node)) return null
 
   return buildNextPlan({ rollout: { ...rollout, under: [...rollout.under, node] } }, node)
 }
@@ -132,24 +139,27 @@ export function completeAgentStep(
   plan: Plan,
   node: NodeId,
   number: number,
-  buildNextPlan: NextPlan,
+  buildNextPlan: NextPlanBuilder,
 ): Plan | null {
   const rollout = rolloutOf(plan, 'settings')
   if (rollout?.number !== number || !rollout.under.some((rolloutStep) => rolloutStep.node === node)) {
     return null
   }
-  return buildNextPlan(storeRollout(plan, completed(plan, rollout, node)), node)
+  return buildNextPlan(storeRollout(plan, withStepCompleted(plan, rollout, node)), node)
 }
 
 export function postponeAgentStep(
   plan: Plan,
   node: NodeId,
   number: number,
-  buildNextPlan: NextPlan,
+  buildNextPlan: NextPlanBuilder,
 ): Plan | null {
   const rollout = settingsUnderWay(plan)
   if (rollout?.number !== number || !rollout.under.includes(node)) return null
 
   const agentsInStep = rollout.under.filter((id) => id !== node)
-  return buildNextPlan({ rollout: withNewest(plan, { ...rollout, under: agentsInStep }, [node]) }, node)
+  return buildNextPlan(
+    { rollout: withNodesOnNewestSettings(plan, { ...rollout, under: agentsInStep }, [node]) },
+    node,
+  )
 }

@@ -1,8 +1,8 @@
 /** Determines whether each app is up from its clients' point of view, and if not, why. */
 import { joinNames } from '../../base/join-names.ts'
-import { type AppHealth, isDown, isUp } from '../health.ts'
-import { cordonedHomeOf } from './crowding.ts'
-import { type Entrance, ingressGroupsOf } from './ingress.ts'
+import { type AppHealth, isAppDown, isAppUp } from '../health.ts'
+import { cordonedNodeBlocking } from './crowding.ts'
+import { type IngressGroup, ingressGroupsOf } from './ingress.ts'
 import { pressureText } from './pressure.ts'
 import { riskOf } from './risks.ts'
 import { type AppPod, fullName, type Workload, type WorkloadIndex } from './workloads.ts'
@@ -20,16 +20,16 @@ interface PodReason {
 }
 
 /** Returns the health of every app. Apps that are down come first, then apps with too few ready pods. */
-export function judgeApps(index: WorkloadIndex, wallMs: number): AppHealth[] {
+export function evaluateApps(index: WorkloadIndex, wallMs: number): AppHealth[] {
   const apps = new Map(
     index.snapshot.workloads.map((workload) => [workload, healthFromPods(workload, index, wallMs)]),
   )
   const ingressGroups = ingressGroupsOf(index)
 
-  const areDown = (controllers: Entrance['controllers']): boolean =>
+  const areDown = (controllers: IngressGroup['controllers']): boolean =>
     controllers.length > 0 && controllers.every((controller) => apps.get(controller)?.ready === 0)
 
-  const isUnreachableGroup = ({ controllers }: Entrance): boolean =>
+  const isUnreachableGroup = ({ controllers }: IngressGroup): boolean =>
     index.hasNoEntryPoint || areDown(controllers)
 
   const reachableApps = new Set(
@@ -53,8 +53,8 @@ export function judgeApps(index: WorkloadIndex, wallMs: number): AppHealth[] {
 }
 
 function displayRank(app: AppHealth): number {
-  if (isDown(app)) return 0
-  return isUp(app) ? 2 : 1
+  if (isAppDown(app)) return 0
+  return isAppUp(app) ? 2 : 1
 }
 
 function healthFromPods(workload: Workload, index: WorkloadIndex, wallMs: number): AppHealth {
@@ -72,7 +72,7 @@ function healthFromPods(workload: Workload, index: WorkloadIndex, wallMs: number
     ...(pods.some((pod) => crashLoopOf(pod, index) !== null) && { isCrashing: true }),
   }
 
-  if (isUp(app) || index.snapshot.placement === null) return app
+  if (isAppUp(app) || index.snapshot.placement === null) return app
 
   const reasons = pods.flatMap((pod) => reasonOf(pod, workload, index, wallMs) ?? [])
   if (failure !== null) reasons.push({ cause: 'stuck', text: withQuotaHint(failure, pods) })
@@ -172,7 +172,7 @@ function reasonOf(pod: AppPod, workload: Workload, index: WorkloadIndex, wallMs:
     return { cause: 'stuck', text: `its volume is on ${volumeMachine}, which ${pressure}` }
   }
 
-  const cordonedMachine = pod.machine === null ? cordonedHomeOf(pod, workload, index) : null
+  const cordonedMachine = pod.machine === null ? cordonedNodeBlocking(pod, workload, index) : null
   if (cordonedMachine !== null) {
     return {
       cause: 'stuck',

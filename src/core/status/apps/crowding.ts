@@ -1,6 +1,6 @@
 /** Explains why all ready pods of an app run on one machine, and whether muster can spread them. */
 import { meetsAffinity } from '../../kubernetes/node-affinity.ts'
-import { acceptsPod, isTemporary } from '../../kubernetes/tolerations.ts'
+import { acceptsPod, isTemporaryTaint } from '../../kubernetes/tolerations.ts'
 import type { AppNode, AppPod, NotSpread, Workload, WorkloadIndex } from './workloads.ts'
 
 export interface Crowding {
@@ -42,13 +42,13 @@ function causeOf(app: Workload, machine: string, index: WorkloadIndex): Crowding
 
 /** Whether the node's taints and labels allow the workload. Affinities and free resources are not checked. */
 export const nodeAllowsWorkload = (node: AppNode, app: Workload): boolean =>
-  !node.taints.some(isTemporary) && acceptsPod(node, app.tolerations) && matchesNodeSelector(node, app)
+  !node.taints.some(isTemporaryTaint) && acceptsPod(node, app.tolerations) && matchesNodeSelector(node, app)
 
 const matchesNodeSelector = ({ labels }: AppNode, { nodeSelector }: Workload): boolean =>
   Object.entries(nodeSelector).every(([key, value]) => labels[key] === value)
 
 /** Returns a machine to uncordon, if an owner has cordoned all machines on which the pod may run. */
-export function cordonedHomeOf(pod: AppPod, app: Workload, index: WorkloadIndex): string | null {
+export function cordonedNodeBlocking(pod: AppPod, app: Workload, index: WorkloadIndex): string | null {
   const volume = index.localVolumeOf(pod)
 
   const isAllowed = (node: AppNode): boolean =>

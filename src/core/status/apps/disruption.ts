@@ -1,11 +1,11 @@
 /** Decides which apps a rollout waits for, and which pods a drain must not evict yet (rule 28 of docs/protocol.md). */
 import { compareText } from '../../base/ids.ts'
-import type { Hold } from '../../rollouts/drain-pass.ts'
+import type { EvictionHold } from '../../rollouts/drain-pass.ts'
 import type { DegradedApps } from '../../rollouts/state.ts'
-import { cordonedHomeOf } from './crowding.ts'
+import { cordonedNodeBlocking } from './crowding.ts'
 import { type AppPod, fullName, type Workload, type WorkloadIndex } from './workloads.ts'
 
-export function shortWorkloads(index: WorkloadIndex): Omit<DegradedApps, 'rebuilding'> {
+export function degradedWorkloads(index: WorkloadIndex): Omit<DegradedApps, 'rebuilding'> {
   const workingNodes = new Set(index.workingNodes.map(({ name }) => name))
 
   const isStarting = (pod: AppPod): boolean =>
@@ -24,13 +24,17 @@ export function shortWorkloads(index: WorkloadIndex): Omit<DegradedApps, 'rebuil
  * Lists the pods on a cordoned machine that its drain must not evict yet.
  * @param inMaintenance the machines in a rollout step. Their drain leaves no mark on a Node that an owner has cordoned.
  */
-export function holdsOn(machine: string, index: WorkloadIndex, inMaintenance: readonly string[]): Hold[] {
+export function evictionHoldsOn(
+  machine: string,
+  index: WorkloadIndex,
+  inMaintenance: readonly string[],
+): EvictionHold[] {
   const drainingMachines = new Set([machine])
   for (const { name, cordon } of index.nodes.values()) {
     if (cordon === 'drain' || (cordon === 'owner' && inMaintenance.includes(name))) drainingMachines.add(name)
   }
 
-  function causeOf(pod: AppPod, app: Workload): Hold['cause'] | null {
+  function causeOf(pod: AppPod, app: Workload): EvictionHold['cause'] | null {
     const pods = index.podsOf(app).filter(({ isTerminated: isOver }) => !isOver)
     const readyPods = pods.filter((replica) => index.isServing(replica))
     if (app.wanted < 2 || readyPods.some((replica) => !drainingMachines.has(replica.machine ?? ''))) {
@@ -47,14 +51,14 @@ export function holdsOn(machine: string, index: WorkloadIndex, inMaintenance: re
     return areOthersUnschedulable && drainingMachines.size === 1 ? 'no-place' : 'last-replica'
   }
 
-  const holds: Hold[] = []
+  const holds: EvictionHold[] = []
   for (const app of index.snapshot.workloads) {
     for (const pod of index.podsOf(app)) {
       if (app.kind === 'DaemonSet' || pod.machine !== machine || !index.isServing(pod)) continue
       const hold = { uid: pod.uid, app: fullName(app) }
       const cause = causeOf(pod, app)
       if (cause !== null) holds.push({ ...hold, cause })
-      if (cordonedHomeOf(pod, app, index) !== null) holds.push({ ...hold, cause: 'cordon' })
+      if (cordonedNodeBlocking(pod, app, index) !== null) holds.push({ ...hold, cause: 'cordon' })
     }
   }
   return holds

@@ -1,7 +1,7 @@
 /** Derives the URLs and ports at which clients reach each app, from Ingresses and Services. */
 import { ENDPOINT_LENGTH_MAX, ENDPOINTS_MAX } from '../health.ts'
 import { balancedByK3s } from './unreachable.ts'
-import { type AppService, fullName, keyOf, type WorkloadIndex } from './workloads.ts'
+import { type AppService, fullName, type WorkloadIndex, workloadKey } from './workloads.ts'
 
 /** Returns endpoints such as `https://shop.example/cart` and `192.0.2.10:5432/TCP`, by workload key. */
 export function endpointsOf(index: WorkloadIndex, sharedAddress: string | undefined): Map<string, string[]> {
@@ -21,7 +21,7 @@ export function endpointsOf(index: WorkloadIndex, sharedAddress: string | undefi
 
   const addEndpoint = (service: AppService, endpoint: string): void => {
     if (endpoint.length > ENDPOINT_LENGTH_MAX) return
-    for (const key of index.workloadsBehind(service).map(keyOf)) {
+    for (const key of index.workloadsBehind(service).map(workloadKey)) {
       endpoints.set(key, [...new Set(endpoints.get(key)).add(endpoint)].slice(0, ENDPOINTS_MAX))
     }
   }

@@ -19,7 +19,7 @@ const KNOWN_CONTROLLERS: readonly { readonly ofClass: RegExp; readonly ofImage: 
 ]
 
 /** The Ingresses of one class, with their controllers and backend apps. */
-export interface Entrance {
+export interface IngressGroup {
   readonly className: string | null
   readonly ingresses: readonly AppIngress[]
   /** The Ingress controllers that serve this IngressClass. Empty if none was found. */
@@ -29,7 +29,7 @@ export interface Entrance {
   readonly apps: ReadonlySet<Workload>
 }
 
-export function ingressGroupsOf(index: WorkloadIndex): Entrance[] {
+export function ingressGroupsOf(index: WorkloadIndex): IngressGroup[] {
   const { ingresses, classes, services, workloads } = index.snapshot
   const servicesByName = new Map(services.map((service) => [fullName(service), service]))
 

@@ -1,5 +1,5 @@
 /** Names the Jobs that have failed after losing a pod, which is how a drain ends a Job that has no retries left. */
-import { type AppPod, fullName, keyOf } from './workloads.ts'
+import { type AppPod, fullName, workloadKey } from './workloads.ts'
 
 const LISTED_JOBS_MAX = 8
 
@@ -21,7 +21,7 @@ export function interruptedJobsOf(jobs: readonly AppJob[], pods: readonly AppPod
   const podsByOwner = Map.groupBy(pods, ({ owner }) => owner)
 
   const hasLostPod = (job: AppJob): boolean => {
-    const jobPods = podsByOwner.get(keyOf({ ...job, kind: 'Job' })) ?? []
+    const jobPods = podsByOwner.get(workloadKey({ ...job, kind: 'Job' })) ?? []
     return (
       job.keepsFailedPods &&
       jobPods.filter(({ isTerminating: isLeaving }) => !isLeaving).length < job.failedPods

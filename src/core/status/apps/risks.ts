@@ -4,7 +4,7 @@ import { joinNames } from '../../base/join-names.ts'
 import { type AppHealth, isSystemApp } from '../health.ts'
 import { CROWDING_HINTS, crowdingOf } from './crowding.ts'
 import { missingImagesOf, movablePodOf } from './images.ts'
-import { type Entrance, ingressGroupsOf } from './ingress.ts'
+import { type IngressGroup, ingressGroupsOf } from './ingress.ts'
 import { fullName, groupBy, type Workload, type WorkloadIndex } from './workloads.ts'
 
 const LISTED_MACHINES_MAX = 3
@@ -123,7 +123,7 @@ function notSpreadWarning(app: Workload, index: WorkloadIndex): string[] {
 export function riskOf(
   app: Workload,
   index: WorkloadIndex,
-  ingressGroups: readonly Entrance[],
+  ingressGroups: readonly IngressGroup[],
 ): Pick<AppHealth, 'risk'> {
   const isRelevant =
     !isSystemApp(app) || isDns(app) || ingressGroups.some(({ controllers }) => controllers.includes(app))

@@ -10,7 +10,7 @@ import { type AppService, fullName, type WorkloadIndex } from './workloads.ts'
 const INSTALL_GRACE_MS = 3 * 60_000
 const LISTED_CLASSES_MAX = 3
 
-export function unansweredOf(
+export function unreachableAppWarnings(
   index: WorkloadIndex,
   status: StatusDocument,
   settings: Pick<KubernetesSettings, 'server'> | null,

@@ -39,7 +39,7 @@ export interface VolumeAge {
 /** The maximum number of volumes that the status lists. Volumes with the oldest backups come first. */
 const OLDEST_BACKUPS_MAX = 8
 
-export function savedVolumesOf(ages: readonly VolumeAge[]): Pick<AppWarnings, 'saved' | 'protection'> {
+export function volumeBackupSummary(ages: readonly VolumeAge[]): Pick<AppWarnings, 'saved' | 'protection'> {
   const backups = ages
     .flatMap(({ claim, at }) => (at === null ? [] : { claim, at }))
     .sort((a, b) => a.at - b.at)
@@ -71,7 +71,11 @@ const CONSEQUENCES: Readonly<Record<Departure, string>> = {
 }
 
 /** Returns warnings about the volumes that exist only on a machine that is about to leave the cluster. */
-export function departureLines(volumes: readonly Volume[], machine: string, departure: Departure): string[] {
+export function volumeDepartureWarnings(
+  volumes: readonly Volume[],
+  machine: string,
+  departure: Departure,
+): string[] {
   const localVolumes = volumes.filter((volume) => volume.machine === machine)
   const lastReplicaVolumes = volumes.filter(
     ({ replicas = [] }) => replicas.length > 0 && replicas.every((replica) => replica === machine),
@@ -114,7 +118,7 @@ export const unknownVolumesVeto = (machine: string): Veto => ({
   hint: 'try again when `muster status` shows a ready server',
 })
 
-export function restoreLines(volumes: readonly Volume[], backupAt: number): string[] {
+export function volumeRestoreWarnings(volumes: readonly Volume[], backupAt: number): string[] {
   const olderVolumes = volumes.filter(({ createdAt }) => createdAt <= backupAt)
   const newerVolumes = volumes.filter(({ createdAt }) => createdAt > backupAt)
 

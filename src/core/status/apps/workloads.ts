@@ -62,7 +62,7 @@ export interface AppPod {
   readonly uid: string
   readonly name: string
   readonly namespace: string
-  /** The key ({@link keyOf}) of the workload or Job that owns the pod, or of the pod itself if it has no controller. */
+  /** The key ({@link workloadKey}) of the workload or Job that owns the pod, or of the pod itself if it has no controller. */
   readonly owner: string
   /** The name of the pod's direct owner, such as a ReplicaSet. A static pod has none. */
   readonly parent: string | null
@@ -189,7 +189,7 @@ export interface Workloads {
   readonly placement: Placement | null
 }
 
-export const keyOf = ({
+export const workloadKey = ({
   kind,
   namespace,
   name,
@@ -273,7 +273,7 @@ export class WorkloadIndex {
   }
 
   podsOf(workload: Workload): readonly AppPod[] {
-    return this.#podsByOwner.get(keyOf(workload)) ?? []
+    return this.#podsByOwner.get(workloadKey(workload)) ?? []
   }
 
   isServing({ isReady, isTerminating: isLeaving, machine }: AppPod): boolean {

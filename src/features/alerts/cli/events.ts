@@ -12,7 +12,7 @@ import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { jsonText, sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { type Terminal, wrapText } from '../../../cli/terminal/terminal.ts'
-import { type ClusterEvent, idsOfSame } from '../../../core/status/cluster-events.ts'
+import { type ClusterEvent, equivalentEventIds } from '../../../core/status/cluster-events.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../../../host/api/errors.ts'
 import { EVENT_ROUTES } from '../api.ts'
@@ -92,7 +92,7 @@ async function showEvents(options: EventsOptions, context: Context): Promise<voi
   const eventsById = new Map<string, ClusterEvent>()
 
   const collectEvent = (event: ClusterEvent): void => {
-    if (idsOfSame(event.id).some((id) => eventsById.has(id))) return
+    if (equivalentEventIds(event.id).some((id) => eventsById.has(id))) return
     eventsById.set(event.id, event)
     if (follow) printEvent(event)
   }

@@ -3,12 +3,12 @@
  * outages, so that a new leader does not send it again.
  */
 import { joinNames } from '../../../core/base/join-names.ts'
-import { fullName, groupBy, keyOf } from '../../../core/status/apps/workloads.ts'
+import { fullName, groupBy, workloadKey } from '../../../core/status/apps/workloads.ts'
 import {
   type ClusterEvent,
   EVENT_MESSAGE_LENGTH_MAX,
-  endOf,
   machinesInMaintenance,
+  resolvedEventId,
 } from '../../../core/status/cluster-events.ts'
 import type { AppHealth } from '../../../core/status/health.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
@@ -41,7 +41,7 @@ export function watchRisks(
   wallMs: number,
 ): RiskState {
   const timestamp = new Date(wallMs).toISOString()
-  const appsByKey = new Map(apps.map((app) => [keyOf(app), app]))
+  const appsByKey = new Map(apps.map((app) => [workloadKey(app), app]))
 
   // Whether to clear the warning that an app runs on only one machine: the app is now spread, scaled to zero or
   // deleted. The warning stays while the app's placement is unknown, for example while the app is down.
@@ -61,8 +61,8 @@ export function watchRisks(
   const riskyApps =
     machinesInMaintenance(status).length > 0
       ? []
-      : apps.filter((app) => app.risk != null && !reportedKeys.has(keyOf(app)))
-  const riskySince = (app: AppHealth): number => previous.unreportedSince.get(keyOf(app)) ?? wallMs
+      : apps.filter((app) => app.risk != null && !reportedKeys.has(workloadKey(app)))
+  const riskySince = (app: AppHealth): number => previous.unreportedSince.get(workloadKey(app)) ?? wallMs
   const dueApps = riskyApps.filter((app) => wallMs - riskySince(app) >= RISK_DELAY_MS)
 
   for (const [hint, appsWithSameHint] of groupBy(dueApps, ({ risk }) => [risk?.hint ?? ''])) {
@@ -81,10 +81,10 @@ export function watchRisks(
       hint,
       isShared: true,
     }
-    outages.push({ apps: groupedApps.map(keyOf), down: riskEvent, up: null, isRisk: true })
+    outages.push({ apps: groupedApps.map(workloadKey), down: riskEvent, up: null, isRisk: true })
   }
 
-  return { outages, unreportedSince: new Map(riskyApps.map((app) => [keyOf(app), riskySince(app)])) }
+  return { outages, unreportedSince: new Map(riskyApps.map((app) => [workloadKey(app), riskySince(app)])) }
 }
 
 function buildRiskEndedEvent({ apps, down }: Outage, timestamp: string): ClusterEvent {
@@ -93,7 +93,7 @@ function buildRiskEndedEvent({ apps, down }: Outage, timestamp: string): Cluster
     EVENT_MESSAGE_LENGTH_MAX,
   )
   return {
-    id: endOf(down.id),
+    id: resolvedEventId(down.id),
     at: timestamp,
     event: 'problem.gone',
     severity: 'info',

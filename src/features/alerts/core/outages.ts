@@ -7,15 +7,15 @@
 import * as z from 'zod'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { APP_START_GRACE_MS } from '../../../core/status/apps/app-health.ts'
-import { fullName, keyOf } from '../../../core/status/apps/workloads.ts'
+import { fullName, workloadKey } from '../../../core/status/apps/workloads.ts'
 import {
   type ClusterEvent,
   clusterEventSchema,
   EVENT_MESSAGE_LENGTH_MAX,
-  endOf,
   machinesInMaintenance,
+  resolvedEventId,
 } from '../../../core/status/cluster-events.ts'
-import { type AppHealth, isDown } from '../../../core/status/health.ts'
+import { type AppHealth, isAppDown } from '../../../core/status/health.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 
 /** How long an app must be down to count as an outage. This is longer than a failover or a pod restart. */
@@ -70,11 +70,13 @@ export function watchApps(
   wallMs: number,
 ): OutageState {
   const timestamp = new Date(wallMs).toISOString()
-  const downApps = new Map(apps.filter(isDown).map((app) => [keyOf(app), app]))
-  const keysWithReplicas = new Set(apps.filter((app) => app.wanted > 0).map(keyOf))
+  const downApps = new Map(apps.filter(isAppDown).map((app) => [workloadKey(app), app]))
+  const keysWithReplicas = new Set(apps.filter((app) => app.wanted > 0).map(workloadKey))
   // Each replica of a StatefulSet has its own data, so its outage lasts until all replicas are ready.
   const incompleteKeys = new Set(
-    apps.filter((app) => app.isCrashing || (app.kind === 'StatefulSet' && app.ready < app.wanted)).map(keyOf),
+    apps
+      .filter((app) => app.isCrashing || (app.kind === 'StatefulSet' && app.ready < app.wanted))
+      .map(workloadKey),
   )
 
   // End the outages whose apps have stayed up for long enough.
@@ -129,7 +131,11 @@ export function watchApps(
   for (let offset = 0; offset < dueApps.length && outages.length < OUTAGES_MAX; offset += appsPerEvent) {
     const groupedApps = dueApps.slice(offset, offset + appsPerEvent)
     const id = `${status.cluster.era}:app:${timestamp}:${offset}`
-    outages.push({ apps: groupedApps.map(keyOf), down: buildDownEvent(groupedApps, id, timestamp), up: null })
+    outages.push({
+      apps: groupedApps.map(workloadKey),
+      down: buildDownEvent(groupedApps, id, timestamp),
+      up: null,
+    })
   }
 
   return {
@@ -164,7 +170,15 @@ function buildUpEvent(
     EVENT_MESSAGE_LENGTH_MAX,
   )
   const event = recoveredKeys.length > 0 ? 'app.up' : 'problem.gone'
-  return { id: endOf(down.id), at: timestamp, event, severity: 'info', message, hint: '', isShared: true }
+  return {
+    id: resolvedEventId(down.id),
+    at: timestamp,
+    event,
+    severity: 'info',
+    message,
+    hint: '',
+    isShared: true,
+  }
 }
 
 export const appNameFromKey = (key: string): string => key.replace(/ .*/, '')

@@ -6,7 +6,7 @@
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { type AppArchive, sourcesOfImages } from '../../../core/kubernetes/app-archives.ts'
+import { type AppArchive, newestArchiveByImage } from '../../../core/kubernetes/app-archives.ts'
 import { ControllerLoop } from '../../../host/base/controller-loop.ts'
 import type { FeatureContext } from '../../../host/daemon/feature.ts'
 import type { Containerd, StoredImage } from './containerd.ts'
@@ -114,7 +114,7 @@ export class AppImages {
     this.#lastPass = pass
 
     await this.#keepOnly(checksums)
-    const sources = sourcesOfImages(archives, architecture)
+    const sources = newestArchiveByImage(archives, architecture)
     const areAllReady = await this.#provideAll(archives, sources, containerd)
     const isTidy =
       containerd === null || (await this.#removeUnwantedImages(containerd, new Set(sources.keys())))

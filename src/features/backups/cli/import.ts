@@ -16,7 +16,7 @@ import { UsageError } from '../../../cli/framework/errors.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { configuredToken, tokenOfFile } from '../../../cli/token/read-token.ts'
-import { k3sVersion } from '../../../core/kubernetes/settings.ts'
+import { parseK3sVersion } from '../../../core/kubernetes/settings.ts'
 import { backUpExistingK3s, type ExistingBackup } from '../import/backup.ts'
 
 interface Options extends ConfigOption, JsonOption {
@@ -128,7 +128,7 @@ function fileLines({ files }: ExistingBackup, serverDirectory: string): string[]
 
 function nextSteps(file: string, serverDirectory: string, backup: ExistingBackup): string {
   const { bytes, version, keys, needed: requiredSettings, isComplete } = backup
-  const minor = k3sVersion(version)?.minor ?? null
+  const minor = parseK3sVersion(version)?.minor ?? null
   const releases = minor === null ? version : `v1.${minor} or v1.${minor + 1}`
   const settings =
     requiredSettings === null || Object.keys(requiredSettings).length === 0

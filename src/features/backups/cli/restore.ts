@@ -19,10 +19,10 @@ import { sizeText } from '../../../cli/terminal/size.ts'
 import { tokenOfFile } from '../../../cli/token/read-token.ts'
 import { digest } from '../../../core/base/ids.ts'
 import { encodeToken } from '../../../core/base/token.ts'
-import { k3sVersion } from '../../../core/kubernetes/settings.ts'
-import { isSameSet } from '../../../core/plan/backup.ts'
-import { stepError } from '../../../core/plan/revisions.ts'
-import { restoreLines } from '../../../core/status/apps/volumes.ts'
+import { parseK3sVersion } from '../../../core/kubernetes/settings.ts'
+import { isSameManifestSet } from '../../../core/plan/backup.ts'
+import { minorVersionStepError } from '../../../core/plan/revisions.ts'
+import { volumeRestoreWarnings } from '../../../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import type { BackupDocument, TakeoverDocument } from '../api.ts'
@@ -112,7 +112,7 @@ export async function keptVolumeLines(
   { at }: BackupDocument,
 ): Promise<string[]> {
   const volumeInfo = await readClusterVolumes(client, status)
-  return volumeInfo === null ? [VOLUMES_UNKNOWN] : restoreLines(volumeInfo, Date.parse(at))
+  return volumeInfo === null ? [VOLUMES_UNKNOWN] : volumeRestoreWarnings(volumeInfo, Date.parse(at))
 }
 
 /** Makes the path of a backup file absolute, and leaves a backup's name or URL unchanged. */
@@ -126,7 +126,7 @@ export function restoreCommand(
   keepsManifests: boolean,
 ) {
   const command = { verb: 'restore', node, backup: digest(id) } as const
-  if (takeover === undefined || isSameSet(takeover.manifests, takeover.present)) return command
+  if (takeover === undefined || isSameManifestSet(takeover.manifests, takeover.present)) return command
   return { ...command, manifests: [...(keepsManifests ? takeover.present : takeover.manifests)] }
 }
 
@@ -138,9 +138,13 @@ export function backupVersionWarning(
   backupVersion: string | null,
   runningVersion: string | null,
 ): string | null {
-  if (backupVersion === null || runningVersion === null || stepError(backupVersion, runningVersion) === null)
+  if (
+    backupVersion === null ||
+    runningVersion === null ||
+    minorVersionStepError(backupVersion, runningVersion) === null
+  )
     return null
-  const isNewer = (k3sVersion(backupVersion)?.minor ?? 0) > (k3sVersion(runningVersion)?.minor ?? 0)
+  const isNewer = (parseK3sVersion(backupVersion)?.minor ?? 0) > (parseK3sVersion(runningVersion)?.minor ?? 0)
   const fix = isNewer
     ? 'upgrade this cluster to that version first'
     : 'restore it in a cluster with that version, then upgrade one minor version at a time'

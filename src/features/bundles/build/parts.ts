@@ -3,7 +3,7 @@ import { posix } from 'node:path'
 import type { LocalManifest } from '../../../config/cluster/manifests.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
-import { imageOf } from '../../../core/plan/os.ts'
+import { parseImageReference } from '../../../core/plan/os.ts'
 import { percentDecoded } from '../../../host/base/percent-decoded.ts'
 import type { EtcdArchives } from '../../../host/distribution/etcd/release.ts'
 import { redactedUrl } from '../../../host/downloads/origin.ts'
@@ -165,7 +165,7 @@ const missingArchitectureWarnings = (
 
 /** Parses an OS image argument, which is a local path or any form that `muster upgrade` accepts. */
 export function parseOsImagePart(arg: string, architectures: readonly string[]): BundlePart | null {
-  const image = imageOf(arg, null)
+  const image = parseImageReference(arg, null)
   if (image !== null && image.source !== null) {
     const { arch, digest: sha256, source } = image
     if (source.startsWith('file:')) return null

@@ -24,7 +24,7 @@ import { CliError } from '../../../cli/framework/errors.ts'
 import { beforeDeparture } from '../../../cli/framework/feature.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
-import { has } from '../../../core/base/levels.ts'
+import { supportsField } from '../../../core/base/levels.ts'
 import { oldResetReason } from '../../../core/old-formats/plan.ts'
 import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
@@ -98,7 +98,7 @@ async function reset(nodeArg: string, options: CommandOptions, context: Context)
 
   const resetId = randomBytes(4).toString('hex')
   await prepare(machine, resetId, client)
-  const supportsResetField = has(status.cluster, 'command.remove.reset')
+  const supportsResetField = supportsField(status.cluster, 'command.remove.reset')
   const reason = [supportsResetField ? 'factory reset' : oldResetReason(resetId), userReason ?? []]
     .flat()
     .join(': ')

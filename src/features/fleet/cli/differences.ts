@@ -16,10 +16,10 @@ import { fetchKeyRecords, refuseLockout } from '../../../cli/operator/allowed-ke
 import type { PlannedUpgrade } from '../../../cli/rollout/plan-upgrade.ts'
 import { resolveTarget } from '../../../cli/rollout/resolve-target.ts'
 import { dryRunUpgrade, startUpgrade } from '../../../cli/rollout/start-upgrade.ts'
-import { levelNeeded, levelOf } from '../../../core/base/levels.ts'
+import { levelOf, requiredFormatLevel } from '../../../core/base/levels.ts'
 import { PLAIN_SETTINGS, SETTINGS } from '../../../core/base/setting-keys.ts'
-import { type ClusterSettings, writtenKeys } from '../../../core/base/settings.ts'
-import { changedSettings } from '../../../core/plan/commands.ts'
+import { type ClusterSettings, formatAuthorizedKeys } from '../../../core/base/settings.ts'
+import { applySettingsChange } from '../../../core/plan/commands.ts'
 import { DEFAULT_ROLLOUT_POLICY } from '../../../core/plan/os.ts'
 import { authorizedAmong, withoutKeys } from '../../../core/plan/revoked-keys.ts'
 import { levelOfSealed, type SealedName } from '../../../core/plan/sealed-settings.ts'
@@ -103,7 +103,7 @@ async function omittedSettings(
   const omitted: (keyof ClusterSettings)[] = []
   const { settings: change } = await buildSettingsCommand(current, desired, options, context)
   for (const name of PLAIN_SETTINGS.filter((setting) => setting in change)) {
-    const level = levelNeeded('settings', { [name]: change[name] })
+    const level = requiredFormatLevel('settings', { [name]: change[name] })
     if (level <= levelOf(status.cluster)) continue
     site.omit('settings', formatLevelProblem(SETTINGS[name].keys[0], level))
     omitted.push(name)
@@ -134,7 +134,7 @@ export const compareSettings: ComparePart = async (site, status) => {
   const currentWithoutRevoked = withoutKeys(current, revoked)
   const listedWithoutRevoked = withoutKeys(fromFiles.wanted, revoked)
   const omitted = await omittedSettings(site, status, currentWithoutRevoked, listedWithoutRevoked)
-  const desired = changedSettings(
+  const desired = applySettingsChange(
     listedWithoutRevoked,
     Object.fromEntries(omitted.map((name) => [name, currentWithoutRevoked[name] ?? null])),
   )
@@ -146,7 +146,9 @@ export const compareSettings: ComparePart = async (site, status) => {
   const resets = changes.filter(
     (change) => !requestedChanges.some((other) => isDeepStrictEqual(other, change)),
   )
-  const newKeys = writtenKeys(desired).filter((key) => !writtenKeys(currentWithoutRevoked).includes(key))
+  const newKeys = formatAuthorizedKeys(desired).filter(
+    (key) => !formatAuthorizedKeys(currentWithoutRevoked).includes(key),
+  )
   const lines = changes.flatMap((change) =>
     settingChangeLines(change).map((line) => (resets.includes(change) ? `${line}${RESET_NOTE}` : line)),
   )

@@ -8,10 +8,10 @@ import { EXACT_VERSION } from '../../../config/manifest/chart-manifest.ts'
 import { type ConfigFile, readConfigFile } from '../../../config/reading/config-files.ts'
 import { ConfigDocument } from '../../../config/reading/document.ts'
 import { WrittenYaml } from '../../../config/reading/written-yaml.ts'
-import { durationMs } from '../../../core/base/duration.ts'
+import { parseDurationMs } from '../../../core/base/duration.ts'
 import { nodeId } from '../../../core/base/ids.ts'
 import { KEY_LABEL_LENGTH_MAX } from '../../../core/base/settings.ts'
-import { windowSchema } from '../../../core/plan/os-schema.ts'
+import { maintenanceWindowSchema } from '../../../core/plan/os-schema.ts'
 import type { FailureAllowance } from '../core/wave.ts'
 
 const EXAMPLE_HINT = 'see the example in docs/fleet.md'
@@ -24,7 +24,7 @@ const listOf = <Item extends z.ZodType>(item: Item) =>
 const texts = listOf(text)
 const filesOrMaps = listOf(z.union([text, z.looseObject({})], 'must be a path or a map'))
 const duration = text
-  .transform(durationMs)
+  .transform(parseDurationMs)
   .pipe(z.number('must be a duration such as 90s, 5m or 1h').min(0).max(86_400_000, 'must be at most 24h'))
 const appName = text.refine(
   (name) => normalizeManifestName(name) === name,
@@ -77,7 +77,7 @@ const sharedKeys = {
   unchecked: texts.default([]),
   image: texts.optional(),
   signature: texts.optional(),
-  window: text.pipe(windowSchema).optional(),
+  window: text.pipe(maintenanceWindowSchema).optional(),
   bucket: mapOrNone({
     url: text.optional(),
     region: text.optional(),

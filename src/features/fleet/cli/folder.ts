@@ -16,7 +16,7 @@ import type { KeyPath } from '../../../config/reading/written-yaml.ts'
 import { type ClusterFiles, readClusterFiles } from '../../../config.ts'
 import { type NodeId, nodeId } from '../../../core/base/ids.ts'
 import type { KeyLabels } from '../../../core/plan/key-labels.ts'
-import { imageOf, type OsRelease } from '../../../core/plan/os.ts'
+import { type OsRelease, parseImageReference } from '../../../core/plan/os.ts'
 import { measureImage } from '../../../tools/disk-images/image-file.ts'
 import { type HeartbeatSetting, readHeartbeat } from '../../alerts/cli/heartbeat.ts'
 import { readWebhook, type WebhookSetting } from '../../alerts/cli/webhook.ts'
@@ -273,7 +273,7 @@ async function loadSystemImage({ layers }: LayoutSite, reader: FolderReader): Pr
     const signatures = readSignatures(signatureFiles, imageRefs)
     const name = basename(firstRef.replace(/[?@].*/, ''))
     const downloads = imageRefs.flatMap(
-      (imageRef, index) => imageOf(imageRef, signatures[index] ?? null) ?? [],
+      (imageRef, index) => parseImageReference(imageRef, signatures[index] ?? null) ?? [],
     )
     if (downloads.length === imageRefs.length) return { release: namedOsRelease(name, downloads), files: [] }
 

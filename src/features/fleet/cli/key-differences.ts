@@ -2,7 +2,7 @@
 import { settingsFromFiles } from '../../../cli/config/apply.ts'
 import { sendSettings } from '../../../cli/config/change-settings.ts'
 import { fetchKeyRecords, refuseLockout } from '../../../cli/operator/allowed-keys.ts'
-import { FIELD_LEVELS, has } from '../../../core/base/levels.ts'
+import { FIELD_LEVELS, supportsField } from '../../../core/base/levels.ts'
 import { labelsOfKeys } from '../../../core/plan/key-labels.ts'
 import { authorizedAmong, REVOKED_KEYS_MAX, withoutKeys } from '../../../core/plan/revoked-keys.ts'
 import { type ComparePart, formatLevelProblem, optionsForSite } from './differences.ts'
@@ -21,7 +21,7 @@ export const compareRevoked: ComparePart = async (
   const { revoked: recorded } = await fetchKeyRecords(client, status)
   const unrecorded = [...new Set([...stillAuthorized, ...revoked])].filter((key) => !recorded.includes(key))
 
-  const canRecord = has(status.cluster, 'plan.revokedKeys')
+  const canRecord = supportsField(status.cluster, 'plan.revokedKeys')
   const keysToRecord = canRecord ? unrecorded.slice(0, REVOKED_KEYS_MAX - recorded.length) : []
   if (!canRecord) {
     note('an older folder can authorize revoked keys again, until you run `muster sites raise-level`')
@@ -47,7 +47,7 @@ export const compareLabels: ComparePart = async (site, status) => {
   const { settings: files, context } = site
   if (site.labels.length === 0) return null
   const options = optionsForSite(site.options, status)
-  if (!has(status.cluster, 'plan.labels')) {
+  if (!supportsField(status.cluster, 'plan.labels')) {
     site.omit('labels', formatLevelProblem('labels', FIELD_LEVELS['plan.labels']))
     return null
   }

@@ -7,7 +7,7 @@
  *                                                           └▶ on the same machine: give up
  */
 import { crowdingOf } from '../../../core/status/apps/crowding.ts'
-import { type AppPod, keyOf, type WorkloadIndex } from '../../../core/status/apps/workloads.ts'
+import { type AppPod, type WorkloadIndex, workloadKey } from '../../../core/status/apps/workloads.ts'
 import { machinesInMaintenance } from '../../../core/status/cluster-events.ts'
 import { isSystemApp } from '../../../core/status/health.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
@@ -59,7 +59,7 @@ export function spreadApps(
   const dueEvictions: { readonly key: string; readonly pod: AppPod; readonly since: number }[] = []
 
   for (const app of index.snapshot.workloads) {
-    const key = keyOf(app)
+    const key = workloadKey(app)
     const crowding = crowdingOf(app, index)
     const servingPods = index.podsOf(app).filter((pod) => index.isServing(pod))
     const [pod] = servingPods.sort((a, b) => b.createdAt - a.createdAt)

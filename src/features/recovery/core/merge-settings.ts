@@ -3,7 +3,11 @@
  * user has changed that setting compared with the original cluster's configuration file.
  */
 import { SETTINGS, type SettingName } from '../../../core/base/setting-keys.ts'
-import { type ClusterSettings, readKeys, writtenKeys } from '../../../core/base/settings.ts'
+import {
+  type ClusterSettings,
+  formatAuthorizedKeys,
+  parseAuthorizedKeys,
+} from '../../../core/base/settings.ts'
 import { agreeOnSetting, type ClusterSetup, differingSettings, settingOf } from '../../backups/core/setup.ts'
 
 /** A setting, key, image, volume or app that disaster recovery has not restored, with the reason. */
@@ -39,7 +43,7 @@ export function mergeSettings(inputs: MergeInputs): { wanted: ClusterSettings; m
   const { saved, current } = inputs
   const { keys, missing } = mergeKeys(inputs)
   const { readers: _, ...otherFields } = current.settings
-  let desired: ClusterSettings = { ...otherFields, ...readKeys(keys) }
+  let desired: ClusterSettings = { ...otherFields, ...parseAuthorizedKeys(keys) }
 
   for (const name of differingSettings(saved.settings, current.settings)) {
     if (name === 'operators' || name === 'readers') continue
@@ -74,10 +78,10 @@ const isExplicit = (name: SettingName, { unset, current }: MergeInputs): boolean
 
 function mergeKeys(inputs: MergeInputs) {
   const { saved, current, isInPlace, mayBeOutdated } = inputs
-  const backupKeys = writtenKeys(saved.settings)
-  const currentKeys = writtenKeys(current.settings)
-  const inOldFile = writtenKeys(saved.configured)
-  const inAnyFile = [...inOldFile, ...writtenKeys(current.configured)]
+  const backupKeys = formatAuthorizedKeys(saved.settings)
+  const currentKeys = formatAuthorizedKeys(current.settings)
+  const inOldFile = formatAuthorizedKeys(saved.configured)
+  const inAnyFile = [...inOldFile, ...formatAuthorizedKeys(current.configured)]
 
   // Drop operator keys that are in the lost cluster's configuration file but not in its backup. Those keys were
   // revoked, and must not become valid again just because the new cluster reuses that file.

@@ -15,7 +15,7 @@ import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import {
-  hasReached,
+  hasReachedStage,
   SHUTDOWN_TIMEOUT_MAX_MS,
   SHUTDOWN_TIMEOUT_MIN_MS,
 } from '../../../core/shutdown/request.ts'
@@ -92,7 +92,7 @@ async function shutDown(options: Options, context: Context): Promise<void> {
     if (lastProgress === null || !(error instanceof NoDaemonError)) throw error
   }
 
-  if (lastProgress === null || !hasReached(lastProgress.stage, 'servers')) {
+  if (lastProgress === null || !hasReachedStage(lastProgress.stage, 'servers')) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       'the server stopped responding before the shutdown was complete',
@@ -140,7 +140,7 @@ function progressLines({ stage, remarks: notes, machines }: ShutdownProgress): s
   return [
     'shutting down; this continues even if you disconnect',
     ...(notes.apps === null ? [] : [notes.apps]),
-    ...(hasReached(stage, 'agents') ? powerOffLines('agent') : []),
+    ...(hasReachedStage(stage, 'agents') ? powerOffLines('agent') : []),
     ...(notes.backup === null ? [] : [notes.backup]),
     ...(stage === 'off' ? powerOffLines('server') : []),
   ]

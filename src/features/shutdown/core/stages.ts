@@ -8,7 +8,7 @@ import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
 import { majorityOf } from '../../../core/plan/quorum.ts'
 import {
-  hasReached,
+  hasReachedStage,
   SHUTDOWN_WARNING_LENGTH_MAX,
   type ShutdownRecord,
   type ShutdownStage,
@@ -114,7 +114,7 @@ export function advanceShutdown(record: ShutdownRecord, view: ShutdownView, now:
   const { stage, remarks } = record
   if (stage === 'off') return record
   if (view.self.role !== 'server') {
-    return hasReached(stage, 'agents') || now >= endOfStage(record, 'apps')
+    return hasReachedStage(stage, 'agents') || now >= endOfStage(record, 'apps')
       ? { ...record, stage: 'off' }
       : record
   }
@@ -157,7 +157,7 @@ export function advanceShutdown(record: ShutdownRecord, view: ShutdownView, now:
     }
     case 'servers':
       return advanceWhenAll(
-        ({ reported }) => reported?.stage != null && hasReached(reported.stage, 'servers'),
+        ({ reported }) => reported?.stage != null && hasReachedStage(reported.stage, 'servers'),
         'off',
       )
   }

@@ -2,7 +2,7 @@
 
 import type { Command } from 'commander'
 import { UsageError } from '../../../cli/framework/errors.ts'
-import { durationMs } from '../../../core/base/duration.ts'
+import { parseDurationMs } from '../../../core/base/duration.ts'
 import { claimSchema } from '../core/record.ts'
 import type { CopyKind } from '../core/snapshots.ts'
 
@@ -37,7 +37,7 @@ const TIME_PATTERN = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)?)? ?
  * backups made during that day or minute are included.
  */
 export function parseTime(text: string, now: Date): number {
-  const ageMs = durationMs(text.replace(/ ago$/, ''))
+  const ageMs = parseDurationMs(text.replace(/ ago$/, ''))
   if (ageMs !== null) return now.getTime() - ageMs
 
   const [, day, minute = '23:59', second = ':59', zone = text.endsWith('UTC') ? 'Z' : ''] =

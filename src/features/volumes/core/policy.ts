@@ -1,6 +1,6 @@
 /** Reads a volume's backup method from the annotations of its PersistentVolumeClaim. */
 import * as z from 'zod'
-import { durationMs } from '../../../core/base/duration.ts'
+import { parseDurationMs } from '../../../core/base/duration.ts'
 import type { Inferred } from '../../../core/base/inferred.ts'
 
 export const BACKUP_ANNOTATION = 'muster.dev/backup'
@@ -50,7 +50,8 @@ export function policyOf(annotations: Readonly<Record<string, string>>): BackupP
   if (mode === 'live') return { method: { kind: 'live' }, annotationError }
 
   const pauseText = annotations[PAUSE_ANNOTATION]
-  const pauseMs = pauseText === undefined ? DEFAULT_PAUSE_DURATION_MS : (durationMs(pauseText.trim()) ?? 0)
+  const pauseMs =
+    pauseText === undefined ? DEFAULT_PAUSE_DURATION_MS : (parseDurationMs(pauseText.trim()) ?? 0)
   return pauseMs > 0 && pauseMs <= PAUSE_MAX_MS
     ? { method: { kind: 'paused', pauseMs }, annotationError }
     : {

@@ -6,11 +6,11 @@
  */
 import { stringify } from 'yaml'
 import { ELECTION_HEARTBEATS } from '../../../core/kubernetes/etcd-heartbeat.ts'
-import { isForKubelet } from '../../../core/kubernetes/labels.ts'
-import { releasesWith } from '../../../core/kubernetes/releases.ts'
+import { mayKubeletSetLabel } from '../../../core/kubernetes/labels.ts'
+import { releasesWithMissingFeature } from '../../../core/kubernetes/releases.ts'
 import { parseFlags, RESERVED_NAMES, splitKubeletArguments } from '../../../core/kubernetes/reserved-flags.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
-import { environmentOf } from '../../../core/old-formats/settings.ts'
+import { k3sEnvironmentForRole } from '../../../core/old-formats/settings.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
@@ -85,7 +85,7 @@ const kubeRouterConfig = ({ mtu }: MachineNetwork): object => ({
 const IP_HEADER_BYTES = 20
 
 const needsFullOverlay = ({ isTunnel }: MachineNetwork, version: string | null): boolean =>
-  isTunnel && releasesWith('pods-on-mesh', version) === null
+  isTunnel && releasesWithMissingFeature('pods-on-mesh', version) === null
 
 /**
  * Configures node-local load balancing, which lets a worker fail over to another controller. Envoy is not available for
@@ -95,7 +95,7 @@ function loadBalancerConfig({ artefacts }: KubernetesSettings, version: string |
   const isOnArm = process.arch === 'arm' || artefacts.some(({ arch }) => arch === 'arm')
   if (!isOnArm) return { enabled: true, type: 'EnvoyProxy' }
 
-  const hasTraefik = releasesWith('balancer-on-arm', version) === null
+  const hasTraefik = releasesWithMissingFeature('balancer-on-arm', version) === null
   return hasTraefik ? { enabled: true, type: 'Traefik' } : { enabled: false }
 }
 
@@ -107,7 +107,7 @@ export function k0sArguments(spec: KubernetesSpec, paths: K0sPaths, isNewCluster
   const { role, self, settings } = spec
   const { k0s: args, kubelet: userKubeletArgs } = splitKubeletArguments(settings[role].args)
   const { labels, taints } = labelsAndTaintsFor(settings.rules, self.name, role)
-  const kubeletLabels = Object.entries(labels).filter(([label]) => isForKubelet(label))
+  const kubeletLabels = Object.entries(labels).filter(([label]) => mayKubeletSetLabel(label))
   const kubeletArgs = [`--hostname-override=${self.name}`, `--node-ip=${self.address}`, ...userKubeletArgs]
 
   return [
@@ -132,7 +132,7 @@ export const k0sEnvironment = (
   PATH: searchPath,
   // On 32-bit ARM, which etcd does not officially support, k0s exits unless this variable is set.
   ...(process.arch === 'arm' ? { ETCD_UNSUPPORTED_ARCH: 'arm' } : {}),
-  ...environmentOf(spec.settings, spec.role),
+  ...k3sEnvironmentForRole(spec.settings, spec.role),
 })
 
 /** Serialises the settings that require a k0s restart when they change. The list of other servers is excluded. */

@@ -11,7 +11,7 @@ import { dirname, join } from 'node:path'
 import { parse } from 'yaml'
 import * as z from 'zod'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { releasesWith } from '../../../core/kubernetes/releases.ts'
+import { releasesWithMissingFeature } from '../../../core/kubernetes/releases.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { K0S_CIDRS } from '../cluster-cidrs.ts'
 import { urlOf } from '../etcd/arguments.ts'
@@ -109,7 +109,7 @@ class K0sDistro implements Distro {
   /** Makes containerd flush images to disk, so that they survive a power cut. */
   async repair(version: string): Promise<string[]> {
     const dropInDirectory = join(dirname(this.paths.config), 'containerd.d')
-    const hasContainerd2 = releasesWith('containerd-2', version) === null
+    const hasContainerd2 = releasesWithMissingFeature('containerd-2', version) === null
     if (hasContainerd2) await writeSyncDropIn(this.paths.program, dropInDirectory, 3)
     else await rm(syncDropIn(dropInDirectory), { force: true })
     return []

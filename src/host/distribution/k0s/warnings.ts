@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { parseDocument } from 'yaml'
 import * as z from 'zod'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { type ReleaseFeature, releasesWith } from '../../../core/kubernetes/releases.ts'
+import { type ReleaseFeature, releasesWithMissingFeature } from '../../../core/kubernetes/releases.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { expiryWarnings } from '../kubernetes/certificates/expiry.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
@@ -31,7 +31,7 @@ export async function k0sWarnings(
   ]
 
   const missingFeatureProblems = features.flatMap(([isNeeded, feature, limitation]) => {
-    const releases = isNeeded && role === 'server' ? releasesWith(feature, version) : null
+    const releases = isNeeded && role === 'server' ? releasesWithMissingFeature(feature, version) : null
     return releases === null || version === null
       ? []
       : [tooOld('k0s', version, limitation, releases, feature === 'settings' ? 'error' : 'warning')]

@@ -8,10 +8,10 @@
 
 import { stringify } from 'yaml'
 import { ELECTION_HEARTBEATS } from '../../../core/kubernetes/etcd-heartbeat.ts'
-import { isForKubelet } from '../../../core/kubernetes/labels.ts'
-import { releasesWith } from '../../../core/kubernetes/releases.ts'
+import { mayKubeletSetLabel } from '../../../core/kubernetes/labels.ts'
+import { releasesWithMissingFeature } from '../../../core/kubernetes/releases.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
-import { environmentOf } from '../../../core/old-formats/settings.ts'
+import { k3sEnvironmentForRole } from '../../../core/old-formats/settings.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { memoize } from '../../base/memoize.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
@@ -46,7 +46,7 @@ export function k3sConfig(spec: KubernetesSpec, input: K3sConfigInput): K3sConfi
   const { paths, machine, target } = input
   const { args, replaceArgs } = settings[role]
   const nodeMarks = labelsAndTaintsFor(settings.rules, self.name, role)
-  const labels = Object.entries(nodeMarks.labels).filter(([label]) => isForKubelet(label))
+  const labels = Object.entries(nodeMarks.labels).filter(([label]) => mayKubeletSetLabel(label))
   const { outsideAddress } = machine
   const managesFlannel = !replaceArgs && settings.flannel !== 'none' && !isFlagSet(args, 'flannel-iface')
 
@@ -107,14 +107,14 @@ const bypassesMesh = ({ server }: KubernetesSettings, { isTunnel }: MachineNetwo
 
 function etcdConfig(settings: KubernetesSettings, version: string | null): K3sConfig {
   const heartbeatMs = settings.etcdHeartbeatMs ?? null
-  if (heartbeatMs === null || releasesWith('etcd-arguments', version) !== null) return {}
+  if (heartbeatMs === null || releasesWithMissingFeature('etcd-arguments', version) !== null) return {}
 
   const electionMs = heartbeatMs * ELECTION_HEARTBEATS
   return { 'etcd-arg': [`heartbeat-interval=${heartbeatMs}`, `election-timeout=${electionMs}`] }
 }
 
 export const sharesImages = ({ registry }: KubernetesSettings, version: string | null): boolean =>
-  registry && releasesWith('registry', version) === null
+  registry && releasesWithMissingFeature('registry', version) === null
 
 /** Builds k3s' command line. `extra` holds flags for this start only, such as `--cluster-reset`. */
 export function k3sArguments(spec: KubernetesSpec, paths: K3sPaths, extra: readonly string[]): string[] {
@@ -127,7 +127,7 @@ export const k3sEnvironment = (
   searchPath: string,
 ): Readonly<Record<string, string>> => ({
   PATH: searchPath,
-  ...environmentOf(spec.settings, spec.role),
+  ...k3sEnvironmentForRole(spec.settings, spec.role),
 })
 
 /**

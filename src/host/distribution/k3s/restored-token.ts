@@ -9,7 +9,7 @@ import { readFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
-import { releasesWith } from '../../../core/kubernetes/releases.ts'
+import { releasesWithMissingFeature } from '../../../core/kubernetes/releases.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { writeDurably, writeDurablySync } from '../../base/files/durable-file.ts'
 import { readJsonFile } from '../../base/files/json.ts'
@@ -60,7 +60,7 @@ export async function noteRestore(
  */
 export function checkTokenCanChange(paths: K3sPaths, password: string): void {
   const version = readStarted(paths.state)?.k3s ?? null
-  const releases = releasesWith('token-rotation', version)
+  const releases = releasesWithMissingFeature('token-rotation', version)
   if (releases !== null && passwordOf(readFileSync(paths.serverToken, 'utf8')) !== password) {
     throw tooOldForBackup(`${version}`, releases)
   }

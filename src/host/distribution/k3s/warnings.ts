@@ -1,7 +1,7 @@
 /** Collects warnings about k3s: an old version, expiring certificates and missing registry mirrors. */
 import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { releasesWith } from '../../../core/kubernetes/releases.ts'
+import { releasesWithMissingFeature } from '../../../core/kubernetes/releases.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { expiryWarnings } from '../kubernetes/certificates/expiry.ts'
 import { movedFileWarnings } from '../kubernetes/managed-files.ts'
@@ -30,14 +30,16 @@ export async function k3sWarnings(
 }
 
 function versionWarnings(isRegistryEnabled: boolean, version: string): HostProblem[] {
-  const rotationReleases = releasesWith('token-rotation', version)
-  const registryReleases = isRegistryEnabled ? releasesWith('registry', version) : null
+  const rotationReleases = releasesWithMissingFeature('token-rotation', version)
+  const registryReleases = isRegistryEnabled ? releasesWithMissingFeature('registry', version) : null
   if (registryReleases !== null) {
     const limitation = 'has no embedded registry, which muster.distribution.registry needs'
     return [tooOld('k3s', version, limitation, registryReleases, 'warning')]
   }
 
-  const authenticationReleases = isRegistryEnabled ? releasesWith('registry-authentication', version) : null
+  const authenticationReleases = isRegistryEnabled
+    ? releasesWithMissingFeature('registry-authentication', version)
+    : null
   if (authenticationReleases !== null) {
     const risk =
       'may let anyone who reaches port 6443 pull cached images, including private ones, because muster.distribution.registry is enabled'

@@ -13,7 +13,7 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import { backOffMs } from '../../../core/base/back-off.ts'
 import { nodeId } from '../../../core/base/ids.ts'
-import { type Token, tableName } from '../../../core/base/token.ts'
+import { rendezvousName, type Token } from '../../../core/base/token.ts'
 import { asError } from '../../base/as-error.ts'
 import { shuffled } from '../../base/shuffled.ts'
 import type { Mesh } from '../mesh/mesh.ts'
@@ -94,7 +94,7 @@ export class RelayGroupClient implements RendezvousRelay {
   joinNewGroups(): void {
     if (this.#isStopped || this.#servers.size === 0) return
 
-    const tokens = new Map(this.#options.tokens().map((token) => [tableName(token, null), token]))
+    const tokens = new Map(this.#options.tokens().map((token) => [rendezvousName(token, null), token]))
     for (const [groupId, token] of [...tokens].reverse()) {
       const group = this.#groups.get(groupId) ?? new RelayGroup(token, this.#options)
       this.#groups.set(groupId, group)
@@ -159,7 +159,7 @@ export class RelayGroupClient implements RendezvousRelay {
   ): Promise<T> {
     let lastError: unknown = new Error('no rendezvous server relays connections')
     for (const { token, sessions } of this.#newestFirst()) {
-      const machineId = tableName(token, nodeId(peer))
+      const machineId = rendezvousName(token, nodeId(peer))
       for (const session of sessions) {
         try {
           return await request(session, machineId)
@@ -198,7 +198,10 @@ class RelayGroup {
   }
 
   joinAt(servers: ReadonlyMap<string, readonly Multiaddr[]>): void {
-    const registration = { table: tableName(this.token, null), seat: tableName(this.token, this.#network.id) }
+    const registration = {
+      table: rendezvousName(this.token, null),
+      seat: rendezvousName(this.token, this.#network.id),
+    }
     for (const [id, addresses] of servers) {
       if (!this.#sessions.has(id)) {
         this.#sessions.set(id, new ServerSession(this.#node, addresses, registration, this.#stopping.signal))
@@ -209,7 +212,7 @@ class RelayGroup {
   async connectToListed(): Promise<number> {
     const network = this.#network
     const connectedIds = new Set(
-      [network.id, ...network.connected()].map((peer) => tableName(this.token, peer)),
+      [network.id, ...network.connected()].map((peer) => rendezvousName(this.token, peer)),
     )
     let connectedCount = 0
 

@@ -1,18 +1,18 @@
 /** Computes the health of this machine and of the cluster's apps, in response to peer RPCs. */
 
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
-import { judgeApps } from '../../../core/status/apps/app-health.ts'
+import { evaluateApps } from '../../../core/status/apps/app-health.ts'
 import { endpointsOf } from '../../../core/status/apps/endpoints.ts'
 import { interruptedJobsOf } from '../../../core/status/apps/interrupted-jobs.ts'
 import { oomKillsOf, pressuresOf } from '../../../core/status/apps/pressure.ts'
 import { findMachinesMissingImages, risksOf } from '../../../core/status/apps/risks.ts'
-import { unansweredOf } from '../../../core/status/apps/unreachable.ts'
-import { savedVolumesOf, type Volume, type VolumeAge } from '../../../core/status/apps/volumes.ts'
+import { unreachableAppWarnings } from '../../../core/status/apps/unreachable.ts'
+import { type Volume, type VolumeAge, volumeBackupSummary } from '../../../core/status/apps/volumes.ts'
 import {
   isUnreachableMember,
-  keyOf,
   WorkloadIndex,
   type Workloads,
+  workloadKey,
 } from '../../../core/status/apps/workloads.ts'
 import type { AppHealth, AppWarnings } from '../../../core/status/health.ts'
 import { MISSING_IMAGES_MAX } from '../../../core/status/health.ts'
@@ -73,11 +73,11 @@ export function localHealth({
     async apps(isBrief) {
       const workloads = await (isBrief ? reader.readBrief() : reader.readCached())
       const index = buildIndex(workloads)
-      const apps = judgeApps(index, Date.now()).slice(0, APPS_MAX)
+      const apps = evaluateApps(index, Date.now()).slice(0, APPS_MAX)
       if (isBrief) return apps
 
       const endpoints = endpointsOf(index, controlPlane.status().cluster.address?.address)
-      return apps.map((app) => ({ ...app, endpoints: endpoints.get(keyOf(app)) }))
+      return apps.map((app) => ({ ...app, endpoints: endpoints.get(workloadKey(app)) }))
     },
     async appWarnings() {
       const [workloads, jobs] = await Promise.all([
@@ -95,11 +95,11 @@ export function localHealth({
         ...(pressures.length > 0 && { pressures }),
         ...(oomKills.length > 0 && { oomKills }),
         ...(interruptedJobs.length > 0 && { interruptedJobs }),
-        unanswered: unansweredOf(index, controlPlane.status(), settings(), Date.now()),
+        unanswered: unreachableAppWarnings(index, controlPlane.status(), settings(), Date.now()),
         risks: risksOf(index),
         ...(machinesMissingImages.length > 0 && { lackingImages: machinesMissingImages }),
         volumes: index.snapshot.placement?.volumes.length ?? 0,
-        ...savedVolumesOf((await volumeAges?.()) ?? []),
+        ...volumeBackupSummary((await volumeAges?.()) ?? []),
       }
     },
     async volumes() {

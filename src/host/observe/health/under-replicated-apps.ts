@@ -2,7 +2,7 @@
 
 import * as z from 'zod'
 import type { DegradedApps } from '../../../core/rollouts/state.ts'
-import { shortWorkloads } from '../../../core/status/apps/disruption.ts'
+import { degradedWorkloads } from '../../../core/status/apps/disruption.ts'
 import { fullName, WorkloadIndex } from '../../../core/status/apps/workloads.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
 import { listObjects, type Requests } from '../../distribution/kubernetes/objects.ts'
@@ -33,7 +33,7 @@ export async function findUnderReplicatedApps(
     readVolumes(api),
   ])
 
-  const apps = shortWorkloads(new WorkloadIndex(workloads, members, Date.now()))
+  const apps = degradedWorkloads(new WorkloadIndex(workloads, members, Date.now()))
   const degraded = volumes.filter(({ isInUse, isHealthy }) => isInUse && !isHealthy)
   // List each failed replica as well as its volume. A rollout waits only for entries that are new since it began, so it
   // would otherwise miss a replica that fails on a volume that was already degraded.

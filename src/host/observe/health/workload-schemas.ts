@@ -13,10 +13,10 @@ import {
   type Crash,
   fullName,
   type IngressClass,
-  keyOf,
   NOT_SPREAD,
   PRESSURES,
   type Workload,
+  workloadKey,
 } from '../../../core/status/apps/workloads.ts'
 import { mayRunElsewhere } from '../../distribution/failover/movable-pods.ts'
 import { RELEASED_POD_KEY } from '../../distribution/failover/released-pods.ts'
@@ -172,8 +172,8 @@ function formerControllerOf({
 /** A ReplicaSet is named DEPLOYMENT-HASH, so the owning Deployment is known without reading the ReplicaSet. */
 const ownerKeyOf = (namespace: string, { kind, name }: ReturnType<typeof formerControllerOf>): string =>
   kind === 'ReplicaSet'
-    ? keyOf({ kind: 'Deployment', namespace, name: name.replace(/-[^-]+$/, '') })
-    : keyOf({ kind, namespace, name })
+    ? workloadKey({ kind: 'Deployment', namespace, name: name.replace(/-[^-]+$/, '') })
+    : workloadKey({ kind, namespace, name })
 
 function containerStartOf(status: Pod['status']): Pick<AppPod, 'container' | 'startedAt' | 'startupMs'> {
   const startOf = (container?: ContainerStatus): number =>

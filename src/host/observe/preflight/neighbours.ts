@@ -1,5 +1,5 @@
 /** Turns peer reports and probe results into warnings about firewalls and clock skew. */
-import { codeOfNeighbour, type HostProblem } from '../../../core/base/problem.ts'
+import { type HostProblem, peerProblemCode } from '../../../core/base/problem.ts'
 import { NEIGHBOUR_PATHS, type NeighbourPath, type NeighbourReport } from './neighbour-protocol.ts'
 
 /** The maximum tolerated clock skew. A larger skew can make machines reject new certificates as not yet valid. */
@@ -123,7 +123,7 @@ export class Neighbours {
       }
       for (const { code, message, hint } of report.problems) {
         problems.push({
-          code: codeOfNeighbour(code, report.name),
+          code: peerProblemCode(code, report.name),
           severity: 'warning',
           message: `${report.name}: ${message}`,
           hint: `on ${report.name}: ${hint}`,

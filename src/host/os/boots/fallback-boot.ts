@@ -1,7 +1,7 @@
 /** Detects that the machine booted the passive or recovery slot instead of its normal OS, and builds the warning. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { StandIn } from '../../../core/state.ts'
+import type { FallbackBoot } from '../../../core/state.ts'
 import { DATA_MAPPER_NAME } from '../encrypted-layout/paths.ts'
 import { fallbackTriggerOf } from '../engines/kairos/boot-counting.ts'
 import { bootedSlot, type FallbackTrigger, parseFallbackTrigger } from '../engines/kairos/booted-slot.ts'
@@ -23,7 +23,7 @@ const TRIGGER_DESCRIPTIONS: Readonly<Record<FallbackTrigger, string>> = {
 }
 
 /** Detects a fallback boot. The function is synchronous, because its result decides whether k3s may start. */
-export function readStandIn(root: string): StandIn | null {
+export function readStandIn(root: string): FallbackBoot | null {
   const readOrEmpty = (path: string): Buffer => {
     try {
       return readFileSync(join(root, path))
@@ -59,7 +59,7 @@ const toPrintable = (text: string): string =>
     .trim()
     .slice(0, REASON_LENGTH_MAX)
 
-const passiveBootWarning = (reason: string): StandIn => ({
+const passiveBootWarning = (reason: string): FallbackBoot => ({
   code: 'boot.passive',
   message: `this machine runs its previous system, because the current system ${reason}`,
   hint: 'to reinstall the system, run `muster upgrade` with the same or a newer image. To retry booting it, run `muster run --drain -- reboot` on this machine',
@@ -81,7 +81,7 @@ const parsePartitions = (text: string): Partition[] =>
  * Builds the warning that the machine booted into recovery, in ASCII for the console. `reason` is null if a user
  * selected recovery in the boot menu, or if the GRUB configuration is too old to record a reason.
  */
-function recoveryBootWarning(reason: string | null, partitions: readonly Partition[]): StandIn {
+function recoveryBootWarning(reason: string | null, partitions: readonly Partition[]): FallbackBoot {
   const partitionProblems = partitions.filter(({ state }) => state !== 'sound').map(describePartition)
   const diskSummary =
     partitionProblems.length === 0 ? 'its file systems are intact' : partitionProblems.join(', ')

@@ -5,7 +5,7 @@
  */
 import { readFile } from 'node:fs/promises'
 import * as z from 'zod'
-import { versionFrom } from '../../../core/plan/os.ts'
+import { versionWithOrigin } from '../../../core/plan/os.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
 import { nullIfMissing } from '../../base/files/read.ts'
 import {
@@ -245,7 +245,7 @@ export class ToolEngine implements SlotEngine {
     target: StageTarget,
   ): Promise<ToolRecord['known']> {
     const origin = (await this.#tool.origin?.(target)) ?? null
-    const version = origin === null ? target.version : versionFrom(target.version ?? '', origin)
+    const version = origin === null ? target.version : versionWithOrigin(target.version ?? '', origin)
     const otherImages = record.known.filter((image) => image.slot !== slot)
     return [...otherImages, { slot, own: digest, digest: target.digest, version }].slice(-KNOWN_IMAGES_MAX)
   }

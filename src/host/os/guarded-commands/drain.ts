@@ -1,7 +1,7 @@
 /** Drains this machine for `muster run`, and uncordons it when the disruption lock is released, even after a reboot. */
 import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { errorText } from '../../../core/base/error-text.ts'
-import { type CommandAnswer, no, yes } from '../../../core/plan/commands.ts'
+import { acceptedAnswer, type CommandAnswer, refusedAnswer } from '../../../core/plan/commands.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import { DrainError, type NodeDrainer, type OnDrainProgress } from '../../distribution/node-drainer.ts'
 
@@ -30,7 +30,7 @@ const POLL_INTERVAL_MS = 500
 const RETRY_DELAY_MS = 2_000
 const IDLE_INTERVAL_MS = 3_600_000
 
-const DRAINING_ANSWER = no(
+const DRAINING_ANSWER = refusedAnswer(
   'this machine is being drained',
   'wait for its pods to be evicted, then repeat the request',
   true,
@@ -79,7 +79,7 @@ export function startGuardedCommandDrain({
     drain,
     requestDrain(lockId) {
       if (heldLock() !== lockId) {
-        return no(
+        return refusedAnswer(
           `cannot drain this node, because it does not hold the permission to go offline (disruption lock ${lockId})`,
           'repeat the `muster run` command to request a new lock',
         )
@@ -92,10 +92,10 @@ export function startGuardedCommandDrain({
 
       drain(request.controller.signal).then(
         () => {
-          request.answer = yes('this machine is drained')
+          request.answer = acceptedAnswer('this machine is drained')
         },
         (error: unknown) => {
-          request.answer = no(
+          request.answer = refusedAnswer(
             errorText(error),
             error instanceof DrainError ? error.hint : 'run the command again, or omit --drain',
           )

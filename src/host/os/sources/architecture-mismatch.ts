@@ -1,5 +1,5 @@
 /** Rejects an upgrade that has no image for this machine's architecture, because the rollout would wait forever. */
-import { type Command, type CommandAnswer, no } from '../../../core/plan/commands.ts'
+import { type Command, type CommandAnswer, refusedAnswer } from '../../../core/plan/commands.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
 import { platformArchitecture } from '../images/oci.ts'
 
@@ -18,7 +18,7 @@ export function architectureMismatch(
   if (images.some(({ arch }) => arch === null || arch === localArchitecture)) return null
   if ((self()?.os.slot ?? null) === null) return null
 
-  return no(
+  return refusedAnswer(
     `this machine needs an image for ${localArchitecture}, but the upgrade has images only for ${images.map(({ arch }) => arch).join(', ')}`,
     'specify an image for every architecture in the cluster, all in one command',
   )

@@ -3,8 +3,8 @@ import { join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
-import { reservedFlag } from '../../../../src/core/kubernetes/reserved-flags.ts'
-import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { firstReservedFlag } from '../../../../src/core/kubernetes/reserved-flags.ts'
+import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import {
   hasNode,
@@ -36,7 +36,7 @@ const orderOf = (more: Partial<KubernetesSpec<'k0s'>> = {}): KubernetesSpec<'k0s
   ...more,
 })
 const withArgs = (...args: string[]): KubernetesSpec<'k0s'> => {
-  const plain = plainKubernetes()
+  const plain = defaultKubernetesSettings()
   return orderOf({ settings: { ...plain, server: { ...plain.server, args } } })
 }
 
@@ -85,7 +85,7 @@ describe('muster’s handling of k0s arguments', () => {
     // This flag must stay allowed, because existing clusters may use it.
     ['accepts the user’s flag', '--disable-components=system-rbac', null],
   ])('%s `%s`', (_, word, flag) => {
-    expect(reservedFlag('k0s', [word])?.name ?? null).toBe(flag)
+    expect(firstReservedFlag('k0s', [word])?.name ?? null).toBe(flag)
   })
 
   it('expects no Kubernetes Node for a server that runs with --enable-worker=false', () => {
@@ -120,7 +120,7 @@ describe('k0s.yaml', () => {
 
 describe('k0s servers with high latency between them', () => {
   it('are configured with longer etcd timeouts, and this change requires a k0s restart', () => {
-    const k3s = { ...plainKubernetes(), etcdHeartbeatMs: 250 }
+    const k3s = { ...defaultKubernetesSettings(), etcdHeartbeatMs: 250 }
     const order = orderOf({ settings: k3s })
     expect(k0sClusterConfig(order, { machine: MACHINE, version: null })).toMatchObject({
       spec: {
@@ -138,7 +138,7 @@ describe('the k0s network configuration', () => {
     arch: 'amd64' | 'arm' = 'amd64',
   ) => {
     const artefacts = [{ arch, url: null, sha256: 'a'.repeat(64) }]
-    const order = orderOf({ settings: { ...plainKubernetes(), artefacts } })
+    const order = orderOf({ settings: { ...defaultKubernetesSettings(), artefacts } })
     return parse(k0sYaml(k0sClusterConfig(order, { machine: { ...MACHINE, ...machine }, version }))).spec
       .network
   }

@@ -3,7 +3,7 @@ import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { createAuthority, sign } from '../../../../lab/kubernetes/pki.ts'
-import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import {
   configYaml,
@@ -63,7 +63,7 @@ const configFor = (
 
 describe('the k3s config.yaml', () => {
   it('sets longer etcd timeouts for high-latency servers, unless k3s is too old to support `etcd-arg`', () => {
-    const settings = { ...plainKubernetes(), etcdHeartbeatMs: 1_000 }
+    const settings = { ...defaultKubernetesSettings(), etcdHeartbeatMs: 1_000 }
     const timeoutArgs = ['heartbeat-interval=1000', 'election-timeout=10000']
     expect(configFor({ settings })['etcd-arg']).toEqual(timeoutArgs)
     expect(configFor({ settings }, { version: 'v1.21.3+k3s1' })).not.toHaveProperty('etcd-arg')
@@ -73,7 +73,7 @@ describe('the k3s config.yaml', () => {
 
   it('omits node-external-ip if --flannel-external-ip would send pod traffic outside the mesh', () => {
     expect(configFor()).toMatchObject({ 'node-ip': '10.86.0.1', 'node-external-ip': ['192.168.1.11'] })
-    const plain = plainKubernetes()
+    const plain = defaultKubernetesSettings()
     const settings = { ...plain, server: { ...plain.server, args: ['--flannel-external-ip'] } }
     for (const role of ['server', 'agent'] as const)
       expect(configFor({ settings, role })).not.toHaveProperty('node-external-ip')
@@ -97,7 +97,7 @@ describe('the k3s config.yaml', () => {
       version: 'v1',
       image: 'i',
     } as const
-    expect(configFor({ settings: { ...plainKubernetes(), kubevip } })['tls-san']).toEqual([
+    expect(configFor({ settings: { ...defaultKubernetesSettings(), kubevip } })['tls-san']).toEqual([
       ...['10.86.0.1', 'node-1', '10.86.0.2', 'node-2', '10.86.0.3', 'node-3'],
       ...['192.168.1.11', '192.168.1.100', '127.0.0.1'],
     ])
@@ -105,10 +105,12 @@ describe('the k3s config.yaml', () => {
 
   it('still contains `server` and `node-ip` if `distribution.replace_args` turns off muster’s default arguments', () => {
     const args = { args: ['--flannel-backend=host-gw'], env: {}, replaceArgs: false, replaceEnv: false }
-    const merged = configFor({ settings: { ...plainKubernetes(), server: args } })
+    const merged = configFor({ settings: { ...defaultKubernetesSettings(), server: args } })
     expect(merged['flannel-backend']).toBeUndefined()
     expect(merged['flannel-iface']).toBe('muster0')
-    const replaced = configFor({ settings: { ...plainKubernetes(), server: { ...args, replaceArgs: true } } })
+    const replaced = configFor({
+      settings: { ...defaultKubernetesSettings(), server: { ...args, replaceArgs: true } },
+    })
     expect(replaced['flannel-iface']).toBeUndefined()
     expect(replaced['node-external-ip']).toBeUndefined()
     expect(replaced).toMatchObject({ server: 'https://10.86.0.2:6443', 'node-ip': '10.86.0.1' })
@@ -118,7 +120,9 @@ describe('the k3s config.yaml', () => {
     const endpoint = 'mysql://user:password@tcp(db:3306)/k3s'
     expect(configFor({}, { endpoint })['datastore-endpoint']).toBeUndefined()
     expect(
-      configFor({ settings: { ...plainKubernetes(), external: true } }, { endpoint })['datastore-endpoint'],
+      configFor({ settings: { ...defaultKubernetesSettings(), external: true } }, { endpoint })[
+        'datastore-endpoint'
+      ],
     ).toBe(endpoint)
   })
 
@@ -151,7 +155,7 @@ describe('k3s', () => {
   })
 
   it('is restarted when its arguments, environment, version or labels change', () => {
-    const plain = plainKubernetes()
+    const plain = defaultKubernetesSettings()
     const server = { ...plain.server, args: ['--disable=traefik'] }
     const rules = [{ match: { names: null, role: null }, labels: { disk: 'ssd' }, taints: [] }]
     for (const more of [

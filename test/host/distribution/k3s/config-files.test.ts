@@ -2,7 +2,7 @@ import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
-import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import {
   K3S_CONFIG_HEADER,
   type K3sConfigInput,
@@ -77,7 +77,7 @@ describe('the configuration of k3s', () => {
 
   it('includes the flannel backend, embedded registry, taints and kube-vip address from the cluster settings', () => {
     const settings = {
-      ...plainKubernetes(),
+      ...defaultKubernetesSettings(),
       flannel: 'none' as const,
       registry: true,
       external: true,
@@ -113,7 +113,7 @@ describe('the configuration of k3s', () => {
   })
 
   it('omits a default setting of muster if the user’s k3s arguments override that setting', () => {
-    const plain = plainKubernetes()
+    const plain = defaultKubernetesSettings()
     const args = ['--flannel-backend=host-gw', '--disable=traefik']
     const merged = { ...plain, server: { ...plain.server, args, env: { A: 'b' } } }
     expect(k3sConfig(k3sOrder({ settings: merged }), input)).not.toHaveProperty('flannel-backend')
@@ -182,7 +182,7 @@ describe('the k3s configuration and token files that muster writes', () => {
 describe('the configuration check before k3s starts', () => {
   const check = (order = k3sOrder(), endpoint: string | null = null): Promise<void> =>
     checkK3sSpec(order, MACHINE, paths, endpoint)
-  const plain = plainKubernetes()
+  const plain = defaultKubernetesSettings()
   const code = (name: string): object => ({ problem: { code: `k3s.${name}` } })
 
   it('accepts a valid configuration', async () => {

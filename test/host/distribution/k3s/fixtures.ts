@@ -1,7 +1,7 @@
 /** Desired states, paths and Nodes for tests of the distribution. */
 import { join } from 'node:path'
 import { digest, nodeId } from '../../../../src/core/base/ids.ts'
-import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import type { DatastoreMember, KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import { type K3sPaths, k3sPaths } from '../../../../src/host/distribution/k3s/paths.ts'
 import type { KubernetesNode } from '../../../../src/host/distribution/kubernetes/api.ts'
@@ -42,7 +42,7 @@ export const MACHINE: MachineNetwork = {
 export const CA_HASH = 'c4'.repeat(32)
 
 export function k3sOrder(more: Partial<KubernetesSpec<'k3s'>> = {}): KubernetesSpec<'k3s'> {
-  const settings = more.settings ?? plainKubernetes()
+  const settings = more.settings ?? defaultKubernetesSettings()
   const self = member('ada', '10.86.0.1')
   return {
     kind: 'k3s',

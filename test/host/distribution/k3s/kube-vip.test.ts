@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import { K3S_CONFIG_HEADER } from '../../../../src/host/distribution/k3s/arguments.ts'
 import { writeKubeVip } from '../../../../src/host/distribution/k3s/kube-vip.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
@@ -11,6 +11,6 @@ it('turning kube-vip off deletes the manifest that muster has written, but not a
   const paths = pathsIn(testDirectory())
   const generated = putFile(join(paths.server, 'manifests/muster-kube-vip.yaml'), `${K3S_CONFIG_HEADER}\n`)
   const ofUser = putFile(join(paths.agent, 'pod-manifests/muster-kube-vip.yaml'), 'kind: Pod\n')
-  await writeKubeVip(plainKubernetes(), paths, null)
+  await writeKubeVip(defaultKubernetesSettings(), paths, null)
   expect([generated, ofUser].filter(existsSync)).toEqual([ofUser])
 })

@@ -1,14 +1,14 @@
 /** Tests a server whose muster has restarted without its `external_db_file`. */
 import { readFileSync } from 'node:fs'
 import { beforeEach, expect, it } from 'vitest'
-import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { directoriesIn, k3sOrder, MACHINE, pathsIn } from './fixtures.ts'
 
 const DATABASE = 'postgres://db/k3s'
 const root = useEmptyDirectory()
-const order = k3sOrder({ settings: { ...plainKubernetes(), external: true } })
+const order = k3sOrder({ settings: { ...defaultKubernetesSettings(), external: true } })
 const context = { machine: MACHINE, target: null, version: null }
 const refusal = { problem: { code: 'k3s.no-endpoint' } }
 const distroWith = (url: string | null) => k3sDistro({ ...directoriesIn(root), externalDatastore: () => url })

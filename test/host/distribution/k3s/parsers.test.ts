@@ -1,9 +1,9 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
-  reservedFlag,
+  firstReservedFlag,
+  firstReservedVariable,
   reservedReason,
-  reservedVariable,
 } from '../../../../src/core/kubernetes/reserved-flags.ts'
 import { K3S } from '../../../../src/host/distribution/k3s/binary.ts'
 import { k3sExitReason } from '../../../../src/host/distribution/k3s/exit-reason.ts'
@@ -45,25 +45,27 @@ describe('parsing user arguments for k3s', () => {
   it.each([...['--cluster-init', '-cluster-init', '--server=https://x', '-s', '--token', '--node-name=x']])(
     'treats %s as a flag that only muster may set',
     (word) => {
-      expect(reservedFlag('k3s', ['--disable=traefik', word])).not.toBeNull()
+      expect(firstReservedFlag('k3s', ['--disable=traefik', word])).not.toBeNull()
     },
   )
 
   it('does not reject --bind-address in an existing cluster, although the flag is reserved in new clusters', () => {
-    expect(reservedFlag('k3s', ['--bind-address=192.168.1.5'])).toBeNull()
+    expect(firstReservedFlag('k3s', ['--bind-address=192.168.1.5'])).toBeNull()
     expect(reservedReason('k3s', 'bind-address')).toContain('loopback')
   })
 
   it('accepts settings that muster does not manage, such as --disable=traefik and HTTP_PROXY', () => {
-    expect(reservedFlag('k3s', ['--disable=traefik', '--kubelet-arg=max-pods=200', '--debug'])).toBeNull()
+    expect(
+      firstReservedFlag('k3s', ['--disable=traefik', '--kubelet-arg=max-pods=200', '--debug']),
+    ).toBeNull()
     expect(reservedKey(['disable', 'tls-san+'])).toBeNull()
-    expect(reservedVariable('k3s', { HTTP_PROXY: 'http://proxy' })).toBeNull()
+    expect(firstReservedVariable('k3s', { HTTP_PROXY: 'http://proxy' })).toBeNull()
   })
 
   it('detects configuration keys and environment variables that only muster may set, such as cluster-init and K3S_URL', () => {
     expect(reservedKey(['disable', 'cluster-init'])).toBe('cluster-init')
     expect(reservedKey(['server+'])).toBe('server+')
-    expect(reservedVariable('k3s', { K3S_URL: 'https://x' })?.name).toBe('K3S_URL')
+    expect(firstReservedVariable('k3s', { K3S_URL: 'https://x' })?.name).toBe('K3S_URL')
   })
 
   it('collects all values of a repeated flag such as --cluster-cidr', () => {
@@ -80,7 +82,7 @@ describe('parsing user arguments for k3s', () => {
         fc.array(fc.constantFrom('--debug', '--disable=traefik', '--v=2')),
         fc.array(fc.string()),
         fc.constantFrom('--cluster-init', '--cluster-init=true', '-cluster-init'),
-        (before, after, word) => reservedFlag('k3s', [...before, word, ...after]) !== null,
+        (before, after, word) => firstReservedFlag('k3s', [...before, word, ...after]) !== null,
       ),
     )
   })

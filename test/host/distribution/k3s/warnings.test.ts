@@ -2,7 +2,7 @@ import { existsSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
-import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import { k3sConfig } from '../../../../src/host/distribution/k3s/arguments.ts'
 import { writeFiles } from '../../../../src/host/distribution/k3s/config-files.ts'
 import { k3sExitReason } from '../../../../src/host/distribution/k3s/exit-reason.ts'
@@ -16,7 +16,7 @@ import { k3sOrder, MACHINE, pathsIn } from './fixtures.ts'
 
 const OLD = 'v1.21.3+k3s1'
 const NEW = 'v1.36.5+k3s1'
-const SHARING = k3sOrder({ settings: { ...plainKubernetes(), registry: true } })
+const SHARING = k3sOrder({ settings: { ...defaultKubernetesSettings(), registry: true } })
 
 const root = useEmptyDirectory()
 let paths: K3sPaths
@@ -98,9 +98,9 @@ it('the kube-vip static pod gets the Kubernetes Node name in its vip_nodename va
     version: 'v1',
     image: 'i',
   } as const
-  const { server } = plainKubernetes()
+  const { server } = defaultKubernetesSettings()
   const elsewhere = { ...server, args: ['--write-kubeconfig', '/root/admin.yaml'] }
-  await write(k3sOrder({ settings: { ...plainKubernetes(), kubevip, server: elsewhere } }))
+  await write(k3sOrder({ settings: { ...defaultKubernetesSettings(), kubevip, server: elsewhere } }))
   const pod = parse(readFileSync(join(paths.agent, 'pod-manifests/muster-kube-vip.yaml'), 'utf8'))
   expect(pod.spec.volumes[0].hostPath.path).toBe('/root/admin.yaml')
   expect(pod.spec.containers[0].env).toContainEqual({

@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { until } from '../../../../lab/machines/until.ts'
-import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
 import type { Distro } from '../../../../src/host/distribution/kubernetes/distro.ts'
@@ -186,7 +186,7 @@ it('muster refuses to start a preinstalled k3s of an older minor version after `
   const last = { role: 'server', name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null } as const
   mkdirSync(join(root, 'older/state'), { recursive: true })
   await writeStarted(join(root, 'older/state'), { ...last, k3s: 'v1.36.4+k3s1', artefacts: [], before: [] })
-  const settings = plainKubernetes()
+  const settings = defaultKubernetesSettings()
   const unnamed = { action: 'run', clusterId: 'c4'.repeat(32), version: null, settings } as const
   distribution.apply(order({ ...unnamed, revision: 2, prepare: { revision: 2, settings } }))
   await until('a problem is reported', () =>
@@ -204,7 +204,7 @@ it('muster refuses to start an older k3s minor version after the machine falls b
   const last = { role: 'server', name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null } as const
   mkdirSync(join(state, 'bin'), { recursive: true })
   await writeStarted(state, { ...last, k3s: 'v1.36.4+k3s1', artefacts: [], before: [] })
-  const settings = plainKubernetes()
+  const settings = defaultKubernetesSettings()
   const same = { revision: 1, settings, prepare: { revision: 1, settings } }
   const refusing = async (isStandIn: boolean) => {
     const machine = interruptedMachine('stand-in', isStandIn)

@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest'
-import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
-import { judgeApps } from '../../../../src/core/status/apps/app-health.ts'
+import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
+import { evaluateApps } from '../../../../src/core/status/apps/app-health.ts'
 import { oomKillsOf, pressuresOf } from '../../../../src/core/status/apps/pressure.ts'
 import { risksOf } from '../../../../src/core/status/apps/risks.ts'
-import { unansweredOf } from '../../../../src/core/status/apps/unreachable.ts'
+import { unreachableAppWarnings } from '../../../../src/core/status/apps/unreachable.ts'
 import { WorkloadIndex } from '../../../../src/core/status/apps/workloads.ts'
-import { isUp } from '../../../../src/core/status/health.ts'
+import { isAppUp } from '../../../../src/core/status/health.ts'
 import { readVolumes, readWorkloads } from '../../../../src/host/observe/health/read-workloads.ts'
 import { readyStatus } from '../../api/fixtures.ts'
 import {
@@ -205,7 +205,7 @@ describe('the health check for apps with volumes', () => {
 
 describe('an app behind an Ingress', () => {
   const down = async (lists: Lists) =>
-    (await appsOf(lists, 'rack-1')).filter((app) => !isUp(app)).map(({ name }) => name)
+    (await appsOf(lists, 'rack-1')).filter((app) => !isAppUp(app)).map(({ name }) => name)
 
   it('counts as down when the only Ingress controller is down', async () => {
     expect(await down(SHOP)).toEqual(['traefik', 'till'])
@@ -267,9 +267,9 @@ describe('the check for single points of failure', () => {
 describe('the check that apps are reachable from outside the cluster', () => {
   const findings = async (lists: Lists, args: string[] = [], address = '192.0.2.10', holder = 'rack-1') => {
     const { cluster, ...status } = readyStatus()
-    const server = { ...plainKubernetes().server, args }
+    const server = { ...defaultKubernetesSettings().server, args }
     const seen = { ...status, cluster: { ...cluster, address: { address, holder } } }
-    return unansweredOf(await indexOf(lists), seen, { server }, Date.now())
+    return unreachableAppWarnings(await indexOf(lists), seen, { server }, Date.now())
   }
   const PORT = { ...SHOP, services: [service('till', { type: 'NodePort' })] }
   const one = (text: string) => [expect.stringContaining(text)]
@@ -340,7 +340,7 @@ describe('the app health check', () => {
       ingresses: names.map((name) => ingress(name)),
     })
     const index = new WorkloadIndex(await readWorkloads(api, false), members(), Date.now())
-    expect(judgeApps(index, Date.now()).filter(({ isUnreachable }) => isUnreachable)).toHaveLength(3_000)
+    expect(evaluateApps(index, Date.now()).filter(({ isUnreachable }) => isUnreachable)).toHaveLength(3_000)
     expect(api.asked.length).toBeLessThan(60)
     expect(risksOf(index)).toHaveLength(4)
   })
@@ -373,7 +373,7 @@ it.each([
       pods: [podOnRack1({ ...pod('till', null).status, containerStatuses: [container] })],
       leases: [{ metadata: { name: 'rack-1' }, spec: { renewTime: at(0) } }],
     })
-    expect(app && isUp(app)).toBe(expected)
+    expect(app && isAppUp(app)).toBe(expected)
     expect(app).toMatchObject({
       restarts: 4,
       why: expected ? null : expect.stringMatching(/code 3.*restarted 4 times/),
@@ -429,7 +429,7 @@ it('if the k3s Job that installs Traefik fails, the status reports that Job inst
     status: waiting('ErrImagePull'),
   })
   const index = await indexOf({ ingresses: [ingress('till')], pods: [job] })
-  expect(unansweredOf(index, readyStatus(), null, Date.now())).toEqual([
+  expect(unreachableAppWarnings(index, readyStatus(), null, Date.now())).toEqual([
     expect.stringMatching(/installing Traefik.* on rack-2: cannot get its image/),
   ])
 })

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { drainPass } from '../../../../src/core/rollouts/drain-pass.ts'
-import { holdsOn } from '../../../../src/core/status/apps/disruption.ts'
+import { planDrainPass } from '../../../../src/core/rollouts/drain-pass.ts'
+import { evictionHoldsOn } from '../../../../src/core/status/apps/disruption.ts'
 import { CORDONED_ANNOTATION } from '../../../../src/host/distribution/kubernetes/nodes/drain.ts'
 import { findUnderReplicatedApps } from '../../../../src/host/observe/health/under-replicated-apps.ts'
 import {
@@ -72,8 +72,8 @@ describe('the drain of rack-1', () => {
 
   async function passAfter(seconds: number, lists: Lists, inMaintenance: string[] = []) {
     const index = await indexOf({ deployments: [workload('till', 2)], ...lists })
-    const value = holdsOn('rack-1', index, inMaintenance)
-    return drainPass(
+    const value = evictionHoldsOn('rack-1', index, inMaintenance)
+    return planDrainPass(
       { state: 'known', value },
       { machine: 'rack-1', waitedMs: 1_000 * seconds, timeoutMs: 1 },
     )
@@ -118,7 +118,9 @@ describe('the drain of rack-1', () => {
 
   it('keeps the last replica if Kubernetes still reports a pod on a lost machine as ready', async () => {
     const index = await indexOf({ deployments: [workload('till', 2)], pods: [HERE, YOUNGER] }, 'rack-2')
-    expect(holdsOn('rack-1', index, [])).toMatchObject([{ uid: 'till-rack-1', cause: 'last-replica' }])
+    expect(evictionHoldsOn('rack-1', index, [])).toMatchObject([
+      { uid: 'till-rack-1', cause: 'last-replica' },
+    ])
   })
 
   it('evicts only one of two replicas that are both on the machine', async () => {
@@ -138,7 +140,7 @@ describe('the drain of rack-1', () => {
 
   it('evicts nothing while the apps’ state is unknown, until a longer drain timeout has passed', () => {
     const passAt = (waitedMs: number) =>
-      drainPass({ state: 'unknown', reason: '' }, { machine: 'rack-1', waitedMs, timeoutMs: 600_000 })
+      planDrainPass({ state: 'unknown', reason: '' }, { machine: 'rack-1', waitedMs, timeoutMs: 600_000 })
     expect([599_000, 600_000].map((ms) => passAt(ms).mayEvict('any'))).toEqual([false, true])
     expect(passAt(600_000).warnings).toEqual([
       'stopped waiting for Kubernetes to report the status of the apps',

@@ -1,5 +1,5 @@
 /** Kubernetes objects as k3s 1.36 returns them, and a fake API that lists them. */
-import { judgeApps } from '../../../../src/core/status/apps/app-health.ts'
+import { evaluateApps } from '../../../../src/core/status/apps/app-health.ts'
 import { WorkloadIndex } from '../../../../src/core/status/apps/workloads.ts'
 import type { StatusNode } from '../../../../src/core/status/status.ts'
 import { readWorkloads } from '../../../../src/host/observe/health/read-workloads.ts'
@@ -129,7 +129,7 @@ export const indexOf = async (lists: Lists, ...unreachable: string[]): Promise<W
   new WorkloadIndex(await readWorkloads(apiOf(lists), false), members(...unreachable), Date.now())
 
 export const appsOf = async (lists: Lists, ...unreachable: string[]) =>
-  judgeApps(await indexOf(lists, ...unreachable), Date.now())
+  evaluateApps(await indexOf(lists, ...unreachable), Date.now())
 
 export const sandboxFailure = (uid: string) => ({
   involvedObject: { uid },

@@ -13,7 +13,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { listenOnLoopback } from '../../../../lab/machines/free-port.ts'
 import { CLUSTER } from '../../../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../../../src/core/base/settings.ts'
-import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import { answersTcp, isUdpRefused } from '../../../../src/host/net/reachability.ts'
 import { type CheckName, reportCheck, runCheck } from '../../../../src/host/observe/preflight/checks.ts'
 import type { PreflightConfig } from '../../../../src/host/observe/preflight/environment.ts'
@@ -90,8 +90,8 @@ describe('a machine’s preflight checks report', () => {
       .flat()
       .find((info) => info?.family === 'IPv4' && !info.internal)
     const k3s = (range: string) => ({
-      ...plainKubernetes(),
-      server: { ...plainKubernetes().server, args: [`--cluster-cidr=${range}`] },
+      ...defaultKubernetesSettings(),
+      server: { ...defaultKubernetesSettings().server, args: [`--cluster-cidr=${range}`] },
     })
     const given = configWith({ vpnMode: 'none', distribution: 'k3s', k3s: k3s(own?.cidr ?? '') })
     const problems = await runCheck('ranges', given)

@@ -4,14 +4,19 @@ import { expect, it, vi } from 'vitest'
 import { freePort } from '../../../../lab/machines/free-port.ts'
 import { CLUSTER } from '../../../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../../../src/core/base/settings.ts'
-import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import { removeTree, sizeOf } from '../../../../src/features/volumes/tools.ts'
 import { installHint } from '../../../../src/host/base/system/packages.ts'
 import { scanNetwork } from '../../../../src/host/net/mesh/network-scan.ts'
 import { checkEnvironment } from '../../../../src/host/observe/preflight/environment.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
-const cluster: ClusterSettings = { ...CLUSTER, maxNodes: 10, distribution: 'k3s', k3s: plainKubernetes() }
+const cluster: ClusterSettings = {
+  ...CLUSTER,
+  maxNodes: 10,
+  distribution: 'k3s',
+  k3s: defaultKubernetesSettings(),
+}
 const TODAY = Date.UTC(2027, 0, 1)
 
 const root = useEmptyDirectory()

@@ -1,7 +1,7 @@
 /** Tests how the rules of ufw and firewalld are judged. test/cloud/firewalls.test.ts reads them from the real programs. */
 import { expect, it, vi } from 'vitest'
 import { CLUSTER } from '../../../../sim/engine/defaults.ts'
-import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import { checkFirewalls } from '../../../../src/host/observe/preflight/firewall/firewall.ts'
 import type { Rule } from '../../../../src/host/observe/preflight/firewall/rules.ts'
 import { readUfw } from '../../../../src/host/observe/preflight/firewall/ufw.ts'
@@ -17,7 +17,7 @@ vi.mock('../../../../src/host/distribution/kubernetes/machine/machine-network.ts
 async function checkWith(rules: Rule[] | null) {
   vi.mocked(readUfw).mockResolvedValue({ name: 'ufw', rules, reload: [] })
   const [check] = await checkFirewalls({
-    cluster: { ...CLUSTER, vpnMode: 'wireguard', distribution: 'k3s', k3s: plainKubernetes() },
+    cluster: { ...CLUSTER, vpnMode: 'wireguard', distribution: 'k3s', k3s: defaultKubernetesSettings() },
     interfaceName: 'muster0',
     meshPort: 51_871,
     listen: ['0.0.0.0'],

@@ -2,14 +2,14 @@
 import { execa, getEachMessage, sendMessage } from 'execa'
 import * as z from 'zod'
 import { CLUSTER } from '../../../../sim/engine/defaults.ts'
-import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import { checkFirewalls } from '../../../../src/host/observe/preflight/firewall/firewall.ts'
 import { checkDuplicateAddresses, checkRoutes } from '../../../../src/host/observe/preflight/lan.ts'
 
 const listen = ['0.0.0.0']
 const firewalls = () =>
   checkFirewalls({
-    cluster: { ...CLUSTER, vpnMode: 'wireguard', distribution: 'k3s', k3s: plainKubernetes() },
+    cluster: { ...CLUSTER, vpnMode: 'wireguard', distribution: 'k3s', k3s: defaultKubernetesSettings() },
     interfaceName: 'muster0',
     meshPort: 51_871,
     listen,

@@ -5,7 +5,7 @@ import { CLUSTER } from '../../../../sim/engine/defaults.ts'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import type { ClusterSettings } from '../../../../src/core/base/settings.ts'
 import { blocksBootstrap } from '../../../../src/core/bootstrap/refusal.ts'
-import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import { startPreflight } from '../../../../src/host/observe/preflight/preflight.ts'
 import { eventually } from '../../../eventually.ts'
 
@@ -25,8 +25,8 @@ function lateMachine(podRange: string, meshRange: string | null = null) {
     vpnMode: 'none',
     distribution: 'k3s',
     k3s: {
-      ...plainKubernetes(),
-      server: { ...plainKubernetes().server, args: [`--cluster-cidr=${podRange}`] },
+      ...defaultKubernetesSettings(),
+      server: { ...defaultKubernetesSettings().server, args: [`--cluster-cidr=${podRange}`] },
     },
   }
   const preflight = startPreflight({

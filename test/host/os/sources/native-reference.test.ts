@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { type ImageOrigin, originIn } from '../../../../src/core/plan/os.ts'
+import { type ImageOrigin, parseImageOrigin } from '../../../../src/core/plan/os.ts'
 import { osReleaseSchema } from '../../../../src/core/plan/os-schema.ts'
 import { pinBranch } from '../../../../src/host/os/engines/ostree.ts'
 import type { SlotKind } from '../../../../src/host/os/slot-settings.ts'
@@ -149,7 +149,7 @@ it('two MicroOS machines report different package index hashes if the repositori
     await machine.boot()
     const { booted } = await (await machine.engine()).status()
     await machine.remove()
-    return originIn(target, booted.version)
+    return parseImageOrigin(target, booted.version)
   }
   const first = await originOn('monday')
   expect(first).toMatchObject({ contentFingerprint: expect.stringMatching(/^[0-9a-f]{12}$/) })

@@ -9,7 +9,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import { Secret } from '../../../../src/core/base/secret.ts'
-import { writtenKeys } from '../../../../src/core/base/settings.ts'
+import { formatAuthorizedKeys } from '../../../../src/core/base/settings.ts'
 import { createCrypto, type Identity } from '../../../../src/host/state/identity/crypto.ts'
 
 async function identityFrom(fill: number): Promise<Identity> {
@@ -50,7 +50,7 @@ describe('Ed25519 signatures', () => {
 
   it('do not verify against the stored form of a reader key, so a reader cannot sign commands', () => {
     const signed = utf8ToBytes('a command')
-    const [readerKey = alice.id] = writtenKeys({ operators: [], readers: [alice.id] })
+    const [readerKey = alice.id] = formatAuthorizedKeys({ operators: [], readers: [alice.id] })
     expect(asBob.verify(alice.id, signed, asAlice.sign(signed))).toBe(true)
     expect(asBob.verify(readerKey, signed, asAlice.sign(signed))).toBe(false)
   })

@@ -4,7 +4,7 @@
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { k3sVersion } from '../../../../core/kubernetes/settings.ts'
+import { parseK3sVersion } from '../../../../core/kubernetes/settings.ts'
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { namesIn } from '../../data-directory.ts'
 import { DatastoreError } from '../../datastore-problems.ts'
@@ -26,8 +26,8 @@ export async function checkCgroups(
   { paths, hasNode }: Pick<Distro, 'paths' | 'hasNode'>,
   cgroupRoot = '/sys/fs/cgroup',
 ): Promise<void> {
-  const fromVersion = k3sVersion(previousStart?.k3s ?? '')
-  const toVersion = k3sVersion(nextBinary?.version ?? '')
+  const fromVersion = parseK3sVersion(previousStart?.k3s ?? '')
+  const toVersion = parseK3sVersion(nextBinary?.version ?? '')
   if (fromVersion === null || toVersion === null) return
   if (fromVersion.minor >= REFUSED_SINCE_MINOR || toVersion.minor < REFUSED_SINCE_MINOR) return
 

@@ -1,6 +1,6 @@
 /** Evicts the pods of a cordoned Node in repeated passes, as core/rollouts/drain-pass.ts decides. */
 import { DRAIN_ANSWER_TTL_MS } from '../../../../core/base/timing.ts'
-import { type DrainPass, drainPass } from '../../../../core/rollouts/drain-pass.ts'
+import { type DrainPass, planDrainPass } from '../../../../core/rollouts/drain-pass.ts'
 import type { WriteLog } from '../../../base/log/log.ts'
 import { type DrainGuard, PodsRemainError } from '../../node-drainer.ts'
 import type { KubernetesApi } from '../api.ts'
@@ -58,7 +58,7 @@ export class Evictions {
     const isServing = (pod: Pod): boolean => pod.isReady && !pod.isTerminating
     const holds = guard && pods.some(isServing) ? await guard.holds(signal) : NO_HOLDS
     signal.throwIfAborted()
-    const decision = drainPass(holds, { machine, waitedMs: passStartedAt - this.#cordonedAt, timeoutMs })
+    const decision = planDrainPass(holds, { machine, waitedMs: passStartedAt - this.#cordonedAt, timeoutMs })
     this.#report({ ...decision, warnings: [...decision.warnings, ...pods.flatMap(jobWarningOf)] })
 
     this.isBlocked = false

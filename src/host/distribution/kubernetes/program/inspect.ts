@@ -2,7 +2,7 @@
 
 import type { Explanation } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
-import { k3sVersion } from '../../../../core/kubernetes/settings.ts'
+import { parseK3sVersion } from '../../../../core/kubernetes/settings.ts'
 import { sha256Of } from '../../../base/files/checksum.ts'
 import { noexecMountOf } from '../../../base/files/declared-disks.ts'
 import { isExecutable } from '../../../base/files/read.ts'
@@ -49,7 +49,7 @@ export async function inspectBinaryFile(
     timeoutMs: VERSION_TIMEOUT_MS,
   })
   const version = versionIn(binaryInfo, stdout)
-  if (version !== null && k3sVersion(version)?.kind === kind) return { path, arch, sha256, version }
+  if (version !== null && parseK3sVersion(version)?.kind === kind) return { path, arch, sha256, version }
 
   const output = (stderr || stdout).slice(0, 200) || 'no output'
   return { message: `${path} does not report a ${kind} version: ${output}`, hint: releaseHint }

@@ -10,7 +10,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { ReleaseSource } from '../../../../core/kubernetes/k3s-release.ts'
-import { type KubernetesSettings, k3sVersion } from '../../../../core/kubernetes/settings.ts'
+import { type KubernetesSettings, parseK3sVersion } from '../../../../core/kubernetes/settings.ts'
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import type { ReleaseFile } from '../../../downloads/k3s-release.ts'
 import type { OriginOptions } from '../../../downloads/origin.ts'
@@ -169,7 +169,8 @@ export class K3sSupply {
 
     // A peer may ask this server to download k3s for it. Allow that only for k3s versions that this cluster uses.
     const isClusterVersion =
-      [...pinnedVersions, unpinnedVersion, chosenVersion].includes(version) && k3sVersion(version) !== null
+      [...pinnedVersions, unpinnedVersion, chosenVersion].includes(version) &&
+      parseK3sVersion(version) !== null
     const downloadsForPeer = isClusterVersion && (isStuck || this.#downloads.peek(file) !== null)
     return {
       ...EMPTY_VERSION_REPORT,
@@ -279,7 +280,10 @@ export class K3sSupply {
       : null
     if (serverBinary !== null) return serverBinary
 
-    if (!mayDownload(localError.problem, this.#sources.configuredBinary) || k3sVersion(version) === null) {
+    if (
+      !mayDownload(localError.problem, this.#sources.configuredBinary) ||
+      parseK3sVersion(version) === null
+    ) {
       throw localError
     }
     if (search.version === null && (isOnServer || !haveAllResponded(servers))) {

@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
-import { isStepBack } from '../../../../core/plan/revisions.ts'
+import { isMinorDowngrade } from '../../../../core/plan/revisions.ts'
 import type { Revision } from '../../../../core/plan/settings-rollout.ts'
 import { writeDurably } from '../../../base/files/durable-file.ts'
 import { failure } from '../../datastore-problems.ts'
@@ -29,7 +29,7 @@ export function unlessOlderMinor(
   ) {
     return prepared
   }
-  if (!isStepBack(previousStart.k3s, binary.version)) return prepared
+  if (!isMinorDowngrade(previousStart.k3s, binary.version)) return prepared
 
   const { problem } = failure(
     `${kind}.wrong-version`,
@@ -70,7 +70,7 @@ export class FallbackGuard {
     previousStart: LastStart,
   ): PreparedBinary | null {
     const { program: binary } = osBinary
-    if (binary === null || !isStepBack(previousStart.k3s, binary.version)) return null
+    if (binary === null || !isMinorDowngrade(previousStart.k3s, binary.version)) return null
 
     const kind = this.#kind
     const recordPath = join(this.#stateDirectory, `refused-${binary.version.replaceAll('/', '-')}`)

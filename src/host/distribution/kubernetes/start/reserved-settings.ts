@@ -1,5 +1,5 @@
 /** Rejects user-supplied flags and environment variables of k3s or k0s that only muster may set. */
-import { reservedFlag, reservedVariable } from '../../../../core/kubernetes/reserved-flags.ts'
+import { firstReservedFlag, firstReservedVariable } from '../../../../core/kubernetes/reserved-flags.ts'
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { reservedArgument } from '../problems/kubernetes-problems.ts'
 
@@ -9,9 +9,9 @@ export function checkReservedSettings(
 ): void {
   const { args, env } = settings[role]
   const configKey = role === 'server' ? 'muster.distribution' : 'muster.distribution.agent'
-  const flag = reservedFlag(kind, args)
+  const flag = firstReservedFlag(kind, args)
   if (flag !== null) throw reservedArgument(kind, `--${flag.name}`, `${configKey}.args`)
 
-  const variable = reservedVariable(kind, env)
+  const variable = firstReservedVariable(kind, env)
   if (variable !== null) throw reservedArgument(kind, variable.name, `${configKey}.env`)
 }

@@ -5,7 +5,7 @@
  */
 import { hash } from 'node:crypto'
 import type { HostProblem } from '../../../../core/base/problem.ts'
-import { environmentOf } from '../../../../core/old-formats/settings.ts'
+import { k3sEnvironmentForRole } from '../../../../core/old-formats/settings.ts'
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { goVariables } from '../../../base/outbound/proxies.ts'
 import { CA_FILE_VARIABLES, type Variables } from '../../../base/outbound/settings.ts'
@@ -59,7 +59,7 @@ function applicableVariables(env: Variables, { settings, role }: KubernetesSpec)
   if (settings[role].replaceEnv) return {}
 
   const configuredVariables: Variables = Object.fromEntries(
-    Object.entries(environmentOf(settings, role)).map(([name, value]) => [
+    Object.entries(k3sEnvironmentForRole(settings, role)).map(([name, value]) => [
       name.toUpperCase().replace(/^CONTAINERD_/, ''),
       value,
     ]),

@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, expect, it } from 'vitest'
-import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../../src/core/kubernetes/settings.ts'
 import { checkCgroups } from '../../../../../src/host/distribution/kubernetes/machine/cgroups.ts'
 import { putFile, useEmptyDirectory } from '../../../../directories.ts'
 import { k3sOrder, pathsIn } from '../../k3s/fixtures.ts'
@@ -12,7 +12,7 @@ beforeEach(() => {
 })
 
 const checkUpgrade = (from: string, to: string, args: readonly string[] = []): Promise<void> => {
-  const plain = plainKubernetes()
+  const plain = defaultKubernetesSettings()
   const order = k3sOrder({ settings: { ...plain, server: { ...plain.server, args: [...args] } } })
   const distro = { paths: pathsIn(root), hasNode: () => true }
   return checkCgroups(order, { k3s: from }, { version: to }, distro, join(root, 'groups'))

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { isForKubelet } from '../../../../../src/core/kubernetes/labels.ts'
+import { mayKubeletSetLabel } from '../../../../../src/core/kubernetes/labels.ts'
 import { KubernetesApiError } from '../../../../../src/host/distribution/kubernetes/api.ts'
 import { labelsAndTaintsFor } from '../../../../../src/host/distribution/kubernetes/nodes/labels.ts'
 import {
@@ -53,7 +53,7 @@ describe('applying the configured labels and taints to a Node', () => {
     ['node-role.kubernetes.io/worker', 'may not', false],
     ['kubernetes.io/anything', 'may not', false],
   ])('classifies "%s" as a label that a kubelet %s set on its own Node', (label, _, may) => {
-    expect(isForKubelet(label)).toBe(may)
+    expect(mayKubeletSetLabel(label)).toBe(may)
   })
 
   it.each([

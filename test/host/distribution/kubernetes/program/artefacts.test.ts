@@ -1,7 +1,10 @@
 import { createHash } from 'node:crypto'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
-import { type KubernetesSettings, plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
+import {
+  defaultKubernetesSettings,
+  type KubernetesSettings,
+} from '../../../../../src/core/kubernetes/settings.ts'
 import {
   artefactsToNote,
   keptArtefacts,
@@ -20,7 +23,7 @@ import { pathsIn } from '../../k3s/fixtures.ts'
 const arch = hostArchitecture() ?? 'amd64'
 const sum = (digit: string): string => digit.repeat(64)
 const settingsWith = (digit: string): KubernetesSettings => ({
-  ...plainKubernetes(),
+  ...defaultKubernetesSettings(),
   artefacts: [{ arch, url: null, sha256: sum(digit) }],
 })
 const started = (digit: string, before: LastStart | null): LastStart => ({
@@ -76,7 +79,7 @@ describe('a preinstalled k3s binary', () => {
         throw error
       },
     )
-    const settings = { ...plainKubernetes(), artefacts: [{ arch, url: null, sha256 }] }
+    const settings = { ...defaultKubernetesSettings(), artefacts: [{ arch, url: null, sha256 }] }
     preparations.reconcile([settings], 0)
     await eventually(() => expect(offered.mock.calls.map(([sum256]) => sum256)).toEqual([sha256]))
     expect(preparations.reconcile([settings], 0)[0]?.program?.path).toBe(offered.mock.calls[0]?.[1])

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import { beforeEach, describe, expect, it } from 'vitest'
 import type { HostProblem } from '../../../../../src/core/base/problem.ts'
-import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../../src/core/kubernetes/settings.ts'
 import type { KubernetesPaths } from '../../../../../src/host/distribution/kubernetes/paths.ts'
 import {
   type BinarySources,
@@ -50,7 +50,7 @@ const fetchOptions: FetchOptions = { signal, onProblem: () => undefined }
 
 function find(
   local: string | null,
-  settings = plainKubernetes(),
+  settings = defaultKubernetesSettings(),
   ensure: Ensure | null = null,
   options = fetchOptions,
 ): Promise<InstalledBinary> {
@@ -64,8 +64,8 @@ function find(
   }
   return findBinary(settings, sources, options)
 }
-const artefact = (text: string, url: string | null = null): ReturnType<typeof plainKubernetes> => ({
-  ...plainKubernetes(),
+const artefact = (text: string, url: string | null = null): ReturnType<typeof defaultKubernetesSettings> => ({
+  ...defaultKubernetesSettings(),
   version: VERSION,
   artefacts: [{ arch, url, sha256: sha256(text) }],
 })
@@ -81,7 +81,7 @@ describe('finding the k3s binary', () => {
 
   it('rejects a binary whose version differs from the version in the cluster settings', async () => {
     const named = put(join(root, 'named'), script('v1.32.1+k3s1'))
-    await expect(find(named, { ...plainKubernetes(), version: VERSION })).rejects.toMatchObject(
+    await expect(find(named, { ...defaultKubernetesSettings(), version: VERSION })).rejects.toMatchObject(
       code('wrong-version'),
     )
   })
@@ -121,7 +121,7 @@ describe('finding the k3s binary', () => {
         searchPath: '/bin',
         ask,
       }
-      return findBinary({ ...plainKubernetes(), version: VERSION }, sources, fetchOptions)
+      return findBinary({ ...defaultKubernetesSettings(), version: VERSION }, sources, fetchOptions)
     }
     await expect(found(path, async () => null)).rejects.toMatchObject(code('wrong-version'))
     const asked = await found(path, async (request) => {
@@ -225,7 +225,7 @@ describe('installing the k3s binary', () => {
 
 describe('container image archives for offline use', () => {
   const settings = {
-    ...plainKubernetes(),
+    ...defaultKubernetesSettings(),
     images: [{ name: 'airgap.tar.zst', url: 'https://example.org/airgap', sha256: sha256('images') }],
   }
   const place = (ensure: Ensure | null): Promise<void> => {
@@ -256,7 +256,7 @@ describe('container image archives for offline use', () => {
     const images = [{ name, url: null, sha256: createHash('sha256').update(bytes).digest('hex') }]
     const place = (store: ArtefactStore | null): Promise<void> =>
       installImages(
-        { ...plainKubernetes(), images },
+        { ...defaultKubernetesSettings(), images },
         { paths, configuredBinary: null, store, checksums: new ChecksumCache(), searchPath: '' },
         fetchOptions,
       )
@@ -277,7 +277,7 @@ describe('container image archives for offline use', () => {
       checksums: new ChecksumCache(),
       searchPath: '',
     }
-    await installImages({ ...plainKubernetes(), images }, sources, fetchOptions)
+    await installImages({ ...defaultKubernetesSettings(), images }, sources, fetchOptions)
     expect(readdirSync(paths.images)).toEqual(['airgap.tar.gz'])
   })
 })

@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto'
 import { readdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../../src/core/kubernetes/settings.ts'
 import type { SkewContext } from '../../../../../src/core/kubernetes/version-skew.ts'
 import { SEARCH_PATH } from '../../../../../src/host/distribution/kubernetes/paths.ts'
 import { noBinary } from '../../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
@@ -42,7 +42,7 @@ const arch = hostArchitecture() ?? 'amd64'
 const version = 'v1.33.10+k3s1'
 const K3S = `#!/bin/sh\necho 'k3s version ${version}'\n`
 const sha256 = createHash('sha256').update(K3S).digest('hex')
-const downloaded = { ...plainKubernetes(), version, artefacts: [{ arch, url: null, sha256 }] }
+const downloaded = { ...defaultKubernetesSettings(), version, artefacts: [{ arch, url: null, sha256 }] }
 const fetching = { signal: new AbortController().signal, onProblem: () => undefined }
 
 const storeOf = (content: string, more: Partial<ArtefactStore> = {}): ArtefactStore => ({
@@ -67,7 +67,7 @@ describe('a copy with a wrong checksum', () => {
 
   it.each([
     ['the download in the settings', downloaded],
-    ['a server', { ...plainKubernetes(), version }],
+    ['a server', { ...defaultKubernetesSettings(), version }],
   ])('of a binary from %s is deleted, so that no later attempt runs it', async (_, settings) => {
     const sources = sourcesOf(damaged, { ask: async () => ({ version, sha256 }) })
     await expect(findBinary(settings, sources, fetching)).rejects.toMatchObject(problem('k3s.wrong-checksum'))
@@ -75,7 +75,7 @@ describe('a copy with a wrong checksum', () => {
   })
 
   it('of an image archive is deleted, so that k3s does not import it', async () => {
-    const settings = { ...plainKubernetes(), images: [{ name: 'shop.tar', url: null, sha256 }] }
+    const settings = { ...defaultKubernetesSettings(), images: [{ name: 'shop.tar', url: null, sha256 }] }
     await expect(installImages(settings, sourcesOf(damaged), fetching)).rejects.toMatchObject(
       problem('k3s.wrong-checksum'),
     )
@@ -86,7 +86,9 @@ describe('a copy with a wrong checksum', () => {
 it('a damaged earlier download is skipped in favour of an intact one', async () => {
   putFile(join(bin, `k3s-${'0'.repeat(16)}`), '', 0o755)
   const intact = putFile(join(bin, `k3s-${'1'.repeat(16)}`), K3S, 0o755)
-  expect(await findBinary(plainKubernetes(), sourcesOf(null), fetching)).toMatchObject({ path: intact })
+  expect(await findBinary(defaultKubernetesSettings(), sourcesOf(null), fetching)).toMatchObject({
+    path: intact,
+  })
 })
 
 it('another machine supplies the binary if the installed one has a wrong checksum', async () => {
@@ -96,7 +98,9 @@ it('another machine supplies the binary if the installed one has a wrong checksu
 
 it('a binary that hangs is reported as unusable after a minute', async () => {
   putScript(local, HANGS)
-  const found = afterTimeout(local, 60_000, () => findBinary(plainKubernetes(), sourcesOf(null), fetching))
+  const found = afterTimeout(local, 60_000, () =>
+    findBinary(defaultKubernetesSettings(), sourcesOf(null), fetching),
+  )
   await expect(found).rejects.toMatchObject(problem('k3s.unusable-binary', 'timed out'))
 })
 
@@ -138,7 +142,7 @@ describe('the preparation of k3s', () => {
 
   it('is repeated after a pause, and shows its last problem until it succeeds', async () => {
     const { preparations } = preparationsWith(null)
-    const settings = plainKubernetes()
+    const settings = defaultKubernetesSettings()
     preparations.reconcile([settings], 0)
     await expect.poll(() => preparations.result(settings)).toMatchObject(problem('k3s.no-binary'))
 
@@ -187,7 +191,7 @@ describe('the preparation of k3s', () => {
   ])('does not start the machine’s own binary while %s', async (_, context, replacement) => {
     putFile(local, K3S, 0o755)
     const { preparations } = preparationsWith(null)
-    const settings = plainKubernetes()
+    const settings = defaultKubernetesSettings()
     preparations.reconcile([settings], 0)
     await expect
       .poll(() => replacementFor('k3s', settings, preparations, null, () => context))

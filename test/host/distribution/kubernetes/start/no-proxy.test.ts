@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../../src/core/kubernetes/settings.ts'
 import { withNoProxy } from '../../../../../src/host/distribution/kubernetes/start/no-proxy.ts'
 import { k3sOrder, MACHINE } from '../../k3s/fixtures.ts'
 
@@ -28,7 +28,7 @@ it.each([
 })
 
 it('muster does not add NO_PROXY to the environment of k3s if `distribution.replace_env` is true', () => {
-  const plain = plainKubernetes()
+  const plain = defaultKubernetesSettings()
   const settings = { ...plain, server: { ...plain.server, replaceEnv: true } }
   expect(withNoProxy({ HTTPS_PROXY }, k3sOrder({ settings }), machine)).toEqual({ HTTPS_PROXY })
 })

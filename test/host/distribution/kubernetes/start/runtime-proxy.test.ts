@@ -1,6 +1,6 @@
 import { hash } from 'node:crypto'
 import { expect, it } from 'vitest'
-import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../../src/core/kubernetes/settings.ts'
 import {
   runtimeProxyDigest,
   runtimeVariables,
@@ -9,7 +9,7 @@ import { k3sOrder, MACHINE } from '../../k3s/fixtures.ts'
 
 const machine = { ...MACHINE, ranges: [...MACHINE.ranges, { interface: 'muster0', cidr: '10.86.0.1/16' }] }
 const PROXY = { https_proxy: 'http://shop:hunter2@proxy.example:3128/', no_proxy: 'a.example' }
-const plain = plainKubernetes()
+const plain = defaultKubernetesSettings()
 const orderWith = (server: Partial<typeof plain.server>) =>
   k3sOrder({ settings: { ...plain, server: { ...plain.server, ...server } } })
 

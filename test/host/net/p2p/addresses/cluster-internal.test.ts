@@ -2,7 +2,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it } from 'vitest'
 import { CLUSTER } from '../../../../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../../../../src/core/base/settings.ts'
-import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings } from '../../../../../src/core/kubernetes/settings.ts'
 import { clusterCidrs } from '../../../../../src/host/distribution/cluster-cidrs.ts'
 import {
   announcedAddresses,
@@ -22,7 +22,7 @@ const SETTINGS: ClusterSettings = {
   replaceAfterMs: 0,
   maxNodes: 512,
   distribution: 'k3s',
-  k3s: plainKubernetes(),
+  k3s: defaultKubernetesSettings(),
 }
 const interfaceWith = (name: string, address: string, bits: number): Interfaces => ({
   [name]: [
@@ -52,7 +52,7 @@ describe('the cluster-internal IP ranges that peer discovery ignores', () => {
     let plan = { index: 1, settings: SETTINGS }
     const isInside = clusterInternalNow(() => plan, clusterCidrs)
     expect(isInside(kubevip.eip)).toBe(false)
-    plan = { index: 2, settings: { ...SETTINGS, k3s: { ...plainKubernetes(), kubevip } } }
+    plan = { index: 2, settings: { ...SETTINGS, k3s: { ...defaultKubernetesSettings(), kubevip } } }
     expect(isInside(kubevip.eip)).toBe(true)
   })
 
@@ -69,7 +69,9 @@ describe('the cluster-internal IP ranges that peer discovery ignores', () => {
 
   it('follow --cluster-cidr and --service-cidr instead of the default ranges if those flags are set', () => {
     const args = ['--cluster-cidr=10.20.0.0/16,fd20::/56', '--service-cidr', '10.21.0.0/16']
-    const chosen = inside({ k3s: { ...plainKubernetes(), server: { ...plainKubernetes().server, args } } })
+    const chosen = inside({
+      k3s: { ...defaultKubernetesSettings(), server: { ...defaultKubernetesSettings().server, args } },
+    })
     expect(['10.20.3.0', 'fd20::7', '10.21.0.1'].map(chosen)).toEqual([true, true, true])
     expect(chosen('10.42.2.0')).toBe(false)
   })
@@ -82,7 +84,7 @@ describe('the cluster-internal IP ranges that peer discovery ignores', () => {
       version: 'v1',
       image: 'i',
     } as const
-    const moved = inside({ k3s: { ...plainKubernetes(), kubevip } })
+    const moved = inside({ k3s: { ...defaultKubernetesSettings(), kubevip } })
     expect([moved('192.168.1.99'), moved('192.168.1.98')]).toEqual([true, false])
   })
 
