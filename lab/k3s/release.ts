@@ -2,7 +2,7 @@
 import { copyFile } from 'node:fs/promises'
 import { execa } from 'execa'
 import { K3S } from '../../src/host/distribution/k3s/binary.ts'
-import { versionIn } from '../../src/host/distribution/kubernetes/program/binary-info.ts'
+import { parseBinaryVersion } from '../../src/host/distribution/kubernetes/program/binary-info.ts'
 import { installK3s } from './install.ts'
 
 export interface K3sRelease {
@@ -18,7 +18,7 @@ export async function k3sRelease(binary: string | null, fakeVersion: string): Pr
 }
 
 export async function k3sVersion(binary: string): Promise<string> {
-  const version = versionIn(K3S, (await execa(binary, K3S.versionArguments)).stdout)
+  const version = parseBinaryVersion(K3S, (await execa(binary, K3S.versionArguments)).stdout)
   if (version === null) throw new Error(`${binary} does not report a k3s version`)
   return version
 }

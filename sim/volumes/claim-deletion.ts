@@ -2,7 +2,7 @@
 import { backupsNeedingDisk, deletedVolumeProblems } from '../../src/features/volumes/core/deleted-volumes.ts'
 import { readClaims, setHeld } from '../../src/features/volumes/kubernetes/claims.ts'
 import { readInventory } from '../../src/features/volumes/kubernetes/inventory.ts'
-import type { Requests } from '../../src/host/distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../src/host/distribution/kubernetes/objects.ts'
 import type { SimulatedServer } from './server.ts'
 import { BUCKET, type Host, MINUTE, type StoredSnapshot, type World } from './world.ts'
 
@@ -22,7 +22,7 @@ export class ClaimDeletion {
   readonly #world: World
   readonly #servers: ReadonlyMap<Host, SimulatedServer>
   /** An API client without delays or faults. */
-  readonly #api: Requests
+  readonly #api: ApiRequester
   readonly #released: Released[] = []
   /** When the pod of the terminating claim ends. Null unless a claim is terminating. */
   #podEndsAt: number | null = null

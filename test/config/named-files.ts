@@ -25,7 +25,7 @@ export const SIGNING_KEY = Buffer.concat([Buffer.from('Ed'), Buffer.alloc(40, 1)
 /**
  * Returns the keys below `muster:`.
  * @param pathOf returns the path of the file for one of the `FILE_KEYS`
- * @param urlOf returns the URL of a download, such as `images.0`
+ * @param etcdUrl returns the URL of a download, such as `images.0`
  */
 export function namingEveryFile(
   pathOf: (key: string) => string,

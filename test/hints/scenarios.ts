@@ -15,11 +15,11 @@ import type { ProblemRow, ReportedProblem } from '../../src/core/base/problem.ts
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import type { KubernetesSpec } from '../../src/core/plan/specs.ts'
-import { problemOf } from '../../src/host/distribution/datastore-problems.ts'
+import { problemFromError } from '../../src/host/distribution/datastore-problems.ts'
 import { etcdVersion } from '../../src/host/distribution/etcd/process.ts'
 import { checkDropIns } from '../../src/host/distribution/k3s/drop-ins.ts'
 import { k3sPaths } from '../../src/host/distribution/k3s/paths.ts'
-import { mirrorsMissing } from '../../src/host/distribution/k3s/registry-mirrors.ts'
+import { missingMirrorsWarning } from '../../src/host/distribution/k3s/registry-mirrors.ts'
 import { findBinary } from '../../src/host/distribution/kubernetes/program/binary.ts'
 import { hostArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import { ChecksumCache } from '../../src/host/distribution/kubernetes/program/fetch.ts'
@@ -79,7 +79,7 @@ const refusal = async (attempt: () => Promise<unknown>): Promise<ReportedProblem
     await attempt()
     return []
   } catch (error) {
-    return [problemOf(error, '/')]
+    return [problemFromError(error, '/')]
   }
 }
 
@@ -196,7 +196,7 @@ export const MACHINE_SCENARIOS: HintScenarios = {
   'KIND.unreadable-config': dropIn('token: [\n'),
   'k3s.no-mirrors': ({ root }) => {
     const file = put(root, 'etc/rancher/k3s/registries.yaml', 'configs: {}\n', 0o600)
-    const problems = async () => [await mirrorsMissing(file)].filter((found) => found !== null)
+    const problems = async () => [await missingMirrorsWarning(file)].filter((found) => found !== null)
     return { problems, follow: (hint) => writeFileSync(file, `${commandsIn(hint)[0]}\n`) }
   },
   'KIND.no-cgroups': (machine) => {

@@ -3,7 +3,10 @@ import { join } from 'node:path'
 import { k3sVersion } from '../../lab/k3s/release.ts'
 import { installFake } from '../../lab/kubernetes/install.ts'
 import type { OriginServer, Published } from '../../lab/machines/origin.ts'
-import { type BinaryInfo, versionIn } from '../../src/host/distribution/kubernetes/program/binary-info.ts'
+import {
+  type BinaryInfo,
+  parseBinaryVersion,
+} from '../../src/host/distribution/kubernetes/program/binary-info.ts'
 import type { Cluster } from '../e2e/cluster.ts'
 
 export interface Release {
@@ -22,7 +25,7 @@ export async function publishRelease(
   const name = `${program.kind}-${version}`
   const path = given ?? (await installFake(program.kind, join(scratch, name), { version }))
   const { stdout } = await cluster.host(1).exec([path, ...program.versionArguments])
-  return { version: versionIn(program, stdout) ?? '', path, file: await origin.publish(path, name) }
+  return { version: parseBinaryVersion(program, stdout) ?? '', path, file: await origin.publish(path, name) }
 }
 
 /** Returns the real k3s binary `real` with its version. If `real` is null, installs a fake of `version` in the lab. */

@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import type { RemoteCaller } from '../../host/api/remote-access.ts'
 import { nullOnStatus } from '../../host/distribution/kubernetes/api-error.ts'
-import { listObjects, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
+import { type ApiRequester, listObjects, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { listOf, metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
 
 const apiGroup = 'rbac.authorization.k8s.io'
@@ -32,7 +32,7 @@ const buildBinding = (name: string, clusterRole: string) => ({
 })
 
 /** Creates the group's ClusterRoleBinding. An existing binding is left alone, so that an administrator can change it. */
-export async function ensureRoleBinding(api: Requests, role: RemoteCaller): Promise<void> {
+export async function ensureRoleBinding(api: ApiRequester, role: RemoteCaller): Promise<void> {
   const name = kubernetesGroupOf(role)
   // Resource version 0 reads from the API server's cache, which also works while etcd elects a leader.
   const existingBinding = await readObject(
@@ -53,7 +53,7 @@ export async function ensureRoleBinding(api: Requests, role: RemoteCaller): Prom
  * Grants a group the `view` role except for the pod logs and events in kube-system. RBAC has no deny rules, so the group
  * gets a copy of `view` without those, and `view` itself in every other namespace.
  */
-async function grantView(api: Requests, group: string): Promise<void> {
+async function grantView(api: ApiRequester, group: string): Promise<void> {
   const readRules = async (name: string) =>
     (await readObject(api, `${RBAC_API_PATH}/clusterroles/${name}?resourceVersion=0`, roleSchema))?.rules ??
     []

@@ -8,7 +8,11 @@ import { HintedError } from '../../core/base/hinted-error.ts'
 import type { ClusterMember } from '../../core/status/report.ts'
 import { TCP_KEEP_ALIVE_DELAY_MS } from '../../host/api/remote/sockets.ts'
 import type { HostPort } from '../../host/base/host-port.ts'
-import { pathOf, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
+import {
+  type ApiRequester,
+  namespacedObjectPath,
+  readObject,
+} from '../../host/distribution/kubernetes/objects.ts'
 import { listPods } from '../../host/distribution/kubernetes/pods.ts'
 import { listOf, section, stringMap, text } from '../../host/distribution/kubernetes/schemas.ts'
 import type { ForwardTarget } from './api.ts'
@@ -54,13 +58,17 @@ const serviceSchema = z.object({
  * route it to any address, even if the Service has a selector.
  */
 export async function resolveServiceAddresses(
-  api: Requests,
+  api: ApiRequester,
   { service: name, namespace, port }: Extract<ForwardTarget, { service: string }>,
 ): Promise<HostPort[]> {
   const serviceError = (reason: string, hint: string): TargetError =>
     new TargetError(`the Service ${namespace}/${name} ${reason}`, hint)
 
-  const service = await readObject(api, pathOf('/api/v1', 'services', { namespace, name }), serviceSchema)
+  const service = await readObject(
+    api,
+    namespacedObjectPath('/api/v1', 'services', { namespace, name }),
+    serviceSchema,
+  )
   if (service === null) throw serviceError('does not exist', 'check the name and --namespace')
 
   const labelSelector = Object.entries(service.spec.selector)

@@ -1,13 +1,13 @@
 /**
  * Defines the interface for checking whether the manifest controller of k3s or k0s (the applier) applied a manifest.
  */
-import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../host/distribution/kubernetes/objects.ts'
 import type { ManifestContent } from './manifest-content.ts'
 import type { ApplyVerdict } from './refusals.ts'
 
 /** The inputs for checking whether k3s or k0s has applied a manifest file that this server has written. */
 export interface ManifestCheck {
-  readonly api: Requests
+  readonly api: ApiRequester
   readonly node: string
   /** Whether this server is the leader. Only the leader is guaranteed to have the latest version of the manifest. */
   readonly isLeader: boolean

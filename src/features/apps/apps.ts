@@ -14,7 +14,7 @@ import { pollEvery } from '../../host/base/shared-timer.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { leadsControlPlane, runsControlPlane, withLocalApi } from '../../host/distribution/control-plane.ts'
 import { KubernetesApiError } from '../../host/distribution/kubernetes/api-error.ts'
-import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../host/distribution/kubernetes/objects.ts'
 import { handleCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
 import { firstResponse, itemFrom, itemsFrom, liveServers } from '../../host/net/rpc/collect.ts'
 import { PeerCallError } from '../../host/net/rpc/protocol.ts'
@@ -285,7 +285,7 @@ class AppMonitor {
     const kind = this.#options.distribution()?.kind ?? 'none'
     if (!isKubernetes(kind) || !this.#isServer()) return { ...app, objects }
 
-    const readStrays = (api: Requests): Promise<Stray[]> => this.#tracker.straysOf(app.name, kind, api)
+    const readStrays = (api: ApiRequester): Promise<Stray[]> => this.#tracker.straysOf(app.name, kind, api)
     const strays = await withLocalApi(this.#options, readStrays).catch(() => undefined)
     return { ...app, objects, strays }
   }
@@ -354,7 +354,7 @@ class AppMonitor {
     return status().self.role === 'server'
   }
 
-  async #withApi<T>(use: (kind: KubernetesKind, api: Requests) => Promise<T>): Promise<T> {
+  async #withApi<T>(use: (kind: KubernetesKind, api: ApiRequester) => Promise<T>): Promise<T> {
     const kind = this.#options.distribution()?.kind ?? 'none'
     if (!isKubernetes(kind) || !runsControlPlane(this.#options)) throw noKubernetesApiError()
     return await withLocalApi(this.#options, (api) => use(kind, api))

@@ -4,7 +4,7 @@ import * as z from 'zod'
 import { isRecord } from '../../host/base/files/json.ts'
 import { KubernetesApiError } from '../../host/distribution/kubernetes/api.ts'
 import { hasStatus } from '../../host/distribution/kubernetes/api-error.ts'
-import { listObjects, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
+import { type ApiRequester, listObjects, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 import { formatAppObject, type ServedKind } from './app-report.ts'
 import type { DesiredObject } from './manifest-content.ts'
@@ -34,12 +34,12 @@ const GENERATED_SERVICE_KINDS = ['Endpoints', 'EndpointSlice']
 
 /** Reads objects of any kind. It caches API discovery, so create a new instance for each check. */
 export class ClusterObjects {
-  readonly #api: Requests
+  readonly #api: ApiRequester
   readonly #defaultNamespace: string | null
   readonly #resources = new Map<string, Promise<readonly Resource[]>>()
 
   /** @param defaultNamespace the namespace for objects that specify none, or null if k3s or k0s has no default */
-  constructor(api: Requests, defaultNamespace: string | null) {
+  constructor(api: ApiRequester, defaultNamespace: string | null) {
     this.#api = api
     this.#defaultNamespace = defaultNamespace
   }

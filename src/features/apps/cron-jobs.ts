@@ -1,7 +1,7 @@
 /** Finds the Jobs that show whether a CronJob works. */
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
-import { listObjects, type Requests } from '../../host/distribution/kubernetes/objects.ts'
+import { type ApiRequester, listObjects } from '../../host/distribution/kubernetes/objects.ts'
 import {
   conditionOf,
   conditions,
@@ -37,7 +37,7 @@ export interface CronJobRuns {
 }
 
 /** Ignores the Jobs of a CronJob's earlier versions, because their failure says nothing about the current version. */
-export async function readCronJobRuns(api: Requests): Promise<CronJobRuns[]> {
+export async function readCronJobRuns(api: ApiRequester): Promise<CronJobRuns[]> {
   const cronJobs = await listObjects(api, '/apis/batch/v1/cronjobs', cronJobSchema)
   if (cronJobs.length === 0) return []
 

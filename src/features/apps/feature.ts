@@ -9,9 +9,13 @@ import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { withLocalApi } from '../../host/distribution/control-plane.ts'
 import { hasNode } from '../../host/distribution/k0s/arguments.ts'
 import { isFlagSet } from '../../host/distribution/k3s/user-flags.ts'
-import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../host/distribution/kubernetes/objects.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../../host/distribution/kubernetes/paths.ts'
-import { manifestDirectory, manifestPath, ownerOf } from '../../host/distribution/manifests/files.ts'
+import {
+  manifestDirectory,
+  manifestOwnerName,
+  manifestPath,
+} from '../../host/distribution/manifests/files.ts'
 import { handleCall } from '../../host/net/rpc/call.ts'
 import { platformArchitecture } from '../../host/os/images/oci.ts'
 import { APP_ROUTES, CHART_ROUTES, HISTORY_ROUTES } from './api.ts'
@@ -36,7 +40,7 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
     supplyChart: chartSupplier(context.content, context.clock, dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s),
     locationOf: (kind, name) => ({
       path: manifestPath(manifestDirectory(kind, dataDirectory), name),
-      owner: ownerOf(name),
+      owner: manifestOwnerName(name),
     }),
   })
 
@@ -68,7 +72,7 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
     readiness: workloads.readinessHere,
   })
 
-  const withApi = async <T>(use: (api: Requests) => Promise<T>): Promise<T> => {
+  const withApi = async <T>(use: (api: ApiRequester) => Promise<T>): Promise<T> => {
     if (context.status().self.role !== 'server' || context.settings().k3s === null)
       throw noKubernetesApiError()
     return await withLocalApi(context, use).catch(rethrowForClient)
@@ -114,7 +118,7 @@ export const appRoutes = (
 
 const historyRoutes = (
   history: HistoryRecorder,
-  withApi: <T>(use: (api: Requests) => Promise<T>) => Promise<T>,
+  withApi: <T>(use: (api: ApiRequester) => Promise<T>) => Promise<T>,
 ): BoundRoute[] =>
   bindRoutes(HISTORY_ROUTES, {
     async appHistory({ app }) {

@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isRecord, jsonOrNull } from '../../host/base/files/json.ts'
-import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../host/distribution/kubernetes/objects.ts'
 import { DRY_RUNS_MAX, type ManifestCheck } from './applier.ts'
 import { ClusterObjects, type StoredObject } from './cluster-objects.ts'
 import type { DesiredObject } from './manifest-content.ts'
@@ -51,7 +51,7 @@ export async function readStackVerdict(check: ManifestCheck): Promise<ApplyVerdi
   return { kind: 'missing', reason: null, ...refusals.find((refusal) => refusal !== null) }
 }
 
-export const stackHasObjects = async (api: Requests, owner: string): Promise<boolean> =>
+export const stackHasObjects = async (api: ApiRequester, owner: string): Promise<boolean> =>
   (await new ClusterObjects(api, null).findUnownedWithLabel(`${K0S_STACK_LABEL}=${owner}`)) !== null
 
 function lastApplied(stored: StoredObject | null): unknown {

@@ -4,7 +4,7 @@
  */
 
 import * as z from 'zod'
-import { listObjects, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
+import { type ApiRequester, listObjects, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { eventSchema, metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
 import { DRY_RUNS_MAX, type ManifestCheck } from './applier.ts'
 import { ClusterObjects } from './cluster-objects.ts'
@@ -116,7 +116,7 @@ async function recordPartialApply(
 }
 
 /** Clears the Addon's checksum, so that k3s applies the same manifest again. The objects are not affected. */
-export async function clearAddonChecksum(api: Requests, owner: string, sha256: string): Promise<void> {
+export async function clearAddonChecksum(api: ApiRequester, owner: string, sha256: string): Promise<void> {
   const addon = await readObject(api, `${ADDONS_PATH}/${owner}`, addonSchema)
   if (addon?.spec.checksum !== sha256) return
   const { resourceVersion } = addon.metadata
@@ -127,7 +127,7 @@ export async function clearAddonChecksum(api: Requests, owner: string, sha256: s
 }
 
 /** Whether the app's k3s Addon still tracks any object kinds. It tracks none after `muster app remove`. */
-export async function addonHasObjects(api: Requests, owner: string): Promise<boolean> {
+export async function addonHasObjects(api: ApiRequester, owner: string): Promise<boolean> {
   const addon = await readObject(api, `${ADDONS_PATH}/${owner}`, addonSchema)
   return (addon?.metadata.annotations[KINDS_ANNOTATION] ?? '') !== ''
 }

@@ -3,7 +3,7 @@
 import * as z from 'zod'
 import { fullImageName } from '../../core/status/apps/images.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
-import { ownerOf } from '../../host/distribution/manifests/files.ts'
+import { manifestOwnerName } from '../../host/distribution/manifests/files.ts'
 import { type AppObject, apiGroupOf } from './app-report.ts'
 
 /** Yields each object of a manifest, and then returns the parse error, or null if there is none. */
@@ -51,7 +51,7 @@ export const EMPTY_MANIFEST_SHA256 = sha256Hex(EMPTY_MANIFEST)
 
 /** Stands for all objects of an app whose manifest is unknown. */
 export const wholeAppPlaceholder = (name: string): AppObject[] => [
-  { group: 'k3s.cattle.io', kind: 'Addon', namespace: 'kube-system', name: ownerOf(name) },
+  { group: 'k3s.cattle.io', kind: 'Addon', namespace: 'kube-system', name: manifestOwnerName(name) },
   { group: 'helm.cattle.io', kind: 'HelmChart', namespace: 'kube-system', name },
 ]
 

@@ -4,7 +4,7 @@ import { lutimes, readFile, stat } from 'node:fs/promises'
 import { printableText } from '../../core/base/redact.ts'
 import type { KubernetesKind } from '../../core/base/settings.ts'
 import type { Clock } from '../../host/base/clock.ts'
-import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../host/distribution/kubernetes/objects.ts'
 import { ChecksumCache } from '../../host/distribution/kubernetes/program/fetch.ts'
 import type { AppObject, AppState, Stray } from './app-report.ts'
 import type { ManifestCheck, ReadApplyVerdict } from './applier.ts'
@@ -34,7 +34,7 @@ export interface ManifestTrackerOptions {
 
 export interface CheckingServer {
   readonly kind: KubernetesKind
-  readonly api: Requests
+  readonly api: ApiRequester
   readonly node: string
   readonly isLeader: boolean
 }
@@ -167,7 +167,7 @@ export class ManifestTracker {
     return (await this.#knownObjects(name))?.map(({ object }) => object) ?? null
   }
 
-  async straysOf(name: string, kind: KubernetesKind, api: Requests): Promise<Stray[]> {
+  async straysOf(name: string, kind: KubernetesKind, api: ApiRequester): Promise<Stray[]> {
     const manifestObjects = (await this.#knownObjects(name)) ?? []
     const chart = kind === 'k3s' ? await readHelmChart(api, name) : null
     const releasedObjects =

@@ -1,6 +1,6 @@
 /** Finds the namespaces that Kubernetes is deleting, and what holds them up. */
 import * as z from 'zod'
-import { listObjects, type Requests } from '../../host/distribution/kubernetes/objects.ts'
+import { type ApiRequester, listObjects } from '../../host/distribution/kubernetes/objects.ts'
 import { conditions, metadataSchema, section } from '../../host/distribution/kubernetes/schemas.ts'
 import type { TerminatingNamespace } from './api.ts'
 import { REASON_LENGTH_MAX } from './app-report.ts'
@@ -8,7 +8,7 @@ import { REASON_LENGTH_MAX } from './app-report.ts'
 const namespaceSchema = z.object({ metadata: metadataSchema, status: section({ conditions }) })
 
 export async function terminatingNamespaces(
-  api: Requests,
+  api: ApiRequester,
   names: readonly string[],
 ): Promise<TerminatingNamespace[]> {
   const namespaces = await listObjects(api, '/api/v1/namespaces', namespaceSchema, { isRequired: true })

@@ -16,7 +16,7 @@ import {
   WorkloadIndex,
 } from '../../core/status/apps/workloads.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
-import { listObjects, type Requests } from '../../host/distribution/kubernetes/objects.ts'
+import { type ApiRequester, listObjects } from '../../host/distribution/kubernetes/objects.ts'
 import {
   conditionOf,
   conditions,
@@ -64,12 +64,12 @@ const keyOf = (kind: string, { namespace, name }: Pick<AppObject, 'namespace' | 
 
 /** Reads the cluster's state once for all apps. */
 export async function readClusterForReadiness(
-  server: Requests,
+  server: ApiRequester,
   { nodes, cluster }: StatusDocument,
   wallMs: number,
 ) {
   const responses = new Map<string, string>()
-  const api: Requests = {
+  const api: ApiRequester = {
     async request(method, path) {
       const body = responses.get(path) ?? (await server.request(method, path))
       responses.set(path, body)
@@ -113,7 +113,7 @@ const helmJobOf = ({ namespace, name }: LiveObject['metadata']): string =>
  * Finds the user-written HelmChart objects whose release is not deployed. HelmCharts that muster generated are skipped,
  * because charts/helm-job.ts checks their releases.
  */
-async function undeployedCharts(api: Requests, liveObjects: readonly LiveObject[]): Promise<Set<string>> {
+async function undeployedCharts(api: ApiRequester, liveObjects: readonly LiveObject[]): Promise<Set<string>> {
   const undeployedKeys = new Set<string>()
   for (const { kind, key, metadata, spec } of liveObjects) {
     if (kind !== 'HelmChart' || CHART_DIGEST_ANNOTATION in metadata.annotations) continue
@@ -133,7 +133,7 @@ async function undeployedCharts(api: Requests, liveObjects: readonly LiveObject[
 
 /** Finds the chart apps without a workload whose release has custom resources or cannot be read. */
 async function uncheckableCharts(
-  api: Requests,
+  api: ApiRequester,
   liveObjects: readonly LiveObject[],
 ): Promise<Map<string, 'custom' | 'unreadable'>> {
   const reasonsByKey = new Map<string, 'custom' | 'unreadable'>()

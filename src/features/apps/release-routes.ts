@@ -7,7 +7,7 @@ import { type BoundRoute, bindRoutes } from '../../host/api/routing.ts'
 import { isRecord, jsonOrNull } from '../../host/base/files/json.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { nullOnStatus } from '../../host/distribution/kubernetes/api-error.ts'
-import { type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
+import { type ApiRequester, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { stringMap } from '../../host/distribution/kubernetes/schemas.ts'
 import { readHelmChart, releaseObjects } from './charts/release.ts'
 import { ClusterObjects } from './cluster-objects.ts'
@@ -21,7 +21,7 @@ const RECORD_PATH = `${CONFIG_MAPS_PATH}/${RECORD_NAME}`
 
 export const releaseRoutes = (
   context: FeatureContext,
-  withApi: <T>(use: (api: Requests) => Promise<T>) => Promise<T>,
+  withApi: <T>(use: (api: ApiRequester) => Promise<T>) => Promise<T>,
 ): BoundRoute[] =>
   bindRoutes(RELEASE_ROUTES, {
     drift: () => withApi((api) => readDrift(api, context)),
@@ -33,7 +33,7 @@ export const releaseRoutes = (
   })
 
 async function readDrift(
-  api: Requests,
+  api: ApiRequester,
   context: FeatureContext,
 ): Promise<{ drift: Drift[]; unread: string[] }> {
   const cluster = new ClusterObjects(api, 'default')
@@ -55,7 +55,7 @@ async function readDrift(
 
 /** Returns the objects of an app's manifest or Helm release, or null if this server cannot read the manifest. */
 async function readDesiredObjects(
-  api: Requests,
+  api: ApiRequester,
   app: string,
   path: string | null,
 ): Promise<readonly DesiredObject[] | null> {
@@ -78,7 +78,7 @@ function asStored({ kind, value }: DesiredObject): Record<string, unknown> {
   return { ...fields, data: { ...Object(fields.data), ...Object.fromEntries(encoded) } }
 }
 
-export async function readReleaseRecord(api: Requests): Promise<ReleaseRecord> {
+export async function readReleaseRecord(api: ApiRequester): Promise<ReleaseRecord> {
   const stored = await readObject(api, RECORD_PATH, z.object({ data: stringMap }))
   const entries = Object.entries(stored?.data ?? {}).flatMap(([part, text]) => {
     const entry = recordEntrySchema.safeParse(jsonOrNull(text)).data
@@ -88,7 +88,10 @@ export async function readReleaseRecord(api: Requests): Promise<ReleaseRecord> {
 }
 
 /** Each entry has its own key in the ConfigMap, so that concurrent writers keep each other's entries. */
-async function writeRecord(api: Requests, entries: Readonly<Record<string, object | null>>): Promise<void> {
+async function writeRecord(
+  api: ApiRequester,
+  entries: Readonly<Record<string, object | null>>,
+): Promise<void> {
   const texts = Object.entries(entries).map(([part, entry]) => [part, entry && JSON.stringify(entry)])
   const patch = { data: Object.fromEntries(texts) }
 

@@ -5,9 +5,9 @@ import { containersOf, valueAtPath } from '../../config/manifest/object-checks.t
 import { fullImageName } from '../../core/status/apps/images.ts'
 import type { Clock } from '../../host/base/clock.ts'
 import {
+  type ApiRequester,
+  namespacedObjectPath,
   type ObjectName,
-  pathOf,
-  type Requests,
   readObject,
 } from '../../host/distribution/kubernetes/objects.ts'
 import { deletePod, listPods } from '../../host/distribution/kubernetes/pods.ts'
@@ -28,13 +28,13 @@ const statefulSetSchema = z.object({
  * become ready before it replaces them. `keepCurrent` spares the last revision whose pods were all ready.
  */
 export async function replaceStuckPods(
-  api: Requests,
+  api: ApiRequester,
   clock: Clock,
   owner: ObjectName,
   keepCurrent = false,
 ): Promise<string[]> {
   const readStatefulSet = () =>
-    readObject(api, pathOf('/apis/apps/v1', 'statefulsets', owner), statefulSetSchema)
+    readObject(api, namespacedObjectPath('/apis/apps/v1', 'statefulsets', owner), statefulSetSchema)
   let statefulSet = await readStatefulSet()
   for (
     let polls = 0;
@@ -70,12 +70,12 @@ export async function replaceStuckPods(
 
 /** Restarts a workload like `kubectl rollout restart` if it uses one of the images, and returns whether it does. */
 export async function restartIfUsing(
-  api: Requests,
+  api: ApiRequester,
   clock: Clock,
   workload: ObjectName & { readonly kind: string },
   images: readonly string[],
 ): Promise<boolean> {
-  const path = pathOf('/apis/apps/v1', `${workload.kind.toLowerCase()}s`, workload)
+  const path = namespacedObjectPath('/apis/apps/v1', `${workload.kind.toLowerCase()}s`, workload)
   const containers = containersOf(await readObject(api, path, z.unknown()))
   if (
     !containers.some((container) => images.includes(fullImageName(String(valueAtPath(container, 'image')))))

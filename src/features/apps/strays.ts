@@ -3,7 +3,7 @@
  * notice this, because they never recheck an unchanged manifest.
  */
 import type { KubernetesKind } from '../../core/base/settings.ts'
-import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../host/distribution/kubernetes/objects.ts'
 import type { AppObject, Stray } from './app-report.ts'
 import { ClusterObjects, type StoredObject } from './cluster-objects.ts'
 import { K0S_STACK_LABEL } from './k0s-stacks.ts'
@@ -29,7 +29,7 @@ const READ_OWNER: Readonly<Record<KubernetesKind, (stored: StoredObject) => stri
 }
 
 export async function findStrays(
-  api: Requests,
+  api: ApiRequester,
   kind: KubernetesKind,
   owner: string,
   knownObjects: readonly AppliedObject[],

@@ -6,7 +6,7 @@ import { pollEvery } from '../../host/base/shared-timer.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { runsControlPlane, withLocalApi } from '../../host/distribution/control-plane.ts'
 import { nullOnStatus } from '../../host/distribution/kubernetes/api-error.ts'
-import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../host/distribution/kubernetes/objects.ts'
 import { podPath } from '../../host/distribution/kubernetes/pods.ts'
 import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
 import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
@@ -60,7 +60,7 @@ export function workloadRoutes(
   context: FeatureContext,
   apps: Apps,
 ): Required<Pick<Feature, 'routes' | 'peerCalls' | 'stop'>> & { readinessHere(): Promise<Readiness[]> } {
-  const withApi = <T>(use: (api: Requests) => Promise<T>): Promise<T> =>
+  const withApi = <T>(use: (api: ApiRequester) => Promise<T>): Promise<T> =>
     withLocalApi(context, use).catch(rethrowForClient)
 
   // A new ConfigMap or setting restarts no pod, so a change of the plan also ends an app's steady time.
@@ -120,7 +120,7 @@ function trackPlanAge(context: FeatureContext): () => number {
 
 function bindWorkloadRoutes(
   context: FeatureContext,
-  withApi: <T>(use: (api: Requests) => Promise<T>) => Promise<T>,
+  withApi: <T>(use: (api: ApiRequester) => Promise<T>) => Promise<T>,
 ): BoundRoute[] {
   return bindRoutes(WORKLOAD_ROUTES, {
     readiness: async (request) => ({

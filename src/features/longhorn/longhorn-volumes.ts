@@ -1,7 +1,7 @@
 /** Reads Longhorn's volumes and replicas from its custom resources. The list is empty if Longhorn is not installed. */
 
 import * as z from 'zod'
-import { listObjects, type Requests } from '../../host/distribution/kubernetes/objects.ts'
+import { type ApiRequester, listObjects } from '../../host/distribution/kubernetes/objects.ts'
 import type { ReplicatedVolume } from '../../host/distribution/kubernetes/replicated-volumes.ts'
 import { metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
 
@@ -21,7 +21,7 @@ const replicaSchema = z.object({
 })
 type Replica = z.infer<typeof replicaSchema>['spec']
 
-export async function readLonghornVolumes(api: Requests): Promise<ReplicatedVolume[]> {
+export async function readLonghornVolumes(api: ApiRequester): Promise<ReplicatedVolume[]> {
   const volumes = await listObjects(api, `${LONGHORN_API_PATH}/volumes`, volumeSchema)
   if (volumes.length === 0) return []
 

@@ -5,7 +5,7 @@ import { hasSpaceForImages, type MissingImage } from '../../core/status/apps/ima
 import type { AppPod } from '../../core/status/apps/workloads.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
-import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../host/distribution/kubernetes/objects.ts'
 import { deletePod } from '../../host/distribution/kubernetes/pods.ts'
 import { itemFrom } from '../../host/net/rpc/collect.ts'
 import { HEALTH_CALL } from '../../host/observe/health/health-poller.ts'
@@ -18,7 +18,7 @@ export async function pullObstacleOn(machine: string, ask: FeatureContext['ask']
   return hasSpaceForImages(health) ? null : 'the machine’s disk for images is too full'
 }
 
-export async function beginPull(api: Requests, missing: MissingImage, log: WriteLog): Promise<void> {
+export async function beginPull(api: ApiRequester, missing: MissingImage, log: WriteLog): Promise<void> {
   const fields = { machine: missing.machine, image: missing.image.name }
   await api
     .request('POST', `/api/v1/namespaces/${encodeURIComponent(missing.pod.namespace)}/pods`, pullPod(missing))
@@ -28,7 +28,7 @@ export async function beginPull(api: Requests, missing: MissingImage, log: Write
     )
 }
 
-export async function endPull(api: Requests, pod: AppPod, log: WriteLog): Promise<void> {
+export async function endPull(api: ApiRequester, pod: AppPod, log: WriteLog): Promise<void> {
   const { failure, machine, images } = pod
   if (failure !== null) {
     log('warn', 'image.not-pulled', { machine, image: images[0]?.name ?? '', message: failure })

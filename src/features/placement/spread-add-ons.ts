@@ -16,7 +16,7 @@ import { sha256Hex } from '../../host/base/files/checksum.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { leadsControlPlane, withLocalApi } from '../../host/distribution/control-plane.ts'
 import type { KubernetesNode } from '../../host/distribution/kubernetes/api.ts'
-import { patchObject, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
+import { type ApiRequester, patchObject, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { API_PORT } from '../../host/distribution/kubernetes/paths.ts'
 import { type Metadata, metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 import { addBalancerTolerations, untoleratedTaintKeys } from './tolerant-balancers.ts'
@@ -169,7 +169,7 @@ const valuesSchema = z.object({ tolerations: tolerationsSchema })
 
 const digestOf = (text: string): string => sha256Hex(text).slice(0, 16)
 
-export async function spreadIngress(api: Requests, nodes: Nodes): Promise<ScaledAddOns> {
+export async function spreadIngress(api: ApiRequester, nodes: Nodes): Promise<ScaledAddOns> {
   const chart = await readObject(api, `${HELM_API_PATH}/helmcharts/traefik`, helmSchema)
   const path = `${HELM_API_PATH}/helmchartconfigs/traefik`
   const storedConfig = await readObject(api, path, helmSchema)
@@ -240,7 +240,7 @@ const SHORT_PING_ENV = ['HTTP2_READ_IDLE_TIMEOUT_SECONDS', 'HTTP2_PING_TIMEOUT_S
   value: '3',
 }))
 
-export async function spreadDns(api: Requests, nodes: Nodes): Promise<ScaledAddOns> {
+export async function spreadDns(api: ApiRequester, nodes: Nodes): Promise<ScaledAddOns> {
   const deployment = await readObject(api, COREDNS_PATH, deploymentSchema)
   if (deployment === null || !isK3sAddOn(deployment)) return []
   if (deployment.spec.replicas !== Number(deployment.metadata.annotations[WRITTEN_ANNOTATION] ?? 1)) return []

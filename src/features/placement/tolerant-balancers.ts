@@ -5,10 +5,10 @@
 import * as z from 'zod'
 import { acceptsPod, type Taint, tolerationsSchema } from '../../core/kubernetes/tolerations.ts'
 import {
+  type ApiRequester,
   listObjects,
+  namespacedObjectPath,
   patchObject,
-  pathOf,
-  type Requests,
 } from '../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 
@@ -41,7 +41,7 @@ export function untoleratedTaintKeys(servers: readonly { readonly taints: readon
  * Adds tolerations for the given taint keys to all LoadBalancer Services, and returns the Services that changed. It
  * does nothing if `keys` is empty, because removing obsolete tolerations would restart the load balancer pods.
  */
-export async function addBalancerTolerations(api: Requests, keys: readonly string[]): Promise<string[]> {
+export async function addBalancerTolerations(api: ApiRequester, keys: readonly string[]): Promise<string[]> {
   if (keys.length === 0) return []
 
   const desired = JSON.stringify(keys.map((key) => ({ key, operator: 'Exists' })))
@@ -53,7 +53,7 @@ export async function addBalancerTolerations(api: Requests, keys: readonly strin
   )
 
   for (const service of outdatedServices) {
-    await patchObject(api, pathOf('/api/v1', 'services', service.metadata), service, {
+    await patchObject(api, namespacedObjectPath('/api/v1', 'services', service.metadata), service, {
       metadata: { annotations: { [TOLERATIONS_ANNOTATION]: desired, [WRITTEN_ANNOTATION]: desired } },
     })
   }

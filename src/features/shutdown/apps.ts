@@ -6,7 +6,7 @@
 import * as z from 'zod'
 import type { KubernetesApi, KubernetesNode } from '../../host/distribution/kubernetes/api.ts'
 import { CORDONED_ANNOTATION, SHUTDOWN_ANNOTATION } from '../../host/distribution/kubernetes/nodes/drain.ts'
-import { listObjects, type Requests } from '../../host/distribution/kubernetes/objects.ts'
+import { type ApiRequester, listObjects } from '../../host/distribution/kubernetes/objects.ts'
 import { claimsOf, deletePod, isDrainable, mapPods } from '../../host/distribution/kubernetes/pods.ts'
 import { readVolumes } from '../../host/observe/health/read-workloads.ts'
 
@@ -118,7 +118,7 @@ const attachmentSchema = z.object({
  *
  * Names the volumes that are still attached to these machines, except those that a running pod uses.
  */
-export async function volumesToDetach(api: Requests, machines: readonly string[]): Promise<string[]> {
+export async function volumesToDetach(api: ApiRequester, machines: readonly string[]): Promise<string[]> {
   const attachments = await listObjects(api, '/apis/storage.k8s.io/v1/volumeattachments', attachmentSchema)
   const attached = attachments.filter(({ spec }) => machines.includes(spec.nodeName))
   if (attached.length === 0) return []

@@ -8,13 +8,13 @@ export function clusterCidrs({ distribution, k3s }: Pick<ClusterSettings, 'distr
   return distribution === 'k3s' ? k3sCidrs(k3s?.server.args ?? []) : K0S_CIDRS
 }
 
-export const flagOf = (purpose: ClusterRange['purpose']): keyof Cidrs =>
+export const cidrFlagFor = (purpose: ClusterRange['purpose']): keyof Cidrs =>
   purpose === 'pod' ? 'cluster-cidr' : 'service-cidr'
 
 export function kubernetesRanges(cluster: Pick<ClusterSettings, 'distribution' | 'k3s'>): ClusterRange[] {
   const cidrs = clusterCidrs(cluster)
   return (['pod', 'service'] as const).flatMap((purpose) =>
-    cidrs[flagOf(purpose)].map((cidr) => ({ purpose, cidr })),
+    cidrs[cidrFlagFor(purpose)].map((cidr) => ({ purpose, cidr })),
   )
 }
 

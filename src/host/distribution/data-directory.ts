@@ -24,7 +24,7 @@ export async function quarantineDirectory(directory: string, epoch: number): Pro
  * Replaces a data directory with one that `createData` fills. Returns where the old data was moved, or null if none
  * existed.
  */
-export async function replaceData(
+export async function replaceDataDirectory(
   directory: string,
   epoch: number,
   createData: (partialPath: string) => Promise<void>,
@@ -80,7 +80,7 @@ export async function makeSafetyCopy(directory: string, name: string): Promise<s
 
 async function checkFreeSpace(directory: string): Promise<void> {
   const availableBytes = await freeBytes(directory)
-  const neededBytes = (await bytesIn(directory)) + MIN_FREE_BYTES
+  const neededBytes = (await totalFileBytes(directory)) + MIN_FREE_BYTES
   if (availableBytes >= neededBytes) return
 
   throw noSpace(
@@ -88,7 +88,7 @@ async function checkFreeSpace(directory: string): Promise<void> {
   )
 }
 
-export async function bytesIn(path: string): Promise<number> {
+export async function totalFileBytes(path: string): Promise<number> {
   const stats = await lstat(path)
   if (!stats.isDirectory()) return stats.size
 
@@ -100,7 +100,7 @@ export async function bytesIn(path: string): Promise<number> {
 }
 
 /** Replaces the directory with its safety copy called `name`. Does nothing if that copy does not exist. */
-export async function restoreCopy(directory: string, name: string): Promise<void> {
+export async function restoreSafetyCopy(directory: string, name: string): Promise<void> {
   const backupPath = `${directory}.aside-${name}`
   if (!existsSync(backupPath)) return
 
@@ -131,14 +131,14 @@ export async function undoRestore(
 
   const storedEpoch = storedMarker?.epoch ?? desired.epoch - 1
   for (let { epoch } = desired; epoch > storedEpoch; epoch--) {
-    await restoreCopy(directory, copyNameBeforeRestore({ ...desired, epoch }))
+    await restoreSafetyCopy(directory, copyNameBeforeRestore({ ...desired, epoch }))
   }
 }
 
 /** Lists the safety copies and the moved-away versions of a data directory. */
 export function listQuarantined(directory: string): string[] {
   const parent = dirname(directory)
-  return namesIn(parent)
+  return listDirectoryNames(parent)
     .filter((name) => name.startsWith(`${basename(directory)}.aside-`))
     .sort()
     .map((name) => join(parent, name))
@@ -148,7 +148,7 @@ export function listQuarantined(directory: string): string[] {
 export const UNREADABLE_ENTRY = '(unreadable)'
 
 /** Lists a directory's entries. A missing directory is empty, and an unreadable one lists only {@link UNREADABLE}. */
-export function namesIn(path: string): string[] {
+export function listDirectoryNames(path: string): string[] {
   try {
     return readdirSync(path)
   } catch (error) {

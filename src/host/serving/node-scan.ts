@@ -5,7 +5,7 @@ import * as z from 'zod'
 import { asWorkloadPod, SKIP_ANNOTATION, workloadPodSchema } from '../../core/serving/verdict.ts'
 import type { KubernetesApi, KubernetesNode } from '../distribution/kubernetes/api.ts'
 import { CORDONED_ANNOTATION } from '../distribution/kubernetes/nodes/drain.ts'
-import { listObjects, type Requests, readObject } from '../distribution/kubernetes/objects.ts'
+import { type ApiRequester, listObjects, readObject } from '../distribution/kubernetes/objects.ts'
 import { listPods } from '../distribution/kubernetes/pods.ts'
 import { type Pod, stringMap } from '../distribution/kubernetes/schemas.ts'
 import { readVolumes, withStartErrors } from '../observe/health/read-workloads.ts'
@@ -118,7 +118,7 @@ const BALANCER_LABEL_PREFIX = 'svccontroller.k3s.cattle.io/svc'
 /**
  * Returns the address and ports of the Ingress on this Node, or null if no ready Ingress controller serves the Node.
  */
-export async function findEntryPoint(api: Requests, node: KubernetesNode): Promise<EntryPoint | null> {
+export async function findEntryPoint(api: ApiRequester, node: KubernetesNode): Promise<EntryPoint | null> {
   const host = node.addresses.find(({ type }) => type === 'InternalIP')?.address
   const services = await listObjects(api, '/api/v1/services', serviceSchema, {
     labelSelector: INGRESS_CONTROLLER_SELECTOR,

@@ -6,7 +6,7 @@ import * as z from 'zod'
 import { asWorkloadPod } from '../../core/serving/verdict.ts'
 import { KubernetesApiError } from '../distribution/kubernetes/api.ts'
 import { nullOnStatus } from '../distribution/kubernetes/api-error.ts'
-import { listObjects, type Requests } from '../distribution/kubernetes/objects.ts'
+import { type ApiRequester, listObjects } from '../distribution/kubernetes/objects.ts'
 import { deletePod, listPods } from '../distribution/kubernetes/pods.ts'
 import { eventSchema, type Pod } from '../distribution/kubernetes/schemas.ts'
 import { rootCauseOf } from '../observe/health/read-workloads.ts'
@@ -41,7 +41,7 @@ const STARTING: TestPod = { state: 'starting', reason: 'the kubelet has not star
 
 /** Creates the requested test pod, and deletes any other test pods in `pods`, the list of the Node's pods. */
 export async function reconcileTestPod(
-  api: Requests,
+  api: ApiRequester,
   node: string,
   pods: readonly Pod[],
   request: TestPodRequest,
@@ -75,7 +75,7 @@ function withPolicyHint(refusal: string): string {
 }
 
 /** Returns the IP address of the Node's test pod, or null if none is ready. */
-export async function testPodAddress(api: Requests, node: string): Promise<string | null> {
+export async function testPodAddress(api: ApiRequester, node: string): Promise<string | null> {
   const pods = await listPods(api, {
     namespace: 'kube-system',
     labelSelector: TEST_POD_LABEL,
@@ -84,7 +84,7 @@ export async function testPodAddress(api: Requests, node: string): Promise<strin
   return pods.find((pod) => pod.isReady && !pod.isTerminating)?.status.podIP || null
 }
 
-async function readTestPodState(api: Requests, pod: Pod): Promise<TestPod> {
+async function readTestPodState(api: ApiRequester, pod: Pod): Promise<TestPod> {
   const { container, reason } = asWorkloadPod(toAppPod(pod))
   if (container !== null) return { state: 'running', container, reason: '' }
   if (pod.isFinished) return { state: pod.status.reason.startsWith('OutOf') ? 'full' : 'failing', reason }
@@ -97,7 +97,7 @@ async function readTestPodState(api: Requests, pod: Pod): Promise<TestPod> {
 }
 
 async function createTestPod(
-  api: Requests,
+  api: ApiRequester,
   nodeName: string,
   { id, image }: NonNullable<TestPodRequest>,
 ): Promise<void> {

@@ -7,7 +7,7 @@ import { sha256Of } from '../../host/base/files/checksum.ts'
 import { runProgram } from '../../host/base/run-program.ts'
 import { K0S } from '../../host/distribution/k0s/binary.ts'
 import { K3S } from '../../host/distribution/k3s/binary.ts'
-import { versionIn } from '../../host/distribution/kubernetes/program/binary-info.ts'
+import { parseBinaryVersion } from '../../host/distribution/kubernetes/program/binary-info.ts'
 import { startContent } from '../../host/downloads/content.ts'
 import { ContentError } from '../../host/downloads/errors.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
@@ -149,7 +149,7 @@ export async function probeKubernetesVersion(
   )
   signal.throwIfAborted()
 
-  const version = ok ? versionIn(distribution, stdout) : null
+  const version = ok ? parseBinaryVersion(distribution, stdout) : null
   if (version !== null) return version
 
   const output = `${stdout}\n${stderr}`.trim()

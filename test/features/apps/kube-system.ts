@@ -1,6 +1,6 @@
 /** Fakes the ConfigMaps and Secrets of the Kubernetes API, with resource versions. */
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
-import type { Requests } from '../../../src/host/distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../../src/host/distribution/kubernetes/objects.ts'
 
 interface Stored {
   readonly metadata: { readonly name: string; readonly resourceVersion?: string }
@@ -9,7 +9,7 @@ interface Stored {
 /** `before` runs ahead of each request, and may delay or fail it. */
 export function fakeKubeSystem(
   before: () => Promise<void> = async () => undefined,
-): Requests & { objects: Map<string, Stored> } {
+): ApiRequester & { objects: Map<string, Stored> } {
   const objects = new Map<string, Stored>()
   let revision = 0
   const refusal = (status: number) => new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'refused', status)

@@ -8,11 +8,11 @@ import { listDataObjects, releaseObjects } from '../../../src/features/apps/char
 import { readAddonVerdict } from '../../../src/features/apps/k3s-addons.ts'
 import { parseManifestContent } from '../../../src/features/apps/manifest-content.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api-error.ts'
-import type { Requests } from '../../../src/host/distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../../src/host/distribution/kubernetes/objects.ts'
 
 const RELEASE = { namespace: 'shop', name: 'till' }
 
-const apiOf = (kubernetes: FakeKubernetes): Requests => ({
+const apiOf = (kubernetes: FakeKubernetes): ApiRequester => ({
   request: async (method, path, body) => JSON.stringify(kubernetes.handle(method, path, body)),
 })
 
@@ -83,7 +83,7 @@ it('after a half-applied manifest, k3s may prune its kinds and all earlier kinds
   kubernetes.put('addons', { metadata: { name: 'shop', annotations }, spec: { checksum: 'earlier' } })
   const failure = { reason: 'ParseManifestFailed', message: 'no', lastTimestamp: '2026-01-02T03:00:00Z' }
   kubernetes.put('events', { metadata: { name: 'failure' }, ...failure })
-  const request: Requests['request'] = async (method, path, body) => {
+  const request: ApiRequester['request'] = async (method, path, body) => {
     if (path === '/apis/served.example/v1')
       return JSON.stringify({ resources: [{ name: 'tills', kind: 'Till', namespaced: true }] })
     if (path.includes('.example/'))

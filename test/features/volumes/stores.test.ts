@@ -5,7 +5,7 @@ import { FakeKubernetes } from '../../../sim/volumes/kubernetes.ts'
 import { bucketStore, directoryStore } from '../../../src/features/volumes/backup-server/stores.ts'
 import { clusterKey } from '../../../src/features/volumes/kubernetes/records.ts'
 import { requireDisks } from '../../../src/features/volumes/machine/mounted-disks.ts'
-import type { Requests } from '../../../src/host/distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../../src/host/distribution/kubernetes/objects.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 import { bucketAt } from '../backups/served-bucket.ts'
 
@@ -50,7 +50,7 @@ it('a volume is not backed up if the list of its disks cannot be read', async ()
 
 it('no new key for volume backups is created if the server’s copy of the key cannot be read', async () => {
   const kubernetes = new FakeKubernetes()
-  const api: Requests = {
+  const api: ApiRequester = {
     request: async (method, path, body) => JSON.stringify(kubernetes.handle(method, path, body)),
   }
   await expect(clusterKey(api, testDirectory())).rejects.toThrow('EISDIR')

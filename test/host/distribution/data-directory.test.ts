@@ -7,10 +7,10 @@ import {
   copyNameBeforeRestore,
   makeSafetyCopy,
   quarantineDirectory,
-  replaceData,
+  replaceDataDirectory,
   undoRestore,
 } from '../../../src/host/distribution/data-directory.ts'
-import { problemOf } from '../../../src/host/distribution/datastore-problems.ts'
+import { problemFromError } from '../../../src/host/distribution/datastore-problems.ts'
 import { readData } from '../../../src/host/distribution/etcd/data.ts'
 import { putFile, useEmptyDirectory } from '../../directories.ts'
 
@@ -29,7 +29,7 @@ it('data that is moved aside never replaces data that was moved aside before', a
 describe('replacing a data directory', () => {
   it('discards what an interrupted attempt has left, and keeps the old data', async () => {
     putFile(`${data}.part/left`, '')
-    await replaceData(data, 1, async (part) => void putFile(join(part, 'db'), 'new'))
+    await replaceDataDirectory(data, 1, async (part) => void putFile(join(part, 'db'), 'new'))
     expect([readdirSync(data), contentOf(data), contentOf(`${data}.aside-1-1`)]).toEqual([
       ['db'],
       'new',
@@ -42,7 +42,7 @@ describe('replacing a data directory', () => {
       putFile(join(part, 'db'), 'half')
       throw new Error('no space left')
     }
-    await expect(replaceData(data, 1, make)).rejects.toThrow('no space left')
+    await expect(replaceDataDirectory(data, 1, make)).rejects.toThrow('no space left')
     expect([readdirSync(root), contentOf(data)]).toEqual([['data'], 'old'])
   })
 })
@@ -110,5 +110,5 @@ it.each([
   ['EACCES', 'datastore.directory-unusable'],
   ['EMFILE', 'datastore.failed'],
 ])('the disk error %s is reported as %s', (code, expected) => {
-  expect(problemOf(Object.assign(new Error(code), { code }), data).code).toBe(expected)
+  expect(problemFromError(Object.assign(new Error(code), { code }), data).code).toBe(expected)
 })

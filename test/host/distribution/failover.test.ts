@@ -6,11 +6,11 @@ import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { freePort } from '../../../lab/machines/free-port.ts'
 import { LOST_NODE_TAINT } from '../../../src/core/kubernetes/tolerations.ts'
-import { endHelmPods } from '../../../src/host/distribution/failover/helm-pods.ts'
+import { forceDeleteHelmPods } from '../../../src/host/distribution/failover/helm-pods.ts'
 import { isKubeletUnreachable } from '../../../src/host/distribution/failover/kubelet-probe.ts'
 import { untaintReturned } from '../../../src/host/distribution/failover/lost-taint.ts'
 import { markAsFailed } from '../../../src/host/distribution/failover/mark-failed.ts'
-import { mayMove, UNREACHABLE_TAINT } from '../../../src/host/distribution/failover/movable-pods.ts'
+import { mayMovePod, UNREACHABLE_TAINT } from '../../../src/host/distribution/failover/movable-pods.ts'
 import { resolveReleasedPods } from '../../../src/host/distribution/failover/released-pods.ts'
 import { shortenConntrackTimeout } from '../../../src/host/distribution/failover/unanswered-connections.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
@@ -42,7 +42,7 @@ function kubernetes(objects: Record<string, object>, refused = '') {
 
 describe('a pod on a failed machine', () => {
   const moves = (spec: object) =>
-    mayMove(
+    mayMovePod(
       podSchema.parse({
         metadata: {
           ...metadata('web'),
@@ -180,7 +180,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
       pods: { items: [podOf('Job', more)] },
       'rack-1': { ...TAINTED, spec: { taints: [{ key }] } },
     })
-    await endHelmPods(api, 'rack-1')
+    await forceDeleteHelmPods(api, 'rack-1')
     expect(Object.values(api.bodies)).toMatchObject(gracePeriodSeconds === 0 ? [{ gracePeriodSeconds }] : [])
   })
 

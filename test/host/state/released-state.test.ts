@@ -21,7 +21,7 @@ import { imageName } from '../../../src/features/backups/image-copies.ts'
 import { NotRecovered } from '../../../src/features/recovery/not-recovered.ts'
 import { clusterKey, readRecords, recordName } from '../../../src/features/volumes/kubernetes/records.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
-import { lastStart } from '../../../src/host/distribution/kubernetes/start/last-start.ts'
+import { readLastStartWithCa } from '../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { readMarker } from '../../../src/host/distribution/marker.ts'
 import { readFormerKeys } from '../../../src/host/net/p2p/admission/former-keys.ts'
 import { readRememberedPeers } from '../../../src/host/net/p2p/discovery/remembered-peers.ts'
@@ -202,8 +202,8 @@ describe('given files written by an older muster (commit b34da5e0), the current 
   })
 
   it('reads the parameters with which k3s was last started', () => {
-    expect(lastStart(join(server, 'k3s')).started).toMatchObject({ role: 'server', revision: 2 })
-    expect(lastStart(join(agent, 'k3s'))).toMatchObject({
+    expect(readLastStartWithCa(join(server, 'k3s')).started).toMatchObject({ role: 'server', revision: 2 })
+    expect(readLastStartWithCa(join(agent, 'k3s'))).toMatchObject({
       started: { role: 'agent', target: '10.86.0.1' },
       authority: expect.stringMatching(/^0ba42b00/),
     })
@@ -223,7 +223,10 @@ describe('given files written by an older muster (commit 3613af61), the current 
   const first = 'fe760fdfa31192bc8a7f2ffc96c0faa0fd8d01867ad5855fb72822972cd8fc93'
 
   it('reads the parameters with which k3s was last started', () => {
-    expect(lastStart(join(server, 'k3s')).started).toMatchObject({ role: 'server', artefacts: [first] })
+    expect(readLastStartWithCa(join(server, 'k3s')).started).toMatchObject({
+      role: 'server',
+      artefacts: [first],
+    })
   })
 })
 
@@ -244,8 +247,11 @@ describe('given files written by an older muster (commit ff7c959e), the current 
 
   it('reads the addresses of known peers and the parameters with which k3s was started', async () => {
     expect(readRememberedPeers(at('node-2'))).toMatchObject([{ addresses: ['/ip4/10.77.0.1/tcp/7946'] }])
-    expect(lastStart(at('node-2/k3s')).started).toMatchObject({ role: 'server', k3s: 'v1.33.10+k3s1' })
-    expect(lastStart(at('node-1/k3s')).started).toMatchObject({ role: 'agent' })
+    expect(readLastStartWithCa(at('node-2/k3s')).started).toMatchObject({
+      role: 'server',
+      k3s: 'v1.33.10+k3s1',
+    })
+    expect(readLastStartWithCa(at('node-1/k3s')).started).toMatchObject({ role: 'agent' })
   })
 
   it('reads the snapshot, server password, k3s flags and manifest from a datastore backup', async () => {
@@ -338,7 +344,7 @@ describe('the current muster release', () => {
     (node) => {
       const baseline = JSON.parse(read(`${node}/serving-baseline.json`))
       expect(baselineSchema.parse(baseline)).toEqual(baseline)
-      const { started } = lastStart(at(`${node}/k3s`))
+      const { started } = readLastStartWithCa(at(`${node}/k3s`))
       expect({ version: 1, ...started }).toEqual(JSON.parse(read(`${node}/k3s/started.json`)))
     },
   )

@@ -7,9 +7,9 @@ import { STATIC_CHARTS } from '../../../config/manifest/chart-manifest.ts'
 import type { AppPod } from '../../../core/status/apps/workloads.ts'
 import { nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
 import {
+  type ApiRequester,
+  namespacedObjectPath,
   patchObject,
-  pathOf,
-  type Requests,
   readObject,
 } from '../../../host/distribution/kubernetes/objects.ts'
 import {
@@ -60,7 +60,8 @@ type ChartCheck = Pick<ManifestCheck, 'api' | 'isLeader' | 'stalledMs'>
 const isComplete = ({ status }: Job): boolean =>
   conditionOf(status.conditions, 'Complete', 'True') !== undefined
 
-const jobPath = (name: string): string => pathOf('/apis/batch/v1', 'jobs', { namespace: 'kube-system', name })
+const jobPath = (name: string): string =>
+  namespacedObjectPath('/apis/batch/v1', 'jobs', { namespace: 'kube-system', name })
 
 export async function chartProgress(chart: HelmChart, check: ChartCheck): Promise<ChartProgress> {
   const name = `helm-${chart.isDeleted ? 'delete' : 'install'}-${chart.name}`
@@ -137,7 +138,7 @@ async function throttleRetries(job: Job, isFailing: boolean, { api, stalledMs }:
   if (shouldToggleSuspend) await nullOnStatus(409, patchObject(api, jobPath(metadata.name), job, patch))
 }
 
-const podsOf = (api: Requests, { metadata }: Job): Promise<readonly AppPod[]> =>
+const podsOf = (api: ApiRequester, { metadata }: Job): Promise<readonly AppPod[]> =>
   readPods(api, {
     namespace: 'kube-system',
     labelSelector: `batch.kubernetes.io/controller-uid=${metadata.uid}`,
@@ -150,7 +151,7 @@ export function formatPodLocation(pods: readonly AppPod[]): string {
 }
 
 /** Finds what keeps the Job's pod from starting, or an error that creates no revision, such as a template error. */
-async function podProgress(api: Requests, job: Job, isDeploying: boolean): Promise<ChartProgress> {
+async function podProgress(api: ApiRequester, job: Job, isDeploying: boolean): Promise<ChartProgress> {
   const pods = await podsOf(api, job)
   for (const pod of pods) {
     if (pod.isPending) {
@@ -161,7 +162,7 @@ async function podProgress(api: Requests, job: Job, isDeploying: boolean): Promi
     }
 
     const log = await api
-      .request('GET', `${pathOf('/api/v1', 'pods', pod)}/log?tailLines=200`)
+      .request('GET', `${namespacedObjectPath('/api/v1', 'pods', pod)}/log?tailLines=200`)
       .catch(() => '')
     // The log is a shell trace, in which each command starts with a plus sign.
     const message = log

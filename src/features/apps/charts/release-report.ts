@@ -3,9 +3,9 @@
 import * as z from 'zod'
 import { secretPath } from '../../../host/distribution/kubernetes/api.ts'
 import { nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
-import { type Requests, readObject } from '../../../host/distribution/kubernetes/objects.ts'
+import { type ApiRequester, readObject } from '../../../host/distribution/kubernetes/objects.ts'
 import { section, stringMap, text } from '../../../host/distribution/kubernetes/schemas.ts'
-import { ownerOf } from '../../../host/distribution/manifests/files.ts'
+import { manifestOwnerName } from '../../../host/distribution/manifests/files.ts'
 import { appObjectSchema, type ReleaseReport, type ReleaseRequest } from '../app-report.ts'
 import { chartProgress } from './helm-job.ts'
 import {
@@ -23,7 +23,7 @@ const HELM_CHART_CRD_PATH =
   '/apis/apiextensions.k8s.io/v1/customresourcedefinitions/helmcharts.helm.cattle.io'
 
 export async function releaseReport(
-  api: Requests,
+  api: ApiRequester,
   { name, namespace = 'default', protect = false }: ReleaseRequest,
   lastError: string | null,
 ): Promise<ReleaseReport> {
@@ -52,7 +52,7 @@ export async function releaseReport(
   return {
     isSupported:
       (await nullOnStatus(404, api.request('GET', HELM_CHART_CRD_PATH)))?.includes('"retry"') ?? false,
-    isNameTaken: chart !== null && chart.owner !== ownerOf(name),
+    isNameTaken: chart !== null && chart.owner !== manifestOwnerName(name),
     isPolicyOverridden: (chartConfig?.spec.failurePolicy || 'retry') !== 'retry',
     namespace: release.namespace,
     orphanNamespace: chart === null ? await orphanNamespace(api, name) : null,

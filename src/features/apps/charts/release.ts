@@ -11,11 +11,11 @@ import { artefactSchema } from '../../../core/file-sources.ts'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { secretPath } from '../../../host/distribution/kubernetes/api.ts'
 import {
+  type ApiRequester,
   listObjects,
+  namespacedObjectPath,
   type ObjectName,
   parseResponse,
-  pathOf,
-  type Requests,
   readObject,
 } from '../../../host/distribution/kubernetes/objects.ts'
 import { listOf, metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
@@ -48,10 +48,10 @@ const chartSchema = z
   }))
 export type HelmChart = z.infer<typeof chartSchema>
 
-export const readHelmChart = (api: Requests, name: string): Promise<HelmChart | null> =>
+export const readHelmChart = (api: ApiRequester, name: string): Promise<HelmChart | null> =>
   readObject(
     api,
-    pathOf('/apis/helm.cattle.io/v1', 'helmcharts', { namespace: 'kube-system', name }),
+    namespacedObjectPath('/apis/helm.cattle.io/v1', 'helmcharts', { namespace: 'kube-system', name }),
     chartSchema,
   )
 
@@ -85,7 +85,7 @@ export const renderedYamlOf = (content: z.infer<typeof contentSchema>): string =
   [content, ...content.hooks].map(({ manifest }) => manifest).join('\n---\n')
 
 /** Lists the revisions that are not superseded, newest first. */
-export async function revisionsOf(api: Requests, { namespace, name }: ObjectName): Promise<Revision[]> {
+export async function revisionsOf(api: ApiRequester, { namespace, name }: ObjectName): Promise<Revision[]> {
   const labelSelector = `owner=helm,name=${name},status!=superseded`
   const revisions = await listObjects(api, secretPath(namespace), revisionSchema, { labelSelector })
   return revisions.sort((a, b) => b.number - a.number)
@@ -93,7 +93,7 @@ export async function revisionsOf(api: Requests, { namespace, name }: ObjectName
 
 /** Returns the hooks that never succeeded, because k3s retried a failed installation as an upgrade. */
 export async function skippedInstallHooks(
-  api: Requests,
+  api: ApiRequester,
   { namespace, name }: ObjectName,
   deployed: Revision,
 ): Promise<string[]> {
@@ -116,7 +116,7 @@ export async function skippedInstallHooks(
 export const firstRevisionName = (release: string): string => `sh.helm.release.v1.${release}.v1`
 
 /** Returns the objects of the deployed and the newest revision. These revisions differ after a failed upgrade. */
-export async function releaseObjects(api: Requests, release: ObjectName): Promise<DesiredObject[]> {
+export async function releaseObjects(api: ApiRequester, release: ObjectName): Promise<DesiredObject[]> {
   const revisions = (await revisionsOf(api, release)).filter(
     ({ status }, index) => index === 0 || status === 'deployed',
   )
@@ -140,7 +140,7 @@ export const isKeptOnUninstall = ({ value }: DesiredObject): boolean =>
 const storedObjectSchema = z.object({ metadata: metadataSchema })
 
 /** Returns the namespace of a release that k3s installed and whose HelmChart is gone, or null if there is none. */
-export async function orphanNamespace(api: Requests, name: string): Promise<string | null> {
+export async function orphanNamespace(api: ApiRequester, name: string): Promise<string | null> {
   const fieldSelector = `metadata.name=${name}`
   const charts = await listObjects(api, '/apis/helm.cattle.io/v1/helmcharts', chartSchema, { fieldSelector })
 
@@ -164,7 +164,7 @@ const DATA_KINDS = {
  * `helm uninstall` still deletes them, because it reads that annotation only from the chart.
  */
 export async function listDataObjects(
-  api: Requests,
+  api: ApiRequester,
   release: ObjectName,
   protect: boolean,
 ): Promise<AppObject[]> {
@@ -180,7 +180,8 @@ export async function listDataObjects(
       objects.push({ group, kind, namespace: namespace || null, name })
 
       if (!protect || annotations[RESOURCE_POLICY] === 'keep') continue
-      const path = namespace === '' ? `${apiPath}/${plural}/${name}` : pathOf(apiPath, plural, metadata)
+      const path =
+        namespace === '' ? `${apiPath}/${plural}/${name}` : namespacedObjectPath(apiPath, plural, metadata)
       await api.request('PATCH', path, { metadata: { annotations: { [RESOURCE_POLICY]: 'keep' } } })
     }
   }

@@ -7,7 +7,7 @@ import { manifestsOf } from '../../../core/kubernetes/settings.ts'
 import { appInOldReason, changesAppsInOldReason } from '../../../core/old-formats/legacy-text.ts'
 import type { Plan } from '../../../core/plan/plan.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
-import type { Requests } from '../../../host/distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../../host/distribution/kubernetes/objects.ts'
 import type { Content } from '../../../host/downloads/content.ts'
 import { chartProgress } from '../charts/helm-job.ts'
 import { readHelmChart, renderedYamlOf, revisionsOf } from '../charts/release.ts'
@@ -20,7 +20,7 @@ type ManifestSummary = Pick<CurrentApp, 'content' | 'images'>
 /** Returns a function that observes a plan. It caches each manifest's summary, because manifests can be large. */
 export function createPlanObserver(
   find: Content['find'],
-): (api: Requests, plan: Plan) => Promise<ObservedPlanApps> {
+): (api: ApiRequester, plan: Plan) => Promise<ObservedPlanApps> {
   let cachedSummaries = new Map<string, ManifestSummary>()
   return async (api, { era: generation, settings, history, archives = [] }) => {
     // The history also lists the archives that an app needs but the plan has lost.
@@ -80,7 +80,7 @@ function hasApplied(
 }
 
 async function summarizeManifest(
-  api: Requests,
+  api: ApiRequester,
   name: string,
   text: string,
   uploadedImages: ReadonlySet<string>,
@@ -95,7 +95,7 @@ async function summarizeManifest(
 }
 
 /** Returns the YAML that Helm has deployed for this manifest of a chart app, or null if Helm has not deployed it. */
-async function readDeployedYaml(api: Requests, name: string, manifest: string): Promise<string | null> {
+async function readDeployedYaml(api: ApiRequester, name: string, manifest: string): Promise<string | null> {
   const chart = await readHelmChart(api, name)
   if (!chart?.digest || !manifest.includes(`"${chart.digest}"`)) return null
 

@@ -15,7 +15,7 @@ import { fullImageName } from '../../../core/status/apps/images.ts'
 import { ControllerLoop } from '../../../host/base/controller-loop.ts'
 import type { FeatureContext } from '../../../host/daemon/feature.ts'
 import { leadsControlPlane, withLocalApi } from '../../../host/distribution/control-plane.ts'
-import type { Requests } from '../../../host/distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../../host/distribution/kubernetes/objects.ts'
 import { mapPods } from '../../../host/distribution/kubernetes/pods.ts'
 import type { Readiness } from '../api.ts'
 import type { AppState } from '../app-report.ts'
@@ -54,7 +54,7 @@ const appsKeyOf = (plan: Plan | null): string =>
     plan?.archives?.map(({ sha256 }) => sha256),
   ])
 
-const imagesOfPods = async (api: Requests): Promise<string[]> =>
+const imagesOfPods = async (api: ApiRequester): Promise<string[]> =>
   (
     await mapPods(api, {}, ({ spec, isFinished }) =>
       isFinished ? [] : [...spec.initContainers, ...spec.containers].map(({ image }) => fullImageName(image)),
@@ -138,7 +138,7 @@ export class HistoryRecorder {
     })
   }
 
-  markRollback(api: Requests, app: string, rollback: OpenRollback | null): Promise<void> {
+  markRollback(api: ApiRequester, app: string, rollback: OpenRollback | null): Promise<void> {
     return this.#updateHistory(api, (history) => recordRollback(history, app, rollback))
   }
 
@@ -161,7 +161,7 @@ export class HistoryRecorder {
     return isUsable && isServer(plan, this.#context.self) ? plan : null
   }
 
-  async #updateHistory(api: Requests, change: (history: History) => History): Promise<void> {
+  async #updateHistory(api: ApiRequester, change: (history: History) => History): Promise<void> {
     this.#history = await changeHistory(api, change, async (sha256) => {
       const path = await this.#context.content.find(sha256)
       if (path === null) throw new Error('this server no longer has the manifest')
@@ -169,7 +169,7 @@ export class HistoryRecorder {
     })
   }
 
-  async #record(api: Requests, plan: Plan): Promise<ObservedPlanApps> {
+  async #record(api: ApiRequester, plan: Plan): Promise<ObservedPlanApps> {
     const observed = await this.#observe(api, plan)
     const { self, clock } = this.#context
     await this.#updateHistory(api, (history) =>
@@ -178,7 +178,7 @@ export class HistoryRecorder {
     return observed
   }
 
-  async #recordOutcomes(api: Requests): Promise<void> {
+  async #recordOutcomes(api: ApiRequester): Promise<void> {
     const undecided = undecidedVersions(this.#history)
     if (undecided.length === 0) return
 
@@ -240,7 +240,7 @@ export class HistoryRecorder {
     return isObserving && leadsControlPlane(this.#context) ? OBSERVE_INTERVAL_MS : RECHECK_INTERVAL_MS
   }
 
-  async #prune(api: Requests, plan: Plan, observed: ObservedPlanApps): Promise<void> {
+  async #prune(api: ApiRequester, plan: Plan, observed: ObservedPlanApps): Promise<void> {
     const { clock, driver } = this.#context
     const sinceTrimMs = clock.monotonic() - this.#trimmedAt
     const hasUnused = unusedArchives(this.#history, observed, []).length > 0

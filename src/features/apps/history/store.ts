@@ -11,7 +11,7 @@ import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { secretPath } from '../../../host/distribution/kubernetes/api.ts'
 import { hasStatus, nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
-import { patchObject, type Requests, readObject } from '../../../host/distribution/kubernetes/objects.ts'
+import { type ApiRequester, patchObject, readObject } from '../../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
 import { PeerCallError } from '../../../host/net/rpc/protocol.ts'
 import { type AppVersion, EMPTY_APP_HISTORY, type History, historySchema } from '../core/history.ts'
@@ -90,12 +90,12 @@ function serializeHistory(history: History): StoredHistory['data'] {
   return { history: JSON.stringify({ ...history, apps }), progress: JSON.stringify(progress) }
 }
 
-export const readHistory = async (api: Requests): Promise<History> =>
+export const readHistory = async (api: ApiRequester): Promise<History> =>
   parseHistory(await readObject(api, HISTORY_PATH, storedSchema))
 
 /** Updates the history by compare-and-swap. A manifest is stored before it is listed, and deleted after it is unlisted. */
 export async function changeHistory(
-  api: Requests,
+  api: ApiRequester,
   change: (history: History) => History,
   manifestOf: (sha256: string) => Promise<Buffer>,
 ): Promise<History> {
@@ -129,7 +129,7 @@ export async function changeHistory(
 }
 
 /** Compresses each chunk separately, so that chunks from servers with different zlib versions fit together. */
-async function writeChunks(api: Requests, prefix: string, app: string, manifest: Buffer): Promise<void> {
+async function writeChunks(api: ApiRequester, prefix: string, app: string, manifest: Buffer): Promise<void> {
   const storedBytes = Math.min(manifest.length, MANIFEST_BYTES_MAX)
   for (let index = 0; index * CHUNK_BYTES < storedBytes; index++) {
     const chunk = manifest.subarray(index * CHUNK_BYTES, (index + 1) * CHUNK_BYTES)
@@ -146,7 +146,7 @@ const chunkPaths = (prefix: string): string[] =>
     secretPath('kube-system', `${prefix}.${chunkIndex}`),
   )
 
-async function deleteChunks(api: Requests, prefix: string): Promise<void> {
+async function deleteChunks(api: ApiRequester, prefix: string): Promise<void> {
   for (const path of chunkPaths(prefix)) {
     if ((await nullOnStatus(404, api.request('DELETE', path))) === null) return
   }
@@ -154,7 +154,7 @@ async function deleteChunks(api: Requests, prefix: string): Promise<void> {
 
 /** Returns a version's manifest, or null if its Secrets were deleted or changed. */
 export async function readVersionManifest(
-  api: Requests,
+  api: ApiRequester,
   app: string,
   version: AppVersion,
 ): Promise<string | null> {

@@ -13,7 +13,7 @@ import { errorCode } from '../../../core/base/error-text.ts'
 import { type Digest, digest } from '../../../core/base/ids.ts'
 import { listProcesses } from '../../../host/base/processes.ts'
 import { type StreamedProgram, streamProgram } from '../../../host/base/run-program.ts'
-import { urlOf } from '../../../host/distribution/etcd/arguments.ts'
+import { etcdUrl } from '../../../host/distribution/etcd/arguments.ts'
 import { connectEtcd, type EtcdClient } from '../../../host/distribution/etcd/client.ts'
 import { saveSnapshot } from '../../../host/distribution/etcd/snapshot.ts'
 import { checkPortFree } from '../../../host/distribution/free-port.ts'
@@ -54,7 +54,7 @@ export interface K3sSnapshot extends DatastoreSnapshot {
   readonly isEncrypted: boolean
 }
 
-const ETCD_URL = urlOf('127.0.0.1', ETCD_CLIENT_PORT)
+const ETCD_URL = etcdUrl('127.0.0.1', ETCD_CLIENT_PORT)
 /** The node IP of the temporary k3s. It cannot be 127.0.0.1, because etcd would bind that address twice. */
 const TEMPORARY_NODE_IP = '127.0.0.2'
 const POLL_INTERVAL_MS = 500

@@ -7,7 +7,7 @@
 import * as z from 'zod'
 import type { Clock } from '../../../host/base/clock.ts'
 import { hasStatus } from '../../../host/distribution/kubernetes/api-error.ts'
-import { patchObject, type Requests, readObject } from '../../../host/distribution/kubernetes/objects.ts'
+import { type ApiRequester, patchObject, readObject } from '../../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
 import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
 
@@ -32,7 +32,7 @@ const pathOf = (object: unknown): string =>
 type ConfirmLease = () => Promise<void>
 
 export async function deleteVolumeObject(
-  api: Requests,
+  api: ApiRequester,
   object: unknown,
   confirmLease: ConfirmLease,
 ): Promise<void> {
@@ -64,7 +64,7 @@ export async function deleteVolumeObject(
  * Re-creates the PersistentVolume of machine `from` on machine `to`. It is idempotent, even after a partial deletion.
  */
 export async function bindVolume(
-  api: Requests,
+  api: ApiRequester,
   object: unknown,
   from: string,
   to: string,
@@ -114,7 +114,7 @@ const REBIND_POLL_INTERVAL_MS = 250
  * Touches a Lost PersistentVolumeClaim so that Kubernetes rebinds it now, rather than in its next resync after up to 15
  * s.
  */
-export async function triggerClaimRebind(api: Requests, clock: Clock, claim: string): Promise<void> {
+export async function triggerClaimRebind(api: ApiRequester, clock: Clock, claim: string): Promise<void> {
   const path = `/api/v1/namespaces/${claim.split('/').map(encodeURIComponent).join('/persistentvolumeclaims/')}`
   for (let steps = 0; steps < STEPS_MAX; steps++) {
     await clock.sleep(REBIND_POLL_INTERVAL_MS)

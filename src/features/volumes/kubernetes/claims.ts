@@ -1,10 +1,10 @@
 /** Reads PersistentVolumeClaims, and sets the finalizer that keeps a deleted claim until its final backup exists. */
 import * as z from 'zod'
 import {
+  type ApiRequester,
   listObjects,
+  namespacedObjectPath,
   patchObject,
-  pathOf,
-  type Requests,
 } from '../../../host/distribution/kubernetes/objects.ts'
 import { listOf, metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
 import { parentKey } from '../core/claims.ts'
@@ -31,20 +31,20 @@ const storedSchema = z
   }))
 export type StoredClaim = z.infer<typeof storedSchema>
 
-export const readClaims = (api: Requests): Promise<StoredClaim[]> =>
+export const readClaims = (api: ApiRequester): Promise<StoredClaim[]> =>
   listObjects(api, '/api/v1/persistentvolumeclaims', storedSchema)
 
-export async function setHeld(api: Requests, claim: StoredClaim, isHeld: boolean): Promise<void> {
+export async function setHeld(api: ApiRequester, claim: StoredClaim, isHeld: boolean): Promise<void> {
   // Kubernetes accepts no new finalizer on a terminating object.
   if (claim.isHeld === isHeld || (isHeld && claim.isDeleted)) return
   const otherFinalizers = claim.metadata.finalizers.filter((name) => name !== FINALIZER)
-  await patchObject(api, pathOf('/api/v1', 'persistentvolumeclaims', claim.metadata), claim, {
+  await patchObject(api, namespacedObjectPath('/api/v1', 'persistentvolumeclaims', claim.metadata), claim, {
     metadata: { finalizers: isHeld ? [...otherFinalizers, FINALIZER] : otherFinalizers },
   })
 }
 
 /** Reads the objects through which a deletion can reach a claim, keyed by {@link parentKey}. */
-export async function readAncestors(api: Requests): Promise<Map<string, Ancestor>> {
+export async function readAncestors(api: ApiRequester): Promise<Map<string, Ancestor>> {
   const ancestors = new Map<string, Ancestor>()
   for (const [kind, path] of Object.entries({
     Namespace: '/api/v1/namespaces',

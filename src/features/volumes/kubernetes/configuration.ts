@@ -1,7 +1,7 @@
 /** Hashes the Kubernetes objects that configure apps, so that a change to them can trigger a datastore backup. */
 import { hash } from 'node:crypto'
 import * as z from 'zod'
-import { listObjects, type Requests, readObject } from '../../../host/distribution/kubernetes/objects.ts'
+import { type ApiRequester, listObjects, readObject } from '../../../host/distribution/kubernetes/objects.ts'
 import { listOf, metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
 
 export const hashOf = (...values: unknown[]): string => hash('sha256', JSON.stringify(values)).slice(0, 16)
@@ -33,7 +33,7 @@ const objectSchema = z
     isOwned: metadata.ownerReferences.length > 0,
   }))
 
-export async function hashConfiguration(api: Requests): Promise<string> {
+export async function hashConfiguration(api: ApiRequester): Promise<string> {
   const lists = Object.entries(BUILT_IN_RESOURCES).map(([path, fieldSelector]) =>
     listObjects(api, path, objectSchema, { fieldSelector, limit: PAGE_ITEMS }),
   )
@@ -54,7 +54,7 @@ const apiServiceSchema = z.object({ spec: z.object({ group: z.string(), version:
 const discoverySchema = z.object({ resources: listOf(z.object({ name: z.string() })) })
 
 /** Hashes the custom resources of all namespaces, except those with an owner reference, which controllers generate. */
-export async function hashCustomResources(api: Requests): Promise<string> {
+export async function hashCustomResources(api: ApiRequester): Promise<string> {
   const services = await listObjects(
     api,
     '/apis/apiregistration.k8s.io/v1/apiservices',

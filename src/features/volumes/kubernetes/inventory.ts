@@ -1,7 +1,7 @@
 /** Lists the cluster's PersistentVolumes, and determines which of them muster can back up. */
 import * as z from 'zod'
 import { compareText } from '../../../core/base/ids.ts'
-import { listObjects, type Requests } from '../../../host/distribution/kubernetes/objects.ts'
+import { type ApiRequester, listObjects } from '../../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
 import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
 import type { DeletedVolume } from '../core/deleted-volumes.ts'
@@ -25,7 +25,7 @@ const detailsSchema = z.object({
   }),
 })
 
-export async function readInventory(api: Requests): Promise<Inventory> {
+export async function readInventory(api: ApiRequester): Promise<Inventory> {
   const records = new Map((await readRecords(api)).map((record) => [record.volume, record]))
   const existingObjects = await listObjects(api, '/api/v1/persistentvolumes', wholeObjectSchema)
   // A running restore or move temporarily deletes its PersistentVolume from Kubernetes. Add the copies that those

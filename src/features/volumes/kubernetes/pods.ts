@@ -1,5 +1,5 @@
 /** Finds and stops the pods that use a volume. */
-import type { Requests } from '../../../host/distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../../host/distribution/kubernetes/objects.ts'
 import { claimsOf, deletePod, mapPods } from '../../../host/distribution/kubernetes/pods.ts'
 import type { Pod } from '../../../host/distribution/kubernetes/schemas.ts'
 import type { NamedReason } from '../core/listing.ts'
@@ -12,7 +12,7 @@ const writerOf = ({ containers }: Pod['spec'], volume: string, containerName?: s
   )?.name
 
 /** Lists the unfinished pods that use the PersistentVolumeClaim, which is given as `namespace/name`. */
-export async function podsUsing(api: Requests, claim: string, containerName?: string) {
+export async function podsUsing(api: ApiRequester, claim: string, containerName?: string) {
   const [namespace = '', claimName] = claim.split('/')
   const pods = await mapPods(api, { namespace }, (pod) => {
     const { metadata, spec, status, isTerminating } = pod
@@ -40,7 +40,7 @@ export async function podsUsing(api: Requests, claim: string, containerName?: st
  * them, as a disruption budget could block that.
  */
 export async function stopPods(
-  api: Requests,
+  api: ApiRequester,
   claim: string,
   isAlive: (machine: string) => boolean,
 ): Promise<string[]> {
@@ -58,7 +58,7 @@ export const scheduledPodNames = (pods: readonly { name: string; machine: string
   pods.flatMap(({ name, machine }) => (machine === null ? [] : `${name} on ${machine}`))
 
 /** Lists the hostPaths that pods outside kube-system can write to, except for devices and sockets. */
-export async function hostPaths(api: Requests): Promise<NamedReason[]> {
+export async function hostPaths(api: ApiRequester): Promise<NamedReason[]> {
   const names = await mapPods(api, {}, ({ metadata: { namespace }, spec }) =>
     spec.volumes.flatMap(({ name, hostPath }) =>
       namespace === 'kube-system' ||

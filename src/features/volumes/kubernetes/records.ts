@@ -11,9 +11,9 @@ import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { KubernetesApiError, secretPath } from '../../../host/distribution/kubernetes/api.ts'
 import { hasStatus, nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
 import {
+  type ApiRequester,
   listObjects,
   patchObject,
-  type Requests,
   readObject,
 } from '../../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
@@ -47,7 +47,7 @@ const storedSchema = z
     record: recordSchema.safeParse(jsonOrNull(data.record)).data ?? null,
   }))
 
-export async function readRecords(api: Requests): Promise<VolumeRecord[]> {
+export async function readRecords(api: ApiRequester): Promise<VolumeRecord[]> {
   const stored = await listObjects(api, CONFIG_MAPS, storedSchema, {
     labelSelector: `${RECORD_LABEL}=record`,
   })
@@ -63,7 +63,7 @@ const isBusy = (error: unknown): boolean =>
  * again on each retry.
  */
 export async function changeRecord(
-  { api, view, clock }: { readonly api: Requests; readonly clock: Clock; view(): ClusterView },
+  { api, view, clock }: { readonly api: ApiRequester; readonly clock: Clock; view(): ClusterView },
   { name, claim }: RecordedVolume,
   change: (record: VolumeRecord) => Partial<VolumeRecord>,
 ): Promise<VolumeRecord> {
@@ -107,7 +107,7 @@ export const changeIfCurrent: typeof changeRecord = (server, volume, change) =>
  * @param mayDrop judges the record as it is now, because a final backup may have changed it since it was listed
  */
 export async function dropRecord(
-  api: Requests,
+  api: ApiRequester,
   volume: string,
   mayDrop: (record: VolumeRecord) => boolean,
 ): Promise<void> {
@@ -126,7 +126,7 @@ export async function dropRecord(
 const secretSchema = z.object({ data: z.object({ key: z.base64().min(1) }) })
 
 /** Returns the cluster's encryption key for volume backups, or null if it has not been created yet. */
-export async function existingKey(api: Requests): Promise<string | null> {
+export async function existingKey(api: ApiRequester): Promise<string | null> {
   const secret = await readObject(api, secretPath('kube-system', KEY_SECRET_NAME), secretSchema)
   return secret && atob(secret.data.key)
 }
@@ -135,7 +135,7 @@ export async function existingKey(api: Requests): Promise<string | null> {
  * Returns the cluster's encryption key for volume backups, and creates it on first use.
  * @param file stores a copy of the key, because a restored datastore may predate the key
  */
-export async function clusterKey(api: Requests, file: string): Promise<string> {
+export async function clusterKey(api: ApiRequester, file: string): Promise<string> {
   const keyOnDisk = await nullIfMissing(readFile(file, 'utf8'))
   const readSecret = () => readObject(api, secretPath('kube-system', KEY_SECRET_NAME), secretSchema)
   let secret = await readSecret()

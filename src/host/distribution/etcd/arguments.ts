@@ -24,7 +24,7 @@ export interface EtcdBootstrap {
   readonly token: string
 }
 
-export const urlOf = (address: string, port: number): string =>
+export const etcdUrl = (address: string, port: number): string =>
   `https://${isIPv6(address) ? `[${address}]` : address}:${port}`
 
 export function etcdArguments(member: EtcdMemberConfig, bootstrap: EtcdBootstrap): string[] {
@@ -36,8 +36,8 @@ export function etcdArguments(member: EtcdMemberConfig, bootstrap: EtcdBootstrap
     credentials,
     heartbeatMs = ETCD_HEARTBEAT_INTERVAL_MS,
   } = member
-  const peerUrl = urlOf(address, peerPort)
-  const clientUrl = urlOf(address, clientPort)
+  const peerUrl = etcdUrl(address, peerPort)
+  const clientUrl = etcdUrl(address, clientPort)
   // In `--initial-cluster`, the other members can have placeholder names, because etcd matches them by peer URL.
   const initialCluster = [
     `${name}=${peerUrl}`,

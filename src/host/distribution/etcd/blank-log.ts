@@ -5,7 +5,7 @@
  */
 import { join } from 'node:path'
 import { readPart } from '../../base/files/file-part.ts'
-import { namesIn } from '../data-directory.ts'
+import { listDirectoryNames } from '../data-directory.ts'
 import { commitIndexOf, parseSegment } from './wal.ts'
 
 const FIRST_SEGMENT = '0000000000000000-0000000000000000.wal'
@@ -15,7 +15,7 @@ const INSPECTED_BYTES = 16_384
 /** Whether etcd has created its write-ahead log but committed nothing. Returns false if the log is unreadable. */
 export function isLogBlank(etcdDirectory: string): boolean {
   const walDirectory = join(etcdDirectory, 'member/wal')
-  const segments = namesIn(walDirectory).filter((name) => name.endsWith('.wal'))
+  const segments = listDirectoryNames(walDirectory).filter((name) => name.endsWith('.wal'))
   if (segments.join() !== FIRST_SEGMENT) return false
 
   try {

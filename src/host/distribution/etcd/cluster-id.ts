@@ -13,7 +13,7 @@ import { BinaryReader, BinaryWriter } from '@bufbuild/protobuf/wire'
 import { errorText } from '../../../core/base/error-text.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
 import type { Marker } from '../marker.ts'
-import { crc32c, frameOf, METADATA_RECORD, parseSegment, type WalRecord } from './wal.ts'
+import { crc32c, encodeFrame, METADATA_RECORD, parseSegment, type WalRecord } from './wal.ts'
 
 /**
  * Rewrites the cluster ID in a freshly restored etcd data directory. After an interruption, repeat the whole restore.
@@ -31,7 +31,7 @@ export async function renewClusterId(directory: string, { genesis, epoch }: Mark
     const frames = records.map(({ type, data: originalData }) => {
       const data = type === METADATA_RECORD ? withClusterId(originalData, clusterId) : originalData
       crc = crc32c(crc, data)
-      return frameOf({ type, crc, data })
+      return encodeFrame({ type, crc, data })
     })
     await writeDurably(join(walDirectory, name), Buffer.concat(frames))
   }

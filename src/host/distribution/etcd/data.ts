@@ -7,7 +7,7 @@
  *     <directory>/etcd.log              etcd's output
  */
 import { join } from 'node:path'
-import { namesIn, UNREADABLE_ENTRY } from '../data-directory.ts'
+import { listDirectoryNames, UNREADABLE_ENTRY } from '../data-directory.ts'
 import { type DataState, readMarker } from '../marker.ts'
 
 export const dataDirectory = (directory: string): string => join(directory, 'data')
@@ -16,8 +16,8 @@ export const markerPath = (directory: string): string => join(directory, 'data',
 
 export function readData(directory: string): DataState {
   const memberDirectory = join(etcdDirectory(directory), 'member')
-  const files = namesIn(memberDirectory)
-  const hasLog = namesIn(join(memberDirectory, 'wal')).some(
+  const files = listDirectoryNames(memberDirectory)
+  const hasLog = listDirectoryNames(join(memberDirectory, 'wal')).some(
     (name) => name.endsWith('.wal') || name === UNREADABLE_ENTRY,
   )
   return { hasLog, isPresent: files.length > 0, marker: readMarker(markerPath(directory)) }

@@ -5,16 +5,16 @@ import type { Digest } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { DistributionSpec } from '../../../core/plan/specs.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { listQuarantined, quarantineDirectory, replaceData } from '../data-directory.ts'
+import { listQuarantined, quarantineDirectory, replaceDataDirectory } from '../data-directory.ts'
 import {
   DatastoreError,
+  etcdNotAnswering,
   forceNewClusterFailed,
   foreignData,
   noKubernetes,
   noQuorum,
-  notAnswering,
   nothingToSave,
-  notSaved,
+  snapshotNotSaved,
   spaceAlarm,
   wrongCluster,
 } from '../datastore-problems.ts'
@@ -28,7 +28,13 @@ import { type ClusterObservation, NOTHING_OBSERVED } from '../reconciler/observa
 import { type DetachedService, detachedService } from '../service/detached-service.ts'
 import type { Launch } from '../service/service.ts'
 import { ETCD_STOP_GRACE_MS, EVICT_AFTER_MS } from '../timing.ts'
-import { type EtcdBootstrap, type EtcdMemberConfig, etcdArguments, isSameMember, urlOf } from './arguments.ts'
+import {
+  type EtcdBootstrap,
+  type EtcdMemberConfig,
+  etcdArguments,
+  etcdUrl,
+  isSameMember,
+} from './arguments.ts'
 import { connectEtcd, type EtcdClient } from './client.ts'
 import { credentialPaths } from './credentials.ts'
 import { dataDirectory, etcdDirectory, markerPath, readData } from './data.ts'
@@ -37,14 +43,14 @@ import { exitProblem, exitReason } from './exit-problem.ts'
 import { FORCE_NEW_CLUSTER, forceNewCluster } from './force-new-cluster.ts'
 import {
   addAsLearner,
+  findHealthyMember,
   flushCommitIndex,
-  healthyMember,
   type JoiningMember,
   OrphanedMembers,
-  promote,
+  promoteLocalLearner,
 } from './membership.ts'
 import { nodeOfMember, observeMembers } from './observe.ts'
-import { diagnoseUnusableEtcd, ETCD_ENVIRONMENT, etcdVersion, findEtcd } from './process.ts'
+import { diagnoseUnusableEtcd, ETCD_ENVIRONMENT, etcdVersion, findEtcdPid } from './process.ts'
 import type { EtcdRelease } from './release.ts'
 import { saveSnapshot } from './snapshot.ts'
 
@@ -92,7 +98,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
       {
         log: this.#logPath,
         graceMs: ETCD_STOP_GRACE_MS,
-        find: () => findEtcd(etcdBinary, etcdDirectory(directory)),
+        find: () => findEtcdPid(etcdBinary, etcdDirectory(directory)),
         exitReason,
         withoutEtcd: null,
         unusable: diagnoseUnusableEtcd,
@@ -164,16 +170,20 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     loop.throwIfSuperseded(spec)
 
     const { genesis, epoch, self } = spec
-    const quarantinePath = await replaceData(this.data.path, marker?.epoch ?? 0, async (partialPath) => {
-      await restoreSnapshot(etcdBinary, path, {
-        name: self.name,
-        peerUrl: urlOf(self.address, peerPort),
-        token: `${genesis}.${epoch}`,
-        dataDirectory: join(partialPath, 'etcd'),
-      })
-      loop.throwIfSuperseded(spec)
-      await writeMarker(join(partialPath, 'marker.json'), { genesis, epoch })
-    })
+    const quarantinePath = await replaceDataDirectory(
+      this.data.path,
+      marker?.epoch ?? 0,
+      async (partialPath) => {
+        await restoreSnapshot(etcdBinary, path, {
+          name: self.name,
+          peerUrl: etcdUrl(self.address, peerPort),
+          token: `${genesis}.${epoch}`,
+          dataDirectory: join(partialPath, 'etcd'),
+        })
+        loop.throwIfSuperseded(spec)
+        await writeMarker(join(partialPath, 'marker.json'), { genesis, epoch })
+      },
+    )
 
     if (quarantinePath !== null) logEvent('datastore.moved-aside', { path: quarantinePath })
     logEvent('datastore.restored', { epoch, backup })
@@ -231,7 +241,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     const { clientPort } = this.#options
     const knownMembers = [self, ...members]
     const observed = await observeMembers(await this.#connect(spec), {
-      localUrl: urlOf(self.address, clientPort),
+      localUrl: etcdUrl(self.address, clientPort),
       address: self.address,
       clientPort,
       otherAddresses: members.map(({ address }) => address),
@@ -253,8 +263,8 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
 
   async promote(spec: EtcdSpec, _config: EtcdMemberConfig, observed: ClusterObservation): Promise<boolean> {
     const etcd = await this.#connect(spec)
-    const { url } = await healthyMember(etcd, this.#joiningMember(spec))
-    const isPromoted = await promote(etcd, url, observed)
+    const { url } = await findHealthyMember(etcd, this.#joiningMember(spec))
+    const isPromoted = await promoteLocalLearner(etcd, url, observed)
     if (isPromoted) await flushCommitIndex(etcd, url)
     return isPromoted
   }
@@ -274,7 +284,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
   async maintain(spec: EtcdSpec, _config: EtcdMemberConfig, observed: ClusterObservation): Promise<boolean> {
     const { self, members, gone, evict } = spec
     const client = await this.#connect(spec)
-    const url = urlOf(self.address, this.#options.clientPort)
+    const url = etcdUrl(self.address, this.#options.clientPort)
 
     // `evict` lists by name the etcd learners to remove. A learner that never started has no name to match, so remove
     // all unnamed learners whenever the list is not empty.
@@ -325,7 +335,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     const quotaProblems = isFull ? [spaceAlarm('etcd')] : []
     if (!this.service.isRunning || displayedProblems.length > 0) return quotaProblems
 
-    if (memberState === 'unknown') return [notAnswering()]
+    if (memberState === 'unknown') return [etcdNotAnswering()]
     if (memberState === 'learner' || hasQuorum) return quotaProblems
     return [...quotaProblems, noQuorum(members.filter(({ isHealthy }) => !isHealthy).map(({ node }) => node))]
   }
@@ -347,8 +357,8 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     if (credentials === null || action !== 'run') throw nothingToSave()
 
     const path = join(directory, 'snapshot')
-    await saveSnapshot(urlOf(self.address, clientPort), credentials, path).catch((error: Error) => {
-      throw notSaved(error.message)
+    await saveSnapshot(etcdUrl(self.address, clientPort), credentials, path).catch((error: Error) => {
+      throw snapshotNotSaved(error.message)
     })
 
     const status = await snapshotStatus(etcdBinary, path).catch(() => null)
@@ -413,9 +423,9 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     const { clientPort, peerPort } = this.#options
     return {
       name: self.name,
-      peerUrl: urlOf(self.address, peerPort),
+      peerUrl: etcdUrl(self.address, peerPort),
       clusterId,
-      members: members.map(({ name, address }) => ({ name, clientUrl: urlOf(address, clientPort) })),
+      members: members.map(({ name, address }) => ({ name, clientUrl: etcdUrl(address, clientPort) })),
     }
   }
 }

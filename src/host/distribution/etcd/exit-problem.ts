@@ -3,11 +3,11 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import {
   addressMissing,
   damagedData,
-  keepsFailing,
+  diskUnwritable,
+  etcdKeepsFailing,
   noSpace,
   portTaken,
   type ServerAndPeers,
-  unwritable,
 } from '../datastore-problems.ts'
 import { type CausePatterns, DISK_CAUSES, type ExitReason, findExitReason } from '../service/exit-reason.ts'
 import { REPORT_AFTER_EXITS } from '../timing.ts'
@@ -41,10 +41,10 @@ export function exitProblem(
     case 'damaged':
       return damagedData(text, cluster).problem
     case 'unwritable':
-      return unwritable(text).problem
+      return diskUnwritable(text).problem
     case 'removed':
       return null
     default:
-      return failures < REPORT_AFTER_EXITS ? null : keepsFailing(failures, exitStatus, text).problem
+      return failures < REPORT_AFTER_EXITS ? null : etcdKeepsFailing(failures, exitStatus, text).problem
   }
 }

@@ -13,7 +13,7 @@ import type { ExitReason } from '../service/exit-reason.ts'
 import type { Launch } from '../service/service.ts'
 import { DATASTORE_RESET_TIMEOUT_MS, ETCD_STOP_GRACE_MS, FAST_POLL_INTERVAL_MS } from '../timing.ts'
 import { exitReason } from './exit-problem.ts'
-import { findEtcd } from './process.ts'
+import { findEtcdPid } from './process.ts'
 
 export const FORCE_NEW_CLUSTER = '--force-new-cluster'
 
@@ -39,7 +39,7 @@ export async function forceNewCluster(
   const ignoreExit = (): void => undefined
 
   // Stop any orphaned etcd process that a killed muster, k3s or k0s left running.
-  const orphanPid = await findEtcd(binary, dataDirectory)
+  const orphanPid = await findEtcdPid(binary, dataDirectory)
   if (orphanPid !== null) await adoptDetached(orphanPid, log, ignoreExit)?.end(ETCD_STOP_GRACE_MS)
   loop.throwIfSuperseded(spec)
 

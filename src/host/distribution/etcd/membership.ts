@@ -24,7 +24,7 @@ const serverAndPeersOf = ({ name, members }: JoiningMember): ServerAndPeers => (
 
 /** Adds this machine, which has no etcd data, as a learner. Returns the other members' peer URLs. */
 export async function addAsLearner(etcd: EtcdClient, joining: JoiningMember): Promise<string[]> {
-  const { url, list: memberList } = await healthyMember(etcd, joining)
+  const { url, list: memberList } = await findHealthyMember(etcd, joining)
   const localMember = memberList.members.find((member) => member.peerUrls.includes(joining.peerUrl))
   if (localMember === undefined) {
     return otherPeerUrls(
@@ -69,7 +69,7 @@ export async function removeStaleLearner(etcd: EtcdClient, url: string, address:
   }
 }
 
-export async function promote(
+export async function promoteLocalLearner(
   etcd: Pick<EtcdClient, 'promote'>,
   url: string,
   { members }: Pick<EtcdObservation, 'members'>,
@@ -171,7 +171,7 @@ function decideRemoval(
 }
 
 /** Returns the first member that completes a linearizable read, which shows that its member list is current. */
-export async function healthyMember(
+export async function findHealthyMember(
   etcd: EtcdClient,
   joining: JoiningMember,
 ): Promise<{ url: string; list: MemberList }> {

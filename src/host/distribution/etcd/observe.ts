@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DatastoreMember } from '../../../core/plan/specs.ts'
 import { LOCAL_STATUS_TIMEOUT_MS, PEER_STATUS_TIMEOUT_MS } from '../timing.ts'
-import { urlOf } from './arguments.ts'
+import { etcdUrl } from './arguments.ts'
 import { type EtcdClient, EtcdError, type EtcdMember, type MemberStatus } from './client.ts'
 
 type RaftRole = 'voter' | 'learner'
@@ -141,7 +141,7 @@ async function knowsLeader(
 ): Promise<boolean> {
   const hasStarted = url !== undefined && name !== ''
   if (!hasStarted) return false
-  const status = await nullOnEtcdError(etcd.status(urlOf(hostOf(url), clientPort)))
+  const status = await nullOnEtcdError(etcd.status(etcdUrl(hostOf(url), clientPort)))
   return status?.hasLeader ?? false
 }
 
@@ -174,7 +174,7 @@ function listFromOthers(
   { otherAddresses, clientPort }: EtcdAddresses,
 ): Promise<readonly EtcdMember[]> {
   const lists = otherAddresses.map(
-    async (address) => (await etcd.members(urlOf(address, clientPort))).members,
+    async (address) => (await etcd.members(etcdUrl(address, clientPort))).members,
   )
   return Promise.any(lists).catch(() => [])
 }

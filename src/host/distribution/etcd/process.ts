@@ -15,7 +15,7 @@ import {
 } from '../datastore-problems.ts'
 import { SEARCH_PATH } from '../kubernetes/paths.ts'
 import { hostArchitecture, readBinaryFormat } from '../kubernetes/program/elf.ts'
-import { identity } from '../service/detached.ts'
+import { inodeIdentity } from '../service/detached.ts'
 
 /** The supported etcd versions. 3.3 lacks learners; 3.6 and later may reject our flags or migrate data irreversibly. */
 const SUPPORTED_SERIES: readonly string[] = ['3.4', '3.5']
@@ -59,14 +59,14 @@ export async function diagnoseUnusableEtcd(binary: string, output: string): Prom
   return unusableEtcd(binary, output)
 }
 
-export async function findEtcd(binary: string, dataDirectory: string): Promise<number | null> {
-  const directoryIdentity = await identity(dataDirectory)
+export async function findEtcdPid(binary: string, dataDirectory: string): Promise<number | null> {
+  const directoryIdentity = await inodeIdentity(dataDirectory)
   if (directoryIdentity === null) return null
 
   return findProcess(async (pid) => {
     const [command = '', ...args] = commandLineOf(pid)
     if (basename(command) !== basename(binary) || !args.includes(`--data-dir=${dataDirectory}`)) return false
-    return (await identity(`/proc/${pid}/root${dataDirectory}`)) === directoryIdentity
+    return (await inodeIdentity(`/proc/${pid}/root${dataDirectory}`)) === directoryIdentity
   })
 }
 

@@ -12,14 +12,17 @@ const recordPath = (stateDirectory: string, { epoch }: Marker): string =>
   join(stateDirectory, `cluster-id-kept-${epoch}`)
 
 /** Records on disk why a restore could not change the cluster ID. */
-export const noteKeptClusterId = (stateDirectory: string, restored: Marker, reason: string): Promise<void> =>
-  writeDurably(recordPath(stateDirectory, restored), reason)
+export const recordUnchangedClusterId = (
+  stateDirectory: string,
+  restored: Marker,
+  reason: string,
+): Promise<void> => writeDurably(recordPath(stateDirectory, restored), reason)
 
 /**
  * Returns a warning if a restore could not change etcd's cluster ID and a server has not rejoined yet. That server's
  * old data could overwrite the restored data.
  */
-export async function keptClusterIdWarning(
+export async function unchangedClusterIdWarning(
   stateDirectory: string,
   spec: KubernetesSpec,
 ): Promise<HostProblem | null> {

@@ -58,7 +58,7 @@ export function commitIndexOf({ type, data }: WalRecord): bigint {
   return 0n
 }
 
-export function frameOf({ type, crc, data }: WalRecord): Buffer {
+export function encodeFrame({ type, crc, data }: WalRecord): Buffer {
   const writer = new BinaryWriter().tag(1, WireType.Varint).uint32(type).tag(2, WireType.Varint).uint32(crc)
   if (data.length > 0) writer.tag(3, WireType.LengthDelimited).bytes(data)
   const record = writer.finish()

@@ -9,7 +9,7 @@ import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { LocalControlPlane } from '../control-plane.ts'
 import type { KubernetesApi } from '../kubernetes/api.ts'
-import { endHelmPods } from './helm-pods.ts'
+import { forceDeleteHelmPods } from './helm-pods.ts'
 import { untaintReturned } from './lost-taint.ts'
 import { resolveReleasedPods } from './released-pods.ts'
 
@@ -46,7 +46,7 @@ export function startFailoverCleanup(
         const taintedNodes = await untaintReturned(api, isAlive)
         const { cluster, self } = options.status()
         if (cluster.leader === self.id) {
-          for (const name of taintedNodes) await endHelmPods(api, name).catch(logError)
+          for (const name of taintedNodes) await forceDeleteHelmPods(api, name).catch(logError)
         }
 
         const waitingPods = await resolveReleasedPods(

@@ -1,6 +1,6 @@
 /** Reads EndpointSlices, and marks the endpoints on a failed machine as not ready. */
 import * as z from 'zod'
-import { listObjects, patchObject, pathOf, type Requests } from '../kubernetes/objects.ts'
+import { type ApiRequester, listObjects, namespacedObjectPath, patchObject } from '../kubernetes/objects.ts'
 import { listOf, metadataSchema } from '../kubernetes/schemas.ts'
 
 const DISCOVERY_API = '/apis/discovery.k8s.io/v1'
@@ -16,7 +16,7 @@ type Endpoint = z.infer<typeof endpointSchema>
 const sliceSchema = z.object({ metadata: metadataSchema, endpoints: listOf(endpointSchema) })
 type Slice = z.infer<typeof sliceSchema>
 
-export function readSlices(api: Requests): Promise<Slice[]> {
+export function readEndpointSlices(api: ApiRequester): Promise<Slice[]> {
   // Leave EndpointSlices alone if users or other controllers manage them.
   const labelSelector = 'endpointslice.kubernetes.io/managed-by=endpointslice-controller.k8s.io'
   return listObjects(api, `${DISCOVERY_API}/endpointslices`, sliceSchema, { labelSelector })
@@ -26,7 +26,7 @@ export function readSlices(api: Requests): Promise<Slice[]> {
 const isServing = ({ conditions }: Endpoint): boolean => conditions.serving !== false
 
 /** Returns the UIDs of the node's pods whose Services have no serving endpoint on any other node. */
-export function lastPodsOn(node: string, slices: readonly Slice[]): Set<string> {
+export function lastServingPodsOn(node: string, slices: readonly Slice[]): Set<string> {
   const serviceOf = ({ metadata }: Slice): string =>
     `${metadata.namespace}/${metadata.labels['kubernetes.io/service-name']}`
 
@@ -48,7 +48,7 @@ export function lastPodsOn(node: string, slices: readonly Slice[]): Set<string> 
 
 /** Marks the node's endpoints in the slice as not ready, except for the pods whose UIDs are in `sparedPods`. */
 export async function disableEndpoints(
-  api: Requests,
+  api: ApiRequester,
   slice: Slice,
   node: string,
   sparedPods: ReadonlySet<string>,
@@ -62,5 +62,7 @@ export async function disableEndpoints(
       ? { ...endpoint, conditions: { ...endpoint.conditions, ready: false, serving: false } }
       : endpoint,
   )
-  await patchObject(api, pathOf(DISCOVERY_API, 'endpointslices', slice.metadata), slice, { endpoints })
+  await patchObject(api, namespacedObjectPath(DISCOVERY_API, 'endpointslices', slice.metadata), slice, {
+    endpoints,
+  })
 }

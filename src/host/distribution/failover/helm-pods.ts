@@ -3,7 +3,7 @@
  * and Helm repeats a hook only after the hook's old pod is gone. A dead kubelet never confirms either deletion.
  */
 import { nodePath } from '../kubernetes/api.ts'
-import { type Requests, readObject } from '../kubernetes/objects.ts'
+import { type ApiRequester, readObject } from '../kubernetes/objects.ts'
 import { deletePod, listPods } from '../kubernetes/pods.ts'
 import { nodeSchema, type Pod } from '../kubernetes/schemas.ts'
 import { UNREACHABLE_TAINT } from './movable-pods.ts'
@@ -15,7 +15,7 @@ const isHook = ({ metadata, controller }: Pod): boolean =>
   !controller && 'helm.sh/hook' in metadata.annotations
 
 /** Force-deletes Helm's pods and hook pods from a machine that was marked as failed and whose kubelet is still gone. */
-export async function endHelmPods(api: Requests, machine: string): Promise<void> {
+export async function forceDeleteHelmPods(api: ApiRequester, machine: string): Promise<void> {
   const node = await readObject(api, nodePath(machine), nodeSchema)
   // Wait until Kubernetes has lost the Node too, so that a brief network outage does not interrupt Helm.
   if (!node?.spec.taints.some(({ key }) => key === UNREACHABLE_TAINT)) return

@@ -9,13 +9,13 @@
  */
 import { LOST_NODE_TAINT } from '../../../core/kubernetes/tolerations.ts'
 import { nodePath } from '../kubernetes/api.ts'
-import { listObjects, patchObject, type Requests, readObject } from '../kubernetes/objects.ts'
+import { type ApiRequester, listObjects, patchObject, readObject } from '../kubernetes/objects.ts'
 import { leaseSchema, type NodeObject, nodeSchema } from '../kubernetes/schemas.ts'
 
 const NO_LEASE = 'none'
 
 /** Returns the resourceVersion of the Node's Lease. A changed version shows that the kubelet has sent a heartbeat. */
-export async function leaseOf(api: Requests, { metadata }: NodeObject): Promise<string> {
+export async function readLeaseVersion(api: ApiRequester, { metadata }: NodeObject): Promise<string> {
   const path = `/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/${encodeURIComponent(metadata.name)}`
   return (await readObject(api, path, leaseSchema))?.metadata.resourceVersion ?? NO_LEASE
 }
@@ -23,16 +23,19 @@ export async function leaseOf(api: Requests, { metadata }: NodeObject): Promise<
 const leaseVersionInTaint = ({ spec }: NodeObject): string | undefined =>
   spec.taints.find(({ key }) => key === LOST_NODE_TAINT)?.value
 
-export const hasReportedSince = async (api: Requests, node: NodeObject): Promise<boolean> =>
-  leaseVersionInTaint(node) !== undefined && leaseVersionInTaint(node) !== (await leaseOf(api, node))
+export const hasHeartbeatSinceTaint = async (api: ApiRequester, node: NodeObject): Promise<boolean> =>
+  leaseVersionInTaint(node) !== undefined && leaseVersionInTaint(node) !== (await readLeaseVersion(api, node))
 
-export async function taintAsLost(api: Requests, node: NodeObject): Promise<void> {
-  const leaseVersion = await leaseOf(api, node)
+export async function taintAsLost(api: ApiRequester, node: NodeObject): Promise<void> {
+  const leaseVersion = await readLeaseVersion(api, node)
   if (leaseVersionInTaint(node) !== leaseVersion) await setLostTaint(api, node, leaseVersion)
 }
 
 /** Removes the failover taint from Nodes whose kubelet is back. Returns the names of the Nodes that remain tainted. */
-export async function untaintReturned(api: Requests, isAlive: (name: string) => boolean): Promise<string[]> {
+export async function untaintReturned(
+  api: ApiRequester,
+  isAlive: (name: string) => boolean,
+): Promise<string[]> {
   const stillTainted: string[] = []
   for (const node of await listObjects(api, '/api/v1/nodes', nodeSchema, {
     labelSelector: LOST_NODE_TAINT,
@@ -40,14 +43,15 @@ export async function untaintReturned(api: Requests, isAlive: (name: string) => 
     const { name } = node.metadata
     const isBack =
       isAlive(name) &&
-      (leaseVersionInTaint(node) === NO_LEASE || leaseVersionInTaint(node) !== (await leaseOf(api, node)))
+      (leaseVersionInTaint(node) === NO_LEASE ||
+        leaseVersionInTaint(node) !== (await readLeaseVersion(api, node)))
     if (isBack) await setLostTaint(api, node, null)
     else stillTainted.push(name)
   }
   return stillTainted
 }
 
-async function setLostTaint(api: Requests, node: NodeObject, value: string | null): Promise<void> {
+async function setLostTaint(api: ApiRequester, node: NodeObject, value: string | null): Promise<void> {
   const otherTaints = node.spec.taints.filter(({ key }) => key !== LOST_NODE_TAINT)
   await patchObject(api, nodePath(node.metadata.name), node, {
     metadata: { labels: { [LOST_NODE_TAINT]: value === null ? null : 'true' } },

@@ -10,7 +10,7 @@
  */
 import type { LostMachine } from '../../../core/plan/specs.ts'
 import { nodePath } from '../kubernetes/api.ts'
-import { patchObject, type Requests, readObject } from '../kubernetes/objects.ts'
+import { type ApiRequester, patchObject, readObject } from '../kubernetes/objects.ts'
 import { claimsOf, deletePod, listPods, podPath } from '../kubernetes/pods.ts'
 import type { ReadReplicatedVolumes } from '../kubernetes/replicated-volumes.ts'
 import {
@@ -21,9 +21,9 @@ import {
   type Pod,
   podSchema,
 } from '../kubernetes/schemas.ts'
-import { disableEndpoints, lastPodsOn, readSlices } from './endpoints.ts'
-import { hasReportedSince, taintAsLost } from './lost-taint.ts'
-import { mayMove, mayMoveWithClaims, UNREACHABLE_TAINT } from './movable-pods.ts'
+import { disableEndpoints, lastServingPodsOn, readEndpointSlices } from './endpoints.ts'
+import { hasHeartbeatSinceTaint, taintAsLost } from './lost-taint.ts'
+import { mayMovePod, mayMoveWithClaims, UNREACHABLE_TAINT } from './movable-pods.ts'
 import { replacePod } from './released-pods.ts'
 
 const LOST_MESSAGE = 'muster: most servers reach neither the daemon nor the kubelet of this machine.'
@@ -34,7 +34,7 @@ const REMOVED_MESSAGE = 'muster: the Node of this pod is being deleted.'
  * renewed its Lease since the Node was tainted.
  */
 export async function markAsFailed(
-  api: Requests,
+  api: ApiRequester,
   machine: LostMachine,
   isRepeat: boolean,
   readVolumes: ReadReplicatedVolumes,
@@ -43,7 +43,7 @@ export async function markAsFailed(
   // The failed machine has no Node if it is a k0s controller without a kubelet. It then has no pods to fail over, so
   // only release its leader election leases.
   if (node === null) return await releaseLeases(api, machine)
-  if (isRepeat && (await hasReportedSince(api, node))) return
+  if (isRepeat && (await hasHeartbeatSinceTaint(api, node))) return
 
   const tainting = taintAsLost(api, node)
   await settleAll([releaseLeases(api, machine), tainting, failOverPods(api, node, tainting, readVolumes)])
@@ -56,7 +56,7 @@ async function settleAll(steps: readonly Promise<unknown>[]): Promise<void> {
 }
 
 async function failOverPods(
-  api: Requests,
+  api: ApiRequester,
   node: NodeObject,
   tainting: Promise<void>,
   readVolumes: ReadReplicatedVolumes,
@@ -65,10 +65,10 @@ async function failOverPods(
   const hasKubernetesNoticed = node.spec.taints.some(({ key }) => key === UNREACHABLE_TAINT)
   const [pods, slices] = await Promise.all([
     listPods(api, { fieldSelector: `spec.nodeName=${name}` }),
-    readSlices(api),
+    readEndpointSlices(api),
   ])
 
-  const lastServingPods = lastPodsOn(name, slices)
+  const lastServingPods = lastServingPodsOn(name, slices)
   const isLastServing = ({ metadata }: Pod): boolean => lastServingPods.has(metadata.uid)
   const marking = settleAll(
     pods.filter((pod) => !isLastServing(pod)).map((pod) => takePodOutOfService(api, pod)),
@@ -85,7 +85,7 @@ async function failOverPods(
     ),
     // Replace the failed machine's pods only after tainting its Node, or the new pods could be scheduled there too.
     Promise.allSettled([marking, tainting]).then(() =>
-      settleAll(pods.filter(mayMove).map((pod) => replacePod(api, pod, isLastServing(pod)))),
+      settleAll(pods.filter(mayMovePod).map((pod) => replacePod(api, pod, isLastServing(pod)))),
     ),
   ])
 }
@@ -94,10 +94,10 @@ async function failOverPods(
  * Takes all pods of a removed machine out of their Services, and replaces those without data. Kubernetes collects the
  * pods of a deleted Node only after about a minute. The machine may still run them, so none is deleted by force.
  */
-export async function withdrawPods(api: Requests, name: string): Promise<void> {
+export async function withdrawPods(api: ApiRequester, name: string): Promise<void> {
   const [pods, slices] = await Promise.all([
     listPods(api, { fieldSelector: `spec.nodeName=${name}` }),
-    readSlices(api),
+    readEndpointSlices(api),
   ])
 
   const marking = settleAll(pods.map((pod) => markNotReady(api, pod, REMOVED_MESSAGE)))
@@ -106,7 +106,7 @@ export async function withdrawPods(api: Requests, name: string): Promise<void> {
   await settleAll([
     marking,
     ...slices.map((slice) => disableEndpoints(api, slice, name, new Set())),
-    ...pods.filter(mayMove).map((pod) => deletePod(api, pod.metadata)),
+    ...pods.filter(mayMovePod).map((pod) => deletePod(api, pod.metadata)),
   ])
 }
 
@@ -117,7 +117,7 @@ const END_WHEN_LOST_ANNOTATION = 'muster.dev/end-when-lost'
  * would otherwise wait 30 s for the pod to respond. Its data is safe, because the deleted pod stays Terminating until
  * the kubelet has stopped it.
  */
-async function takePodOutOfService(api: Requests, pod: Pod): Promise<void> {
+async function takePodOutOfService(api: ApiRequester, pod: Pod): Promise<void> {
   const { annotations, deletionTimestamp } = pod.metadata
   if (annotations[END_WHEN_LOST_ANNOTATION] !== 'true' || deletionTimestamp != null) {
     return await markNotReady(api, pod)
@@ -128,7 +128,7 @@ async function takePodOutOfService(api: Requests, pod: Pod): Promise<void> {
   if (terminatingPod?.metadata.uid === pod.metadata.uid) await markNotReady(api, terminatingPod)
 }
 
-async function markNotReady(api: Requests, pod: Pod, message = LOST_MESSAGE): Promise<void> {
+async function markNotReady(api: ApiRequester, pod: Pod, message = LOST_MESSAGE): Promise<void> {
   const readyCondition = conditionOf(pod.status.conditions, 'Ready', 'True')
   if (readyCondition === undefined) return
 
@@ -147,7 +147,7 @@ const CONTROLLER_LEASES = ['kube-controller-manager', 'kube-scheduler']
  * lease is released only if its holder identity (`rack-1_5c2f…`) has exactly the failed machine's host name. Releasing
  * a healthy server's lease by mistake would make k3s exit on that server.
  */
-async function releaseLeases(api: Requests, { hostName }: LostMachine): Promise<void> {
+async function releaseLeases(api: ApiRequester, { hostName }: LostMachine): Promise<void> {
   if (hostName === null) return
 
   await settleAll(
@@ -162,7 +162,7 @@ async function releaseLeases(api: Requests, { hostName }: LostMachine): Promise<
 }
 
 async function moveReplicatedPods(
-  api: Requests,
+  api: ApiRequester,
   machine: string,
   pods: readonly Pod[],
   readVolumes: ReadReplicatedVolumes,

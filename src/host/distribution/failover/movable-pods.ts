@@ -23,7 +23,8 @@ const DEFAULT_TOLERATION_SECONDS = 300
 const isRunBy = (pod: Pod, kinds: readonly string[]): boolean =>
   !pod.isTerminating && !pod.isFinished && kinds.includes(pod.controller?.kind ?? '')
 
-export const mayMove = (pod: Pod): boolean => isRunBy(pod, REPLICA_CONTROLLERS) && mayRunElsewhere(pod.spec)
+export const mayMovePod = (pod: Pod): boolean =>
+  isRunBy(pod, REPLICA_CONTROLLERS) && mayRunElsewhere(pod.spec)
 
 /** Whether the pod can be replaced on another machine, provided that its PersistentVolumeClaims are usable there. */
 export const mayMoveWithClaims = (pod: Pod): boolean =>

@@ -7,10 +7,10 @@
  * ReplicaSet deletes whichever pod is not ready. All state is stored on the pod, so any server can finish the work.
  */
 import * as z from 'zod'
-import { patchObject, pathOf, type Requests, readObject } from '../kubernetes/objects.ts'
+import { type ApiRequester, namespacedObjectPath, patchObject, readObject } from '../kubernetes/objects.ts'
 import { deletePod, listPods, podPath } from '../kubernetes/pods.ts'
 import type { Pod } from '../kubernetes/schemas.ts'
-import { lastPodsOn, readSlices } from './endpoints.ts'
+import { lastServingPodsOn, readEndpointSlices } from './endpoints.ts'
 
 const TEMPLATE_HASH_LABEL = 'pod-template-hash'
 /**
@@ -23,7 +23,7 @@ export const RELEASED_POD_KEY = 'muster.dev/released'
  * Makes the pod's controller create a replacement by deleting the pod. The last pod of a Service (`isLast`) is detached
  * from its ReplicaSet instead, so that it can serve again if its machine returns.
  */
-export async function replacePod(api: Requests, pod: Pod, isLast: boolean): Promise<void> {
+export async function replacePod(api: ApiRequester, pod: Pod, isLast: boolean): Promise<void> {
   const { labels } = pod.metadata
   if (RELEASED_POD_KEY in labels) return
   if (!isLast || !(TEMPLATE_HASH_LABEL in labels)) return await deletePod(api, pod.metadata)
@@ -37,13 +37,16 @@ export async function replacePod(api: Requests, pod: Pod, isLast: boolean): Prom
 }
 
 /** Deletes or reattaches the pods that a failover detached from their ReplicaSet. Returns how many remain. */
-export async function resolveReleasedPods(api: Requests, isBack: (node: string) => boolean): Promise<number> {
+export async function resolveReleasedPods(
+  api: ApiRequester,
+  isBack: (node: string) => boolean,
+): Promise<number> {
   const pods = (await listPods(api, { labelSelector: RELEASED_POD_KEY })).filter((pod) => !pod.isTerminating)
   if (pods.length === 0) return 0
 
-  const slices = await readSlices(api)
+  const slices = await readEndpointSlices(api)
   const nodes = new Set(pods.map(({ spec }) => spec.nodeName))
-  const lastServingPods = new Set([...nodes].flatMap((node) => [...lastPodsOn(node, slices)]))
+  const lastServingPods = new Set([...nodes].flatMap((node) => [...lastServingPodsOn(node, slices)]))
 
   let waitingPods = 0
   for (const pod of pods) {
@@ -54,9 +57,9 @@ export async function resolveReleasedPods(api: Requests, isBack: (node: string) 
   return waitingPods
 }
 
-async function reattachPod(api: Requests, pod: Pod): Promise<void> {
+async function reattachPod(api: ApiRequester, pod: Pod): Promise<void> {
   const { namespace, labels, annotations } = pod.metadata
-  const replicaSetPath = pathOf('/apis/apps/v1', 'replicasets', {
+  const replicaSetPath = namespacedObjectPath('/apis/apps/v1', 'replicasets', {
     namespace,
     name: annotations[RELEASED_POD_KEY] ?? '',
   })

@@ -13,10 +13,10 @@ import { errorText } from '../../../core/base/error-text.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { type KubernetesApi, nodePath } from '../kubernetes/api.ts'
-import { patchObject, type Requests, readObject } from '../kubernetes/objects.ts'
+import { type ApiRequester, patchObject, readObject } from '../kubernetes/objects.ts'
 import { conditionOf, nodeSchema } from '../kubernetes/schemas.ts'
 import type { ExitReason } from '../service/exit-reason.ts'
-import { leaseOf } from './lost-taint.ts'
+import { readLeaseVersion } from './lost-taint.ts'
 
 const HEARTBEAT_INTERVAL_MS = 10_000
 const RETRY_DELAY_MS = 1_000
@@ -93,13 +93,13 @@ export class RestartHeartbeat {
    * Sends one Node heartbeat in place of the restarting kubelet. Sends nothing and returns false if the kubelet is
    * running again, the Node is not ready, or the restart has taken too long.
    */
-  async #sendHeartbeat(api: Requests, restart: Restart): Promise<boolean> {
+  async #sendHeartbeat(api: ApiRequester, restart: Restart): Promise<boolean> {
     const path = nodePath(restart.node)
     const node = await readObject(api, path, nodeSchema)
     const readyCondition = conditionOf(node?.status.conditions ?? [], 'Ready', 'True')
     if (node === null || readyCondition === undefined) return false
 
-    const lease = await leaseOf(api, node)
+    const lease = await readLeaseVersion(api, node)
     restart.lease ??= lease
     if (lease !== restart.lease) return false
 

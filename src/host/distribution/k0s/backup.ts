@@ -5,17 +5,17 @@ import type { Digest } from '../../../core/base/ids.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { makeDirectoryDurably, removeDurably, syncTree, writeDurably } from '../../base/files/durable-file.ts'
 import { runProgram } from '../../base/run-program.ts'
-import { namesIn } from '../data-directory.ts'
+import { listDirectoryNames } from '../data-directory.ts'
 import { foreignData, restoreFailed } from '../datastore-problems.ts'
 import { renewClusterId } from '../etcd/cluster-id.ts'
-import { noteKeptClusterId } from '../etcd/unchanged-cluster-id.ts'
+import { recordUnchangedClusterId } from '../etcd/unchanged-cluster-id.ts'
 import type { ResetContext } from '../kubernetes/distro.ts'
 import { snapshotFailed } from '../kubernetes/problems/restore-problems.ts'
-import { readSnapshot, writeSnapshot } from '../kubernetes/start/last-start.ts'
+import { readSnapshotName, recordSnapshot } from '../kubernetes/start/last-start.ts'
 import { isEarlierEpoch, type Marker, writeMarker } from '../marker.ts'
 import { readOpenedBackup } from '../opened-backup.ts'
 import { DATASTORE_RESET_TIMEOUT_MS, ETCD_SNAPSHOT_TIMEOUT_MS } from '../timing.ts'
-import { quarantineK0sData, readData, takeBack } from './data.ts'
+import { quarantineK0sData, readData, restoreQuarantinedData } from './data.ts'
 import type { K0sPaths } from './paths.ts'
 
 export async function ensureBackup(
@@ -24,14 +24,14 @@ export async function ensureBackup(
   paths: K0sPaths,
   searchPath: string,
 ): Promise<void> {
-  if (readSnapshot(paths.state) === name) return
+  if (readSnapshotName(paths.state) === name) return
 
   const directory = join(paths.backups, name)
   // Remove the temporary files that an interrupted `k0s backup` leaves behind.
   await rm(directory, { recursive: true, force: true })
   await makeDirectoryDurably(directory)
 
-  await writeSnapshot(paths.state, name, await makeBackup(directory, binary, paths, searchPath))
+  await recordSnapshot(paths.state, name, await makeBackup(directory, binary, paths, searchPath))
   await deleteOldBackups(paths.backups)
 }
 
@@ -41,7 +41,9 @@ const ROLLOUT_BACKUP_PATTERN = /^muster-(?:os-)?\d+-[0-9a-f]{8}$/
 
 /** Deletes old backups that muster made before rollouts. Backups made by an operator are never deleted. */
 async function deleteOldBackups(backupsDirectory: string): Promise<void> {
-  const rolloutBackups = namesIn(backupsDirectory).filter((name) => ROLLOUT_BACKUP_PATTERN.test(name))
+  const rolloutBackups = listDirectoryNames(backupsDirectory).filter((name) =>
+    ROLLOUT_BACKUP_PATTERN.test(name),
+  )
   const datedBackups = await Promise.all(
     rolloutBackups.map(async (name) => ({
       name,
@@ -81,7 +83,9 @@ const restoreRecordPath = ({ state }: K0sPaths, epoch: number): string => join(s
  */
 export async function undoRestore(paths: K0sPaths, { genesis }: Pick<Marker, 'genesis'>): Promise<boolean> {
   const { marker } = readData(paths)
-  const epochs = namesIn(paths.state).flatMap((name) => /^restoring-(\d+)$/.exec(name)?.slice(1) ?? [])
+  const epochs = listDirectoryNames(paths.state).flatMap(
+    (name) => /^restoring-(\d+)$/.exec(name)?.slice(1) ?? [],
+  )
 
   let isUndone = false
   for (const epoch of epochs.map(Number)) {
@@ -96,7 +100,7 @@ export async function undoRestore(paths: K0sPaths, { genesis }: Pick<Marker, 'ge
 
 async function rollBack(paths: K0sPaths, recordPath: string): Promise<void> {
   const quarantinePath = await readFile(recordPath, 'utf8')
-  await takeBack(paths, quarantinePath)
+  await restoreQuarantinedData(paths, quarantinePath)
   await removeDurably(recordPath)
   // Each attempt creates a new directory. This call fails if the directory still has any data, which is then kept.
   await rmdir(quarantinePath).catch(() => undefined)
@@ -150,7 +154,7 @@ export async function restoreBackup(
   }
 
   const clusterIdError = await renewClusterId(paths.etcd, spec)
-  if (clusterIdError !== null) await noteKeptClusterId(paths.state, spec, clusterIdError)
+  if (clusterIdError !== null) await recordUnchangedClusterId(paths.state, spec, clusterIdError)
 
   // Flush the restored data before writing the marker file, which records the restore as complete.
   for (const restored of [paths.etcd, paths.pki]) await syncTree(restored)

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
-import { urlOf } from '../etcd/arguments.ts'
+import { etcdUrl } from '../etcd/arguments.ts'
 import { connectEtcd, type EtcdClient } from '../etcd/client.ts'
 import type { EtcdObservation } from '../etcd/observe.ts'
 import {
@@ -166,7 +166,7 @@ async function correctPeerUrl(
   etcd: EtcdClient,
   { members: [localMember, ...otherMembers], hasQuorum }: EtcdObservation,
 ): Promise<void> {
-  const url = urlOf(self.address, ETCD_PEER_PORT)
+  const url = etcdUrl(self.address, ETCD_PEER_PORT)
   if (
     !hasQuorum ||
     localMember === undefined ||
@@ -175,7 +175,7 @@ async function correctPeerUrl(
   ) {
     return
   }
-  await etcd.updatePeerUrl(urlOf(LOOPBACK, ETCD_CLIENT_PORT), localMember.id, url)
+  await etcd.updatePeerUrl(etcdUrl(LOOPBACK, ETCD_CLIENT_PORT), localMember.id, url)
 }
 
 async function observeAgent({ self }: KubernetesSpec, { apis }: Connections): Promise<ClusterObservation> {

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { sha256Hex } from '../../base/files/checksum.ts'
 import { writeIfChanged } from '../kubernetes/managed-files.ts'
-import { noAuthority } from '../kubernetes/problems/kubernetes-problems.ts'
+import { noCaCertificate } from '../kubernetes/problems/kubernetes-problems.ts'
 import type { ArtefactStore } from '../kubernetes/program/fetch.ts'
 import type { K0sPaths } from './paths.ts'
 
@@ -39,7 +39,7 @@ export class ClusterCa {
     const path = this.path(spec)
     if (path !== null) return readFileSync(path, 'utf8')
     this.#fetch(spec)
-    throw noAuthority('k0s')
+    throw noCaCertificate('k0s')
   }
 
   stop(): void {

@@ -14,7 +14,7 @@ import { cp, mkdir, rename, rm } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { errorCode } from '../../../core/base/error-text.ts'
 import { syncDirectory, syncTree } from '../../base/files/durable-file.ts'
-import { listQuarantined, namesIn } from '../data-directory.ts'
+import { listDirectoryNames, listQuarantined } from '../data-directory.ts'
 import type { KubernetesData } from '../kubernetes/distro.ts'
 import { readMarker } from '../marker.ts'
 import type { K0sPaths } from './paths.ts'
@@ -23,7 +23,7 @@ export function readData({ etcd, pki, data, marker }: K0sPaths): KubernetesData 
   const hasLog = existsSync(join(etcd, 'member/snap/db'))
   const isPresent =
     hasLog ||
-    namesIn(join(etcd, 'member')).length > 0 ||
+    listDirectoryNames(join(etcd, 'member')).length > 0 ||
     existsSync(join(data, 'db/state.db')) ||
     existsSync(join(pki, 'ca.key'))
   return { hasLog, isPresent, marker: readMarker(marker), isTombstone: false }
@@ -54,7 +54,7 @@ export async function quarantineK0sData(
 }
 
 /** Undoes {@link quarantineK0sData}, and deletes any partially restored data at the original paths. */
-export async function takeBack(paths: K0sPaths, quarantinePath: string): Promise<void> {
+export async function restoreQuarantinedData(paths: K0sPaths, quarantinePath: string): Promise<void> {
   const { etcd, data, pki, kubeletConfig, kubeletPki } = paths
   const originalPaths = {
     etcd,

@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
-import { urlOf } from '../etcd/arguments.ts'
+import { etcdUrl } from '../etcd/arguments.ts'
 import { forceNewCluster } from '../etcd/force-new-cluster.ts'
 import type { ResetContext } from '../kubernetes/distro.ts'
 import { ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../kubernetes/paths.ts'
@@ -41,8 +41,8 @@ const HEALTH_URL = 'http://127.0.0.1:2381'
 
 /** Builds the flags to run etcd on loopback only. Client certificates are required, to keep local users out. */
 function loopbackArguments(name: string, { etcd, pki }: K0sPaths): string[] {
-  const clientUrl = urlOf('127.0.0.1', ETCD_CLIENT_PORT)
-  const peerUrl = urlOf('127.0.0.1', ETCD_PEER_PORT)
+  const clientUrl = etcdUrl('127.0.0.1', ETCD_CLIENT_PORT)
+  const peerUrl = etcdUrl('127.0.0.1', ETCD_PEER_PORT)
   const keyDirectory = join(pki, 'etcd')
   return [
     `--name=${name}`,

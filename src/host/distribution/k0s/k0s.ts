@@ -14,7 +14,7 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import { releasesWithMissingFeature } from '../../../core/kubernetes/releases.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { K0S_CIDRS } from '../cluster-cidrs.ts'
-import { urlOf } from '../etcd/arguments.ts'
+import { etcdUrl } from '../etcd/arguments.ts'
 import { hostOf } from '../etcd/observe.ts'
 import { type ClientCredentials, isHttpsReachable, type KubernetesApi } from '../kubernetes/api.ts'
 import { isExpired } from '../kubernetes/certificates/expiry.ts'
@@ -30,7 +30,7 @@ import { backUpUnmanagedFile, writeIfChanged } from '../kubernetes/managed-files
 import { DepartedNodes, type RemovedNode } from '../kubernetes/nodes/departed-nodes.ts'
 import { syncLabelsAndTaints } from '../kubernetes/nodes/sync-labels.ts'
 import { ETCD_CLIENT_PORT, type PathOptions, SEARCH_PATH, serverUrl } from '../kubernetes/paths.ts'
-import { syncDropIn, writeSyncDropIn } from '../kubernetes/power-cut/synced-images.ts'
+import { syncDropInPath, writeSyncDropIn } from '../kubernetes/power-cut/synced-images.ts'
 import { kubernetesExitProblem } from '../kubernetes/problems/exit-problem.ts'
 import type { InstalledBinary } from '../kubernetes/program/binary.ts'
 import type { ArtefactStore } from '../kubernetes/program/fetch.ts'
@@ -111,7 +111,7 @@ class K0sDistro implements Distro {
     const dropInDirectory = join(dirname(this.paths.config), 'containerd.d')
     const hasContainerd2 = releasesWithMissingFeature('containerd-2', version) === null
     if (hasContainerd2) await writeSyncDropIn(this.paths.program, dropInDirectory, 3)
-    else await rm(syncDropIn(dropInDirectory), { force: true })
+    else await rm(syncDropInPath(dropInDirectory), { force: true })
     return []
   }
 
@@ -215,7 +215,7 @@ class K0sDistro implements Distro {
     const { api, etcd } = this.#clients
     if (api === null) return []
 
-    const localEtcd = etcd === null ? null : { client: etcd, url: urlOf('127.0.0.1', ETCD_CLIENT_PORT) }
+    const localEtcd = etcd === null ? null : { client: etcd, url: etcdUrl('127.0.0.1', ETCD_CLIENT_PORT) }
     const deleteObjects = (name: string): Promise<unknown> => deleteControllerObjects(api, name)
     return this.#departedNodes.cleanUp(
       spec,

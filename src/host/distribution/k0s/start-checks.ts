@@ -2,7 +2,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
-import { namesIn } from '../data-directory.ts'
+import { listDirectoryNames } from '../data-directory.ts'
 import { checkPortFree } from '../free-port.ts'
 import { findCidrOverlap } from '../kubernetes/machine/cidr-overlap.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
@@ -37,7 +37,7 @@ export async function checkPorts({ role, self }: KubernetesSpec, runDirectory = 
 }
 
 const hasRunningChildren = (runDirectory: string): boolean =>
-  namesIn(runDirectory)
+  listDirectoryNames(runDirectory)
     .filter((name) => name.endsWith('.pid'))
     .some((name) => {
       const pid = /^\d+/.exec(readFileSync(join(runDirectory, name), 'utf8'))?.[0]

@@ -8,7 +8,7 @@ import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { expiryWarnings } from '../kubernetes/certificates/expiry.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
 import { movedFileWarnings, readIfExists } from '../kubernetes/managed-files.ts'
-import { noBalancer, oldNetwork, tooOld } from '../kubernetes/problems/warnings.ts'
+import { noBalancer, outdatedNetworkSettings, releaseTooOld } from '../kubernetes/problems/warnings.ts'
 import { K0S_CONFIG_HEADER, k0sClusterConfig } from './arguments.ts'
 import type { K0sPaths } from './paths.ts'
 
@@ -34,7 +34,7 @@ export async function k0sWarnings(
     const releases = isNeeded && role === 'server' ? releasesWithMissingFeature(feature, version) : null
     return releases === null || version === null
       ? []
-      : [tooOld('k0s', version, limitation, releases, feature === 'settings' ? 'error' : 'warning')]
+      : [releaseTooOld('k0s', version, limitation, releases, feature === 'settings' ? 'error' : 'warning')]
   })
 
   const hasNoBalancer =
@@ -46,7 +46,7 @@ export async function k0sWarnings(
     ...(role === 'agent' ? [] : await expiryWarnings(role, paths, join(paths.pki, 'admin.crt'))),
     ...(role === 'agent' || !(await isNetworkOutdated(spec, paths, context))
       ? []
-      : [oldNetwork('k0scontroller')]),
+      : [outdatedNetworkSettings('k0scontroller')]),
   ]
 }
 

@@ -8,10 +8,10 @@ import { join } from 'node:path'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { syncTree } from '../../base/files/durable-file.ts'
 import { runProgram } from '../../base/run-program.ts'
-import { copyNameBeforeRestore, makeSafetyCopy, restoreCopy, undoRestore } from '../data-directory.ts'
+import { copyNameBeforeRestore, makeSafetyCopy, restoreSafetyCopy, undoRestore } from '../data-directory.ts'
 import { foreignData, noData } from '../datastore-problems.ts'
 import { renewClusterId } from '../etcd/cluster-id.ts'
-import { noteKeptClusterId } from '../etcd/unchanged-cluster-id.ts'
+import { recordUnchangedClusterId } from '../etcd/unchanged-cluster-id.ts'
 import type { ResetContext, StartContext } from '../kubernetes/distro.ts'
 import { SEARCH_PATH } from '../kubernetes/paths.ts'
 import { addressMissing } from '../kubernetes/problems/kubernetes-problems.ts'
@@ -20,11 +20,11 @@ import { isEarlierEpoch, writeMarker } from '../marker.ts'
 import { readOpenedBackup } from '../opened-backup.ts'
 import { DATASTORE_RESET_TIMEOUT_MS } from '../timing.ts'
 import { type K3sConfig, k3sArguments, k3sEnvironment } from './arguments.ts'
-import { writeFiles } from './config-files.ts'
+import { writeK3sFiles } from './config-files.ts'
 import { readData } from './data.ts'
 import { k3sExitReason } from './exit-reason.ts'
 import type { K3sPaths } from './paths.ts'
-import { noteRestore } from './restored-token.ts'
+import { recordRestore } from './restored-token.ts'
 import { findSnapshot } from './snapshot.ts'
 import { checkPorts } from './start-checks.ts'
 
@@ -61,9 +61,9 @@ export async function resetDatastore(
 
   const copyPath = await makeSafetyCopy(server, backup === null ? `${marker.epoch}-${copyName}` : copyName)
   if (copyPath !== null) logEvent('datastore.kept', { path: copyPath })
-  if (snapshot !== null) await noteRestore(paths, spec, backup && (backup.secrets[SERVER_PASSWORD] ?? ''))
+  if (snapshot !== null) await recordRestore(paths, spec, backup && (backup.secrets[SERVER_PASSWORD] ?? ''))
 
-  await writeFiles(spec, config, paths, context)
+  await writeK3sFiles(spec, config, paths, context)
   const binary = await install()
   loop.throwIfSuperseded(spec)
   await rm(join(server, 'db/reset-flag'), { force: true })
@@ -82,14 +82,14 @@ export async function resetDatastore(
 
   const output = result.stderr || result.stdout || result.why
   if (!wasReset(output)) {
-    if (backup !== null) await restoreCopy(server, copyName)
+    if (backup !== null) await restoreSafetyCopy(server, copyName)
     throw resetFailed('k3s', k3sExitReason(output).text)
   }
 
   // After restoring a snapshot, change etcd's cluster ID so that the former members cannot reconnect. A cluster reset
   // without a snapshot does not need this, because etcd's log then records those members as removed.
   const clusterIdError = snapshot === null ? null : await renewClusterId(paths.etcd, spec)
-  if (clusterIdError !== null) await noteKeptClusterId(paths.state, spec, clusterIdError)
+  if (clusterIdError !== null) await recordUnchangedClusterId(paths.state, spec, clusterIdError)
 
   // Flush the restored data before writing the marker file, which records the restore as complete.
   await syncTree(server)

@@ -14,7 +14,7 @@ import { writeMirrors } from './registry-mirrors.ts'
 import { passwordOfBackup } from './restored-token.ts'
 import { agentPassword, pinnedToken, serverPassword } from './tokens.ts'
 
-export async function writeFiles(
+export async function writeK3sFiles(
   spec: KubernetesSpec,
   configuration: K3sConfig,
   paths: K3sPaths,
@@ -32,7 +32,7 @@ export async function writeFiles(
 }
 
 /** Returns the URL of the external datastore from the config.yaml that muster has written, or null if it has none. */
-export function writtenEndpoint({ config }: K3sPaths): string | null {
+export function readConfiguredEndpoint({ config }: K3sPaths): string | null {
   const text = readTextOrNull(config)
   if (!text?.startsWith(K3S_CONFIG_HEADER)) return null
   // Unlike `parse`, this does not throw if an edit has broken the file, so that muster goes on to rewrite the file.

@@ -9,7 +9,7 @@ import { basename, dirname, join } from 'node:path'
 import { makeDirectoryDurably, syncFiles, writeDurably } from '../../base/files/durable-file.ts'
 import { jsonOrNull } from '../../base/files/json.ts'
 import { readIfExists } from '../kubernetes/managed-files.ts'
-import { discard, filesIn, isBlank } from '../kubernetes/power-cut/torn-files.ts'
+import { discardCorruptFile, filesIn, isBlankFile } from '../kubernetes/power-cut/torn-files.ts'
 import type { K3sPaths } from './paths.ts'
 
 /** Discards corrupt credential files and the files that depend on them. Returns their paths. k3s must be stopped. */
@@ -21,7 +21,7 @@ export async function discardTornCredentials(paths: K3sPaths): Promise<string[]>
   const stalePaths = [...intactFiles.keys()].filter((path) => isStale(path, intactFiles, paths))
   const discardedPaths = [...stalePaths, ...[...texts.keys()].filter((path) => !intactFiles.has(path))]
 
-  for (const path of discardedPaths) await discard(path)
+  for (const path of discardedPaths) await discardCorruptFile(path)
   return discardedPaths
 }
 
@@ -49,7 +49,7 @@ export async function ensureNodePassword({ nodePassword, savedNodePassword }: K3
 }
 
 const readPassword = async (path: string): Promise<string | null> =>
-  existsSync(path) && !(await isBlank(path)) ? await readIfExists(path) : null
+  existsSync(path) && !(await isBlankFile(path)) ? await readIfExists(path) : null
 
 /** Matches the files that k3s can regenerate if they are corrupt: its credentials and its etcd member `name` file. */
 const CREDENTIAL_FILE_PATTERN = /\.(?:crt|key|kubeconfig|json|psk)$|\/(?:passwd|name)$/

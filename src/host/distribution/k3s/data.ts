@@ -9,7 +9,7 @@
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { namesIn } from '../data-directory.ts'
+import { listDirectoryNames } from '../data-directory.ts'
 import type { KubernetesData } from '../kubernetes/distro.ts'
 import { readMarker } from '../marker.ts'
 import type { ServerPaths } from './paths.ts'
@@ -17,10 +17,10 @@ import type { ServerPaths } from './paths.ts'
 export function readData({ server, etcd, marker }: ServerPaths): KubernetesData {
   // k3s treats etcd as initialised if the `wal` directory exists, even if it is empty.
   const walDirectory = join(etcd, 'member/wal')
-  const hasLog = existsSync(walDirectory) || namesIn(walDirectory).length > 0
+  const hasLog = existsSync(walDirectory) || listDirectoryNames(walDirectory).length > 0
   const isPresent =
     hasLog ||
-    namesIn(join(etcd, 'member')).length > 0 ||
+    listDirectoryNames(join(etcd, 'member')).length > 0 ||
     existsSync(join(server, 'db/state.db')) ||
     existsSync(join(server, 'tls/server-ca.key'))
 

@@ -2,14 +2,14 @@
 import { join } from 'node:path'
 import { parse } from 'yaml'
 import * as z from 'zod'
-import { namesIn } from '../data-directory.ts'
+import { listDirectoryNames } from '../data-directory.ts'
 import { readIfExists } from '../kubernetes/managed-files.ts'
 import { reservedArgument, unreadableConfiguration } from '../kubernetes/problems/kubernetes-problems.ts'
 import { reservedKey } from './user-flags.ts'
 
 export async function checkDropIns(configPath: string): Promise<void> {
   const directory = `${configPath}.d`
-  for (const name of namesIn(directory).sort()) {
+  for (const name of listDirectoryNames(directory).sort()) {
     if (!/\.ya?ml$/.test(name)) continue
 
     const path = join(directory, name)

@@ -5,7 +5,7 @@ import {
   DISK_CAUSES,
   type ExitReason,
   findExitReason,
-  shortened,
+  truncateMessage,
   WEBHOOK_ERROR_PATTERN,
 } from '../service/exit-reason.ts'
 
@@ -69,7 +69,7 @@ export function k3sExitReason(output: string): ExitReason {
   // Check for a webhook first, because its error quotes a network or certificate error that matches other causes.
   const webhookError = fatalLineIn(latestRun)?.match(WEBHOOK_ERROR_PATTERN)?.[0]
   if (webhookError !== undefined) {
-    return { cause: 'webhook', text: shortened(webhookError.replaceAll(/\\+(?=")|[\\"]+$/g, '')) }
+    return { cause: 'webhook', text: truncateMessage(webhookError.replaceAll(/\\+(?=")|[\\"]+$/g, '')) }
   }
 
   const reason = findExitReason(EXIT_CAUSES, output)

@@ -6,8 +6,8 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { iptablesBackEnds } from '../../base/system/kernel-modules.ts'
 import { listQuarantined, quarantineDirectory } from '../data-directory.ts'
-import { nothingToSave, notSaved } from '../datastore-problems.ts'
-import { urlOf } from '../etcd/arguments.ts'
+import { nothingToSave, snapshotNotSaved } from '../datastore-problems.ts'
+import { etcdUrl } from '../etcd/arguments.ts'
 import { removeStaleLearner } from '../etcd/membership.ts'
 import { saveSnapshot } from '../etcd/snapshot.ts'
 import type { ClientCredentials, KubernetesApi, KubernetesNode } from '../kubernetes/api.ts'
@@ -24,7 +24,7 @@ import { DepartedNodes, type RemovedNode } from '../kubernetes/nodes/departed-no
 import { setExternalIp, syncLabelsAndTaints } from '../kubernetes/nodes/sync-labels.ts'
 import { ETCD_CLIENT_PORT, type PathOptions, SEARCH_PATH, serverUrl } from '../kubernetes/paths.ts'
 import { kubernetesExitProblem } from '../kubernetes/problems/exit-problem.ts'
-import { formerTokenHere, noEndpoint } from '../kubernetes/problems/kubernetes-problems.ts'
+import { noEndpoint, outdatedLocalToken } from '../kubernetes/problems/kubernetes-problems.ts'
 import { isTokenError, STILL_RUNS } from '../kubernetes/problems/output-errors.ts'
 import { noTokenInBackup } from '../kubernetes/problems/restore-problems.ts'
 import { podsCutOff } from '../kubernetes/problems/warnings.ts'
@@ -48,7 +48,7 @@ import {
 import { K3S } from './binary.ts'
 import { K3sClients, kubeletApi } from './clients.ts'
 import { resetDatastore, SERVER_PASSWORD } from './cluster-reset.ts'
-import { writeFiles, writtenEndpoint } from './config-files.ts'
+import { readConfiguredEndpoint, writeK3sFiles } from './config-files.ts'
 import { ensureNodePassword, syncCredentials } from './credentials.ts'
 import { readData } from './data.ts'
 import { reissueServingCertificate } from './future-certificates.ts'
@@ -57,7 +57,7 @@ import { setInternalIp } from './node-address.ts'
 import { apiCredentials, etcdCredentials } from './observe.ts'
 import { type K3sPaths, k3sPaths } from './paths.ts'
 import { flannelState, PodNetwork, readFlannelBackend } from './pod-network.ts'
-import { repair } from './repair.ts'
+import { repairK3sFiles } from './repair.ts'
 import {
   checkTokenCanChange,
   finishRestore,
@@ -97,7 +97,7 @@ class K3sDistro implements Distro {
   readonly #podNetwork = new PodNetwork()
   readonly #strandedPods: StrandedPods
   readonly #nameServers: PodNameServers
-  /** The configuration that the latest call of `writeFiles` built. */
+  /** The configuration that the latest call of `writeK3sFiles` built. */
   #config: K3sConfig | null = null
 
   constructor(options: K3sOptions) {
@@ -132,7 +132,7 @@ class K3sDistro implements Distro {
   }
 
   repair(): Promise<string[]> {
-    return repair(this.paths)
+    return repairK3sFiles(this.paths)
   }
 
   sync(): Promise<void> {
@@ -154,7 +154,7 @@ class K3sDistro implements Distro {
 
     // Keep the files of a running k3s, because the service manager may restart k3s with them.
     if (isEndpointMissing(spec, this.#datastoreEndpoint(spec))) return
-    await writeFiles(spec, this.#config, this.paths, context)
+    await writeK3sFiles(spec, this.#config, this.paths, context)
   }
 
   restartFingerprint(spec: KubernetesSpec, context: StartContext): string {
@@ -261,7 +261,7 @@ class K3sDistro implements Distro {
     const { api, etcd } = this.#clients.current ?? { api: null, etcd: null }
     if (api === null) return []
 
-    const localEtcd = etcd === null ? null : { client: etcd, url: urlOf('127.0.0.1', ETCD_CLIENT_PORT) }
+    const localEtcd = etcd === null ? null : { client: etcd, url: etcdUrl('127.0.0.1', ETCD_CLIENT_PORT) }
     const deletePassword = (name: string): Promise<boolean> => deleteNodePassword(api, name)
     return this.#departedNodes.cleanUp(
       spec,
@@ -286,7 +286,7 @@ class K3sDistro implements Distro {
     const { etcd } = await this.#clients.connect(spec)
     // The etcd credentials are missing until k3s has tried to join once.
     if (etcd === null) return false
-    return removeStaleLearner(etcd, urlOf(voterAddress, ETCD_CLIENT_PORT), spec.self.address)
+    return removeStaleLearner(etcd, etcdUrl(voterAddress, ETCD_CLIENT_PORT), spec.self.address)
   }
 
   exitProblem(
@@ -318,11 +318,11 @@ class K3sDistro implements Distro {
     // restore could not decrypt the datastore's CA keys with an outdated token.
     const hasNewestToken =
       spec.renews && spec.secret !== null && passwordOf(token) === serverPassword(spec.secret, spec.made)
-    if (!hasNewestToken) throw formerTokenHere()
+    if (!hasNewestToken) throw outdatedLocalToken()
 
     const path = join(directory, 'snapshot')
-    await saveSnapshot(urlOf('127.0.0.1', ETCD_CLIENT_PORT), credentials, path).catch((error: Error) => {
-      throw notSaved(error.message)
+    await saveSnapshot(etcdUrl('127.0.0.1', ETCD_CLIENT_PORT), credentials, path).catch((error: Error) => {
+      throw snapshotNotSaved(error.message)
     })
 
     const secrets = { [SERVER_PASSWORD]: passwordOf(token) }
@@ -358,7 +358,7 @@ class K3sDistro implements Distro {
    * the URL that it was started with.
    */
   #datastoreEndpoint({ action }: KubernetesSpec): string | null {
-    return this.#externalDatastore() ?? (action === 'run' ? writtenEndpoint(this.paths) : null)
+    return this.#externalDatastore() ?? (action === 'run' ? readConfiguredEndpoint(this.paths) : null)
   }
 
   #buildConfig(spec: KubernetesSpec, context: StartContext): K3sConfig {

@@ -4,7 +4,7 @@
  */
 import { type KubernetesNode, nodePath } from '../kubernetes/api.ts'
 import { nullOnStatus } from '../kubernetes/api-error.ts'
-import type { Requests } from '../kubernetes/objects.ts'
+import type { ApiRequester } from '../kubernetes/objects.ts'
 
 /**
  * The two Node annotations from which k3s' cloud controller reads the node's IP. They must have the same value. The
@@ -14,7 +14,11 @@ const INTERNAL_IP_ANNOTATION = 'k3s.io/internal-ip'
 const PROVIDED_IP_ANNOTATION = 'alpha.kubernetes.io/provided-node-ip'
 const UNSPECIFIED_IP = '0.0.0.0'
 
-export async function setInternalIp(node: KubernetesNode, address: string, api: Requests): Promise<boolean> {
+export async function setInternalIp(
+  node: KubernetesNode,
+  address: string,
+  api: ApiRequester,
+): Promise<boolean> {
   const otherAddresses = node.addresses.filter(({ type }) => type !== 'InternalIP')
   if (node.addresses.some((entry) => entry.type === 'InternalIP' && entry.address === address)) return false
 
@@ -29,7 +33,7 @@ export async function setInternalIp(node: KubernetesNode, address: string, api: 
 }
 
 /** Clears the Node's addresses. The cloud controller then ignores the Node until its kubelet reports an address. */
-export async function clearAddress(node: KubernetesNode, api: Requests): Promise<void> {
+export async function clearAddress(node: KubernetesNode, api: ApiRequester): Promise<void> {
   await patchStatus(node, { [PROVIDED_IP_ANNOTATION]: UNSPECIFIED_IP }, null, api)
 }
 
@@ -37,7 +41,7 @@ async function patchStatus(
   { name }: KubernetesNode,
   annotations: Readonly<Record<string, string>>,
   addresses: KubernetesNode['addresses'] | null,
-  api: Requests,
+  api: ApiRequester,
 ): Promise<void> {
   const patch = { metadata: { annotations }, status: { addresses } }
   await nullOnStatus(404, api.request('PATCH', `${nodePath(name)}/status`, patch))

@@ -9,7 +9,7 @@ import { nullOnApiError, observeEtcd, readCredentials } from '../kubernetes/obse
 import { type ClusterObservation, NOTHING_OBSERVED } from '../reconciler/observation.ts'
 import { DATASTORE_REQUEST_TIMEOUT_MS } from '../timing.ts'
 import type { K3sPaths } from './paths.ts'
-import { cacerts } from './supervisor-api.ts'
+import { fetchCaCertificates } from './supervisor-api.ts'
 import { caHash } from './tokens.ts'
 
 /** Returns the node name of an etcd member, by removing the eight random characters that k3s appends. */
@@ -84,7 +84,7 @@ export async function observeServer(
   isStarting: boolean,
 ): Promise<ClusterObservation> {
   const [clusterId, datastore] = await Promise.all([
-    nullOnApiError(cacerts(anonymous).then(caHash)),
+    nullOnApiError(fetchCaCertificates(anonymous).then(caHash)),
     spec.settings.external
       ? null
       : observeEtcd(spec, etcd, nodeOfMember, isStarting ? startupMemberState : undefined),

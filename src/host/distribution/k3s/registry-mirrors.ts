@@ -22,7 +22,7 @@ export async function writeMirrors(
   else await writeIfChanged(registries, `${K3S_CONFIG_HEADER}\n${stringify({ mirrors: { '*': {} } })}`)
 }
 
-export async function mirrorsMissing(registries: string): Promise<HostProblem | null> {
+export async function missingMirrorsWarning(registries: string): Promise<HostProblem | null> {
   const text = await readIfExists(registries)
   if (text === null) return null
 

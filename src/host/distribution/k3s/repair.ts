@@ -7,7 +7,7 @@ import { removeFutureCertificates } from './future-certificates.ts'
 import type { K3sPaths } from './paths.ts'
 
 /** Repairs k3s' files after a power cut or a clock change. Returns the discarded paths, which k3s regenerates. */
-export async function repair(paths: K3sPaths): Promise<string[]> {
+export async function repairK3sFiles(paths: K3sPaths): Promise<string[]> {
   const discardedPaths = [...(await removeTornVersions(paths.data)), ...(await discardTornCredentials(paths))]
   await ensureNodePassword(paths)
 

@@ -15,7 +15,7 @@ import { writeDurably, writeDurablySync } from '../../base/files/durable-file.ts
 import { readJsonFile } from '../../base/files/json.ts'
 import { type KubernetesApi, KubernetesApiError } from '../kubernetes/api.ts'
 import { tokenNotRotated, tooOldForBackup } from '../kubernetes/problems/kubernetes-problems.ts'
-import { readStarted } from '../kubernetes/start/last-start.ts'
+import { readLastStart } from '../kubernetes/start/last-start.ts'
 import { clearAddress, setInternalIp } from './node-address.ts'
 import type { K3sPaths } from './paths.ts'
 import { deleteNodePassword, rotateToken } from './supervisor-api.ts'
@@ -46,7 +46,7 @@ function readRestoreRecord(paths: K3sPaths, { epoch }: WithEpoch): RestoreRecord
   return record?.epoch === epoch ? record : null
 }
 
-export async function noteRestore(
+export async function recordRestore(
   paths: K3sPaths,
   { epoch }: WithEpoch,
   password: string | null,
@@ -59,7 +59,7 @@ export async function noteRestore(
  * restored cluster would be stuck with the backup's token, so the other servers could not join.
  */
 export function checkTokenCanChange(paths: K3sPaths, password: string): void {
-  const version = readStarted(paths.state)?.k3s ?? null
+  const version = readLastStart(paths.state)?.k3s ?? null
   const releases = releasesWithMissingFeature('token-rotation', version)
   if (releases !== null && passwordOf(readFileSync(paths.serverToken, 'utf8')) !== password) {
     throw tooOldForBackup(`${version}`, releases)

@@ -9,7 +9,7 @@ import { errorText } from '../../../core/base/error-text.ts'
 import { runProgram } from '../../base/run-program.ts'
 import type { KubernetesPaths } from '../kubernetes/paths.ts'
 import { resetFailed, snapshotFailed, snapshotMissing } from '../kubernetes/problems/restore-problems.ts'
-import { readSnapshot, writeSnapshot } from '../kubernetes/start/last-start.ts'
+import { readSnapshotName, recordSnapshot } from '../kubernetes/start/last-start.ts'
 import { ETCD_SNAPSHOT_TIMEOUT_MS } from '../timing.ts'
 
 export async function ensureSnapshot(
@@ -18,7 +18,7 @@ export async function ensureSnapshot(
   paths: KubernetesPaths,
   searchPath: string,
 ): Promise<void> {
-  if (readSnapshot(paths.state) === name) return
+  if (readSnapshotName(paths.state) === name) return
 
   // Create the snapshot directory here, because k3s does not create a directory that is passed with --dir.
   await mkdir(snapshotDirectory(paths), { recursive: true, mode: 0o700 })
@@ -40,7 +40,7 @@ export async function ensureSnapshot(
       `k3s reported success, but ${snapshotDirectory(paths)} has no snapshot called ${name}`,
     )
   }
-  await writeSnapshot(paths.state, name, file)
+  await recordSnapshot(paths.state, name, file)
 }
 
 /** Returns the path of a snapshot that k3s can restore. */

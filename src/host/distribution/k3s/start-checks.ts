@@ -1,6 +1,6 @@
 /** Checks the settings, address ranges and ports before k3s starts. */
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
-import { flagOf } from '../cluster-cidrs.ts'
+import { cidrFlagFor } from '../cluster-cidrs.ts'
 import { checkPortFree } from '../free-port.ts'
 import { findCidrOverlap } from '../kubernetes/machine/cidr-overlap.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
@@ -31,7 +31,7 @@ export async function checkK3sSpec(
   if (overlap !== null) {
     const hint = clusterExists
       ? 'change the address range of the conflicting network, because k3s cannot change the pod and service ranges of an existing cluster'
-      : `choose another range, such as \`args: [--${flagOf(overlap.range.purpose)}=172.20.0.0/16]\` under muster.distribution, and apply it with \`muster config apply FILE\``
+      : `choose another range, such as \`args: [--${cidrFlagFor(overlap.range.purpose)}=172.20.0.0/16]\` under muster.distribution, and apply it with \`muster config apply FILE\``
     throw rangesOverlap('k3s', overlap, hint)
   }
 }

@@ -8,7 +8,7 @@ import { isIPv4 } from 'node:net'
 import { join } from 'node:path'
 import { readTextOrNull } from '../../base/files/read.ts'
 import { isInCidr } from '../../net/p2p/addresses/addresses.ts'
-import { namesIn } from '../data-directory.ts'
+import { listDirectoryNames } from '../data-directory.ts'
 import { stopContainers } from '../kubernetes/restore/stop-containers.ts'
 import { SUBNET_FILE } from './pod-network.ts'
 
@@ -40,7 +40,7 @@ export class StrandedPods {
     if (podCidr === undefined) return []
 
     const leaseDirectory = join(this.#root, CNI_LEASE_DIRECTORY)
-    return namesIn(leaseDirectory)
+    return listDirectoryNames(leaseDirectory)
       .filter((address) => isIPv4(address) && !isInCidr(address, podCidr))
       .flatMap((address) => readTextOrNull(join(leaseDirectory, address))?.match(/^\w+/)?.[0] ?? [])
   }

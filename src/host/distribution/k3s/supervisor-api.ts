@@ -2,7 +2,7 @@
 import { connectKubernetes, type KubernetesApi, secretPath } from '../kubernetes/api.ts'
 
 /** Fetches k3s' CA certificates. The connection is unverified, so trust the result only over loopback. */
-export const cacerts = (api: KubernetesApi): Promise<string> => api.request('GET', '/cacerts')
+export const fetchCaCertificates = (api: KubernetesApi): Promise<string> => api.request('GET', '/cacerts')
 
 /** Rotates k3s' server token. Each server uses the new token after its next restart. */
 export async function rotateToken(

@@ -5,9 +5,9 @@ import { releasesWithMissingFeature } from '../../../core/kubernetes/releases.ts
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { expiryWarnings } from '../kubernetes/certificates/expiry.ts'
 import { movedFileWarnings } from '../kubernetes/managed-files.ts'
-import { tooOld } from '../kubernetes/problems/warnings.ts'
+import { releaseTooOld } from '../kubernetes/problems/warnings.ts'
 import type { K3sPaths } from './paths.ts'
-import { mirrorsMissing } from './registry-mirrors.ts'
+import { missingMirrorsWarning } from './registry-mirrors.ts'
 import { flagValues } from './user-flags.ts'
 
 export async function k3sWarnings(
@@ -17,7 +17,7 @@ export async function k3sWarnings(
 ): Promise<HostProblem[]> {
   // The user can point k3s at another registries file with --private-registry.
   const registries = flagValues(settings[role].args, 'private-registry').at(-1) ?? paths.registries
-  const mirrorsWarning = settings.registry ? await mirrorsMissing(registries) : null
+  const mirrorsWarning = settings.registry ? await missingMirrorsWarning(registries) : null
   const certificatePath =
     role === 'server' ? join(paths.server, 'tls/client-admin.crt') : join(paths.agent, 'client-kubelet.crt')
 
@@ -34,7 +34,7 @@ function versionWarnings(isRegistryEnabled: boolean, version: string): HostProbl
   const registryReleases = isRegistryEnabled ? releasesWithMissingFeature('registry', version) : null
   if (registryReleases !== null) {
     const limitation = 'has no embedded registry, which muster.distribution.registry needs'
-    return [tooOld('k3s', version, limitation, registryReleases, 'warning')]
+    return [releaseTooOld('k3s', version, limitation, registryReleases, 'warning')]
   }
 
   const authenticationReleases = isRegistryEnabled
@@ -43,11 +43,17 @@ function versionWarnings(isRegistryEnabled: boolean, version: string): HostProbl
   if (authenticationReleases !== null) {
     const risk =
       'may let anyone who reaches port 6443 pull cached images, including private ones, because muster.distribution.registry is enabled'
-    return [tooOld('k3s', version, risk, authenticationReleases, 'warning')]
+    return [releaseTooOld('k3s', version, risk, authenticationReleases, 'warning')]
   }
 
   if (rotationReleases === null) return []
   return [
-    tooOld('k3s', version, 'cannot rotate its tokens (`muster token rotate`)', rotationReleases, 'info'),
+    releaseTooOld(
+      'k3s',
+      version,
+      'cannot rotate its tokens (`muster token rotate`)',
+      rotationReleases,
+      'info',
+    ),
   ]
 }

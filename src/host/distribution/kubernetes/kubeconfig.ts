@@ -8,7 +8,7 @@ import type { MachineNetwork } from './machine/machine-network.ts'
 import { serverUrl } from './paths.ts'
 import { noSuchAddress, notAServer, notServingYet } from './problems/kubernetes-problems.ts'
 
-export function kubeconfig(
+export function buildKubeconfig(
   address: string,
   spec: KubernetesSpec,
   machine: MachineNetwork,

@@ -12,7 +12,7 @@ import { makeDirectoryDurably } from '../../base/files/durable-file.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { Variables } from '../../base/outbound/settings.ts'
 import { type DatastoreError, nothingToSave } from '../datastore-problems.ts'
-import { keptClusterIdWarning } from '../etcd/unchanged-cluster-id.ts'
+import { unchangedClusterIdWarning } from '../etcd/unchanged-cluster-id.ts'
 import { RestartHeartbeat } from '../failover/restart-heartbeat.ts'
 import { clearManifests } from '../manifests/files.ts'
 import type { DataState } from '../marker.ts'
@@ -29,7 +29,7 @@ import { checkClock } from './certificates/expiry.ts'
 import { InvalidCertificateWatch } from './certificates/invalid-certificate-watch.ts'
 import type { Distro, StartContext } from './distro.ts'
 import { HangWatch } from './hang-watch.ts'
-import { kubeconfig } from './kubeconfig.ts'
+import { buildKubeconfig } from './kubeconfig.ts'
 import { checkCgroups } from './machine/cgroups.ts'
 import { findExistingCluster } from './machine/existing-cluster.ts'
 import { readMachineNetwork } from './machine/machine-network.ts'
@@ -41,8 +41,8 @@ import { beginBootstrap, finishBootstrap, isBootstrapUnfinished } from './power-
 import { addressMissing, isBootstrapBroken, notServingYet, wrongCa } from './problems/kubernetes-problems.ts'
 import { isTokenError, OutputErrors, STILL_RUNS } from './problems/output-errors.ts'
 import { nodeDeleted } from './problems/warnings.ts'
-import { artefactsToNote, keptArtefacts } from './program/artefacts.ts'
-import { fileIdentity, type InstalledBinary, install } from './program/binary.ts'
+import { artefactsToRecord, keptArtefacts } from './program/artefacts.ts'
+import { activateBinary, fileIdentity, type InstalledBinary } from './program/binary.ts'
 import { hostArchitecture } from './program/elf.ts'
 import { type ArtefactStore, ChecksumCache } from './program/fetch.ts'
 import type { BinaryOffer, BinaryRequest, RequestBinary } from './program/from-servers.ts'
@@ -59,7 +59,13 @@ import { isRestoring, RestoredNodes } from './restore/restored-nodes.ts'
 import { awaitsRebuild, StalePods } from './restore/stale-pods.ts'
 import { stopContainers } from './restore/stop-containers.ts'
 import { type Hooks, runHooks } from './start/hooks.ts'
-import { lastStart, noteStart, readSnapshot, readStarted, writeStarted } from './start/last-start.ts'
+import {
+  readLastStart,
+  readLastStartWithCa,
+  readSnapshotName,
+  recordStart,
+  writeLastStart,
+} from './start/last-start.ts'
 import { type DesiredStart, restartReason } from './start/restart-reason.ts'
 import { proxyNotApplied, runtimeProxyDigest, runtimeVariables } from './start/runtime-proxy.ts'
 import { ServerToJoin } from './start/server-to-join.ts'
@@ -306,7 +312,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
       this.#options.isAway?.() === true,
     )
 
-    const previousStart = readStarted(this.#paths.state)
+    const previousStart = readLastStart(this.#paths.state)
     const { ready } = this.#reconciler.facts()
     const target = await this.#serverToJoin.choose(
       spec,
@@ -319,7 +325,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     for (const warning of await this.#distro.warnings(spec, context)) {
       this.#reconciler.loop.addProblem(warning)
     }
-    this.#reconciler.loop.addProblem(await keptClusterIdWarning(this.#paths.state, spec))
+    this.#reconciler.loop.addProblem(await unchangedClusterIdWarning(this.#paths.state, spec))
 
     const digestWith = (version: string | null): string =>
       sha256Hex(this.#distro.restartFingerprint({ ...spec, version }, context))
@@ -341,7 +347,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
   async restartReason(spec: KubernetesSpec, desired: DesiredBinaryStart): Promise<string | null> {
     const { program, machine } = desired
-    const previousStart = lastStart(this.#paths.state)
+    const previousStart = readLastStartWithCa(this.#paths.state)
     const now = performance.now()
     if (this.#reconciler.facts().ready) this.#readyAt = now
 
@@ -393,9 +399,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
     const isNewCluster = spec.action === 'initialise' && !hasLog && !spec.settings.external
     loop.throwIfSuperseded(spec)
-    const artefacts = artefactsToNote(
+    const artefacts = artefactsToRecord(
       spec.settings,
-      readStarted(state),
+      readLastStart(state),
       this.#supply?.checksumFor(spec.settings),
     )
 
@@ -408,7 +414,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     const { outbound = {} } = this.#options
     const proxy = runtimeProxyDigest(outbound, spec)
     const substitute = desired.isSubstitute ? { isSubstitute: true as const } : {}
-    await noteStart(state, spec, { ...started, ...artefacts, ...substitute, proxy, k3s: program.version })
+    await recordStart(state, spec, { ...started, ...artefacts, ...substitute, proxy, k3s: program.version })
     await this.#certificates.recordStart(spec)
     this.#resetProcessState()
 
@@ -606,15 +612,15 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   version(): string | null {
-    return readStarted(this.#paths.state)?.k3s ?? null
+    return readLastStart(this.#paths.state)?.k3s ?? null
   }
 
   recorded(): Pick<ObservedDistributionState, 'revision' | 'prepared' | 'snapshot'> {
     const { state } = this.#paths
     return {
-      revision: readStarted(state)?.revision ?? null,
+      revision: readLastStart(state)?.revision ?? null,
       prepared: this.#preparedRevision,
-      snapshot: readSnapshot(state),
+      snapshot: readSnapshotName(state),
     }
   }
 
@@ -639,7 +645,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   async kubeconfig(spec: KubernetesSpec | null, address: string): Promise<string> {
     if (spec === null) throw notServingYet(this.kind)
     const machine = readMachineNetwork(spec.self.address, this.#options.memberAddresses?.())
-    return kubeconfig(
+    return buildKubeconfig(
       address,
       spec,
       machine,
@@ -692,7 +698,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   /** Starts the downloads, and returns the binaries for the current and the upcoming settings, in that order. */
   #preparationsFor(spec: KubernetesSpec): PreparedBinary[] {
     const { kind, settings, prepare } = spec
-    const previousStart = readStarted(this.#paths.state)
+    const previousStart = readLastStart(this.#paths.state)
     if (this.#supply?.mustChooseAgain(spec) === true) this.#preparations.reset()
 
     const previousSettings =
@@ -725,7 +731,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
       this.kind,
       settings,
       this.#preparations,
-      readStarted(this.#paths.state),
+      readLastStart(this.#paths.state),
       skewContext,
     )
   }
@@ -739,7 +745,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     const offeredChecksums = this.#offeredSha256 === null ? [] : [this.#offeredSha256]
     const configuredChecksums = keptArtefacts(
       [spec.settings, spec.prepare.settings],
-      readStarted(this.#paths.state),
+      readLastStart(this.#paths.state),
     )
     return [
       ...configuredChecksums,
@@ -770,14 +776,14 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   #install(spec: KubernetesSpec, program: InstalledBinary): Promise<string> {
-    return install(program, this.#paths, new Set(this.#checksumsToKeep(spec)))
+    return activateBinary(program, this.#paths, new Set(this.#checksumsToKeep(spec)))
   }
 
   /** Keeps the configuration files current while k3s or k0s runs, because the service manager may restart it. */
   async #updateFiles(spec: KubernetesSpec, desired: DesiredStart, program: InstalledBinary): Promise<void> {
     await this.#writeFiles(spec, desired)
 
-    const previousStart = readStarted(this.#paths.state)
+    const previousStart = readLastStart(this.#paths.state)
     if (
       previousStart === null ||
       previousStart.revision === spec.revision ||
@@ -786,7 +792,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
       return
     }
     // Record the new settings revision as applied without a restart, because it changes nothing for this node.
-    await writeStarted(this.#paths.state, { ...previousStart, revision: desired.started.revision })
+    await writeLastStart(this.#paths.state, { ...previousStart, revision: desired.started.revision })
   }
 
   async #writeFiles(spec: KubernetesSpec, desired: DesiredStart): Promise<void> {
@@ -827,7 +833,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     const { snapshot, settings } = spec
     if (snapshot === null || settings.external || program === null) return
     // Skip the backup during a token rotation, because a k3s backup from that time could not be restored.
-    if (spec.renews && readSnapshot(this.#paths.state) !== snapshot) await this.#options.backUp?.(snapshot)
+    if (spec.renews && readSnapshotName(this.#paths.state) !== snapshot)
+      await this.#options.backUp?.(snapshot)
     await this.#distro.ensureSnapshot(snapshot, program, SEARCH_PATH)
   }
 }

@@ -4,7 +4,7 @@ import { jsonOrNull } from '../../base/files/json.ts'
 import { KubernetesApiError, nullOnStatus } from './api-error.ts'
 import type { Metadata } from './schemas.ts'
 
-export interface Requests {
+export interface ApiRequester {
   request(method: string, path: string, body?: object | null): Promise<string>
 }
 export type ObjectName = Pick<Metadata, 'namespace' | 'name'>
@@ -19,7 +19,11 @@ export function parseResponse<T>(schema: z.ZodType<T>, body: string): T {
 }
 
 /** Returns null if the object does not exist, or the API server does not serve its kind. */
-export async function readObject<T>(api: Requests, path: string, schema: z.ZodType<T>): Promise<T | null> {
+export async function readObject<T>(
+  api: ApiRequester,
+  path: string,
+  schema: z.ZodType<T>,
+): Promise<T | null> {
   const body = await nullOnStatus(404, api.request('GET', path))
   return body === null ? null : parseResponse(schema, body)
 }
@@ -58,7 +62,7 @@ const pageMetadataSchema = z
 
 /** Lists all objects of a collection, page by page. `path` must not have a query string. */
 export const listObjects = async <T>(
-  api: Requests,
+  api: ApiRequester,
   path: string,
   itemSchema: z.ZodType<T>,
   options?: ListOptions,
@@ -66,7 +70,7 @@ export const listObjects = async <T>(
 
 /** Like `listObjects`, but also returns the resource version at which a watch can continue. */
 export async function listWithVersion<T>(
-  api: Requests,
+  api: ApiRequester,
   path: string,
   itemSchema: z.ZodType<T>,
   { isRequired = false, limit = PAGE_SIZE, ...selectors }: ListOptions = {},
@@ -92,7 +96,7 @@ export async function listWithVersion<T>(
 
 /** Applies a JSON merge patch, and returns the updated object. It fails if the object has changed since it was read. */
 export async function patchObject(
-  api: Requests,
+  api: ApiRequester,
   path: string,
   { metadata: { resourceVersion } }: { readonly metadata: Pick<Metadata, 'resourceVersion'> },
   { metadata, ...patch }: { readonly metadata?: object } & Readonly<Record<string, unknown>>,
@@ -103,5 +107,8 @@ export async function patchObject(
 }
 
 /** Returns the API path of a namespaced object. `group` is the path of its API group, such as `/api/v1`. */
-export const pathOf = (group: string, plural: string, { namespace, name }: ObjectName): string =>
-  `${group}/namespaces/${encodeURIComponent(namespace)}/${plural}/${encodeURIComponent(name)}`
+export const namespacedObjectPath = (
+  group: string,
+  plural: string,
+  { namespace, name }: ObjectName,
+): string => `${group}/namespaces/${encodeURIComponent(namespace)}/${plural}/${encodeURIComponent(name)}`

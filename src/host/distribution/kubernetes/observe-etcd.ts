@@ -1,6 +1,6 @@
 /** Reads client certificates and polls the embedded etcd, for both k3s and k0s. */
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
-import { urlOf } from '../etcd/arguments.ts'
+import { etcdUrl } from '../etcd/arguments.ts'
 import type { EtcdClient, EtcdMember } from '../etcd/client.ts'
 import { ETCD_UNOBSERVED, type EtcdObservation, nodeOfMember, observeMembers } from '../etcd/observe.ts'
 import { type ClientCredentials, KubernetesApiError } from './api.ts'
@@ -26,7 +26,7 @@ export async function observeEtcd(
   const { self, members, servers, gone, evict } = spec
   const knownMembers = [self, ...members, ...servers]
   const addresses = {
-    localUrl: urlOf('127.0.0.1', ETCD_CLIENT_PORT),
+    localUrl: etcdUrl('127.0.0.1', ETCD_CLIENT_PORT),
     address: self.address,
     clientPort: ETCD_CLIENT_PORT,
     otherAddresses: members.map(({ address }) => address),

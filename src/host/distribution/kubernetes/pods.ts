@@ -1,17 +1,23 @@
 /** Lists, evicts and deletes pods. All code that removes a pod goes through this module. */
 import type * as z from 'zod'
 import { hasStatus, KubernetesApiError, nullOnStatus } from './api-error.ts'
-import { type ListOptions, listObjects, type ObjectName, pathOf, type Requests } from './objects.ts'
+import {
+  type ApiRequester,
+  type ListOptions,
+  listObjects,
+  namespacedObjectPath,
+  type ObjectName,
+} from './objects.ts'
 import { type Pod, podSchema } from './schemas.ts'
 
 export type PodReference = ObjectName & { readonly uid: string }
 
-export const podPath = (pod: ObjectName): string => pathOf('/api/v1', 'pods', pod)
+export const podPath = (pod: ObjectName): string => namespacedObjectPath('/api/v1', 'pods', pod)
 
 export type PodListOptions = ListOptions & { readonly namespace?: string }
 
 function listPodsWithSchema<T>(
-  api: Requests,
+  api: ApiRequester,
   { namespace, ...options }: PodListOptions,
   itemSchema: z.ZodType<T>,
 ): Promise<T[]> {
@@ -20,10 +26,13 @@ function listPodsWithSchema<T>(
 }
 
 /** Lists pods and converts each page as it arrives, so that a large list keeps only the results in memory. */
-export const mapPods = <T>(api: Requests, options: PodListOptions, convert: (pod: Pod) => T): Promise<T[]> =>
-  listPodsWithSchema(api, options, podSchema.transform(convert))
+export const mapPods = <T>(
+  api: ApiRequester,
+  options: PodListOptions,
+  convert: (pod: Pod) => T,
+): Promise<T[]> => listPodsWithSchema(api, options, podSchema.transform(convert))
 
-export const listPods = (api: Requests, options: PodListOptions): Promise<Pod[]> =>
+export const listPods = (api: ApiRequester, options: PodListOptions): Promise<Pod[]> =>
   listPodsWithSchema(api, options, podSchema)
 
 /** Returns the pod's PersistentVolumeClaims as `namespace/name`. */
@@ -46,7 +55,7 @@ const MIRROR_POD_ANNOTATION = 'kubernetes.io/config.mirror'
 
 /** Evicts a pod. Returns the reason for a refusal, such as a disruption budget, or null if it is evicted or gone. */
 export async function evictPod(
-  api: Requests,
+  api: ApiRequester,
   { namespace, name, uid }: PodReference,
 ): Promise<string | null> {
   // The UID precondition prevents the eviction of a newer pod with the same name.
@@ -70,7 +79,7 @@ export async function evictPod(
  * call fails, unless `anyUid` is set.
  */
 export async function deletePod(
-  api: Requests,
+  api: ApiRequester,
   pod: PodReference,
   { anyUid = false, ...options }: { readonly anyUid?: boolean; readonly gracePeriodSeconds?: number } = {},
 ): Promise<void> {

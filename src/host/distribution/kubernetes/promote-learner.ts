@@ -1,9 +1,9 @@
 /** Lets a joining server request its own etcd promotion. k3s promotes learners only every 15 s, and k0s every 10 s. */
 
 import { DatastoreError } from '../datastore-problems.ts'
-import { urlOf } from '../etcd/arguments.ts'
+import { etcdUrl } from '../etcd/arguments.ts'
 import type { EtcdClient } from '../etcd/client.ts'
-import { promote } from '../etcd/membership.ts'
+import { promoteLocalLearner } from '../etcd/membership.ts'
 import type { ClusterObservation } from '../reconciler/observation.ts'
 import { ETCD_CLIENT_PORT } from './paths.ts'
 
@@ -13,7 +13,7 @@ export async function promoteLearner(
   voterAddress: string,
 ): Promise<boolean> {
   try {
-    return await promote(etcd, urlOf(voterAddress, ETCD_CLIENT_PORT), observed)
+    return await promoteLocalLearner(etcd, etcdUrl(voterAddress, ETCD_CLIENT_PORT), observed)
   } catch (error) {
     if (error instanceof DatastoreError) return false
     throw error

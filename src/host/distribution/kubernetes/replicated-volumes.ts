@@ -1,5 +1,5 @@
 /** Defines the types for volumes that a storage system, such as Longhorn, replicates across machines. */
-import type { Requests } from './objects.ts'
+import type { ApiRequester } from './objects.ts'
 
 export interface ReplicatedVolume {
   /** The name of the PersistentVolume. */
@@ -15,4 +15,4 @@ export interface ReplicatedVolume {
   readonly failed: readonly string[]
 }
 
-export type ReadReplicatedVolumes = (api: Requests) => Promise<ReplicatedVolume[]>
+export type ReadReplicatedVolumes = (api: ApiRequester) => Promise<ReplicatedVolume[]>

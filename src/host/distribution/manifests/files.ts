@@ -40,10 +40,10 @@ export const manifestDirectory = (kind: KubernetesKind, dataDirectory: string | 
 })
 
 /** Returns the name of the k3s Addon or k0s stack that owns a manifest's objects. */
-export const ownerOf = (name: string): string => `${MANIFEST_PREFIX}${name}`
+export const manifestOwnerName = (name: string): string => `${MANIFEST_PREFIX}${name}`
 
 const entryPath = ({ kind, path }: ManifestDirectory, name: string): string =>
-  join(path, `${ownerOf(name)}${kind === 'k3s' ? '.yaml' : ''}`)
+  join(path, `${manifestOwnerName(name)}${kind === 'k3s' ? '.yaml' : ''}`)
 
 export const manifestPath = (directory: ManifestDirectory, name: string): string =>
   directory.kind === 'k3s' ? entryPath(directory, name) : join(entryPath(directory, name), STACK_FILE)

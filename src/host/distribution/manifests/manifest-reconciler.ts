@@ -14,7 +14,7 @@ import { ControllerLoop } from '../../base/controller-loop.ts'
 import { encryptionOf } from '../../base/files/encrypted-file.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { Content } from '../../downloads/content.ts'
-import { problemOf } from '../datastore-problems.ts'
+import { problemFromError } from '../datastore-problems.ts'
 import { ChecksumCache, fetchArtefact } from '../kubernetes/program/fetch.ts'
 import { BLOCKED_POLL_INTERVAL_MS } from '../timing.ts'
 import {
@@ -114,7 +114,7 @@ export class ManifestReconciler {
     const directory = manifestDirectory(spec.kind, this.#options.dataDirectory)
     this.#failure = await this.#applySpec(spec, directory).then(
       () => null,
-      (error: unknown) => problemOf(error, directory.path),
+      (error: unknown) => problemFromError(error, directory.path),
     )
   }
 
@@ -201,7 +201,7 @@ export class ManifestReconciler {
     })
       .then(
         () => this.#loop.wake(),
-        (error: unknown) => onProblem(problemOf(error, manifestDirectory(kind, dataDirectory).path)),
+        (error: unknown) => onProblem(problemFromError(error, manifestDirectory(kind, dataDirectory).path)),
       )
       .finally(() => {
         download.hasEnded = true

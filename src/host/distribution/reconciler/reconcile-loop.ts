@@ -6,7 +6,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { DistributionSpec } from '../../../core/plan/specs.ts'
 import { type Controller, ControllerLoop } from '../../base/controller-loop.ts'
-import { problemOf } from '../datastore-problems.ts'
+import { problemFromError } from '../datastore-problems.ts'
 import { BLOCKED_POLL_INTERVAL_MS, FAST_PHASE_DURATION_MS, UNHEALTHY_POLL_INTERVAL_MS } from '../timing.ts'
 import { isTransient } from './transient-problems.ts'
 
@@ -108,7 +108,7 @@ export class ReconcileLoop {
   }
 
   #recordFailure(error: unknown): number {
-    const problem = problemOf(error, this.#steps.directory)
+    const problem = problemFromError(error, this.#steps.directory)
     this.#problems = [...this.#problems.filter(({ code }) => code !== problem.code), problem]
     return isTransient(problem) ? this.pollMs() : BLOCKED_POLL_INTERVAL_MS
   }

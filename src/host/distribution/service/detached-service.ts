@@ -3,7 +3,7 @@ import { errorText } from '../../../core/base/error-text.ts'
 import { OutputLog } from '../../base/log/output-log.ts'
 import { findProcess, leadsSession } from '../../base/processes.ts'
 import type { DatastoreError } from '../datastore-problems.ts'
-import { adoptDetached, identity, startDetached } from './detached.ts'
+import { adoptDetached, inodeIdentity, startDetached } from './detached.ts'
 import { type ExitReason, reasonWhileRunning } from './exit-reason.ts'
 import type { Launch, Service, ServiceOwner } from './service.ts'
 import { type SupervisedProcess, Supervisor } from './supervisor.ts'
@@ -92,9 +92,9 @@ export function detachedService(options: DetachedServiceOptions, owner: ServiceO
 
 /** Finds the session leader whose stderr is the log file, because k3s overwrites its command line and environment. */
 export async function pidByOutput({ path }: Pick<OutputLog, 'path'>): Promise<number | null> {
-  const logIdentity = await identity(path)
+  const logIdentity = await inodeIdentity(path)
   if (logIdentity === null) return null
   return findProcess(
-    async (pid) => leadsSession(pid) && (await identity(`/proc/${pid}/fd/2`)) === logIdentity,
+    async (pid) => leadsSession(pid) && (await inodeIdentity(`/proc/${pid}/fd/2`)) === logIdentity,
   )
 }

@@ -92,7 +92,7 @@ export function adoptDetached(pid: number, log: OutputLog, onExit: OnExit): Deta
 }
 
 /** Returns the device and inode, which identify a file regardless of its path. */
-export async function identity(path: string): Promise<string | null> {
+export async function inodeIdentity(path: string): Promise<string | null> {
   const stats = await stat(path).catch(() => null)
   return stats === null ? null : `${stats.dev}:${stats.ino}`
 }

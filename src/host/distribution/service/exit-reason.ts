@@ -86,7 +86,7 @@ export function findExitReason(causes: CausePatterns, output: string): ExitReaso
   const isRemoval = ([, cause]: CausePatterns[number]): boolean => cause === 'removed'
   for (const [pattern, cause] of causes.filter(isRemoval)) {
     const matchingLine = lines.findLast(({ text }) => pattern.test(text))
-    if (matchingLine !== undefined) return { cause, text: shortened(matchingLine.text) }
+    if (matchingLine !== undefined) return { cause, text: truncateMessage(matchingLine.text) }
   }
 
   // Search error-level lines before the other recent lines. An info or warning line can match a pattern merely because
@@ -94,12 +94,12 @@ export function findExitReason(causes: CausePatterns, output: string): ExitReaso
   for (const group of [errors, lines.slice(-RECENT_LINES)]) {
     for (const [pattern, cause] of causes) {
       const matchingLine = group.findLast(({ text }) => pattern.test(text))
-      if (matchingLine !== undefined) return { cause, text: shortened(matchingLine.text) }
+      if (matchingLine !== undefined) return { cause, text: truncateMessage(matchingLine.text) }
     }
   }
 
   const lastLine = errors.at(-1) ?? lines.at(-1)
-  return { cause: 'other', text: shortened(lastLine?.text ?? 'nothing') }
+  return { cause: 'other', text: truncateMessage(lastLine?.text ?? 'nothing') }
 }
 
 /**
@@ -172,4 +172,4 @@ function unquote(text: string): string {
 
 export const flagIn = (text: string): string => /(-{1,2}[A-Za-z][\w-]*)/.exec(text)?.[1] ?? text
 
-export const shortened = (text: string): string => (text.length > 300 ? `${text.slice(0, 299)}…` : text)
+export const truncateMessage = (text: string): string => (text.length > 300 ? `${text.slice(0, 299)}…` : text)

@@ -13,7 +13,7 @@ import {
   type LocalApiClient,
   type LocalControlPlane,
 } from '../../distribution/control-plane.ts'
-import { listObjects, type Requests } from '../../distribution/kubernetes/objects.ts'
+import { type ApiRequester, listObjects } from '../../distribution/kubernetes/objects.ts'
 import { mapPods, type PodListOptions } from '../../distribution/kubernetes/pods.ts'
 import { eventSchema, leaseSchema, podSchema } from '../../distribution/kubernetes/schemas.ts'
 import type { ListCollection } from '../../distribution/kubernetes/watched-lists.ts'
@@ -52,7 +52,7 @@ export async function observe<T>(
  * @param list reads the large collections, by default from the API server
  */
 export async function readWorkloads(
-  api: Requests,
+  api: ApiRequester,
   isBrief: boolean,
   list: ListCollection = (path, schema) => listObjects(api, path, schema),
 ): Promise<Workloads> {
@@ -80,16 +80,16 @@ export async function readWorkloads(
   }
 }
 
-export const readPods = async (api: Requests, options: PodListOptions): Promise<readonly AppPod[]> =>
+export const readPods = async (api: ApiRequester, options: PodListOptions): Promise<readonly AppPod[]> =>
   await withStartErrors(api, await mapPods(api, options, toAppPod))
 
-export const readVolumes = (api: Requests): Promise<Volume[]> =>
+export const readVolumes = (api: ApiRequester): Promise<Volume[]> =>
   listObjects(api, VOLUMES_PATH, persistentVolumeSchema)
 
-export const readJobs = (api: Requests): Promise<AppJob[]> =>
+export const readJobs = (api: ApiRequester): Promise<AppJob[]> =>
   listObjects(api, '/apis/batch/v1/jobs', jobSchema)
 
-async function readPlacement(api: Requests, list: ListCollection): Promise<Placement> {
+async function readPlacement(api: ApiRequester, list: ListCollection): Promise<Placement> {
   const [pods, nodes, leases, volumes] = await Promise.all([
     list('/api/v1/pods', appPodSchema),
     list('/api/v1/nodes', appNodeSchema),
@@ -106,7 +106,7 @@ async function readPlacement(api: Requests, list: ListCollection): Promise<Place
 }
 
 /** Lists events, oldest first. A failure is ignored, because app health is still useful without them. */
-async function readEvents(api: Requests, reason: string): Promise<z.infer<typeof eventSchema>[]> {
+async function readEvents(api: ApiRequester, reason: string): Promise<z.infer<typeof eventSchema>[]> {
   const query = { fieldSelector: `reason=${reason}` }
   const events = await listObjects(api, '/api/v1/events', eventSchema, query).catch(() => [])
   return events
@@ -115,14 +115,17 @@ async function readEvents(api: Requests, reason: string): Promise<z.infer<typeof
 }
 
 /** Reads evictions from events, because StatefulSets and DaemonSets delete their evicted pods at once. */
-const readEvictions = async (api: Requests): Promise<Placement['evictions']> =>
+const readEvictions = async (api: ApiRequester): Promise<Placement['evictions']> =>
   (await readEvents(api, 'Evicted'))
     // The kubelet gives the same reason when it refuses a new pod.
     .filter(({ message }) => message.startsWith('The node was low on resource'))
     .map(({ involvedObject: { namespace, name }, source }) => ({ namespace, name, machine: source.host }))
 
 /** Adds sandbox and mount errors from events, because the status of such a pod only says `ContainerCreating`. */
-export async function withStartErrors(api: Requests, pods: readonly AppPod[]): Promise<readonly AppPod[]> {
+export async function withStartErrors(
+  api: ApiRequester,
+  pods: readonly AppPod[],
+): Promise<readonly AppPod[]> {
   if (!pods.some((pod) => pod.awaitsSandbox || (pod.machine !== null && !pod.isRunning))) return pods
 
   const messagesByPod = (events: readonly z.infer<typeof eventSchema>[]): Map<string, string> =>

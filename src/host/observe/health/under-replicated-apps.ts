@@ -5,7 +5,7 @@ import type { DegradedApps } from '../../../core/rollouts/state.ts'
 import { degradedWorkloads } from '../../../core/status/apps/disruption.ts'
 import { fullName, WorkloadIndex } from '../../../core/status/apps/workloads.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
-import { listObjects, type Requests } from '../../distribution/kubernetes/objects.ts'
+import { type ApiRequester, listObjects } from '../../distribution/kubernetes/objects.ts'
 import type { ReadReplicatedVolumes } from '../../distribution/kubernetes/replicated-volumes.ts'
 import { metadataSchema, section } from '../../distribution/kubernetes/schemas.ts'
 import { readWorkloads } from './read-workloads.ts'
@@ -17,13 +17,13 @@ const budgetSchema = z.object({
 })
 
 /** Lists PodDisruptionBudgets that lack healthy pods. This covers operator-managed pods, which have no Deployment. */
-const listUnmetBudgets = async (api: Requests): Promise<string[]> =>
+const listUnmetBudgets = async (api: ApiRequester): Promise<string[]> =>
   (await listObjects(api, '/apis/policy/v1/poddisruptionbudgets', budgetSchema))
     .filter(({ status }) => status.currentHealthy < Math.max(status.desiredHealthy, status.expectedPods))
     .map(({ metadata }) => fullName(metadata))
 
 export async function findUnderReplicatedApps(
-  api: Requests,
+  api: ApiRequester,
   members: readonly StatusNode[],
   readVolumes: ReadReplicatedVolumes,
 ): Promise<DegradedApps> {

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { Secret } from '../../../core/base/secret.ts'
 import { isKubernetes, type KubernetesKind, type Settings } from '../../../core/base/settings.ts'
 import type { ReleaseSource } from '../../../core/kubernetes/k3s-release.ts'
-import { type DatastoreError, problemOf } from '../../distribution/datastore-problems.ts'
+import { type DatastoreError, problemFromError } from '../../distribution/datastore-problems.ts'
 import { readData as readDataOfK0s } from '../../distribution/k0s/data.ts'
 import { k0sPaths as placesOfK0s } from '../../distribution/k0s/paths.ts'
 import { readData as readDataOfK3s } from '../../distribution/k3s/data.ts'
@@ -76,7 +76,7 @@ export async function checkKubernetesBinary(
     const { path, version } = await findBinary(settings, sources, findOptions)
     return [{ name: kind, about: `${version} at ${path}`, problems: [] }]
   } catch (error) {
-    const problem = problemOf(error, paths.state)
+    const problem = problemFromError(error, paths.state)
     const { address, tested } = config.origin.k3s.reveal()
     if (address === null || !mayDownload(problem, kubernetes.binary)) {
       return [{ name: kind, about: '', problems: [problem] }]

@@ -2,7 +2,7 @@
 import { networkInterfaces } from 'node:os'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { type ClusterSettings, isKubernetes } from '../../../core/base/settings.ts'
-import { flagOf, kubernetesRanges } from '../../distribution/cluster-cidrs.ts'
+import { cidrFlagFor, kubernetesRanges } from '../../distribution/cluster-cidrs.ts'
 import { isFlagSet } from '../../distribution/k3s/user-flags.ts'
 import { rangeTaken } from '../../net/mesh/mesh-problems.ts'
 import { routesOfAllTables } from '../../net/mesh/network-scan.ts'
@@ -131,5 +131,5 @@ function freeRangeSetting(
   const cidr = SUGGESTED_RANGES[purpose].find(isFree) ?? 'RANGE'
   return purpose === 'mesh'
     ? `\`${cidr}\` for muster.vpn.cidr`
-    : `\`args: [--${flagOf(purpose)}=${cidr}]\` under muster.distribution`
+    : `\`args: [--${cidrFlagFor(purpose)}=${cidr}]\` under muster.distribution`
 }

@@ -8,7 +8,7 @@ import { isLogBlank } from '../../../../src/host/distribution/etcd/blank-log.ts'
 import { renewClusterId } from '../../../../src/host/distribution/etcd/cluster-id.ts'
 import { EtcdBackend } from '../../../../src/host/distribution/etcd/etcd.ts'
 import { issueCredentials } from '../../../../src/host/distribution/etcd/pki.ts'
-import { frameOf, METADATA_RECORD } from '../../../../src/host/distribution/etcd/wal.ts'
+import { encodeFrame, METADATA_RECORD } from '../../../../src/host/distribution/etcd/wal.ts'
 import { writeMarker } from '../../../../src/host/distribution/marker.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { BACKUP, openBackup, problem, putScript, reconcilerFor } from '../faults.ts'
@@ -61,7 +61,7 @@ it('a backup fails with an explanation before etcd has started, and while etcd i
 })
 
 describe.each([
-  ['truncated', frameOf({ type: METADATA_RECORD, crc: 0, data: new Uint8Array(50) }).subarray(0, 30)],
+  ['truncated', encodeFrame({ type: METADATA_RECORD, crc: 0, data: new Uint8Array(50) }).subarray(0, 30)],
   ['unknown field', Buffer.from([2, 0, 0, 0, 0, 0, 0, 0, 0x20, 1])],
 ])('a write-ahead log whose record is rejected as "%s"', (reason, bytes) => {
   it('is neither taken for an empty log nor rewritten', async () => {

@@ -2,12 +2,12 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { isLogBlank } from '../../../../src/host/distribution/etcd/blank-log.ts'
-import { frameOf, HARD_STATE_RECORD } from '../../../../src/host/distribution/etcd/wal.ts'
+import { encodeFrame, HARD_STATE_RECORD } from '../../../../src/host/distribution/etcd/wal.ts'
 import { testDirectory } from '../../../directories.ts'
 
 /** A raftpb.HardState with term 2 and no vote. */
 const hardState = (commit: number) =>
-  frameOf({ type: HARD_STATE_RECORD, crc: 0, data: Uint8Array.of(0x08, 2, 0x10, 0, 0x18, commit) })
+  encodeFrame({ type: HARD_STATE_RECORD, crc: 0, data: Uint8Array.of(0x08, 2, 0x10, 0, 0x18, commit) })
 
 it.each([
   ['empty if it has a Raft term but no committed entry', [0], true],

@@ -7,7 +7,7 @@ import {
   flushCommitIndex,
   type JoiningMember,
   OrphanedMembers,
-  promote,
+  promoteLocalLearner,
   removeStaleLearner,
 } from '../../../../src/host/distribution/etcd/membership.ts'
 import { hostOf } from '../../../../src/host/distribution/etcd/observe.ts'
@@ -96,8 +96,8 @@ describe('a machine that joins the etcd cluster', () => {
     })
     const own = { ...member(3, { isLearner: true }), node: 'node-3', isLocal: true, isHealthy: true }
     const url = 'https://10.86.0.1:2379'
-    expect(await promote(busy, url, { members: [own] })).toBe(false)
-    expect(await promote(api, url, { members: [own] })).toBe(true)
+    expect(await promoteLocalLearner(busy, url, { members: [own] })).toBe(false)
+    expect(await promoteLocalLearner(api, url, { members: [own] })).toBe(true)
   })
 })
 

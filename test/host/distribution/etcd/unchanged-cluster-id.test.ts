@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import {
-  keptClusterIdWarning,
-  noteKeptClusterId,
+  recordUnchangedClusterId,
+  unchangedClusterIdWarning,
 } from '../../../../src/host/distribution/etcd/unchanged-cluster-id.ts'
 import { testDirectory } from '../../../directories.ts'
 import { k3sOrder, member } from '../k3s/fixtures.ts'
@@ -10,9 +10,11 @@ it('if a datastore restore could not assign a new etcd cluster ID, muster shows 
   const state = testDirectory()
   const bob = member('bob', '10.86.0.2')
   const order = k3sOrder({ epoch: 2, servers: [k3sOrder().self, bob] })
-  expect(await keptClusterIdWarning(state, order)).toBeNull()
-  await noteKeptClusterId(state, order, 'unknown field')
-  expect((await keptClusterIdWarning(state, order))?.message).toMatch(/\(unknown field\).* data on bob could/)
-  expect(await keptClusterIdWarning(state, { ...order, members: [bob] })).toBeNull()
-  expect(await keptClusterIdWarning(state, { ...order, epoch: 3 })).toBeNull()
+  expect(await unchangedClusterIdWarning(state, order)).toBeNull()
+  await recordUnchangedClusterId(state, order, 'unknown field')
+  expect((await unchangedClusterIdWarning(state, order))?.message).toMatch(
+    /\(unknown field\).* data on bob could/,
+  )
+  expect(await unchangedClusterIdWarning(state, { ...order, members: [bob] })).toBeNull()
+  expect(await unchangedClusterIdWarning(state, { ...order, epoch: 3 })).toBeNull()
 })

@@ -18,7 +18,7 @@ import { k0sPaths } from '../../../../src/host/distribution/k0s/paths.ts'
 import { bootstrapSecret, bootstrapToken, joinToken } from '../../../../src/host/distribution/k0s/tokens.ts'
 import { k0sWarnings } from '../../../../src/host/distribution/k0s/warnings.ts'
 import type { MachineNetwork } from '../../../../src/host/distribution/kubernetes/machine/machine-network.ts'
-import { versionIn } from '../../../../src/host/distribution/kubernetes/program/binary-info.ts'
+import { parseBinaryVersion } from '../../../../src/host/distribution/kubernetes/program/binary-info.ts'
 import { testDirectory } from '../../../directories.ts'
 import { k3sOrder, MACHINE, member } from '../k3s/fixtures.ts'
 
@@ -248,7 +248,7 @@ describe('parsing k0s output', () => {
     ['no k0s version', 'v1.33.10+k3s1', null],
     ['no k0s version', '', null],
   ])('finds %s in the version output %j', (_, output, version) => {
-    expect(versionIn(K0S, output)).toBe(version)
+    expect(parseBinaryVersion(K0S, output)).toBe(version)
   })
 
   it.each([

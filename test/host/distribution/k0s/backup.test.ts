@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { digest } from '../../../../src/core/base/ids.ts'
 import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
-import { keptClusterIdWarning } from '../../../../src/host/distribution/etcd/unchanged-cluster-id.ts'
+import { unchangedClusterIdWarning } from '../../../../src/host/distribution/etcd/unchanged-cluster-id.ts'
 import { ensureBackup, restoreBackup, undoRestore } from '../../../../src/host/distribution/k0s/backup.ts'
 import { listQuarantinedK0sData, readData } from '../../../../src/host/distribution/k0s/data.ts'
 import { forceNewK0sCluster } from '../../../../src/host/distribution/k0s/force-new-cluster.ts'
@@ -13,7 +13,7 @@ import { k0sDistro } from '../../../../src/host/distribution/k0s/k0s.ts'
 import { k0sPaths } from '../../../../src/host/distribution/k0s/paths.ts'
 import { KubernetesBackend } from '../../../../src/host/distribution/kubernetes/kubernetes.ts'
 import { SEARCH_PATH } from '../../../../src/host/distribution/kubernetes/paths.ts'
-import { readSnapshot } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
+import { readSnapshotName } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { writeMarker } from '../../../../src/host/distribution/marker.ts'
 import { DatastoreReconciler } from '../../../../src/host/distribution/reconciler/reconciler.ts'
 import {
@@ -109,7 +109,7 @@ describe('a k0s restore', () => {
   it('completes with a warning if the cluster ID in etcd’s log cannot be changed', async () => {
     await restore(RESTORES)
     const waiting = { ...order, servers: [order.self, member('bob', '10.86.0.2')] }
-    expect(await keptClusterIdWarning(paths.state, waiting)).toMatchObject({
+    expect(await unchangedClusterIdWarning(paths.state, waiting)).toMatchObject({
       code: 'datastore.cluster-id-kept',
     })
   })
@@ -139,9 +139,9 @@ describe('the k0s backup before a rollout', () => {
     'is not recorded if k0s %s, and the next attempt starts with an empty directory',
     async (_, script, text) => {
       await expect(backUp(script)).rejects.toMatchObject(problem('k0s.snapshot-failed', text))
-      expect(readSnapshot(paths.state)).toBeNull()
+      expect(readSnapshotName(paths.state)).toBeNull()
       await backUp(': >"$3/k0s_backup.tar.gz"')
-      expect([readSnapshot(paths.state), readdirSync(join(paths.backups, NAME))]).toEqual([
+      expect([readSnapshotName(paths.state), readdirSync(join(paths.backups, NAME))]).toEqual([
         NAME,
         ['k0s_backup.tar.gz'],
       ])

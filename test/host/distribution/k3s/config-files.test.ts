@@ -10,7 +10,7 @@ import {
   k3sConfig,
   k3sEnvironment,
 } from '../../../../src/host/distribution/k3s/arguments.ts'
-import { writeFiles } from '../../../../src/host/distribution/k3s/config-files.ts'
+import { writeK3sFiles } from '../../../../src/host/distribution/k3s/config-files.ts'
 import { readData } from '../../../../src/host/distribution/k3s/data.ts'
 import type { K3sPaths } from '../../../../src/host/distribution/k3s/paths.ts'
 import { checkK3sSpec } from '../../../../src/host/distribution/k3s/start-checks.ts'
@@ -135,7 +135,7 @@ describe('the configuration of k3s', () => {
 
 describe('the k3s configuration and token files that muster writes', () => {
   const write = (order: ReturnType<typeof k3sOrder>): Promise<void> =>
-    writeFiles(order, k3sConfig(order, input), paths, input)
+    writeK3sFiles(order, k3sConfig(order, input), paths, input)
   const read = (path: string): string => readFileSync(path, 'utf8').trim()
 
   it('are readable only by their owner (mode 0600)', async () => {

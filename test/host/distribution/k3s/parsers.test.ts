@@ -14,8 +14,8 @@ import {
   reservedKey,
 } from '../../../../src/host/distribution/k3s/user-flags.ts'
 import { kubernetesExitProblem } from '../../../../src/host/distribution/kubernetes/problems/exit-problem.ts'
-import { newerFiles } from '../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
-import { versionIn } from '../../../../src/host/distribution/kubernetes/program/binary-info.ts'
+import { filesNewerThanDatastore } from '../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
+import { parseBinaryVersion } from '../../../../src/host/distribution/kubernetes/program/binary-info.ts'
 import {
   hostArchitecture,
   parseBinaryFormat,
@@ -102,7 +102,7 @@ describe('the parser for `k3s --version`', () => {
     ['returns null for an incomplete version', 'k3s version 1.33', null],
     ['returns null for empty output', '', null],
   ])('%s', (_, output, version) => {
-    expect(versionIn(K3S, output)).toBe(version)
+    expect(parseBinaryVersion(K3S, output)).toBe(version)
   })
 })
 
@@ -114,7 +114,9 @@ describe('the parsers for k3s versions and flags', () => {
   it('extract any release version from the output of `k3s --version`', () => {
     fc.assert(
       fc.property(number, number, number, number, (a, b, c, d) => {
-        expect(versionIn(K3S, `k3s version v${a}.${b}.${c}+k3s${d} (0)\n`)).toBe(`v${a}.${b}.${c}+k3s${d}`)
+        expect(parseBinaryVersion(K3S, `k3s version v${a}.${b}.${c}+k3s${d} (0)\n`)).toBe(
+          `v${a}.${b}.${c}+k3s${d}`,
+        )
       }),
     )
   })
@@ -307,7 +309,10 @@ describe('diagnosing a k3s exit from the k3s log', () => {
     (count) => {
       const files = Array(count).fill('/var/lib/rancher/k3s/server/cred/encryption-config.json').join(', ')
       for (const name of ['a', 'a'.repeat(63)]) {
-        const { hint } = newerFiles('k3s', `${files} newer than`, { self: { name }, members: [{ name }] })
+        const { hint } = filesNewerThanDatastore('k3s', `${files} newer than`, {
+          self: { name },
+          members: [{ name }],
+        })
         expect(hint.length).toBeLessThanOrEqual(400)
         expect(hint).toMatch(/^move .*keep them/)
       }

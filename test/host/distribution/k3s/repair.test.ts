@@ -18,7 +18,7 @@ import { dirname, join, relative } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { createAuthority } from '../../../../lab/kubernetes/pki.ts'
 import { discardTornCredentials } from '../../../../src/host/distribution/k3s/credentials.ts'
-import { repair } from '../../../../src/host/distribution/k3s/repair.ts'
+import { repairK3sFiles } from '../../../../src/host/distribution/k3s/repair.ts'
 import { removeBlankCniState } from '../../../../src/host/distribution/kubernetes/power-cut/torn-files.ts'
 import { putFile, testDirectory, useEmptyDirectory } from '../../../directories.ts'
 import { pathsIn } from './fixtures.ts'
@@ -39,7 +39,7 @@ function put(files: Readonly<Record<string, string | null>>): void {
 }
 
 async function repairedFiles(): Promise<string[]> {
-  const paths = await repair(pathsIn(root))
+  const paths = await repairK3sFiles(pathsIn(root))
   expect(paths.filter(existsSync)).toEqual([])
   return paths.map((path) => relative(at(''), path)).sort()
 }

@@ -5,7 +5,7 @@ import {
   finishRestore,
   hasFormerToken,
   isRestoreUnfinished,
-  noteRestore,
+  recordRestore,
 } from '../../../../src/host/distribution/k3s/restored-token.ts'
 import type { KubernetesApi, KubernetesNode } from '../../../../src/host/distribution/kubernetes/api.ts'
 import { testDirectory } from '../../../directories.ts'
@@ -24,7 +24,7 @@ it('muster deletes the k3s node password Secrets after restoring a snapshot of t
   mkdirSync(paths.state)
   const servers = [member('ada', '10.86.0.1'), member('bob', '10.86.0.2')]
   const order = k3sOrder({ secret: new Uint8Array(32), servers })
-  await noteRestore(paths, order, null)
+  await recordRestore(paths, order, null)
   expect([isRestoreUnfinished(paths, order), hasFormerToken(paths, order)]).toEqual([true, false])
 
   const deleted: string[] = []
@@ -50,7 +50,7 @@ it('the token of a restored backup is remembered until its rotation has succeede
   const paths = pathsIn(testDirectory())
   mkdirSync(paths.state)
   const order = k3sOrder()
-  await noteRestore(paths, order, 'of-the-backup')
+  await recordRestore(paths, order, 'of-the-backup')
   const routes: Routes = {
     'GET /api/v1/nodes': { items: [] },
     'GET /v1-k3s/server-bootstrap': 401,

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { ensureSnapshot } from '../../../../src/host/distribution/k3s/snapshot.ts'
 import { SEARCH_PATH } from '../../../../src/host/distribution/kubernetes/paths.ts'
-import { readSnapshot } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
+import { readSnapshotName } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { ETCD_SNAPSHOT_TIMEOUT_MS } from '../../../../src/host/distribution/timing.ts'
 import { useEmptyDirectory } from '../../../directories.ts'
 import { afterTimeout, HANGS, problem, putScript } from '../faults.ts'
@@ -23,9 +23,9 @@ it.each([
   async (_, script, text) => {
     mkdirSync(paths.state)
     await expect(save(script)).rejects.toMatchObject(problem('k3s.snapshot-failed', text))
-    expect(readSnapshot(paths.state)).toBeNull()
+    expect(readSnapshotName(paths.state)).toBeNull()
     await save(': >"$8/$4-ada-1"')
-    expect(readSnapshot(paths.state)).toBe('muster-1')
+    expect(readSnapshotName(paths.state)).toBe('muster-1')
   },
 )
 

@@ -4,7 +4,7 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import { k3sConfig } from '../../../../src/host/distribution/k3s/arguments.ts'
-import { writeFiles } from '../../../../src/host/distribution/k3s/config-files.ts'
+import { writeK3sFiles } from '../../../../src/host/distribution/k3s/config-files.ts'
 import { k3sExitReason } from '../../../../src/host/distribution/k3s/exit-reason.ts'
 import type { K3sPaths } from '../../../../src/host/distribution/k3s/paths.ts'
 import { k3sWarnings } from '../../../../src/host/distribution/k3s/warnings.ts'
@@ -28,7 +28,7 @@ beforeEach(() => {
 const write = (order = k3sOrder(), version: string | null = NEW): Promise<void> => {
   const input = { machine: MACHINE, target: null, version }
   const configuration = k3sConfig(order, { ...input, paths, endpoint: null, isRooted: false })
-  return writeFiles(order, configuration, paths, input)
+  return writeK3sFiles(order, configuration, paths, input)
 }
 
 describe('the embedded k3s registry', () => {

@@ -8,7 +8,7 @@ import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
 import type { Distro } from '../../../../src/host/distribution/kubernetes/distro.ts'
 import { KubernetesBackend } from '../../../../src/host/distribution/kubernetes/kubernetes.ts'
-import { writeStarted } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
+import { writeLastStart } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { NOTHING_OBSERVED } from '../../../../src/host/distribution/reconciler/observation.ts'
 import {
   DatastoreReconciler,
@@ -185,7 +185,7 @@ it('muster refuses to start a preinstalled k3s of an older minor version after `
   const { distribution, starts } = interruptedMachine('older')
   const last = { role: 'server', name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null } as const
   mkdirSync(join(root, 'older/state'), { recursive: true })
-  await writeStarted(join(root, 'older/state'), { ...last, k3s: 'v1.36.4+k3s1', artefacts: [], before: [] })
+  await writeLastStart(join(root, 'older/state'), { ...last, k3s: 'v1.36.4+k3s1', artefacts: [], before: [] })
   const settings = defaultKubernetesSettings()
   const unnamed = { action: 'run', clusterId: 'c4'.repeat(32), version: null, settings } as const
   distribution.apply(order({ ...unnamed, revision: 2, prepare: { revision: 2, settings } }))
@@ -203,7 +203,7 @@ it('muster refuses to start an older k3s minor version after the machine falls b
   const state = join(root, 'stand-in/state')
   const last = { role: 'server', name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null } as const
   mkdirSync(join(state, 'bin'), { recursive: true })
-  await writeStarted(state, { ...last, k3s: 'v1.36.4+k3s1', artefacts: [], before: [] })
+  await writeLastStart(state, { ...last, k3s: 'v1.36.4+k3s1', artefacts: [], before: [] })
   const settings = defaultKubernetesSettings()
   const same = { revision: 1, settings, prepare: { revision: 1, settings } }
   const refusing = async (isStandIn: boolean) => {

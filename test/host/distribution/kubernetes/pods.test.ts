@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest'
 import { KubernetesApiError } from '../../../../src/host/distribution/kubernetes/api.ts'
-import type { Requests } from '../../../../src/host/distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../../../src/host/distribution/kubernetes/objects.ts'
 import { deletePod, evictPod, listPods, mapPods } from '../../../../src/host/distribution/kubernetes/pods.ts'
 import { nodeSchema, podSchema } from '../../../../src/host/distribution/kubernetes/schemas.ts'
 
@@ -9,7 +9,7 @@ const PATH = '/api/v1/namespaces/shop/pods/web'
 
 /** A fake API that returns the responses in order. A number is an HTTP error status. */
 const responding = (...responses: (object | string | number)[]) => ({
-  request: vi.fn<Requests['request']>(async () => {
+  request: vi.fn<ApiRequester['request']>(async () => {
     const next = responses.shift() ?? {}
     if (typeof next === 'number') throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'refused', next)
     return typeof next === 'string' ? next : JSON.stringify(next)

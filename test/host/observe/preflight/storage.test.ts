@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import type { HostProblem } from '../../../../src/core/base/problem.ts'
 import { withNoexecCause } from '../../../../src/core/status/known-causes.ts'
-import { problemOf } from '../../../../src/host/distribution/datastore-problems.ts'
+import { problemFromError } from '../../../../src/host/distribution/datastore-problems.ts'
 import { unusableBinary } from '../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
 import { noexecProblems, readOnlyEtcProblems } from '../../../../src/host/observe/preflight/storage.ts'
 import { read, TOKEN, testFiles } from '../../../config/config-files.ts'
@@ -68,7 +68,7 @@ it('reports a read-only /etc, unless /etc/rancher is a writable mount', () => {
 it('suggests a new disk for a read-only data directory, but not for a read-only /etc/rancher', () => {
   const hintFor = (path: string): string => {
     const error = Object.assign(new Error(`EROFS: read-only file system, mkdir '${path}'`), { code: 'EROFS' })
-    return problemOf(error, '/var/lib/muster').hint
+    return problemFromError(error, '/var/lib/muster').hint
   }
   expect(hintFor('/etc/rancher')).toMatch(/^mount a writable, persistent directory at \/etc\/rancher/)
   expect(hintFor('/var/lib/rancher/k3s')).toContain('replace the disk')

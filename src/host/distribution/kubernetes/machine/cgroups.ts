@@ -6,7 +6,7 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseK3sVersion } from '../../../../core/kubernetes/settings.ts'
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
-import { namesIn } from '../../data-directory.ts'
+import { listDirectoryNames } from '../../data-directory.ts'
 import { DatastoreError } from '../../datastore-problems.ts'
 import type { Distro } from '../distro.ts'
 import { readIfExists } from '../managed-files.ts'
@@ -44,6 +44,8 @@ export async function checkCgroups(
 /** Reads the user's drop-in files for k3s and the kubelet, in which cgroup v1 may be permitted. */
 async function readUserDropIns({ config, data }: KubernetesPaths): Promise<string[]> {
   const directories = [`${config}.d`, join(data, 'agent/etc/kubelet.conf.d')]
-  const paths = directories.flatMap((directory) => namesIn(directory).map((name) => join(directory, name)))
+  const paths = directories.flatMap((directory) =>
+    listDirectoryNames(directory).map((name) => join(directory, name)),
+  )
   return (await Promise.all(paths.map(readIfExists))).filter((text) => text !== null)
 }

@@ -14,9 +14,9 @@ export function labelsAndTaintsFor(rules: readonly K3sRule[], name: string, role
   const taints = matchingRules.flatMap((rule) => rule.taints)
   return {
     labels: Object.assign({}, ...matchingRules.map((rule) => rule.labels)),
-    taints: [...new Map(taints.map((text) => [withoutValue(text), text])).values()].sort(),
+    taints: [...new Map(taints.map((text) => [taintWithoutValue(text), text])).values()].sort(),
   }
 }
 
 /** Reduces a taint to `key:Effect`, which Kubernetes requires to be unique on a Node. */
-export const withoutValue = (taint: string): string => taint.replace(/=[^:]*/, '')
+export const taintWithoutValue = (taint: string): string => taint.replace(/=[^:]*/, '')

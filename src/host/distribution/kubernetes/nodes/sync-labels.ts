@@ -8,7 +8,7 @@ import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { jsonOrNull } from '../../../base/files/json.ts'
 import { type KubernetesApi, type KubernetesNode, versionPrecondition } from '../api.ts'
 import { nullOnStatus } from '../api-error.ts'
-import { type LabelsAndTaints, labelsAndTaintsFor, withoutValue } from './labels.ts'
+import { type LabelsAndTaints, labelsAndTaintsFor, taintWithoutValue } from './labels.ts'
 
 export const MANAGED_MARKS_ANNOTATION = 'muster.dev/given'
 /** The Node annotations in which k3s records the external IP and its own command line. */
@@ -50,11 +50,11 @@ export function labelPatch(node: KubernetesNode, desired: LabelsAndTaints): obje
     if (node.labels[label] !== value) labels[label] = value
   }
 
-  const desiredTaintKeys = desired.taints.map(withoutValue)
+  const desiredTaintKeys = desired.taints.map(taintWithoutValue)
   const keptTaints = node.taints.filter((taint) => {
     const text = taintText(taint)
     if (desired.taints.includes(text)) return true
-    return !previouslyManaged.taints.includes(text) && !desiredTaintKeys.includes(withoutValue(text))
+    return !previouslyManaged.taints.includes(text) && !desiredTaintKeys.includes(taintWithoutValue(text))
   })
   const addedTaints = desired.taints.filter((text) => !keptTaints.some((taint) => taintText(taint) === text))
 

@@ -9,7 +9,7 @@ import { writeIfChanged } from '../managed-files.ts'
 import { type BinaryInfo, fileHeader } from '../program/binary-info.ts'
 
 /** Returns the path of muster's containerd drop-in. Its name sorts first, so that the user's drop-ins override it. */
-export const syncDropIn = (directory: string): string => join(directory, '00-muster.toml')
+export const syncDropInPath = (directory: string): string => join(directory, '00-muster.toml')
 
 /**
  * Writes the containerd drop-in. `format` is its configuration version, which must not be higher than the version of
@@ -26,5 +26,5 @@ version = ${format}
 [plugins."io.containerd.service.v1.diff-service"]
 sync_fs = true
 `
-  await writeIfChanged(syncDropIn(directory), text)
+  await writeIfChanged(syncDropInPath(directory), text)
 }

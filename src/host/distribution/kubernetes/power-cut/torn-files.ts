@@ -12,7 +12,7 @@ export async function filesIn(directory: string, { recursive = false } = {}): Pr
 }
 
 /** Whether the file exists and is empty or contains only zero bytes. */
-export async function isBlank(path: string): Promise<boolean> {
+export async function isBlankFile(path: string): Promise<boolean> {
   const bytes = await readFile(path).catch(() => null)
   return bytes?.every((byte) => byte === 0) === true
 }
@@ -21,8 +21,8 @@ export async function isBlank(path: string): Promise<boolean> {
  * Deletes a corrupt file if it is blank. Otherwise it renames the file, so that no data is lost (rule 8 of
  * docs/protocol.md).
  */
-export async function discard(path: string): Promise<void> {
-  if (await isBlank(path)) await rm(path)
+export async function discardCorruptFile(path: string): Promise<void> {
+  if (await isBlankFile(path)) await rm(path)
   else await rename(path, `${path}.torn-${Date.now()}`)
 }
 
@@ -34,7 +34,7 @@ export async function removeBlankCniState(root: string): Promise<string[]> {
   const removedPaths: string[] = []
   for (const subdirectory of ['networks', 'results', 'flannel']) {
     for (const path of await filesIn(join(root, 'var/lib/cni', subdirectory), { recursive: true })) {
-      if (basename(path) === 'lock' || !(await isBlank(path))) continue
+      if (basename(path) === 'lock' || !(await isBlankFile(path))) continue
       await rm(path, { force: true })
       removedPaths.push(path)
     }

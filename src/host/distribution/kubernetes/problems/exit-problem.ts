@@ -2,7 +2,7 @@
 import { assertNever } from '../../../../core/base/ids.ts'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
-import { damagedData, noSpace, unwritable } from '../../datastore-problems.ts'
+import { damagedData, diskUnwritable, noSpace } from '../../datastore-problems.ts'
 import { type ExitReason, flagIn } from '../../service/exit-reason.ts'
 import { REPORT_AFTER_EXITS } from '../../timing.ts'
 import { API_PORT, type KubernetesPaths } from '../paths.ts'
@@ -12,16 +12,16 @@ import {
   caMismatch,
   clockSkew,
   duplicateName,
+  filesNewerThanDatastore,
   interfaceMissing,
   keepsFailing,
   learnerWaits,
   legacyIptables,
-  newerFiles,
   noCgroups,
-  nodePassword,
-  otherSettings,
+  nodePasswordRejected,
   portTaken,
   serverUnreachable,
+  settingsMismatch,
   tokenMismatch,
   tokenRefused,
   unknownFlag,
@@ -55,7 +55,7 @@ export function kubernetesExitProblem(
       // muster has to try both the old and the new token.
       return failures < REPORT_AFTER_EXITS ? null : tokenRefused(kind, text)
     case 'node-password':
-      return nodePassword(kind, name)
+      return nodePasswordRejected(kind, name)
     case 'duplicate-name':
       return duplicateName(kind, name)
     case 'clock':
@@ -73,17 +73,17 @@ export function kubernetesExitProblem(
     case 'legacy-iptables':
       return legacyIptables(text)
     case 'newer-files':
-      return newerFiles(kind, text, cluster)
+      return filesNewerThanDatastore(kind, text, cluster)
     case 'other-settings':
       // Report that this server's settings differ from the cluster's only after repeated exits. During a rollout, the
       // next start may connect to a server that already has the new settings, and succeed.
-      return failures < REPORT_AFTER_EXITS ? null : otherSettings(kind, text)
+      return failures < REPORT_AFTER_EXITS ? null : settingsMismatch(kind, text)
     case 'no-space':
       return noSpace(text).problem
     case 'damaged':
       return damagedData(text, cluster).problem
     case 'unwritable':
-      return unwritable(text).problem
+      return diskUnwritable(text).problem
     case 'learner-waits':
       return learnerWaits(kind)
     case 'removed':

@@ -3,7 +3,7 @@ import { K3S_FILES, type ReleaseArchitecture } from '../../../../core/kubernetes
 import { isCausedByProxy, PROXY_HINT } from '../../../base/outbound/proxies.ts'
 import type { ContentError } from '../../../downloads/errors.ts'
 import { OriginError } from '../../../downloads/origin.ts'
-import { DatastoreError, failure } from '../../datastore-problems.ts'
+import { DatastoreError, datastoreError } from '../../datastore-problems.ts'
 
 const inProgress = (message: string): DatastoreError =>
   new DatastoreError({
@@ -16,11 +16,11 @@ const inProgress = (message: string): DatastoreError =>
 export const seekingBinary = (): DatastoreError =>
   inProgress('this machine needs k3s, and is asking the other machines which k3s version they have')
 
-export const downloading = (version: string): DatastoreError =>
+export const downloadInProgress = (version: string): DatastoreError =>
   inProgress(`this machine is downloading k3s ${version}`)
 
-export const onlyAgentHas = (name: string, version: string): DatastoreError =>
-  failure(
+export const onlyAgentHasBinary = (name: string, version: string): DatastoreError =>
+  datastoreError(
     'k3s.no-binary',
     `no server has k3s. The agent ${name} has ${version}, but machines accept binaries only from servers. muster does not download its default release, because that is a different version`,
     `copy the agent’s binary to one server as /usr/local/bin/k3s, or let muster download that version with \`muster config set distribution.version ${version}\``,

@@ -2,7 +2,7 @@
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 
-export const tooOld = (
+export const releaseTooOld = (
   kind: KubernetesKind,
   version: string,
   limitation: string,
@@ -30,7 +30,7 @@ export const noBalancer = (): HostProblem => ({
   hint: 'specify the binary under muster.distribution.download.arm, and apply the change with `muster config apply FILE`',
 })
 
-export const oldNetwork = (service: string): HostProblem => ({
+export const outdatedNetworkSettings = (service: string): HostProblem => ({
   code: 'k0s.old-network',
   severity: 'warning',
   message:

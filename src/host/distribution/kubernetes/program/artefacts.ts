@@ -41,7 +41,7 @@ export function keptArtefacts(
  * Returns the checksums of the binaries and images that k3s or k0s starts with, and those of the previous version, so
  * that both sets stay on disk. `downloadedSha256` is the checksum of an automatically downloaded k3s binary.
  */
-export function artefactsToNote(
+export function artefactsToRecord(
   settings: KubernetesSettings,
   previousStart: LastStart | null,
   downloadedSha256: string | null = null,

@@ -19,7 +19,7 @@ export interface BinaryInfo {
   readonly withoutEtcd: RegExp | null
 }
 
-export const versionIn = ({ versionPattern }: BinaryInfo, output: string): string | null =>
+export const parseBinaryVersion = ({ versionPattern }: BinaryInfo, output: string): string | null =>
   versionPattern.exec(output)?.[1] ?? null
 
 export const fileHeader = ({ kind }: BinaryInfo): string =>

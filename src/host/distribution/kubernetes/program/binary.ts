@@ -14,18 +14,18 @@ import type { Progress } from '../../../downloads/content.ts'
 import type { DatastoreError } from '../../datastore-problems.ts'
 import type { KubernetesPaths } from '../paths.ts'
 import {
+  fileNotPresent,
   noArtefact,
   noBinary,
   notABinary,
   notFromServers,
-  notHere,
   unsupportedArchitecture,
   unusableBinary,
   wrongArchitecture,
   wrongChecksum,
   wrongVersion,
 } from '../problems/kubernetes-problems.ts'
-import { versionIn } from './binary-info.ts'
+import { parseBinaryVersion } from './binary-info.ts'
 import { type Architecture, hostArchitecture, readBinaryFormat } from './elf.ts'
 import { type ArtefactStore, type ChecksumCache, type FetchOptions, fetchArtefact } from './fetch.ts'
 import type { BinaryRequest, RequestBinary } from './from-servers.ts'
@@ -85,8 +85,8 @@ export async function findBinary(
         return sources.supply(version, architecture, error, fetchOptions)
       }
       const obtained =
-        (await fetchedEarlier(version, sources)) ??
-        (await fromServers({ kind, arch: architecture, version }, sources, fetchOptions))
+        (await findDownloadedBinary(version, sources)) ??
+        (await downloadFromServers({ kind, arch: architecture, version }, sources, fetchOptions))
       if (obtained === null) throw error
       return obtained
     })
@@ -135,7 +135,7 @@ export async function installVerifiedCopy(
   throw wrongChecksum(paths.program.kind, source, actualSha256 ?? 'of nothing', sha256)
 }
 
-export async function fetchedEarlier(
+export async function findDownloadedBinary(
   version: string | null,
   sources: BinarySources,
 ): Promise<InstalledBinary | null> {
@@ -150,7 +150,7 @@ export async function fetchedEarlier(
   return null
 }
 
-export async function fromServers(
+export async function downloadFromServers(
   request: BinaryRequest,
   sources: BinarySources,
   { signal, onProblem }: FetchOptions,
@@ -210,7 +210,12 @@ async function locateOrFetchArtefact(
   if (store === null) {
     throw (
       checksumError ??
-      notHere(kind, name, sha256, local ?? `/usr/local/bin/${kind}, or the path in muster.distribution.bin`)
+      fileNotPresent(
+        kind,
+        name,
+        sha256,
+        local ?? `/usr/local/bin/${kind}, or the path in muster.distribution.bin`,
+      )
     )
   }
   return fetchArtefact(
@@ -280,7 +285,7 @@ async function verifyBinary(
     isEnvWhole: true,
   })
 
-  const reportedVersion = versionIn(binaryInfo, result.stdout)
+  const reportedVersion = parseBinaryVersion(binaryInfo, result.stdout)
   if (!result.ok || reportedVersion === null) {
     throw unusableBinary(kind, path, result.stderr || result.why || result.stdout)
   }
@@ -315,7 +320,7 @@ export async function replaceFile(source: string, path: string, mode: number): P
  * Links `bin/k3s` or `bin/k0s` to a downloaded binary, removes old downloads, and returns the path to execute. A
  * preinstalled binary runs from its own path.
  */
-export async function install(
+export async function activateBinary(
   binary: InstalledBinary,
   paths: KubernetesPaths,
   checksumsToKeep: ReadonlySet<string>,

@@ -4,7 +4,7 @@ import { open, rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
 import type { KubernetesPaths } from '../paths.ts'
-import { notHere } from '../problems/kubernetes-problems.ts'
+import { fileNotPresent } from '../problems/kubernetes-problems.ts'
 import { type BinarySources, installVerifiedCopy } from './binary.ts'
 import { type FetchOptions, fetchArtefact } from './fetch.ts'
 
@@ -43,7 +43,7 @@ export async function installImages(
   for (const [index, image] of settings.images.entries()) {
     const path = imagePath(paths, image.name)
     if ((await checksums.sha256(path)) !== image.sha256) {
-      if (store === null) throw notHere(kind, image.name, image.sha256, path)
+      if (store === null) throw fileNotPresent(kind, image.name, image.sha256, path)
       const key = `muster.distribution.images.${index}`
       const source = await fetchArtefact(kind, store, { ...image, size: null }, key, fetchOptions)
       await installVerifiedCopy(source, { path, mode: 0o600, sha256: image.sha256 }, sources)

@@ -9,7 +9,7 @@ import { isExecutable } from '../../../base/files/read.ts'
 import { runProgram } from '../../../base/run-program.ts'
 import { K0S } from '../../k0s/binary.ts'
 import { K3S } from '../../k3s/binary.ts'
-import { versionIn } from './binary-info.ts'
+import { parseBinaryVersion } from './binary-info.ts'
 import { type Architecture, hostArchitecture, readBinaryFormat } from './elf.ts'
 
 export interface BinaryFile {
@@ -48,7 +48,7 @@ export async function inspectBinaryFile(
   const { stdout, stderr } = await runProgram(path, binaryInfo.versionArguments, {
     timeoutMs: VERSION_TIMEOUT_MS,
   })
-  const version = versionIn(binaryInfo, stdout)
+  const version = parseBinaryVersion(binaryInfo, stdout)
   if (version !== null && parseK3sVersion(version)?.kind === kind) return { path, arch, sha256, version }
 
   const output = (stderr || stdout).slice(0, 200) || 'no output'

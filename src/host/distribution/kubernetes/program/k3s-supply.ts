@@ -15,13 +15,18 @@ import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import type { ReleaseFile } from '../../../downloads/k3s-release.ts'
 import type { OriginOptions } from '../../../downloads/origin.ts'
 import { DatastoreError } from '../../datastore-problems.ts'
-import { downloadFails, downloading, onlyAgentHas, seekingBinary } from '../problems/release-problems.ts'
-import { readStarted } from '../start/last-start.ts'
+import {
+  downloadFails,
+  downloadInProgress,
+  onlyAgentHasBinary,
+  seekingBinary,
+} from '../problems/release-problems.ts'
+import { readLastStart } from '../start/last-start.ts'
 import {
   type BinarySources,
-  fetchedEarlier,
+  downloadFromServers,
+  findDownloadedBinary,
   findLocalBinary,
-  fromServers,
   type InstalledBinary,
   installBinaryByChecksum,
 } from './binary.ts'
@@ -106,7 +111,7 @@ export class K3sSupply {
 
     if (search.version !== version) this.#endDownload(search, arch)
     const binary =
-      (await fetchedEarlier(version, this.#sources)) ??
+      (await findDownloadedBinary(version, this.#sources)) ??
       (await this.#obtainBinary({ version, arch }, search, localError, fetchOptions))
 
     const { checksums, store, paths } = this.#sources
@@ -198,8 +203,11 @@ export class K3sSupply {
     // No k3s version is configured or saved as the default, so reuse the version that last ran on this machine. That
     // avoids asking the other machines, which may be down.
     const lastRunVersion =
-      spec.action === 'run' && spec.version === null ? readStarted(state)?.k3s : undefined
-    if (lastRunVersion !== undefined && (await fetchedEarlier(lastRunVersion, this.#sources)) !== null) {
+      spec.action === 'run' && spec.version === null ? readLastStart(state)?.k3s : undefined
+    if (
+      lastRunVersion !== undefined &&
+      (await findDownloadedBinary(lastRunVersion, this.#sources)) !== null
+    ) {
       return lastRunVersion
     }
 
@@ -233,7 +241,7 @@ export class K3sSupply {
     // probably wants the agent's version, and a cluster that starts on a newer k3s cannot be downgraded to it.
     for (const { name, versionReport } of responses) {
       if (versionReport?.has != null && versionReport.has !== version) {
-        throw onlyAgentHas(name, versionReport.has)
+        throw onlyAgentHasBinary(name, versionReport.has)
       }
     }
 
@@ -243,7 +251,7 @@ export class K3sSupply {
   /** Returns the k3s version that this machine runs, or would run, if the settings specify no version. */
   #unpinnedVersion(spec: KubernetesSpec | null, localVersion: string | null): string | null {
     const { state } = this.#sources.paths
-    const lastRunVersion = readStarted(state)?.k3s ?? null
+    const lastRunVersion = readLastStart(state)?.k3s ?? null
     // Report the k3s version that is running rather than the version on disk. They differ if the binary was replaced
     // and k3s has not restarted yet.
     if (localVersion !== null) return spec?.version === null ? (lastRunVersion ?? localVersion) : localVersion
@@ -276,7 +284,7 @@ export class K3sSupply {
     const isOnServer = firstReported(servers, 'has') !== null
 
     const serverBinary = isOnServer
-      ? await fromServers({ kind: 'k3s', ...file }, this.#sources, fetchOptions)
+      ? await downloadFromServers({ kind: 'k3s', ...file }, this.#sources, fetchOptions)
       : null
     if (serverBinary !== null) return serverBinary
 
@@ -303,7 +311,7 @@ export class K3sSupply {
     if (path !== null && sha256 !== null) {
       return installBinaryByChecksum(sha256, async () => path, version, this.#sources)
     }
-    throw failure === null ? downloading(version) : downloadFails(localError, version, arch, failure)
+    throw failure === null ? downloadInProgress(version) : downloadFails(localError, version, arch, failure)
   }
 
   #bundledChecksum({ version, arch }: ReleaseFile): string | null {

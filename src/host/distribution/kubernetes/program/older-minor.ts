@@ -8,7 +8,7 @@ import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import { isMinorDowngrade } from '../../../../core/plan/revisions.ts'
 import type { Revision } from '../../../../core/plan/settings-rollout.ts'
 import { writeDurably } from '../../../base/files/durable-file.ts'
-import { failure } from '../../datastore-problems.ts'
+import { datastoreError } from '../../datastore-problems.ts'
 import type { LastStart } from '../start/last-start.ts'
 import type { PreparedBinary } from './preparation.ts'
 
@@ -31,7 +31,7 @@ export function unlessOlderMinor(
   }
   if (!isMinorDowngrade(previousStart.k3s, binary.version)) return prepared
 
-  const { problem } = failure(
+  const { problem } = datastoreError(
     `${kind}.wrong-version`,
     `the settings specify no version, and ${binary.path} is ${kind} ${binary.version}: an older minor version than ${previousStart.k3s}, which this machine ran before`,
     `an older minor version may be unable to read the newer version’s data. Install ${previousStart.k3s} or later on all machines with \`muster ${kind} upgrade ./${kind}\``,
@@ -81,7 +81,7 @@ export class FallbackGuard {
     this.hasRefused = true
     if (previousBinary?.program != null) return previousBinary
 
-    const { problem } = failure(
+    const { problem } = datastoreError(
       `${kind}.wrong-version`,
       `this machine fell back to an OS image with ${kind} ${binary.version}, an older minor version than ${previousStart.k3s}, which it ran before. Kubernetes does not start until this machine has ${previousStart.k3s} again, from a server or a download`,
       `an older minor version may be unable to read the newer version’s data. If no other server runs, choose "recovery" in this machine’s boot menu, and run \`muster boot restore\`. To start the older version anyway, delete ${recordPath}, and choose "passive" in the boot menu`,

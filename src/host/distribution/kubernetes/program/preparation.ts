@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
-import { problemOf } from '../../datastore-problems.ts'
+import { problemFromError } from '../../datastore-problems.ts'
 import { BLOCKED_POLL_INTERVAL_MS, UNPACK_AFTER_MS } from '../../timing.ts'
 import { artefactsOf } from './artefacts.ts'
 import { type BinarySources, findBinary, type InstalledBinary } from './binary.ts'
@@ -104,7 +104,7 @@ export class Preparations {
       .catch(
         (error: unknown): PreparedBinary => ({
           program: null,
-          problem: problemOf(error, this.#sources.paths.state),
+          problem: problemFromError(error, this.#sources.paths.state),
         }),
       )
       .then(async (result) => {

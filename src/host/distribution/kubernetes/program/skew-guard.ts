@@ -2,7 +2,7 @@
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
 import { chooseVersion, type SkewContext } from '../../../../core/kubernetes/version-skew.ts'
-import { failure } from '../../datastore-problems.ts'
+import { datastoreError } from '../../datastore-problems.ts'
 import type { LastStart } from '../start/last-start.ts'
 import type { Preparations, PreparedBinary } from './preparation.ts'
 
@@ -40,7 +40,7 @@ export function replacementFor(
       return { substitute, prepared: preparations.result(substitute) }
     }
     case 'refuse': {
-      const { problem } = failure(
+      const { problem } = datastoreError(
         `${kind}.wrong-version`,
         `${localBinary.path} is ${kind} ${localBinary.version}, more than one minor version from ${choice.serverVersion}, which another server runs`,
         `put ${kind} ${choice.serverVersion} at that path and restart muster, or boot the previous OS image. Then upgrade by one minor version at a time`,

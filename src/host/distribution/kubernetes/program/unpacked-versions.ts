@@ -9,7 +9,7 @@ import { sha256Of } from '../../../base/files/checksum.ts'
 import { syncDirectory, syncTree, writeDurably } from '../../../base/files/durable-file.ts'
 import { isInUse } from '../../../base/processes.ts'
 import { runProgram } from '../../../base/run-program.ts'
-import { filesIn, isBlank } from '../power-cut/torn-files.ts'
+import { filesIn, isBlankFile } from '../power-cut/torn-files.ts'
 
 const VERSION_DIRECTORY_PATTERN = /^[0-9a-f]{64}$/
 /** The names of the symlinks with which k3s points to the last two versions that it extracted. */
@@ -92,7 +92,7 @@ async function isIntact(binDirectory: string): Promise<boolean> {
     (path) => !basename(path).startsWith('.'),
   )
 
-  for (const path of files) if (!checksums.has(path) && (await isBlank(path))) return false
+  for (const path of files) if (!checksums.has(path) && (await isBlankFile(path))) return false
   for (const [path, checksum] of checksums) {
     if ((await sha256Of(path).catch(() => null)) !== checksum) return false
   }

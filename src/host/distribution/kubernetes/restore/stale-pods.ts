@@ -6,7 +6,7 @@
 import { join } from 'node:path'
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { readMarker, sameDatastore, writeMarker } from '../../marker.ts'
-import { readStarted } from '../start/last-start.ts'
+import { readLastStart } from '../start/last-start.ts'
 
 /**
  * Whether this machine is an agent whose servers are still restoring or rebuilding etcd. The agent must restart its
@@ -50,7 +50,7 @@ export class StalePods {
    */
   async clear(spec: KubernetesSpec, stop: () => Promise<void>): Promise<void> {
     if (!this.exist(spec)) return
-    if (readStarted(this.#stateDirectory) !== null) await stop()
+    if (readLastStart(this.#stateDirectory) !== null) await stop()
     await writeMarker(this.#path, { genesis: spec.genesis, epoch: spec.epoch })
   }
 }

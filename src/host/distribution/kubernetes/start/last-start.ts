@@ -34,11 +34,11 @@ const startedSchema = z.object({
 const withoutVersion = startedSchema.transform(({ version: _, ...started }) => started)
 export type LastStart = z.infer<typeof withoutVersion>
 
-export function readStarted(stateDirectory: string): LastStart | null {
+export function readLastStart(stateDirectory: string): LastStart | null {
   return readJsonFile(startedPath(stateDirectory), withoutVersion)
 }
 
-export const writeStarted = (stateDirectory: string, started: LastStart): Promise<void> =>
+export const writeLastStart = (stateDirectory: string, started: LastStart): Promise<void> =>
   writeDurably(startedPath(stateDirectory), `${JSON.stringify({ version: 1, ...started })}\n`)
 
 const authoritySchema = z.strictObject({ version: z.literal(1), clusterId: z.string().max(64).nullable() })
@@ -48,21 +48,21 @@ function readAuthority(stateDirectory: string): string | null {
   return readJsonFile(join(stateDirectory, 'authority.json'), authoritySchema)?.clusterId ?? null
 }
 
-export const lastStart = (
+export const readLastStartWithCa = (
   stateDirectory: string,
 ): { started: LastStart | null; authority: string | null } => ({
-  started: readStarted(stateDirectory),
+  started: readLastStart(stateDirectory),
   authority: readAuthority(stateDirectory),
 })
 
-export async function noteStart(
+export async function recordStart(
   stateDirectory: string,
   { role, clusterId }: Pick<KubernetesSpec, 'role' | 'clusterId'>,
   started: LastStart,
 ): Promise<void> {
   const text = `${JSON.stringify({ version: 1, clusterId })}\n`
   if (role === 'agent') await writeDurably(join(stateDirectory, 'authority.json'), text)
-  await writeStarted(stateDirectory, started)
+  await writeLastStart(stateDirectory, started)
 }
 
 const startedPath = (stateDirectory: string): string => join(stateDirectory, 'started.json')
@@ -70,12 +70,12 @@ const startedPath = (stateDirectory: string): string => join(stateDirectory, 'st
 const snapshotSchema = z.strictObject({ version: z.literal(1), name: z.string(), file: z.string() })
 
 /** Returns the name of the last etcd snapshot taken before a rollout, or null if its file no longer exists. */
-export function readSnapshot(stateDirectory: string): string | null {
+export function readSnapshotName(stateDirectory: string): string | null {
   const snapshot = readJsonFile(join(stateDirectory, 'snapshot.json'), snapshotSchema)
   return snapshot !== null && existsSync(snapshot.file) ? snapshot.name : null
 }
 
-export async function writeSnapshot(stateDirectory: string, name: string, file: string): Promise<void> {
+export async function recordSnapshot(stateDirectory: string, name: string, file: string): Promise<void> {
   await syncFiles([file])
   await writeDurably(join(stateDirectory, 'snapshot.json'), `${JSON.stringify({ version: 1, name, file })}\n`)
   await deleteOldSnapshots(dirname(file))

@@ -2,7 +2,7 @@
 
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { SERVER_PROBE_INTERVAL_MS } from '../../timing.ts'
-import { noAnswer, noTarget } from '../problems/kubernetes-problems.ts'
+import { noServerAnswers, noServerToJoin } from '../problems/kubernetes-problems.ts'
 
 /** How often a node that is not ready checks which servers it can reach, while at least one server is unreachable. */
 const FAST_PROBE_INTERVAL_MS = 5_000
@@ -32,13 +32,13 @@ export class ServerToJoin {
   check(spec: KubernetesSpec, target: string | null, hasLog: boolean): void {
     const isJoining = spec.action === 'join'
     if (target === null) {
-      if (spec.role === 'agent' || isJoining) throw noTarget(spec.kind)
+      if (spec.role === 'agent' || isJoining) throw noServerToJoin(spec.kind)
       return
     }
 
     // Delay the first start until the target server responds. Otherwise k3s or k0s would exit, and the restart backoff
     // would slow down the join.
-    if (isJoining && !hasLog && !spec.settings.external && !this.answers(target)) throw noAnswer(spec)
+    if (isJoining && !hasLog && !spec.settings.external && !this.answers(target)) throw noServerAnswers(spec)
   }
 
   /**

@@ -23,8 +23,8 @@ import {
   unpackAhead,
 } from '../../../../../src/host/distribution/kubernetes/program/unpacked-versions.ts'
 import {
-  writeSnapshot,
-  writeStarted,
+  recordSnapshot,
+  writeLastStart,
 } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { putFile, useEmptyDirectory } from '../../../../directories.ts'
 import { pathsIn } from '../../k3s/fixtures.ts'
@@ -38,7 +38,7 @@ async function recordStart(k3s: string): Promise<string> {
   const { state } = pathsIn(root)
   mkdirSync(state, { recursive: true })
   const started = { role: 'server', name: 'ada', revision: 0, digest: 'a'.repeat(64), target: null } as const
-  await writeStarted(state, { ...started, k3s, artefacts: [], before: [] })
+  await writeLastStart(state, { ...started, k3s, artefacts: [], before: [] })
   return state
 }
 
@@ -135,7 +135,7 @@ describe('snapshots that k3s makes before rollouts', () => {
       writeFileSync(join(root, file), '')
       utimesSync(join(root, file), age, age)
     }
-    await writeSnapshot(root, 'muster-os-3-0123abcd', join(root, files[5] ?? ''))
+    await recordSnapshot(root, 'muster-os-3-0123abcd', join(root, files[5] ?? ''))
     const [, second, third, , secondOs, thirdOs] = files
     const stay = [second, third, secondOs, thirdOs, 'etcd-snapshot-ada-1', 'muster-friday', 'snapshot.json']
     expect(readdirSync(root).sort()).toEqual(stay.sort())

@@ -6,7 +6,7 @@ import {
   type KubernetesSettings,
 } from '../../../../../src/core/kubernetes/settings.ts'
 import {
-  artefactsToNote,
+  artefactsToRecord,
   keptArtefacts,
 } from '../../../../../src/host/distribution/kubernetes/program/artefacts.ts'
 import { hostArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
@@ -33,7 +33,7 @@ const started = (digit: string, before: LastStart | null): LastStart => ({
   digest: sum('0'),
   k3s: 'v1.33.10+k3s1',
   target: null,
-  ...artefactsToNote(settingsWith(digit), before),
+  ...artefactsToRecord(settingsWith(digit), before),
 })
 
 describe('garbage collection of downloads', () => {

@@ -7,10 +7,10 @@ import type { HostProblem } from '../../../../../src/core/base/problem.ts'
 import { defaultKubernetesSettings } from '../../../../../src/core/kubernetes/settings.ts'
 import type { KubernetesPaths } from '../../../../../src/host/distribution/kubernetes/paths.ts'
 import {
+  activateBinary,
   type BinarySources,
   findBinary,
   type InstalledBinary,
-  install,
 } from '../../../../../src/host/distribution/kubernetes/program/binary.ts'
 import { hostArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
 import {
@@ -206,19 +206,21 @@ describe('installing the k3s binary', () => {
   it('points the k3s symlink to the new binary, and deletes only unused binaries that muster downloaded', async () => {
     const [one, two] = [fetched('1'), fetched('2')]
     const uninstaller = put(join(dirname(paths.binary), 'k3s-uninstall.sh'), 'x')
-    expect(await install(one, paths, new Set())).toBe(paths.binary)
+    expect(await activateBinary(one, paths, new Set())).toBe(paths.binary)
     expect(existsSync(two.path)).toBe(false)
     const next = fetched('3')
-    await install(next, paths, new Set(['1'.repeat(64)]))
+    await activateBinary(next, paths, new Set(['1'.repeat(64)]))
     expect(readlinkSync(paths.binary)).toBe('k3s-3333333333333333')
     expect([existsSync(one.path), existsSync(uninstaller)]).toEqual([true, true])
   })
 
   it('leaves a preinstalled binary in place', async () => {
     const path = put(join(root, 'usr/k3s'), script(VERSION))
-    expect(await install({ path, version: VERSION, identity: null }, paths, new Set())).toBe(path)
+    expect(await activateBinary({ path, version: VERSION, identity: null }, paths, new Set())).toBe(path)
     const beside = put(join(dirname(paths.binary), 'k3s'), script(VERSION))
-    expect(await install({ path: beside, version: VERSION, identity: null }, paths, new Set())).toBe(beside)
+    expect(await activateBinary({ path: beside, version: VERSION, identity: null }, paths, new Set())).toBe(
+      beside,
+    )
     expect(readFileSync(beside, 'utf8')).toBe(script(VERSION))
   })
 })

@@ -9,11 +9,11 @@ import type { SkewContext } from '../../../../../src/core/kubernetes/version-ske
 import { SEARCH_PATH } from '../../../../../src/host/distribution/kubernetes/paths.ts'
 import { noBinary } from '../../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
 import {
+  activateBinary,
   type BinarySources,
-  fetchedEarlier,
+  downloadFromServers,
   findBinary,
-  fromServers,
-  install,
+  findDownloadedBinary,
   replaceFile,
 } from '../../../../../src/host/distribution/kubernetes/program/binary.ts'
 import { hostArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
@@ -71,7 +71,7 @@ describe('a copy with a wrong checksum', () => {
   ])('of a binary from %s is deleted, so that no later attempt runs it', async (_, settings) => {
     const sources = sourcesOf(damaged, { ask: async () => ({ version, sha256 }) })
     await expect(findBinary(settings, sources, fetching)).rejects.toMatchObject(problem('k3s.wrong-checksum'))
-    expect(await fetchedEarlier(version, sources)).toBeNull()
+    expect(await findDownloadedBinary(version, sources)).toBeNull()
   })
 
   it('of an image archive is deleted, so that k3s does not import it', async () => {
@@ -123,7 +123,7 @@ it('a copy that cannot be moved into place leaves no temporary file', async () =
 it('the link to a download keeps a user’s binary at its path, and replaces the link of an interrupted attempt', async () => {
   putFile(paths.binary, 'of the user')
   putFile(`${paths.binary}.new`, '')
-  await install(await findBinary(downloaded, sourcesOf(storeOf(K3S)), fetching), paths, new Set())
+  await activateBinary(await findBinary(downloaded, sourcesOf(storeOf(K3S)), fetching), paths, new Set())
   expect(readFileSync(`${paths.binary}.before-muster`, 'utf8')).toBe('of the user')
   expect(readFileSync(paths.binary, 'utf8')).toBe(K3S)
 })
@@ -280,7 +280,9 @@ it('a stalled download from a server continues although the repeated request fai
     return putFile(join(root, 'stored'), K3S)
   }
   const sources = sourcesOf(storeOf(K3S, { ensure }), { ask })
-  expect(await fromServers({ kind: 'k3s', arch, version }, sources, fetching)).toMatchObject({ version })
+  expect(await downloadFromServers({ kind: 'k3s', arch, version }, sources, fetching)).toMatchObject({
+    version,
+  })
   expect(ask).toHaveBeenCalledTimes(3)
 })
 

@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { fromServers } from '../../../../../src/host/distribution/kubernetes/program/binary.ts'
+import { downloadFromServers } from '../../../../../src/host/distribution/kubernetes/program/binary.ts'
 import {
   type ArtefactStore,
   ChecksumCache,
@@ -13,7 +13,7 @@ it('a machine that is downloading k3s from the servers repeats its request only 
   const ensure = vi.fn<ArtefactStore['ensure']>(() => download.promise)
   const ask = vi.fn(async () => ({ version: 'v1.36.3+k3s1', sha256: 'a'.repeat(64) }))
   const store = { ensure, offer: async () => undefined, find: async () => null, keep: async () => [] }
-  const fetching = fromServers(
+  const fetching = downloadFromServers(
     { kind: 'k3s', arch: 'amd64', version: null },
     {
       paths: pathsIn('/nowhere'),

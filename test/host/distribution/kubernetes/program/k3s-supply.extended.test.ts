@@ -5,7 +5,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { HostProblem } from '../../../../../src/core/base/problem.ts'
 import { K3S_FILES } from '../../../../../src/core/kubernetes/k3s-release.ts'
 import type { KubernetesSpec } from '../../../../../src/core/plan/specs.ts'
-import { problemOf } from '../../../../../src/host/distribution/datastore-problems.ts'
+import { problemFromError } from '../../../../../src/host/distribution/datastore-problems.ts'
 import {
   type BinarySources,
   findBinary,
@@ -20,7 +20,7 @@ import {
   K3sSupply,
   type SupplyOptions,
 } from '../../../../../src/host/distribution/kubernetes/program/k3s-supply.ts'
-import { writeStarted } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
+import { writeLastStart } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { putFile } from '../../../../directories.ts'
 import { makeNodes, type Nodes, sha256, type TestOrigin } from '../../../downloads/nodes.ts'
 import { CA_HASH, k3sOrder, member, pathsIn } from '../../k3s/fixtures.ts'
@@ -159,7 +159,7 @@ async function attempt(one: Machine, version: string | null = null): Promise<str
     one.program = await findBinary({ version, artefacts: [] }, one.sources, how)
     return one.program.version
   } catch (error) {
-    return problemOf(error, one.root)
+    return problemFromError(error, one.root)
   }
 }
 
@@ -192,7 +192,7 @@ async function bootstrap(first: Machine): Promise<void> {
   const k3s = first.program?.version ?? ''
   mkdirSync(first.sources.paths.state, { recursive: true })
   const started = { role: 'server', name: 'a', revision: 1, digest: CA_HASH, target: null } as const
-  await writeStarted(first.sources.paths.state, { ...started, k3s, artefacts: [], before: [] })
+  await writeLastStart(first.sources.paths.state, { ...started, k3s, artefacts: [], before: [] })
   for (const each of machines) each.order = { ...each.order, clusterId: CA_HASH, members: [first.order.self] }
   first.order = { ...first.order, action: 'run' }
 }

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { beforeEach, expect, it } from 'vitest'
 import type { KubernetesSpec } from '../../../../../src/core/plan/specs.ts'
 import { StalePods } from '../../../../../src/host/distribution/kubernetes/restore/stale-pods.ts'
-import { writeStarted } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
+import { writeLastStart } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { CA_HASH, k3sOrder, member } from '../../k3s/fixtures.ts'
 
 let state: string
@@ -19,7 +19,7 @@ beforeEach(async () => {
     artefacts: [],
     before: [],
   }
-  await writeStarted(state, { role: 'agent', ...started })
+  await writeLastStart(state, { role: 'agent', ...started })
   return () => rmSync(state, { recursive: true })
 })
 

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest'
 import {
   type LastStart,
-  lastStart,
-  noteStart,
+  readLastStartWithCa,
+  recordStart,
 } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { restartReason } from '../../../../../src/host/distribution/kubernetes/start/restart-reason.ts'
 import { testDirectory } from '../../../../directories.ts'
@@ -35,11 +35,11 @@ it('an agent restarts k3s after a restore changes the cluster CA', async () => {
       equivalentDigests: [],
     }
     const now = { hasLog: false, sinceReadyMs: 0, isCutOff: false, hasStalePods: false, answers: () => true }
-    const found = { ...lastStart(state), ...now }
+    const found = { ...readLastStartWithCa(state), ...now }
     return restartReason(k3sOrder({ role: 'agent', clusterId }), wanted, null, found)
   }
   expect(reason(CA_HASH)).toBeNull()
-  await noteStart(state, k3sOrder({ role: 'agent', clusterId: CA_HASH }), STARTED)
+  await recordStart(state, k3sOrder({ role: 'agent', clusterId: CA_HASH }), STARTED)
   expect(reason(CA_HASH)).toBeNull()
   expect(reason('d'.repeat(64))).toMatch(/different CA/)
 })
