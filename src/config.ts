@@ -36,7 +36,7 @@ import type { HostProblem } from './core/base/problem.ts'
 import { SETTINGS, type SettingName } from './core/base/setting-keys.ts'
 import type { ClusterSettings } from './core/base/settings.ts'
 import { deriveKeys } from './core/base/token.ts'
-import { machineEnvironment } from './host/base/environment/machine-environment.ts'
+import { readMachineEnvironment } from './host/base/environment/machine-environment.ts'
 import { KAIROS_CLOUD_CONFIG } from './host/os/kairos/cloud-config.ts'
 
 export { ConfigError, type ConfigIssue } from './config/config-error.ts'
@@ -108,7 +108,7 @@ function readConfiguration(inputs: ConfigInputs, needsToken: true): NodeConfig
 function readConfiguration(inputs: ConfigInputs, needsToken: false): NodeConfig | WithoutToken
 function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutToken {
   const { files, flags, root = '/', mayBeMember = false, isForOthers = false, inImage } = inputs
-  const machine = isForOthers ? null : machineEnvironment(inputs.env, root)
+  const machine = isForOthers ? null : readMachineEnvironment(inputs.env, root)
   // The service's token file and directories belong to the service's configuration files only.
   const hasExplicitFiles = files.length > 0 || Boolean(inputs.env.MUSTER_CONFIG)
   const env = machine === null || hasExplicitFiles ? inputs.env : machine.service

@@ -11,7 +11,7 @@ import { makeOperatorKey } from '../../src/cli/operator/operator-key.ts'
 import { readClusterFiles } from '../../src/config.ts'
 import { deriveKeys, makeToken } from '../../src/core/base/token.ts'
 import { Registration } from '../../src/features/remote-relay/registration.ts'
-import { credentialsOf } from '../../src/host/api/remote/certificate.ts'
+import { createTlsCredentials } from '../../src/host/api/remote/certificate.ts'
 import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
 import { TokenHistory } from '../../src/host/net/p2p/admission/token-history.ts'
 import { FakeSite } from '../fleet/fake-site.ts'
@@ -82,7 +82,7 @@ async function measure(count: number, { program, runs }: Bench): Promise<Figure[
     for (const [name, text] of Object.entries(apps)) site.setApp(name, text)
     const token = makeToken(randomBytes(32), 1, site.network, null)
     const at = { host: HOST, port: await delayedLink(port, index + 1, cleanup) }
-    const registration = new Registration(at, await credentialsOf(site.key), {
+    const registration = new Registration(at, await createTlsCredentials(site.key), {
       ...{ self: site.id, view: site.view(), peerClient: () => [], clock: SYSTEM_CLOCK },
       token: new TokenHistory(token, deriveKeys(token).networkId, folder),
       log: (_, event) => void (event === 'remote.registered' && registered.add(site)),

@@ -9,7 +9,7 @@
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Event } from '../../src/core/events.ts'
 import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../../src/core/protocol.ts'
-import { limitsOfPeer, type PeerLimits } from '../../src/host/base/rate-limit.ts'
+import { createPeerLimits, type PeerLimits } from '../../src/host/base/rate-limit.ts'
 import { NON_MEMBER_CONNECTIONS_MAX } from '../../src/host/net/p2p/connections/connection-limit.ts'
 import { SEND_QUEUE_FRAMES_MAX, SEND_QUEUE_TTL_MS } from '../../src/host/net/p2p/streams/send-queue.ts'
 import { memoize } from '../engine/memoize.ts'
@@ -297,7 +297,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
   const deliver = (lane: Lane, content: Message | Uint8Array): void => {
     if (lane.knownPeer === null) return
     if (isLarge) {
-      lane.budgets ??= limitsOfPeer(world.now)
+      lane.budgets ??= createPeerLimits(world.now)
       if (!lane.budgets.messages.take(1, world.now)) {
         counters.add('messages beyond the budget')
         return

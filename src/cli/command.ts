@@ -2,7 +2,7 @@
 
 import type { Command } from 'commander'
 import { CLI_FEATURES } from '../features/cli.ts'
-import { connectTo } from '../host/api/client.ts'
+import { connectToDaemon } from '../host/api/client.ts'
 import { type CommandLoaders, createContext } from './framework/context.ts'
 import { buildProgram, runCli } from './framework/program.ts'
 import { readOperatorKey } from './operator/operator-key.ts'
@@ -44,7 +44,7 @@ const COMMANDS: CommandLoaders = {
   completion: async () => (await import('./completion/completion.ts')).addCompletion,
 }
 
-const DAEMON_ACCESS = { connectTo, readOperatorKey }
+const DAEMON_ACCESS = { connectTo: connectToDaemon, readOperatorKey }
 
 export const runCommand = (argv: readonly string[], version: string, io: Io = processIo()): Promise<number> =>
   runCli(COMMANDS, argv, version, io, DAEMON_ACCESS, CLI_FEATURES)

@@ -11,7 +11,7 @@ import { ConfigError, type NodeConfig, readConfig } from '../config.ts'
 import type { StatusDocument } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { NoDaemonError } from '../host/api/errors.ts'
-import { type DaemonPaths, stopLeftRunning } from '../host/observe/leftover-services.ts'
+import { type DaemonPaths, stopLeftoverServices } from '../host/observe/leftover-services.ts'
 import { requireMountedDisks } from '../host/observe/preflight/state-disks.ts'
 import { resetDirectory } from '../host/state/reset.ts'
 import { StoreError } from '../host/state/store-errors.ts'
@@ -183,7 +183,7 @@ async function resetOffline(paths: DaemonPaths, { yes }: ResetOptions, { io }: C
 
   const stoppedProcesses: string[] = []
   const stopLeftoverProcesses = async (): Promise<void> =>
-    void stoppedProcesses.push(...(await stopLeftRunning(paths)))
+    void stoppedProcesses.push(...(await stopLeftoverServices(paths)))
   const { aside: backupDirectory, moved } = await resetDirectory(
     directory,
     io.now(),

@@ -3,7 +3,7 @@
 import { stringify } from 'yaml'
 import { exactDurationText } from '../core/base/setting-keys.ts'
 import type { ClusterSettings } from '../core/base/settings.ts'
-import { hostPortText } from '../host/base/host-port.ts'
+import { formatHostPort } from '../host/base/host-port.ts'
 import {
   clusterKeys,
   downloadKeys,
@@ -55,7 +55,9 @@ export function printableConfig(config: NodeConfig): string {
     remote: {
       port: config.remote.port,
       listen: [...config.remote.listen],
-      ...(config.remote.rendezvous.length > 0 && { rendezvous: config.remote.rendezvous.map(hostPortText) }),
+      ...(config.remote.rendezvous.length > 0 && {
+        rendezvous: config.remote.rendezvous.map(formatHostPort),
+      }),
     },
     ...(config.events === null
       ? {}

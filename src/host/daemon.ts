@@ -7,33 +7,33 @@
 
 import { type ConfigInputs, isKairos, originOptionsOf, readConfig } from '../config.ts'
 import { startFeatures } from '../features/daemon.ts'
-import { machineEnvironment } from './base/environment/machine-environment.ts'
-import { createLog, logOptions } from './base/log/log.ts'
+import { readMachineEnvironment } from './base/environment/machine-environment.ts'
+import { createLog, parseLogOptions } from './base/log/log.ts'
 import { maintainCaBundle } from './base/outbound/ca-bundle.ts'
-import { openApi, viewOf } from './daemon/api.ts'
-import { type DaemonOptions, openContext } from './daemon/context.ts'
-import { runFirstChecks, startCore } from './daemon/core.ts'
+import { createDaemonView, startApiServers } from './daemon/api.ts'
+import { type DaemonOptions, openDaemonContext } from './daemon/context.ts'
+import { runStartupChecks, startCore } from './daemon/core.ts'
 import {
-  closeWithin,
+  closeWithTimeout,
   DAEMON_STOP_TIMEOUT_MS,
   type Daemon,
   type DaemonExit,
-  runUntilEnded,
+  runUntilExit,
   stopsServices,
 } from './daemon/exit.ts'
 import { openNetwork } from './daemon/network.ts'
 import {
   startControllers,
   startDatastore,
-  startFailoverPart,
-  startFileParts,
-  startMeshParts,
-  startServingPart,
-  startSystemParts,
+  startFailoverComponent,
+  startFileComponents,
+  startMeshComponents,
+  startServingComponent,
+  startSystemComponents,
 } from './daemon/parts.ts'
 import { startPeerCalls } from './daemon/peer-calls.ts'
 import { runFeatures } from './daemon/run-features.ts'
-import { nameProcess, takeNotifySocket } from './daemon/service-manager.ts'
+import { setProcessName, takeNotifySocket } from './daemon/service-manager.ts'
 import { handleSignals } from './daemon/signals.ts'
 import { startWatches } from './daemon/watches.ts'
 import { createMetrics } from './observe/metrics/metrics.ts'
@@ -41,10 +41,10 @@ import { growPersistent } from './os/kairos/grow-persistent.ts'
 
 /** Runs the daemon and returns its exit code. The caller must exit the process, because some work may still run. */
 export async function runDaemon(inputs: ConfigInputs, version: string): Promise<number> {
-  nameProcess()
+  setProcessName()
   const config = readConfig({ ...inputs, mayBeMember: true })
-  const { MUSTER_LOG } = machineEnvironment(inputs.env).service
-  const log = createLog(logOptions(MUSTER_LOG, process.stderr.isTTY === true))
+  const { MUSTER_LOG } = readMachineEnvironment(inputs.env).service
+  const log = createLog(parseLogOptions(MUSTER_LOG, process.stderr.isTTY === true))
 
   const exitRequest = Promise.withResolvers<DaemonExit>()
   const metrics = createMetrics()
@@ -52,28 +52,28 @@ export async function runDaemon(inputs: ConfigInputs, version: string): Promise<
   const notifyReady = takeNotifySocket(process.env, log)
 
   const starting = startDaemon({ config, version, log, metrics, end: exitRequest.resolve })
-  return await runUntilEnded(starting, exitRequest.promise, log, notifyReady)
+  return await runUntilExit(starting, exitRequest.promise, log, notifyReady)
 }
 
 async function startDaemon(options: DaemonOptions): Promise<Daemon> {
   // Grow the data partition before any component writes to it or measures its free space.
   const resizeProblems =
     process.getuid?.() === 0 && isKairos('/') ? await growPersistent(options.log.write) : []
-  const context = await openContext(options)
+  const context = await openDaemonContext(options)
   context.problemSources.push(() => resizeProblems)
 
   const { cleanup, keepServices, log, identity } = context
   try {
     cleanup.defer(maintainCaBundle(originOptionsOf(context.config).env, log.write))
-    const meshParts = startMeshParts(context)
-    const startupChecks = await runFirstChecks(context)
-    const fileParts = await startFileParts(context)
+    const meshParts = startMeshComponents(context)
+    const startupChecks = await runStartupChecks(context)
+    const fileParts = await startFileComponents(context)
     // Do not add an `await` between here and the start of the features. Otherwise a component could take an action,
     // such as a reboot, before the features are running and can veto that action.
     const distribution = startDatastore(context, fileParts)
-    const serving = startServingPart(context, distribution)
-    const systemParts = startSystemParts(context, fileParts, distribution, serving)
-    const failover = startFailoverPart(context, distribution)
+    const serving = startServingComponent(context, distribution)
+    const systemParts = startSystemComponents(context, fileParts, distribution, serving)
+    const failover = startFailoverComponent(context, distribution)
     const components = { ...meshParts, ...fileParts, ...systemParts, distribution, failover }
 
     const core = startCore(context, components, startupChecks)
@@ -81,10 +81,10 @@ async function startDaemon(options: DaemonOptions): Promise<Daemon> {
     startControllers(context, parts)
     startWatches(context)
     const peers = startPeerCalls(context, parts)
-    const view = viewOf(context, parts, peers.ask)
+    const view = createDaemonView(context, parts, peers.ask)
     runFeatures(context, parts, view, peers, startFeatures)
 
-    const api = await openApi(context, view)
+    const api = await startApiServers(context, view)
     try {
       // Do not connect to peers if this machine's saved state is corrupt. The daemon then runs only to report that
       // error.
@@ -109,7 +109,7 @@ async function startDaemon(options: DaemonOptions): Promise<Daemon> {
       },
     }
   } catch (error) {
-    await closeWithin(DAEMON_STOP_TIMEOUT_MS, log, () => cleanup.disposeAsync())
+    await closeWithTimeout(DAEMON_STOP_TIMEOUT_MS, log, () => cleanup.disposeAsync())
     throw error
   }
 }

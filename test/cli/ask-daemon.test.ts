@@ -1,13 +1,13 @@
 import { describe, expect, it } from 'vitest'
 import { pollDaemon, queryDaemon } from '../../src/cli/framework/query-daemon.ts'
-import { connectTo } from '../../src/host/api/client.ts'
+import { connectToDaemon } from '../../src/host/api/client.ts'
 import { DaemonApiError } from '../../src/host/api/errors.ts'
 import { get } from '../../src/host/api/route.ts'
 import { ROUTES } from '../../src/host/api/routes.ts'
 import { useDaemon } from './daemon.ts'
 
 const lab = useDaemon({ isStarted: true })
-const status = () => connectTo(lab().socket).status()
+const status = () => connectToDaemon(lab().socket).status()
 const failWith =
   (code: string, message = 'no') =>
   () =>
@@ -15,7 +15,7 @@ const failWith =
 
 describe('askDaemon', () => {
   it('reports a route that the daemon lacks as too old', async () => {
-    const routes = connectTo(lab().socket).routes({
+    const routes = connectToDaemon(lab().socket).routes({
       next: get('/v1/next', 'read', { answer: ROUTES.history.answer }),
     })
     expect(await queryDaemon(() => routes.next())).toEqual({ kind: 'too-old' })
@@ -56,7 +56,7 @@ describe('pollDaemon', () => {
 
   it('ends without an error if the time runs out during a request', async () => {
     const until = AbortSignal.abort()
-    const request = () => connectTo(lab().socket).status(until)
+    const request = () => connectToDaemon(lab().socket).status(until)
     expect(await Array.fromAsync(pollDaemon(request, { intervalMs: 1, until }))).toEqual([])
   })
 

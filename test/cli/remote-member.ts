@@ -8,7 +8,7 @@ import { CLUSTER } from '../../sim/engine/defaults.ts'
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { AuthorizedKeys, ClusterSettings } from '../../src/core/base/settings.ts'
 import type { KeyCredentials } from '../../src/host/api/remote/certificate.ts'
-import { credentialsOf } from '../../src/host/api/remote/certificate.ts'
+import { createTlsCredentials } from '../../src/host/api/remote/certificate.ts'
 import { type RemoteApi, type RemoteOptions, startRemoteApi } from '../../src/host/api/remote/https-server.ts'
 import { peerIdOf } from '../../src/host/state/identity/peer-id.ts'
 import { defined } from '../defined.ts'
@@ -52,7 +52,7 @@ export async function startMember(
   daemon.current = { ...status, self: { ...status.self, id }, nodes: [{ ...first, id }] }
   daemon.planSettings = { index: 14, settings: SETTINGS }
   const at = port ?? (await freePort())
-  const credentials = await credentialsOf(privateKey)
+  const credentials = await createTlsCredentials(privateKey)
   const listen = async (): Promise<RemoteApi> => {
     let isOpen = false
     const log = (_: string, event: string): void => {

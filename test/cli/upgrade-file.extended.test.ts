@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
 import { afterEach, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import { until } from '../../lab/machines/until.ts'
-import { offeredImage, uploadedBytes, withRefusal } from '../../src/host/api/daemon-requests.ts'
+import { imageAnswer, uploadAnswer, withRefusal } from '../../src/host/api/daemon-requests.ts'
 import { errorResponse } from '../../src/host/api/routing.ts'
 import { noDrainer } from '../../src/host/distribution/node-drainer.ts'
 import { type Content, startContent } from '../../src/host/downloads/content.ts'
@@ -110,15 +110,15 @@ beforeEach(async () => {
   await startDaemon()
   member = await startMember()
   member.daemon.image = (wanted) =>
-    offeredImage(slots.offer(wanted, new AbortController().signal), wanted.source, content)
+    imageAnswer(slots.offer(wanted, new AbortController().signal), wanted.source, content)
   member.daemon.imageWarnings = (offered) => slots.warnings(offered)
   member.daemon.checkImageSize = (image) => withRefusal(slots.checkSize(image).then(() => ({})))
   member.daemon.uploads = {
-    upload: (wanted) => uploadedBytes(slots.beginUpload(wanted, async () => false)),
+    upload: (wanted) => uploadAnswer(slots.beginUpload(wanted, async () => false)),
     async uploadPiece({ body, ...piece }) {
       await onPiece(piece.offset)
       offsets.push(piece.offset)
-      return await uploadedBytes(slots.addToUpload(piece, body))
+      return await uploadAnswer(slots.addToUpload(piece, body))
     },
   }
   member.daemon.compareBlocks = ({ body, ...piece }) => withRefusal(slots.compareBlocks(piece, body))

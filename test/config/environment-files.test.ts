@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { type NodeConfig, readConfig } from '../../src/config.ts'
-import { machineEnvironment } from '../../src/host/base/environment/machine-environment.ts'
+import { readMachineEnvironment } from '../../src/host/base/environment/machine-environment.ts'
 import { proxyFor } from '../../src/host/base/outbound/proxies.ts'
 import { testDirectory } from '../directories.ts'
 import { TOKEN } from './config-files.ts'
@@ -29,7 +29,7 @@ it('takes each proxy and CA setting from the environment, then from /etc/default
     [SERVICE]: 'HTTPS_PROXY="b:1"\nHTTP_PROXY=\nNO_PROXY=b\n',
     [LOGIN]: 'PATH=/bin\nhttps_proxy=c:1\nhttp_proxy=c:1\nSSL_CERT_FILE=/c\n',
   })
-  expect(machineEnvironment({ no_proxy: 'a' }, root)).toMatchObject({
+  expect(readMachineEnvironment({ no_proxy: 'a' }, root)).toMatchObject({
     outbound: { no_proxy: 'a', HTTPS_PROXY: 'b:1', SSL_CERT_FILE: '/c' },
     warnings: [],
   })
@@ -38,7 +38,7 @@ it('takes each proxy and CA setting from the environment, then from /etc/default
 it('gives a login shell and the service the same proxy, although each inherits another file', () => {
   const root = machineWith({ [SERVICE]: 'HTTPS_PROXY=b:1 # new\n', [LOGIN]: 'https_proxy=c:1\n' })
   for (const inherited of [{ https_proxy: 'c:1' }, { HTTPS_PROXY: 'b:1 # new' }])
-    expect(machineEnvironment(inherited, root).outbound).toEqual({ HTTPS_PROXY: 'b:1' })
+    expect(readMachineEnvironment(inherited, root).outbound).toEqual({ HTTPS_PROXY: 'b:1' })
 })
 
 it.each([
@@ -103,7 +103,7 @@ it('does not take the words of a comment for exemptions', () => {
 it('warns if a file exists but cannot be read', () => {
   const root = machineWith({})
   mkdirSync(`${root}/${LOGIN}`)
-  expect(machineEnvironment({}, root).warnings).toMatchObject([
+  expect(readMachineEnvironment({}, root).warnings).toMatchObject([
     { message: expect.stringContaining('cannot be read') },
   ])
 })

@@ -5,8 +5,8 @@ import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { PROXY_SETTINGS_SCRIPT } from '../../src/config/user-data/proxy-settings-script.ts'
 import { parseAsPam, parseAsSystemd } from '../../src/host/base/environment/file-syntax.ts'
-import { machineEnvironment } from '../../src/host/base/environment/machine-environment.ts'
-import { goVariables } from '../../src/host/base/outbound/proxies.ts'
+import { readMachineEnvironment } from '../../src/host/base/environment/machine-environment.ts'
+import { goOutboundVariables } from '../../src/host/base/outbound/proxies.ts'
 import { putFile, testDirectory } from '../directories.ts'
 import { TEST_SEED } from '../options.ts'
 
@@ -78,8 +78,8 @@ it('the install script chooses the same proxies and exemptions as muster', async
     )
     const { stdout } = await execa('perl', ['-e', PROXY_SETTINGS_SCRIPT, ...paths])
     const ofScript = Object.fromEntries(stdout.split('\0').map((entry) => entry.split(/=(.*)/s, 2)))
-    expect(goVariables(ofScript), JSON.stringify(pair)).toEqual(
-      goVariables(machineEnvironment({}, root).outbound),
+    expect(goOutboundVariables(ofScript), JSON.stringify(pair)).toEqual(
+      goOutboundVariables(readMachineEnvironment({}, root).outbound),
     )
   }
 })

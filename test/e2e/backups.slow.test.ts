@@ -7,7 +7,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import type { LabView } from '../../lab/machines/view.ts'
 import { S3_CREDENTIALS, S3_REGION } from '../../lab/s3/bucket.ts'
 import type { BACKUP_ROUTES } from '../../src/features/backups/api.ts'
-import type { PartOf } from '../../src/host/api/route.ts'
+import type { RouteSchemaType } from '../../src/host/api/route.ts'
 import {
   type Cluster,
   createCluster,
@@ -66,8 +66,12 @@ describe('a cluster with an S3 backup bucket', () => {
     expect(done.exitCode, `${done.stdout}${done.stderr}`).toBe(0)
     return done.stdout
   }
-  const listed = async (): Promise<PartOf<typeof BACKUP_ROUTES.backups, 'answer', 'output'>> =>
-    JSON.parse(await ask('list', '--json')) as PartOf<typeof BACKUP_ROUTES.backups, 'answer', 'output'>
+  const listed = async (): Promise<RouteSchemaType<typeof BACKUP_ROUTES.backups, 'answer', 'output'>> =>
+    JSON.parse(await ask('list', '--json')) as RouteSchemaType<
+      typeof BACKUP_ROUTES.backups,
+      'answer',
+      'output'
+    >
 
   it('takes a scheduled backup on exactly one server', async () => {
     const { backups } = await untilSeen(hosts, 'all locations have a backup', async () => {

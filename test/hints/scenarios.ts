@@ -25,7 +25,7 @@ import { hostArchitecture } from '../../src/host/distribution/kubernetes/program
 import { ChecksumCache } from '../../src/host/distribution/kubernetes/program/fetch.ts'
 import { runHooks } from '../../src/host/distribution/kubernetes/start/hooks.ts'
 import { writeMarker } from '../../src/host/distribution/marker.ts'
-import { runCheck } from '../../src/host/observe/preflight/checks.ts'
+import { runPreflightCheck } from '../../src/host/observe/preflight/checks.ts'
 import { checkEnvironment, type PreflightConfig } from '../../src/host/observe/preflight/environment.ts'
 import { checkListenAddresses } from '../../src/host/observe/preflight/listen-addresses.ts'
 
@@ -153,7 +153,9 @@ function installedK3s({ root, run }: HintMachine): HintScenario {
   const preflightConfig = { ...PREFLIGHT_CONFIG, root }
   return {
     problems: async () =>
-      (await runCheck('ports', preflightConfig)).filter(({ code }) => code === 'datastore.foreign-data'),
+      (await runPreflightCheck('ports', preflightConfig)).filter(
+        ({ code }) => code === 'datastore.foreign-data',
+      ),
     follow: async (hint) => {
       await run(commandsIn(hint)[0] ?? '')
       if (!existsSync(join(root, 'var/lib/rancher/k3s/server.old/db/state.db'))) throw new Error('it is gone')
@@ -224,7 +226,7 @@ export const MACHINE_SCENARIOS: HintScenarios = {
     let args = [`--cluster-cidr=${own?.address}/30`]
     const problems = async () => {
       const k3s = { ...settings, server: { ...settings.server, args } }
-      return runCheck('ranges', { ...PREFLIGHT_CONFIG, cluster: { ...SETTINGS, k3s } })
+      return runPreflightCheck('ranges', { ...PREFLIGHT_CONFIG, cluster: { ...SETTINGS, k3s } })
     }
     return { problems, follow: (hint) => (args = [/--cluster-cidr=[\d./]+/.exec(hint)?.[0] ?? '']) }
   },

@@ -1,7 +1,7 @@
 /** Each test takes one more machine out of the same cluster of three servers and an agent. */
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { type LabHost, succeeded } from '../../lab/machines/host.ts'
-import { connectTo } from '../../src/host/api/client.ts'
+import { connectToDaemon } from '../../src/host/api/client.ts'
 import { defined } from '../defined.ts'
 import { type Cluster, logged, startAll, statusOf, untilSeen } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster } from './clusters.ts'
@@ -69,7 +69,7 @@ describeNeeds(['fake'], 'in a cluster with a shared address,', () => {
   it('a machine returns to service if its removal is interrupted during the drain', async () => {
     await createPod(api(), agent().name, 'ReplicaSet', { name: 'stuck', labels: { app: 'protected' } })
     const by = { who: 'test', why: null, operator: null, drain: 'poll' } as const
-    const answer = await connectTo(api().host.access.socket()).order(
+    const answer = await connectToDaemon(api().host.access.socket()).order(
       { verb: 'remove', node: agent().name },
       by,
     )

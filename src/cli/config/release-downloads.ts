@@ -10,10 +10,10 @@ import { originOptionsOf, readConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { type KubernetesSettings, parseK3sVersion } from '../../core/kubernetes/settings.ts'
-import { machineEnvironment } from '../../host/base/environment/machine-environment.ts'
-import { checksumIn } from '../../host/base/files/checksum-list.ts'
+import { readMachineEnvironment } from '../../host/base/environment/machine-environment.ts'
+import { findChecksum } from '../../host/base/files/checksum-list.ts'
 import { temporaryCaBundle } from '../../host/base/outbound/ca-bundle.ts'
-import { goVariables, isCausedByProxy, PROXY_HINT } from '../../host/base/outbound/proxies.ts'
+import { goOutboundVariables, isCausedByProxy, PROXY_HINT } from '../../host/base/outbound/proxies.ts'
 import { OUTBOUND_NAMES, outboundVariables, type Variables } from '../../host/base/outbound/settings.ts'
 import { fetchText } from '../../host/downloads/fetch-text.ts'
 import type { Context } from '../framework/context.ts'
@@ -139,7 +139,7 @@ class ReleaseFiles {
     const listText = this.#checksumLists.get(listUrl) ?? this.#fetchChecksumList(listUrl)
     this.#checksumLists.set(listUrl, listText)
 
-    const entry = checksumIn(await listText, fileNameOf(url))
+    const entry = findChecksum(await listText, fileNameOf(url))
     if ('sha256' in entry) return entry.sha256
     throw this.#downloadError(
       `the list of checksums of ${this.#newVersion} ${entry.error} for ${JSON.stringify(fileNameOf(url))}`,
@@ -181,7 +181,7 @@ export function readDownloadOptions({ io: { env } }: Context): Parameters<typeof
     // A machine's proxy also applies while its configuration has an error.
     const { local: localFiles, cloud: cloudFiles } = defaultFiles('/')
     const isMachine = localFiles.length + cloudFiles.length > 0
-    return { caFile: null, env: isMachine ? machineEnvironment(env).outbound : outboundVariables(env) }
+    return { caFile: null, env: isMachine ? readMachineEnvironment(env).outbound : outboundVariables(env) }
   }
 }
 
@@ -193,6 +193,6 @@ export function downloaderEnvironment(context: Context): Variables {
   return {
     ...context.io.env,
     ...clearedVariables,
-    ...goVariables({ ...env, ORIGIN_CA_BUNDLE: temporaryCaBundle(env) }),
+    ...goOutboundVariables({ ...env, ORIGIN_CA_BUNDLE: temporaryCaBundle(env) }),
   }
 }

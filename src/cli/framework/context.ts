@@ -5,7 +5,7 @@ import type { LocalManifest } from '../../config/cluster/manifests.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import type { StatusClient } from '../../host/api/status-client.ts'
-import { machineEnvironment } from '../../host/base/environment/machine-environment.ts'
+import { readMachineEnvironment } from '../../host/base/environment/machine-environment.ts'
 import type { OperatorKey } from '../operator/operator-key.ts'
 import type { RemoteCluster } from '../sites/remote-cluster.ts'
 import type { Io } from '../terminal/io.ts'
@@ -81,7 +81,7 @@ export function createContext(
   const cluster = (): string | null => remoteCluster?.name ?? null
 
   const socketPathOf = ({ socket }: SocketOption): string =>
-    socket ?? (machineEnvironment(io.env).service.MUSTER_SOCKET || DEFAULT_SOCKET)
+    socket ?? (readMachineEnvironment(io.env).service.MUSTER_SOCKET || DEFAULT_SOCKET)
 
   const connect: Context['connect'] = (options) => remoteCluster?.client ?? connectTo(socketPathOf(options))
   const printData = (text: string): void => void io.stdout.write(`${text}\n`)

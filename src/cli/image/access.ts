@@ -7,7 +7,7 @@ import { CONFIG_DEFAULTS } from '../../config/merging/schema.ts'
 import type { NodeConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import { formatAuthorizedKeys } from '../../core/base/settings.ts'
-import { memberAddressText } from '../../host/api/remote/https-client.ts'
+import { formatMemberAddress } from '../../host/api/remote/https-client.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { makeOperatorKey, readOperatorKey } from '../operator/operator-key.ts'
 import { readContexts } from '../sites/contexts-file.ts'
@@ -83,7 +83,7 @@ export async function grantOperatorAccess(
   if (config.remote.rendezvous.length > 0) return { text: updatedText, keyFile, warnings }
   const address = cluster.address ?? null
   if (savedKeyFile === undefined && address !== null) {
-    const sharedAddress = memberAddressText({
+    const sharedAddress = formatMemberAddress({
       host: address,
       port: config.remote.port || CONFIG_DEFAULTS.remote.port,
     })

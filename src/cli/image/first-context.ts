@@ -13,7 +13,7 @@ import { errorText } from '../../core/base/error-text.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import { shellQuotedIfNeeded } from '../../core/base/shell-quoted.ts'
 import { deriveKeys } from '../../core/base/token.ts'
-import { memberAddressText } from '../../host/api/remote/https-client.ts'
+import { formatMemberAddress } from '../../host/api/remote/https-client.ts'
 import { siteIdOf } from '../../host/api/remote/site-key.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { ClusterOnDisk, ConnectedMember } from '../../tools/pxe/serve.ts'
@@ -38,7 +38,7 @@ export const remoteAccessOf = ({ token, settings: { cluster }, remote }: NodeCon
   address: cluster.address ?? null,
   keys: [...cluster.operators, ...(cluster.readers ?? [])],
   port: remote.port,
-  rendezvous: remote.rendezvous.map(memberAddressText),
+  rendezvous: remote.rendezvous.map(formatMemberAddress),
 })
 
 /**
@@ -194,7 +194,7 @@ export class FirstContext {
   }
 
   #apiAddressesOf = (host: string): string[] =>
-    this.#cluster.port === 0 ? [] : [memberAddressText({ host, port: this.#cluster.port })]
+    this.#cluster.port === 0 ? [] : [formatMemberAddress({ host, port: this.#cluster.port })]
 
   /** Reads this cluster's entry in contexts.yaml. Throws if the file or the entry is invalid. */
   #readSavedContext(): ClusterContext | undefined {
@@ -250,7 +250,7 @@ export async function saveRelayedContext(
     return `None of the image’s operator keys is next to ${user.contextsPath}. To reach the site, add this under \`contexts:\` in that file: ${network}: {key: YOUR-KEY.pem, rendezvous: ${JSON.stringify(rendezvous)}, site: ${siteId}}`
   }
 
-  const addresses = address && port !== 0 ? [memberAddressText({ host: address, port })] : []
+  const addresses = address && port !== 0 ? [formatMemberAddress({ host: address, port })] : []
   await saveContext({
     ...(savedContext === undefined && { addresses }),
     rendezvous: [...rendezvous],

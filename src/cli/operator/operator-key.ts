@@ -15,7 +15,7 @@ import {
   commandStatement,
   type SignedCommand,
 } from '../../core/plan/commands.ts'
-import { credentialsOf, type KeyCredentials } from '../../host/api/remote/certificate.ts'
+import { createTlsCredentials, type KeyCredentials } from '../../host/api/remote/certificate.ts'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { peerIdOf } from '../../host/state/identity/peer-id.ts'
 import { CliError } from '../framework/errors.ts'
@@ -107,7 +107,7 @@ function createOperatorKey(privateKey: KeyObject, operator: NodeId): OperatorKey
       signature: new Uint8Array(signBytes(null, bytesOf(generationStatement(id)), privateKey)),
     }),
     credentials: () => {
-      credentials ??= credentialsOf(privateKey)
+      credentials ??= createTlsCredentials(privateKey)
       return credentials
     },
   }

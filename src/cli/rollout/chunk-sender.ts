@@ -3,7 +3,7 @@
 import { promisify } from 'node:util'
 import { zstdCompress } from 'node:zlib'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { idsOf, selectMissingBlocks } from '../../host/downloads/blocks/blocks.ts'
+import { computeBlockIds, selectMissingBlocks } from '../../host/downloads/blocks/blocks.ts'
 import type { UploadRequest } from '../../host/os/sources/upload-requests.ts'
 import { queryDaemon } from '../framework/query-daemon.ts'
 
@@ -36,7 +36,7 @@ export class ChunkSender {
     }
 
     if (this.#isDeltaUpload) {
-      const blockIdsRequest = await buildRequest(await idsOf(chunk))
+      const blockIdsRequest = await buildRequest(await computeBlockIds(chunk))
       const reply = await queryDaemon(() => this.#member.compareBlocks(blockIdsRequest))
       if (reply.kind === 'cannot-tell') throw reply.error
 

@@ -5,7 +5,7 @@ import { shellQuotedIfNeeded } from '../../core/base/shell-quoted.ts'
 import { isOldSignatureHint } from '../../core/old-formats/legacy-text.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
-import { inMebibytes } from '../../host/base/files/free-space.ts'
+import { formatMebibytes } from '../../host/base/files/free-space.ts'
 import { UPLOAD_CHUNK_BYTES } from '../../host/os/sources/upload-requests.ts'
 import { type ImageFile, measureImage, rechunk } from '../../tools/disk-images/image-file.ts'
 import type { Context } from '../framework/context.ts'
@@ -50,7 +50,7 @@ export async function sendFile(
   if (uploadedBytes === upload.size) {
     context.printNote('skipping the upload: the cluster has this file already')
   } else if (uploadedBytes > 0) {
-    context.printNote(`${inMebibytes(uploadedBytes)} were already uploaded; sending the rest`)
+    context.printNote(`${formatMebibytes(uploadedBytes)} were already uploaded; sending the rest`)
   }
 
   using progress = createProgressReporter(upload.size, context)
@@ -130,11 +130,11 @@ function createProgressReporter(size: number, { io: { stderr }, printNote }: Con
 
   return {
     show(bytes: number, changedBytes: number | null): void {
-      const progressText = `${inMebibytes(bytes)} of ${inMebibytes(size)} (${Math.floor((100 * bytes) / size)} %)`
+      const progressText = `${formatMebibytes(bytes)} of ${formatMebibytes(size)} (${Math.floor((100 * bytes) / size)} %)`
       const line = sanitizeText(
         changedBytes === null
           ? `sent ${progressText}`
-          : `sent ${inMebibytes(changedBytes)} of changes for ${progressText}`,
+          : `sent ${formatMebibytes(changedBytes)} of changes for ${progressText}`,
       )
 
       const previousTenths = tenths

@@ -6,8 +6,8 @@ import { readConfig } from '../../config.ts'
 import { type NodeId, nodeId } from '../../core/base/ids.ts'
 import { deriveKeys } from '../../core/base/token.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
-import { clientOver } from '../../host/api/client.ts'
-import { memberAddressText, overHttps } from '../../host/api/remote/https-client.ts'
+import { createDaemonClient } from '../../host/api/client.ts'
+import { createHttpsTransport, formatMemberAddress } from '../../host/api/remote/https-client.ts'
 import { lookUpSite } from '../../host/api/remote/relay-client.ts'
 import { siteIdOf } from '../../host/api/remote/site-key.ts'
 import { publicKeyOf } from '../../host/state/identity/peer-id.ts'
@@ -91,7 +91,7 @@ async function withConfiguredSite(
 ): Promise<ContextAddOptions> {
   if (options.config === undefined) return options
   const { token, remote } = readConfig({ files: options.config, env: {}, flags: {}, isForOthers: true })
-  const rendezvous = options.rendezvous ?? remote.rendezvous.map(memberAddressText)
+  const rendezvous = options.rendezvous ?? remote.rendezvous.map(formatMemberAddress)
   if (rendezvous.length === 0) {
     throw new UsageError(
       'the configuration has no `remote.rendezvous` at which to find the site',
@@ -131,8 +131,8 @@ async function addClusterContext(
   const key = readOperatorKey(keyFile)
 
   let responder: { readonly id: NodeId; readonly address: string } | null = null
-  const client = clientOver(
-    overHttps({
+  const client = createDaemonClient(
+    createHttpsTransport({
       name,
       credentials: key.credentials(),
       outbound: context.io.env,
@@ -140,7 +140,7 @@ async function addClusterContext(
       isMember: (id) => options.member?.includes(id) ?? true,
       isServer: () => true,
       onReached: (address, id) => {
-        responder = { id, address: memberAddressText(address) }
+        responder = { id, address: formatMemberAddress(address) }
       },
     }),
   )
@@ -157,8 +157,8 @@ async function addClusterContext(
 
   const site: ClusterContext = withStatus(
     {
-      addresses: addresses.map(memberAddressText),
-      ...(rendezvous.length > 0 && { rendezvous: rendezvous.map(memberAddressText) }),
+      addresses: addresses.map(formatMemberAddress),
+      ...(rendezvous.length > 0 && { rendezvous: rendezvous.map(formatMemberAddress) }),
       key: keyFile,
       network: status.cluster.network,
       shared: null,

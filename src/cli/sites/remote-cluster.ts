@@ -7,9 +7,13 @@ import { isIP } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'
 import { mapTexts } from '../../core/base/redact.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
-import { clientOver, type DaemonClient } from '../../host/api/client.ts'
+import { createDaemonClient, type DaemonClient } from '../../host/api/client.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
-import { type MemberAddress, memberAddressText, overHttps } from '../../host/api/remote/https-client.ts'
+import {
+  createHttpsTransport,
+  formatMemberAddress,
+  type MemberAddress,
+} from '../../host/api/remote/https-client.ts'
 import { lookUpSite, RelayError } from '../../host/api/remote/relay-client.ts'
 import type { ApiRequest } from '../../host/api/transport.ts'
 import type { Variables } from '../../host/base/outbound/settings.ts'
@@ -73,7 +77,7 @@ class ClusterConnection {
   readonly #options: ConnectionOptions
   readonly #configuredAddresses: readonly MemberAddress[]
   readonly #rendezvous: readonly ReturnType<typeof parseRendezvous>[]
-  readonly #transport: ReturnType<typeof overHttps>
+  readonly #transport: ReturnType<typeof createHttpsTransport>
   /** A client that loads the member list before its first request, but does not process the responses. */
   readonly #baseClient: DaemonClient
   #currentContext: ClusterContext
@@ -90,7 +94,7 @@ class ClusterConnection {
     this.#configuredAddresses = site.addresses.map(parseMemberAddress)
     this.#rendezvous = (site.rendezvous ?? []).map(parseRendezvous)
 
-    this.#transport = overHttps({
+    this.#transport = createHttpsTransport({
       name,
       credentials: key.credentials(),
       outbound,
@@ -99,11 +103,11 @@ class ClusterConnection {
       isMember: (id) => Object.hasOwn(this.#currentContext.members, id),
       isServer: (id) => this.#currentContext.members[id]?.server !== false,
       onReached: (address) => {
-        this.#currentContext = { ...this.#currentContext, reached: memberAddressText(address) }
+        this.#currentContext = { ...this.#currentContext, reached: formatMemberAddress(address) }
       },
     })
 
-    this.#baseClient = clientOver({
+    this.#baseClient = createDaemonClient({
       open: async (request, signal) => {
         await this.#loadMembersOnce(request, signal)
         return await this.#transport.open(request, signal)
@@ -133,7 +137,7 @@ class ClusterConnection {
   }
 
   #isLastReached(address: MemberAddress): boolean {
-    return memberAddressText(address) === this.#currentContext.reached
+    return formatMemberAddress(address) === this.#currentContext.reached
   }
 
   #lastReachedFirst(candidates: readonly MemberAddress[]): MemberAddress[] {
@@ -183,7 +187,7 @@ class ClusterConnection {
   }
 
   async #refreshMembers(signal: AbortSignal): Promise<void> {
-    const status = await clientOver(this.#transport).status(signal)
+    const status = await createDaemonClient(this.#transport).status(signal)
     await this.#updateContext(withStatus(this.#currentContext, status, new Date()))
   }
 
@@ -238,7 +242,7 @@ class ClusterConnection {
   #preferNextAddress(candidates: readonly MemberAddress[]): void {
     const lastIndex = candidates.findIndex((address) => this.#isLastReached(address))
     const nextAddress = candidates[(lastIndex + 1) % candidates.length]
-    const reached = nextAddress === undefined ? null : memberAddressText(nextAddress)
+    const reached = nextAddress === undefined ? null : formatMemberAddress(nextAddress)
     this.#currentContext = { ...this.#currentContext, reached }
   }
 
@@ -369,5 +373,5 @@ function withShared(site: ClusterContext, address: string | null): ClusterContex
   // Use the port of a known member for the virtual IP too, assuming that all members listen on the same port.
   const directAddress = site.reached?.includes(' via ') ? site.addresses[0] : site.reached
   const { port } = parseMemberAddress(directAddress ?? address)
-  return { ...site, shared: memberAddressText({ host: address, port }) }
+  return { ...site, shared: formatMemberAddress({ host: address, port }) }
 }

@@ -3,7 +3,7 @@ import { existsSync, statSync } from 'node:fs'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { BackupSchedule } from '../../core/plan/backup.ts'
-import { keysWarning } from '../../host/base/s3/s3-keys.ts'
+import { s3KeysWarning } from '../../host/base/s3/s3-keys.ts'
 import { resolveRelativeToFile } from '../reading/config-files.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
 import { DAY_MS, defaultBucketRegion } from './backup-keys.ts'
@@ -127,7 +127,7 @@ function credentialsFileWarnings(file: string): HostProblem[] {
 
 function credentialsWarningText(file: string): string | null {
   try {
-    return keysWarning(file)
+    return s3KeysWarning(file)
   } catch (error) {
     // Ignore permission errors: the daemon may be able to read a file that the current user cannot.
     const isForbidden = error instanceof Error && errorCode(error.cause) === 'EACCES'

@@ -2,7 +2,7 @@
 import type { Settings } from '../../core/base/settings.ts'
 import { OFFICIAL_K3S } from '../../core/kubernetes/k3s-release.ts'
 import { parseHostPort } from '../../host/base/host-port.ts'
-import { goVariables } from '../../host/base/outbound/proxies.ts'
+import { goOutboundVariables } from '../../host/base/outbound/proxies.ts'
 import { hostsAs, type KnownHost } from '../../host/net/ranges/known-hosts.ts'
 import type { HostSettings } from './host-settings.ts'
 
@@ -22,7 +22,7 @@ export function configuredHosts({
     text.startsWith('/') ? text.split('/')[2] : parseHostPort(text, 1)?.host
 
   const hostOfUrl = (url?: string | null): string | undefined => URL.parse(url ?? '')?.hostname
-  const { HTTP_PROXY, HTTPS_PROXY } = goVariables(origin.proxies.reveal())
+  const { HTTP_PROXY, HTTPS_PROXY } = goOutboundVariables(origin.proxies.reveal())
   // MySQL's URLs have the form `mysql://USER@tcp(HOST:PORT)/NAME`, and etcd has a list of URLs.
   const datastoreUrls =
     k3s.externalDb?.current

@@ -1,6 +1,6 @@
 /** Checks the files in a chart's archive, which read-only keys can read. This is synchronous, like the configuration. */
 import { gunzipSync } from 'node:zlib'
-import { hasSopsPart, otherEncryption } from '../../host/base/files/encrypted-file.ts'
+import { detectNonSopsEncryption, hasSopsPart } from '../../host/base/files/encrypted-file.ts'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { encryptedWith } from '../reading/sops.ts'
 import type { ManifestIssue } from './kubernetes-yaml.ts'
@@ -52,7 +52,7 @@ export const exposedFilesWarnings = (paths: readonly string[]): ManifestIssue[] 
 
 /** Refuses an encrypted file that is, or belongs to, a chart's archive. */
 export function encryptedChartError(file: string, bytes: Uint8Array): ManifestIssue | null {
-  const tool = otherEncryption(bytes)
+  const tool = detectNonSopsEncryption(bytes)
   if (tool !== null) return { message: `${file} ${encryptedWith(tool).message}`, hint: tool.hint }
 
   if (!hasSopsPart(decodeText(bytes).text ?? '')) return null

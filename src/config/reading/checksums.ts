@@ -1,5 +1,5 @@
 /** Reads a checksum that is given as a hash, as lines of sha256sum output, or as the path of a checksum file. */
-import { CHECKSUM_LINE, checksumIn } from '../../host/base/files/checksum-list.ts'
+import { CHECKSUM_LINE, findChecksum } from '../../host/base/files/checksum-list.ts'
 import { percentDecoded } from '../../host/base/percent-decoded.ts'
 import { type ConfigIssue, type ConfigLocation, describeValue } from '../config-error.ts'
 import { readConfigFile, resolveRelativeToFile } from './config-files.ts'
@@ -31,7 +31,7 @@ export function readChecksum(
     : readChecksumFile(value, location, errors)
   if (checksumList === null) return null
 
-  const lookup = checksumIn(checksumList, name)
+  const lookup = findChecksum(checksumList, name)
   if ('sha256' in lookup) return lookup.sha256
   errors.push({ ...location, message: `${lookup.error} for ${describeValue(name)}`, hint: CHECKSUM_HINT })
   return null

@@ -3,11 +3,11 @@
 import { stripVTControlCharacters } from 'node:util'
 import type { Explanation } from '../../core/base/problem.ts'
 import {
+  detectNonSopsEncryption,
   type EncryptionTool,
   hasSopsPart,
-  otherEncryption,
   type SopsPart,
-  sopsParts,
+  splitSopsParts,
 } from '../../host/base/files/encrypted-file.ts'
 import { decodeYaml } from '../../host/base/files/text-encoding.ts'
 import { type ProgramOutcome, runProgramSync } from '../../host/base/run-program.ts'
@@ -47,7 +47,7 @@ const SOPS_NOT_ALLOWED: DecryptionFailure = {
 
 /** Returns the decrypted content, or `bytes` itself if the file is not encrypted. */
 export function decrypt(bytes: Buffer, options: DecryptOptions): Buffer | DecryptionFailure {
-  const tool = otherEncryption(bytes)
+  const tool = detectNonSopsEncryption(bytes)
   if (tool !== null) return encryptedWith(tool)
 
   const { text } = decodeYaml(bytes)
@@ -55,7 +55,7 @@ export function decrypt(bytes: Buffer, options: DecryptOptions): Buffer | Decryp
   if (options.env === null) return SOPS_NOT_ALLOWED
 
   const contents: Buffer[] = []
-  for (const part of sopsParts(text)) {
+  for (const part of splitSopsParts(text)) {
     const content = part.format === null ? Buffer.from(part.text) : runSops(part, options)
     if ('hint' in content) return content
     if (contents.length > 0 && part.format !== null) contents.push(Buffer.from('---\n'))

@@ -6,7 +6,7 @@ import {
   type OutboundRequest,
   sendRequest,
 } from '../../host/base/outbound/http-request.ts'
-import { viaProxy } from '../../host/base/outbound/proxies.ts'
+import { formatProxySuffix } from '../../host/base/outbound/proxies.ts'
 import { Redactor } from '../../host/observe/journal/redactor.ts'
 import { DEFAULT_RETRY_DELAY_MS } from '../sealed-settings/api.ts'
 import { TestError } from '../sealed-settings/serve.ts'
@@ -30,7 +30,9 @@ export async function sendToReceiver(
   const parsedUrl = new URL(url)
   const signal = AbortSignal.any([request.signal, AbortSignal.timeout(RESPONSE_TIMEOUT_MS)])
   const response = await sendRequest(parsedUrl, { ...request, signal }, origin).catch((cause: unknown) => {
-    throw signal.aborted ? new Error(`no answer in time${viaProxy(parsedUrl, origin.env)}`, { cause }) : cause
+    throw signal.aborted
+      ? new Error(`no answer in time${formatProxySuffix(parsedUrl, origin.env)}`, { cause })
+      : cause
   })
 
   const status = response.statusCode ?? 0

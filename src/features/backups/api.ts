@@ -4,10 +4,10 @@ import * as z from 'zod'
 import { bucketUrlError } from '../../config/local/backup-keys.ts'
 import type { Inferred } from '../../core/base/inferred.ts'
 import { manifestListSchema } from '../../core/kubernetes/settings.ts'
-import { documentOf } from '../../host/api/answer-schemas.ts'
+import { apiDocumentSchema } from '../../host/api/answer-schemas.ts'
 import type { RouteTable } from '../../host/api/route.ts'
 import { boundedText, COMMAND_TIMEOUT_MS, get, post } from '../../host/api/route.ts'
-import { outcomeOf } from '../../host/base/outcome.ts'
+import { outcomeSchemaOf } from '../../host/base/outcome.ts'
 
 const BACKUP_TIMEOUT_MS = 3_600_000
 
@@ -50,7 +50,7 @@ export const backupSchema = z.object({
 })
 export type BackupDocument = Inferred<typeof backupSchema>
 
-export const backupListSchema = documentOf({
+export const backupListSchema = apiDocumentSchema({
   /** The backups, newest first. */
   backups: z.array(backupSchema),
   /** The servers and external destinations whose backups could not be listed, each with the reason. */
@@ -74,7 +74,7 @@ export const takeoverSchema = z.object({
 })
 export type TakeoverDocument = Inferred<typeof takeoverSchema>
 
-export const backupAnswerSchema = outcomeOf(
+export const backupAnswerSchema = outcomeSchemaOf(
   z.object({
     backup: backupSchema,
     /** The servers and destinations that did not get a copy. Older releases omit this field. */

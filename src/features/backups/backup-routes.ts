@@ -3,7 +3,7 @@
 import { isAbsolute } from 'node:path'
 import { parseToken } from '../../core/base/token.ts'
 import { LOCAL_FILE_DENIED } from '../../host/api/remote-access.ts'
-import type { PartOf } from '../../host/api/route.ts'
+import type { RouteSchemaType } from '../../host/api/route.ts'
 import { type BoundRoute, bindRoutes } from '../../host/api/routing.ts'
 import { BACKUP_ROUTES, type BackupDocument } from './api.ts'
 import { type Backups, refusalOf } from './backups.ts'
@@ -55,7 +55,7 @@ export function toBackupDocument({ id, about, bytes, places }: ListedBackup): Ba
 
 async function runAndRespond(
   work: () => Promise<SavedBackup & Partial<RestorableBackup>>,
-): Promise<PartOf<typeof BACKUP_ROUTES.saveBackup, 'answer', 'input'>> {
+): Promise<RouteSchemaType<typeof BACKUP_ROUTES.saveBackup, 'answer', 'input'>> {
   try {
     const { missing, takeover, ...backup } = await work()
     return { ok: true, backup: toBackupDocument(backup), missing, ...(takeover && { takeover }) }

@@ -2,7 +2,7 @@
 import type { BackupSettings } from '../../config/local/backups.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { Secret } from '../../core/base/secret.ts'
-import { isTemporary, keyIdEnd } from '../../host/base/s3/s3-keys.ts'
+import { formatKeyIdSuffix, isTemporaryKey } from '../../host/base/s3/s3-keys.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import type { EffectiveSetting, SettingSummary } from '../sealed-settings/api.ts'
 import { SealedSetting } from '../sealed-settings/sealed-setting.ts'
@@ -33,7 +33,11 @@ function summaryOfTarget(target: S3Target): SettingSummary {
   const location = { url: target.address, region: target.region }
   try {
     const keys = keysOf(target)
-    return { ...location, key: keyIdEnd(keys), ...(isTemporary(keys) && { credentials: 'temporary' }) }
+    return {
+      ...location,
+      key: formatKeyIdSuffix(keys),
+      ...(isTemporaryKey(keys) && { credentials: 'temporary' }),
+    }
   } catch {
     return { ...location, key: 'unreadable' }
   }

@@ -10,7 +10,7 @@ import { errorText } from '../../core/base/error-text.ts'
 import { backupKey, type Token } from '../../core/base/token.ts'
 import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
-import { needSpace } from '../../host/downloads/store.ts'
+import { assertFreeSpace } from '../../host/downloads/store.ts'
 import { type BackupHeader, checkBackup, encryptBackup, isEncryptedWith, openBackup } from './backup-file.ts'
 import { type UploadedImage, uploadedImagesOf } from './core/setup.ts'
 import type { BackupDestination, Subfolder } from './destination.ts'
@@ -59,7 +59,7 @@ export class ImageCopies {
         const encryptedPath = join(workDirectory, 'sealed')
         const { size: bytes } = await stat(path)
         // Require space for two copies of the image: the encrypted file to upload, and a download that verifies it.
-        await needSpace(workDirectory, 2 * bytes, image.name)
+        await assertFreeSpace(workDirectory, 2 * bytes, image.name)
         await encryptBackup(
           { path, secrets: {}, settings: null },
           { ...header, name, bytes, status: null },
@@ -114,7 +114,7 @@ export class ImageCopies {
 
         await this.#withDirectory(async (workDirectory) => {
           const encryptedPath = join(workDirectory, 'sealed')
-          await needSpace(workDirectory, 2 * stored.about.bytes, image.name)
+          await assertFreeSpace(workDirectory, 2 * stored.about.bytes, image.name)
           await folder.fetch(name, encryptedPath)
           const { path } = await openBackup(encryptedPath, [token], join(workDirectory, 'open'), 'the image')
           await rm(encryptedPath)

@@ -7,7 +7,7 @@ import type { Token } from '../../core/base/token.ts'
 import type { Manifest } from '../../core/kubernetes/settings.ts'
 import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
 import { openedBackupPath } from '../../host/distribution/opened-backup.ts'
-import { needSpace } from '../../host/downloads/store.ts'
+import { assertFreeSpace } from '../../host/downloads/store.ts'
 import { locateAddress } from '../../host/net/shared-address/network-interface.ts'
 import { BackupError, unknownTokenError } from './backup-errors.ts'
 import { checkBackup, isEncryptedWith, openBackup } from './backup-file.ts'
@@ -57,7 +57,7 @@ export async function openForRestore(
     if (token === undefined) throw unknownTokenError(from)
 
     await makeDirectoryDurably(directory)
-    await needSpace(directory, about.bytes, from)
+    await assertFreeSpace(directory, about.bytes, from)
     // Name the directory after the backup's ID, so that unpacking the same backup twice does not leave two copies.
     const unpackDirectory = openedBackupPath(directory, id)
     const opened = await openBackup(path, [token], unpackDirectory, from)

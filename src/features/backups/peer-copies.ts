@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { errorText } from '../../core/base/error-text.ts'
 import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
 import { ByteRateLimit } from '../../host/downloads/byte-rate-limit.ts'
-import { needSpace } from '../../host/downloads/store.ts'
+import { assertFreeSpace } from '../../host/downloads/store.ts'
 import type { Streams } from '../../host/net/p2p/streams/streams.ts'
 import { asBackupError, type BackupError } from './backup-errors.ts'
 import { type CheckedBackup, checkBackup } from './backup-file.ts'
@@ -117,7 +117,7 @@ export class PeerCopies {
       await makeDirectoryDurably(workDirectory)
       // Require twice the backup's size, because the download and its copy in the backup directory
       // exist at the same time.
-      await needSpace(workDirectory, 2 * backup.bytes, name)
+      await assertFreeSpace(workDirectory, 2 * backup.bytes, name)
 
       await peer.fetch(name, downloadPath)
       const checked = await checkBackup(downloadPath, name)

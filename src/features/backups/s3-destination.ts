@@ -5,8 +5,8 @@ import { rm } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
 import { limitConcurrency } from '../../host/base/limit-concurrency.ts'
-import { agentTo } from '../../host/base/outbound/http-request.ts'
-import { viaProxy } from '../../host/base/outbound/proxies.ts'
+import { createHttpAgent } from '../../host/base/outbound/http-request.ts'
+import { formatProxySuffix } from '../../host/base/outbound/proxies.ts'
 import { type BucketAddress, possibleBuckets } from '../../host/base/s3/s3-address.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
 import { asBackupError, BackupError } from './backup-errors.ts'
@@ -243,7 +243,7 @@ export class S3Destination implements BackupDestination {
     } catch (error) {
       const url = new URL(this.#options.address)
       throw toBackupError(error, {
-        host: `${url.host}${viaProxy(url, this.#options.origin.env)}`,
+        host: `${url.host}${formatProxySuffix(url, this.#options.origin.env)}`,
         bucket: this.#address.bucket,
         target: this.#options,
       })
@@ -279,7 +279,7 @@ export class S3Destination implements BackupDestination {
     const url = new URL(address.endpoint)
     if (address.isVirtualHosted) url.hostname = `${address.bucket}.${url.hostname}`
 
-    const agent = agentTo(url, origin, signal, true)
+    const agent = createHttpAgent(url, origin, signal, true)
     const bucket = openBucket({
       ...address,
       region,

@@ -2,7 +2,7 @@
 
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { asError } from '../../host/base/as-error.ts'
-import { reasonOf } from '../../host/base/outbound/failure-reason.ts'
+import { connectionFailureReason } from '../../host/base/outbound/failure-reason.ts'
 import { PROXY_HINT, ProxyError } from '../../host/base/outbound/proxies.ts'
 import { Redactor } from '../../host/observe/journal/redactor.ts'
 import { BackupError } from './backup-errors.ts'
@@ -76,7 +76,8 @@ export function toBackupError(error: unknown, request: RequestContext): BackupEr
 
   const status = httpStatusOf(error)
   if (status === null || !(error instanceof Error)) {
-    const reason = asError(error).name === 'TimeoutError' ? 'no answer' : reasonOf(asError(error))
+    const reason =
+      asError(error).name === 'TimeoutError' ? 'no answer' : connectionFailureReason(asError(error))
     const isUntrusted = /CERT|LEAF_SIGNATURE/.test(errorCode(error) ?? '')
     return new BackupError(
       `${request.host}: ${reason}`,

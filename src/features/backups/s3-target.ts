@@ -1,6 +1,6 @@
 /** Defines the bucket that a server uses, which is either the machine's own or the cluster's. */
 import type { Secret } from '../../core/base/secret.ts'
-import { readKeys, type S3Keys } from '../../host/base/s3/s3-keys.ts'
+import { readS3Keys, type S3Keys } from '../../host/base/s3/s3-keys.ts'
 
 /** A machine's own bucket has a credentials file. The cluster's bucket has its keys in the plan. */
 export type S3Target = {
@@ -10,7 +10,7 @@ export type S3Target = {
 } & ({ readonly credentialsFile: string } | { readonly keys: Secret<S3Keys> })
 
 export const keysOf = (target: S3Target): S3Keys =>
-  'keys' in target ? target.keys.reveal() : readKeys(target.credentialsFile)
+  'keys' in target ? target.keys.reveal() : readS3Keys(target.credentialsFile)
 
 /** Names the places where the user has set the parts of a bucket, for hints. */
 export function settingNames(target: S3Target): Record<'keysFile' | 'region' | 'url', string> {

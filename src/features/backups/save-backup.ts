@@ -4,7 +4,7 @@ import { rm, stat } from 'node:fs/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import type { Digest } from '../../core/base/ids.ts'
 import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
-import { needSpace } from '../../host/downloads/store.ts'
+import { assertFreeSpace } from '../../host/downloads/store.ts'
 import { BackupError } from './backup-errors.ts'
 import { BACKUP_NAME, type CheckedBackup, encryptBackup } from './backup-file.ts'
 import type { BackupLocations } from './backup-locations.ts'
@@ -91,7 +91,7 @@ export class BackupSaver {
       const earlierSizes = stored.map(({ about: header }) => header.bytes)
       // Require twice the largest earlier snapshot's size, because the snapshot and its encrypted copy
       // exist at the same time.
-      await needSpace(workDirectory, 2 * Math.max(0, ...earlierSizes), name)
+      await assertFreeSpace(workDirectory, 2 * Math.max(0, ...earlierSizes), name)
 
       // List the volumes first, so that the snapshot contains every backup record that the list promises.
       const volumes = await this.#options.volumeIndex?.().catch((error: unknown) => {
@@ -121,7 +121,7 @@ export class BackupSaver {
 
       const { version, status } = snapshot
       const { size: bytes } = await stat(snapshot.path)
-      await needSpace(workDirectory, bytes, name)
+      await assertFreeSpace(workDirectory, bytes, name)
       await encryptBackup(
         { ...snapshot, settings: { ...savedSettings, volumes, other: this.#options.otherSettings?.() } },
         { ...header, version, status, bytes },

@@ -13,7 +13,7 @@ import { hostArchitecture } from '../../host/distribution/kubernetes/program/elf
 import type { Content } from '../../host/downloads/content.ts'
 import type { LogAndCount } from '../../host/downloads/download-options.ts'
 import { ContentError } from '../../host/downloads/errors.ts'
-import { needSpace } from '../../host/downloads/store.ts'
+import { assertFreeSpace } from '../../host/downloads/store.ts'
 import { findIncompatibility } from './compatibility.ts'
 import {
   type BundleAnswer,
@@ -36,7 +36,7 @@ export interface BundlesOptions extends Pick<LogAndCount, 'log'> {
   readonly configured: ClusterSettings
   readonly etcd: EtcdArchives
   planned(): ClusterSettings | null
-  readonly room?: typeof needSpace
+  readonly room?: typeof assertFreeSpace
 }
 
 export interface Bundles {
@@ -149,7 +149,7 @@ class LoadedBundles implements Bundles {
 
   /** Checks that the bundle suits this machine and fits on its disk, before any of its files is stored. */
   async #prepareLoad(path: string, manifest: BundleManifest): Promise<void> {
-    const { stateDirectory, content, room: requireSpace = needSpace } = this.#options
+    const { stateDirectory, content, room: requireSpace = assertFreeSpace } = this.#options
     this.#requireCompatible(path, manifest)
 
     this.#loading = manifest

@@ -9,7 +9,7 @@ import { getConnInfo } from '@hono/node-server/conninfo'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { type OnBug, rethrow } from '../../core/status/guard.ts'
 import { type OpenView, openRoutes, type RouteOptions } from '../../host/api/handlers.ts'
-import { closeGently, httpServer } from '../../host/api/http.ts'
+import { closeGracefully, createHttpServer } from '../../host/api/http.ts'
 import type { ErrorDocument } from '../../host/api/route.ts'
 import { errorResponse, json, type RouteMiddleware, type Routes } from '../../host/api/routing.ts'
 import type { Clock } from '../../host/base/clock.ts'
@@ -99,7 +99,7 @@ class DashboardListeners {
     this.#closing.abort()
     const openServers = [...this.#servers.values()]
     this.#servers.clear()
-    await Promise.all(openServers.map(closeGently))
+    await Promise.all(openServers.map(closeGracefully))
   }
 
   #desiredAddresses(): string[] {
@@ -121,7 +121,7 @@ class DashboardListeners {
       if (addresses.includes(address)) continue
       this.#servers.delete(address)
       this.#listenErrors.delete(address)
-      void closeGently(server)
+      void closeGracefully(server)
     }
 
     for (const address of addresses) if (!this.#servers.has(address)) this.#listen(address)
@@ -129,7 +129,7 @@ class DashboardListeners {
 
   #listen(address: string): void {
     const { port } = this.#options
-    const server = httpServer(this.#routes)
+    const server = createHttpServer(this.#routes)
     server.setTimeout(IDLE_TIMEOUT_MS)
     this.#servers.set(address, server)
 

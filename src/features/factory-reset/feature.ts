@@ -2,7 +2,7 @@
 
 import { type BoundRoute, bindRoutes } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
-import { notesOf } from '../../host/daemon/parts.ts'
+import { notesPathOf } from '../../host/daemon/parts.ts'
 import { type NamedNode, nodeNamed } from '../../host/net/rpc/peers.ts'
 import { PeerCallError } from '../../host/net/rpc/protocol.ts'
 import { rebootMachine } from '../../host/os/rollout-step/reboot.ts'
@@ -14,7 +14,7 @@ import { type PrepareReset, resetCaller, resetHandlers } from './peer-call.ts'
 
 export function factoryResetFeature(context: FeatureContext): Feature {
   const { config, driver } = context
-  const shell = systemShell({ env: process.env, markerDirectory: notesOf(config) })
+  const shell = systemShell({ env: process.env, markerDirectory: notesPathOf(config) })
   let clusterId: string | null = null
   const reset = startFactoryReset({
     ...context,

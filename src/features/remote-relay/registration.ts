@@ -11,16 +11,16 @@ import {
   answerSchema,
   dialRendezvous,
   HEARTBEAT_TIMEOUT_MS,
-  LimitError,
   RELAY_HEARTBEAT_INTERVAL_MS,
+  RelayLimitError,
   type RendezvousAddress,
   readMessage,
   sendMessage,
 } from '../../host/api/remote/relay-protocol.ts'
 import { siteIdOf, siteProofOf } from '../../host/api/remote/site-key.ts'
 import { stackOf } from '../../host/base/as-error.ts'
-import { hostPortText } from '../../host/base/host-port.ts'
-import { KeyedRateLimits, limitsOfPeer } from '../../host/base/rate-limit.ts'
+import { formatHostPort } from '../../host/base/host-port.ts'
+import { createPeerLimits, KeyedRateLimits } from '../../host/base/rate-limit.ts'
 import { coalescedSleep, pollEvery } from '../../host/base/shared-timer.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 
@@ -67,7 +67,7 @@ export class Registration {
       {
         code: 'remote.rendezvous',
         severity: 'warning',
-        message: `operators cannot reach this machine through the rendezvous: ${hostPortText(this.#address)} ${this.#failure.why}`,
+        message: `operators cannot reach this machine through the rendezvous: ${formatHostPort(this.#address)} ${this.#failure.why}`,
         hint: 'check that `muster rendezvous` 0.4.0 or later runs there, and that this machine may connect to its port. If the message names a limit, raise that option of the rendezvous',
       },
     ]
@@ -113,7 +113,7 @@ export class Registration {
       const reason = await this.#stayRegistered(signal).catch(errorText)
       if (signal.aborted || !this.#shouldRegister()) continue
       if (this.#failure === null) {
-        log('warn', 'remote.unregistered', { rendezvous: hostPortText(this.#address), why: reason })
+        log('warn', 'remote.unregistered', { rendezvous: formatHostPort(this.#address), why: reason })
       }
 
       this.#failure = { since: this.#failure?.since ?? clock.monotonic(), why: reason }
@@ -151,11 +151,12 @@ export class Registration {
     cleanup.defer(pollEvery(RELAY_HEARTBEAT_INTERVAL_MS, () => sendMessage(socket, {})))
 
     const { clock } = this.#context
-    const { messages } = limitsOfPeer(clock.monotonic())
+    const { messages } = createPeerLimits(clock.monotonic())
     for (let isFirst = true; messages.take(1, clock.monotonic()); isFirst = false) {
       const message = await readMessage(socket, answerSchema, HEARTBEAT_TIMEOUT_MS)
-      if (message.kind === 'limit') throw new LimitError(message.limit)
-      if (isFirst) this.#context.log('info', 'remote.registered', { rendezvous: hostPortText(this.#address) })
+      if (message.kind === 'limit') throw new RelayLimitError(message.limit)
+      if (isFirst)
+        this.#context.log('info', 'remote.registered', { rendezvous: formatHostPort(this.#address) })
       this.#failure = null
       if (message.kind === 'incoming') void this.#accept(message.ticket, message.key)
     }

@@ -1,10 +1,10 @@
 /** Powers off the whole cluster in a safe order, and brings its apps back after the next boot. */
 
 import { type BoundRoute, bindRoutes, errorResponse, jsonLines } from '../../host/api/routing.ts'
-import { machineEnvironment } from '../../host/base/environment/machine-environment.ts'
+import { readMachineEnvironment } from '../../host/base/environment/machine-environment.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { withLocalApi } from '../../host/distribution/control-plane.ts'
-import { keepShutdown, uptimeNow } from '../../host/state/shutdown-file.ts'
+import { uptimeNow, writeShutdown } from '../../host/state/shutdown-file.ts'
 import type { Backups } from '../backups/backups.ts'
 import { SHUTDOWN_ROUTES } from './api.ts'
 import type { ShutdownMachine } from './machine.ts'
@@ -25,8 +25,8 @@ export function shutdownFeature(
     call: shutdownCaller(context),
     withApi: (use) => withLocalApi(context, use),
     backUp: async () => (await backups.beforeShutdown()).about.name,
-    saveRecord: (record) => keepShutdown(config.stateDirectory, record),
-    power: powerSwitch(machineEnvironment(process.env).service),
+    saveRecord: (record) => writeShutdown(config.stateDirectory, record),
+    power: powerSwitch(readMachineEnvironment(process.env).service),
     onHold: (hold) => driver.handle({ kind: 'shutdown', hold }),
   }
   const shutdown = new Shutdown(machine, context.shutdown)

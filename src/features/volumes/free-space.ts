@@ -1,6 +1,6 @@
 /** Keeps backups from filling a disk that etcd or an app needs. */
 import { statfs } from 'node:fs/promises'
-import { inMebibytes } from '../../host/base/files/free-space.ts'
+import { formatMebibytes } from '../../host/base/files/free-space.ts'
 import { VolumeError } from './errors.ts'
 
 /**
@@ -24,7 +24,7 @@ export async function requireFreeSpace(directory: string, bytes: number, purpose
   const missingBytes = bytes - (bavail - reservedShare * blocks) * bsize
   if (missingBytes <= 0 && ffree >= reservedShare * files) return
   throw new NoSpaceError(
-    `the disk that holds ${directory} lacks ${missingBytes > 0 ? inMebibytes(missingBytes) : 'inodes'}, because muster keeps ${Math.round(100 * reservedShare)} % of it free`,
+    `the disk that holds ${directory} lacks ${missingBytes > 0 ? formatMebibytes(missingBytes) : 'inodes'}, because muster keeps ${Math.round(100 * reservedShare)} % of it free`,
     'free up space on that disk',
   )
 }

@@ -3,10 +3,10 @@ import * as z from 'zod'
 import { kubernetesSettingsSchema } from '../../core/kubernetes/settings.ts'
 import { clusterSettingsSchema } from '../../core/plan/cluster-settings.ts'
 
-export const documentOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
+export const apiDocumentSchema = <Shape extends z.ZodRawShape>(shape: Shape) =>
   z.object({ apiVersion: z.literal('muster/v1'), ...shape })
 
-export const settingsSchema = documentOf({
+export const settingsSchema = apiDocumentSchema({
   index: z.number(),
   settings: clusterSettingsSchema,
   before: kubernetesSettingsSchema.nullable().optional(),

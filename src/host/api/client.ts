@@ -1,4 +1,4 @@
-/** Implements the API client, for the local daemon's socket (`connectTo`) or any other transport (`clientOver`). */
+/** Implements the API client, for the local daemon's socket (`connectToDaemon`) or any other transport (`createDaemonClient`). */
 
 import type { Digest } from '../../core/base/ids.ts'
 import { MAX_FORMAT_LEVEL } from '../../core/base/levels.ts'
@@ -10,29 +10,30 @@ import { DaemonApiError } from './errors.ts'
 import type { ApiIssuer } from './request-schemas.ts'
 import type { RouteTable } from './route.ts'
 import { commandRoute, ROUTES } from './routes.ts'
-import { statusClientOver } from './status-client.ts'
+import { createStatusClient } from './status-client.ts'
 import {
+  buildApiRequest,
+  createSocketTransport,
   type DaemonTransport,
-  exchange,
-  overSocket,
   type RouteMethods,
-  requestOf,
   routeMethods,
+  sendApiRequest,
 } from './transport.ts'
 
 /** Methods throw NoDaemonError if the daemon is unreachable, and DaemonApiError on an error or invalid response. */
-export type DaemonClient = ReturnType<typeof clientOver>
+export type DaemonClient = ReturnType<typeof createDaemonClient>
 
-export const connectTo = (socketPath: string): DaemonClient => clientOver(overSocket(socketPath))
+export const connectToDaemon = (socketPath: string): DaemonClient =>
+  createDaemonClient(createSocketTransport(socketPath))
 
-export function clientOver(transport: DaemonTransport) {
+export function createDaemonClient(transport: DaemonTransport) {
   const routes = <Table extends RouteTable>(table: Table): RouteMethods<Table> =>
     routeMethods(transport, table)
 
   const methods = routes(ROUTES)
   return {
     ...methods,
-    ...statusClientOver(transport),
+    ...createStatusClient(transport),
     /** Returns the client methods for a feature's routes. */
     routes,
     async settings() {
@@ -53,7 +54,7 @@ export function clientOver(transport: DaemonTransport) {
       const route = commandRoute(verb)
       const body = { ...commandFields, who, why, operator: withBase64Signature(operator), once: once ?? null }
       return withNewerFields({ drain, listsSettings, basis, allowUnchecked }, (fields) =>
-        exchange(transport, requestOf(route, { ...body, ...fields }), route.answer),
+        sendApiRequest(transport, buildApiRequest(route, { ...body, ...fields }), route.answer),
       )
     },
     reset: (allowUnchecked?: boolean, drain?: DrainMode) =>

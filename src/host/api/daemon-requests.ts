@@ -11,9 +11,9 @@ import { uploadIn } from '../os/sources/upload-requests.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
 import { resetDirectory } from '../state/reset.ts'
 import type { AnswerOf } from './routes.ts'
-import type { TakenFile } from './view.ts'
+import type { StoredFileAnswer } from './view.ts'
 
-export async function kubeconfigOf(
+export async function kubeconfigAnswer(
   distribution: Distribution,
   address: string,
 ): Promise<AnswerOf<'kubeconfig'>> {
@@ -26,7 +26,7 @@ export async function kubeconfigOf(
   }
 }
 
-export async function storedFile(storing: Promise<Artefact>): Promise<TakenFile> {
+export async function storedFileAnswer(storing: Promise<Artefact>): Promise<StoredFileAnswer> {
   try {
     return { ok: true, sha256: (await storing).sha256 }
   } catch (error) {
@@ -35,7 +35,7 @@ export async function storedFile(storing: Promise<Artefact>): Promise<TakenFile>
   }
 }
 
-export async function uploadedBytes(uploading: Promise<number>): Promise<AnswerOf<'upload'>> {
+export async function uploadAnswer(uploading: Promise<number>): Promise<AnswerOf<'upload'>> {
   try {
     return { ok: true, bytes: await uploading }
   } catch (error) {
@@ -44,7 +44,7 @@ export async function uploadedBytes(uploading: Promise<number>): Promise<AnswerO
   }
 }
 
-export async function offeredImage(
+export async function imageAnswer(
   preparing: Promise<OsRelease>,
   source: string,
   content: Pick<Content, 'find'>,
@@ -78,7 +78,7 @@ export async function withRefusal<Fields extends object>(
  * Sets `acceptDowntime` on a command if `acceptsDowntime` is true. A signed command is not changed, because a change
  * would invalidate its signature.
  */
-export function withDowntime(
+export function withAcceptedDowntime(
   command: Command,
   { operator }: CommandIssuer,
   acceptsDowntime: boolean,

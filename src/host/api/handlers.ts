@@ -20,14 +20,14 @@ import type { ErrorDocument, Route } from './route.ts'
 import { COMMAND_ROUTES, ROUTES } from './routes.ts'
 import {
   bindRoutes,
+  createRouter,
   errorResponse,
   type Handlers,
   jsonLines,
   NOT_FOUND,
-  newRoutes,
   type RouteMiddleware,
   type Routes,
-  serve,
+  serveRoute,
 } from './routing.ts'
 import type { DaemonParts } from './view.ts'
 
@@ -46,10 +46,10 @@ export function openRoutes(
   { view, onFailure }: Omit<RouteOptions, 'view'> & { readonly view: OpenView },
   ...guards: readonly RouteMiddleware[]
 ): Routes {
-  const routes = newRoutes(onFailure, ...guards)
+  const routes = createRouter(onFailure, ...guards)
   const { status, history, metrics } = ROUTES
   for (const route of bindRoutes({ status, history, metrics }, createPublicHandlers(view)))
-    serve(routes, route)
+    serveRoute(routes, route)
   return routes
 }
 
@@ -68,14 +68,14 @@ export function allRoutes({ view, onFailure }: RouteOptions, caller: RemoteCalle
     ...view.featureRoutes(),
   ]
 
-  const routes = newRoutes(onFailure, async ({ req: { method, path } }, next) => {
+  const routes = createRouter(onFailure, async ({ req: { method, path } }, next) => {
     const route = boundRoutes.find((candidate) => candidate.method === method && candidate.path === path)
     if (caller !== null && route === undefined) return errorResponse(403, NOT_FOUND)
     const denial = caller && route && remoteAccessDenial(caller, route)
     return denial ? errorResponse(403, denial) : await next()
   })
 
-  for (const route of boundRoutes) serve(routes, route, caller)
+  for (const route of boundRoutes) serveRoute(routes, route, caller)
   return routes
 }
 

@@ -13,7 +13,7 @@ interface Routes {
   readonly fetch: Parameters<typeof getRequestListener>[0]
 }
 
-export function httpServer({ fetch }: Routes): Server {
+export function createHttpServer({ fetch }: Routes): Server {
   const server = createServer(
     {
       requestTimeout: REQUEST_TIMEOUT_MS,
@@ -27,7 +27,7 @@ export function httpServer({ fetch }: Routes): Server {
   return server
 }
 
-export function closeGently(server: Server): Promise<void> {
+export function closeGracefully(server: Server): Promise<void> {
   return new Promise((resolve) => {
     const timer = setTimeout(() => server.closeAllConnections(), SHUTDOWN_GRACE_MS)
     server.close(() => {

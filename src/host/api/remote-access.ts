@@ -135,7 +135,7 @@ export function remoteAccessDenial(
 }
 
 /** Whether a request lacks the operator signature that its route requires. It does not verify a signature. */
-export const isUnsigned = (
+export const isMissingSignature = (
   caller: RemoteCaller,
   route: { readonly permission: PermissionName },
   request: unknown,

@@ -10,7 +10,7 @@ import { artefactSchema } from '../../core/file-sources.ts'
 import type { StatusNode } from '../../core/status/status.ts'
 import { peerCall } from '../net/rpc/call.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
-import type { TakenFile } from './view.ts'
+import type { StoredFileAnswer } from './view.ts'
 
 /**
  * The timeout for copying a manifest to other servers. It allows for 8 MiB at 1 Mbit/s, and is shorter than the API
@@ -38,10 +38,10 @@ interface ReplicationContext {
  * because servers accept such copy requests only from other servers. They download an agent's manifest later, once the
  * plan refers to it.
  */
-export async function spreadManifest(
+export async function replicateManifest(
   { name, sha256 }: Pick<Artefact, 'name' | 'sha256'>,
   { status: { self, nodes }, ask }: ReplicationContext,
-): Promise<TakenFile> {
+): Promise<StoredFileAnswer> {
   const servers = nodes.filter(({ role }) => role === 'server')
   const otherServers = servers.filter(({ id }) => id !== self.id)
   if (otherServers.length === servers.length) return { ok: true, sha256 }

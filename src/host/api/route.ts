@@ -64,7 +64,7 @@ export const queryFlag = z.literal('1').optional().catch(undefined)
 export type RouteTable = Readonly<Record<string, Route>>
 
 /** Infers the TypeScript type of a route's request or response schema. It is `never` if there is no such schema. */
-export type PartOf<R, Part extends keyof Route, Side extends 'input' | 'output'> =
+export type RouteSchemaType<R, Part extends keyof Route, Side extends 'input' | 'output'> =
   R extends Record<Part, infer Schema extends z.ZodType>
     ? Side extends 'input'
       ? DeepReadonly<z.input<Schema>>

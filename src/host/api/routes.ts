@@ -14,7 +14,7 @@ import { revokedKeysSchema } from '../../core/plan/revoked-keys.ts'
 import { volumeSchema } from '../../core/status/apps/volumes.ts'
 import { historyEntrySchema } from '../../core/status/status.ts'
 import { logEventSchema } from '../base/log/log-event.ts'
-import { outcomeOf } from '../base/outcome.ts'
+import { outcomeSchemaOf } from '../base/outcome.ts'
 import { peerTrafficSchema } from '../net/mesh/wg.ts'
 import { logLineSchema } from '../observe/journal/log-line.ts'
 import { supportChunkSchema } from '../observe/support/support-files.ts'
@@ -26,7 +26,7 @@ import {
   uploadChunkSchema,
   uploadRequestSchema,
 } from '../os/sources/upload-requests.ts'
-import { documentOf, settingsSchema } from './answer-schemas.ts'
+import { apiDocumentSchema, settingsSchema } from './answer-schemas.ts'
 import type { PermissionName } from './remote-access.ts'
 import {
   commandRequestSchemaOf,
@@ -39,7 +39,14 @@ import {
   pathSchema,
   processSchema,
 } from './request-schemas.ts'
-import { boundedText, get, IMAGE_TRANSFER_TIMEOUT_MS, type PartOf, post, type RouteTable } from './route.ts'
+import {
+  boundedText,
+  get,
+  IMAGE_TRANSFER_TIMEOUT_MS,
+  post,
+  type RouteSchemaType,
+  type RouteTable,
+} from './route.ts'
 import { STATUS_ROUTES } from './status-routes.ts'
 
 /** The upload timeout. It allows for one chunk at 128 kbit/s, or for rereading a partial upload after a restart. */
@@ -52,13 +59,13 @@ const UPLOAD_CHUNK_ROUTE = {
   timeoutMs: UPLOAD_CHUNK_TIMEOUT_MS,
 } as const
 
-const storedFileSchema = outcomeOf(z.object({ sha256: z.string() }))
+const storedFileSchema = outcomeSchemaOf(z.object({ sha256: z.string() }))
 
 export const ROUTES = {
   status: STATUS_ROUTES.status,
   /** Returns the cluster's change history, oldest entry first. */
   history: get('/v1/history', 'see', {
-    answer: documentOf({ history: z.array(historyEntrySchema) }).transform(({ history }) => history),
+    answer: apiDocumentSchema({ history: z.array(historyEntrySchema) }).transform(({ history }) => history),
   }),
   /** Returns the metrics in Prometheus' text format. */
   metrics: get('/metrics', 'see', {}),
@@ -80,7 +87,7 @@ export const ROUTES = {
   }),
 
   traffic: get('/v1/traffic', 'read', {
-    answer: documentOf({ traffic: z.array(peerTrafficSchema) }).transform(({ traffic }) => traffic),
+    answer: apiDocumentSchema({ traffic: z.array(peerTrafficSchema) }).transform(({ traffic }) => traffic),
   }),
   health: STATUS_ROUTES.health,
   /** Returns warnings to show before members leave the cluster. `leaving` is a comma-separated list of IDs or names. */
@@ -98,7 +105,9 @@ export const ROUTES = {
   }),
   /** Lists the PersistentVolumes, or returns null if no server can read them. */
   volumes: get('/v1/volumes', 'read', {
-    answer: documentOf({ volumes: z.array(volumeSchema).nullable() }).transform(({ volumes }) => volumes),
+    answer: apiDocumentSchema({ volumes: z.array(volumeSchema).nullable() }).transform(
+      ({ volumes }) => volumes,
+    ),
   }),
 
   /** Returns the cluster settings in the requested format level, or 404 if the cluster has not formed yet. */
@@ -171,7 +180,7 @@ export const ROUTES = {
   uploadPiece: post('/v1/uploads/piece', 'prepare', { ...UPLOAD_CHUNK_ROUTE, answer: uploadAnswerSchema }),
   compareBlocks: post('/v1/uploads/blocks', 'prepare', {
     ...UPLOAD_CHUNK_ROUTE,
-    answer: outcomeOf(comparedSchema),
+    answer: outcomeSchemaOf(comparedSchema),
   }),
   /** Stores a manifest. It is applied to Kubernetes only after a command adds its checksum to the plan. */
   takeManifest: post('/v1/manifests', 'prepare', {
@@ -200,7 +209,7 @@ export const ROUTES = {
   /** Returns a kubeconfig. `address` selects its endpoint: `lan`, `mesh`, `vip`, or a host name or IP address. */
   kubeconfig: get('/v1/kubeconfig', 'datastore', {
     request: z.object({ address: z.string().default('lan') }),
-    answer: outcomeOf(z.object({ kubeconfig: z.string() })),
+    answer: outcomeSchemaOf(z.object({ kubeconfig: z.string() })),
     isSecret: true,
     needsServer: true,
   }),
@@ -275,6 +284,6 @@ export const COMMAND_ROUTES = (Object.keys(COMMAND_PERMISSIONS) as Command['verb
 export type RouteName = keyof typeof ROUTES
 
 /** The parsed request that a route's handler receives. */
-export type RequestOf<Name extends RouteName> = PartOf<(typeof ROUTES)[Name], 'request', 'output'>
+export type RequestOf<Name extends RouteName> = RouteSchemaType<(typeof ROUTES)[Name], 'request', 'output'>
 /** The parsed response that the client returns for a route. */
-export type AnswerOf<Name extends RouteName> = PartOf<(typeof ROUTES)[Name], 'answer', 'output'>
+export type AnswerOf<Name extends RouteName> = RouteSchemaType<(typeof ROUTES)[Name], 'answer', 'output'>

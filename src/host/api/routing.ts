@@ -12,8 +12,8 @@ import * as z from 'zod'
 import type { NodeId } from '../../core/base/ids.ts'
 import { PeerCallError } from '../net/rpc/protocol.ts'
 import { peerIdOf } from '../state/identity/peer-id.ts'
-import { isUnsigned, type RemoteCaller, UNSIGNED_COMMAND } from './remote-access.ts'
-import type { ErrorDocument, PartOf, Route, RouteTable } from './route.ts'
+import { isMissingSignature, type RemoteCaller, UNSIGNED_COMMAND } from './remote-access.ts'
+import type { ErrorDocument, Route, RouteSchemaType, RouteTable } from './route.ts'
 import { acceptTunnel, isTunnelRequest } from './tunnel.ts'
 
 interface Env {
@@ -25,8 +25,8 @@ export type RouteMiddleware = MiddlewareHandler<Env>
 
 /** What a route handler returns: a response value, an NDJSON stream, a socket to tunnel to, or a raw Response. */
 type Reply<R> =
-  | PartOf<R, 'answer', 'input'>
-  | ([PartOf<R, 'lines', 'input'>] extends [never] ? never : Readable)
+  | RouteSchemaType<R, 'answer', 'input'>
+  | ([RouteSchemaType<R, 'lines', 'input'>] extends [never] ? never : Readable)
   | (R extends { isTunnel: true } ? Socket : never)
   | Response
 
@@ -45,7 +45,10 @@ type Handler<Request, Result> = (
 ) => Result | Promise<Result>
 
 export type Handlers<Table> = {
-  readonly [Name in keyof Table]: Handler<PartOf<Table[Name], 'request', 'output'>, Reply<Table[Name]>>
+  readonly [Name in keyof Table]: Handler<
+    RouteSchemaType<Table[Name], 'request', 'output'>,
+    Reply<Table[Name]>
+  >
 }
 
 export interface BoundRoute extends Route {
@@ -66,7 +69,7 @@ const BODY_BYTES_MAX = 64 * 1024
 const emptyBodySchema = z.strictObject({})
 const NO_STORE_HEADERS = { 'cache-control': 'no-store' }
 
-export function newRoutes(
+export function createRouter(
   onFailure: ((error: unknown) => void) | undefined,
   ...guards: readonly RouteMiddleware[]
 ): Routes {
@@ -83,7 +86,7 @@ export function newRoutes(
 }
 
 /** @param caller the remote client's role, or null for the local Unix socket */
-export function serve(routes: Routes, route: BoundRoute, caller: RemoteCaller | null = null): void {
+export function serveRoute(routes: Routes, route: BoundRoute, caller: RemoteCaller | null = null): void {
   const { method, path, bytesMax = BODY_BYTES_MAX } = route
   const isPost = method === 'POST'
   const schema = route.request ?? (isPost ? emptyBodySchema : z.unknown())
@@ -98,7 +101,7 @@ export function serve(routes: Routes, route: BoundRoute, caller: RemoteCaller | 
     const request = schema.safeParse(await readRequestInput(context, route))
     if (!request.success)
       return errorResponse(400, (isPost ? invalidBodyError : invalidQueryError)(request.error))
-    if (caller !== null && isUnsigned(caller, route, request.data)) {
+    if (caller !== null && isMissingSignature(caller, route, request.data)) {
       return errorResponse(403, UNSIGNED_COMMAND)
     }
     if (route.isTunnel && !isTunnelRequest(context.env.incoming))

@@ -10,7 +10,7 @@ import { makeDirectoryDurably } from '../base/files/durable-file.ts'
 import { readTextOrNull } from '../base/files/read.ts'
 import { ApiServerError } from './errors.ts'
 import { allRoutes, type RouteOptions } from './handlers.ts'
-import { closeGently, httpServer } from './http.ts'
+import { closeGracefully, createHttpServer } from './http.ts'
 
 export interface ApiServerOptions extends RouteOptions {
   readonly socketPath: string
@@ -26,7 +26,7 @@ const SOCKET_GROUP = 'muster'
 
 export async function startLocalApi(options: ApiServerOptions): Promise<LocalApiServer> {
   const { socketPath } = options
-  const server = httpServer(allRoutes(options))
+  const server = createHttpServer(allRoutes(options))
   await removeStaleSocket(socketPath)
 
   try {
@@ -40,7 +40,7 @@ export async function startLocalApi(options: ApiServerOptions): Promise<LocalApi
 
   return {
     socketPath,
-    close: () => closeGently(server),
+    close: () => closeGracefully(server),
   }
 }
 

@@ -1,13 +1,14 @@
 /** Implements the part of the API client that `muster status` uses. The schemas of all other routes are slow to load. */
 import { DaemonApiError } from './errors.ts'
 import { STATUS_ROUTES } from './status-routes.ts'
-import { type DaemonTransport, overSocket, routeMethods } from './transport.ts'
+import { createSocketTransport, type DaemonTransport, routeMethods } from './transport.ts'
 
-export type StatusClient = ReturnType<typeof statusClientOver>
+export type StatusClient = ReturnType<typeof createStatusClient>
 
-export const connectForStatus = (socketPath: string): StatusClient => statusClientOver(overSocket(socketPath))
+export const connectForStatus = (socketPath: string): StatusClient =>
+  createStatusClient(createSocketTransport(socketPath))
 
-export function statusClientOver(transport: DaemonTransport) {
+export function createStatusClient(transport: DaemonTransport) {
   const methods = routeMethods(transport, STATUS_ROUTES)
   return {
     status: methods.status,

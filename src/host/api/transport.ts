@@ -5,7 +5,7 @@ import type * as z from 'zod'
 import { textLines } from '../base/files/text-lines.ts'
 import { readLimited } from '../base/read-limited.ts'
 import { DaemonApiError, NoDaemonError } from './errors.ts'
-import { errorSchema, type PartOf, type Route, type RouteTable } from './route.ts'
+import { errorSchema, type Route, type RouteSchemaType, type RouteTable } from './route.ts'
 import { TUNNEL_HEADERS } from './tunnel.ts'
 
 export interface ApiRequest {
@@ -20,7 +20,7 @@ export interface DaemonTransport {
   open(request: ApiRequest, signal: AbortSignal): Promise<IncomingMessage>
 }
 
-type Arguments<R, Request = PartOf<R, 'request', 'input'>> = [Request] extends [never]
+type Arguments<R, Request = RouteSchemaType<R, 'request', 'input'>> = [Request] extends [never]
   ? [signal?: AbortSignal]
   : [request: Request, signal?: AbortSignal]
 
@@ -29,8 +29,10 @@ export type RouteMethods<Table> = {
   readonly [Name in keyof Table]: (
     ...input: Arguments<Table[Name]>
   ) => Table[Name] extends { lines: z.ZodType }
-    ? AsyncGenerator<PartOf<Table[Name], 'lines', 'output'>, void, undefined>
-    : Promise<Table[Name] extends { isTunnel: true } ? Socket : PartOf<Table[Name], 'answer', 'output'>>
+    ? AsyncGenerator<RouteSchemaType<Table[Name], 'lines', 'output'>, void, undefined>
+    : Promise<
+        Table[Name] extends { isTunnel: true } ? Socket : RouteSchemaType<Table[Name], 'answer', 'output'>
+      >
 }
 
 /** The response size limit. It allows for the largest status document, with 4,096 nodes of less than 1 KiB each. */
@@ -44,11 +46,11 @@ export function routeMethods<Table extends RouteTable>(
     const { answer, lines } = route
 
     const call = (input: object, signal?: AbortSignal) => {
-      const request = requestOf(route, input)
+      const request = buildApiRequest(route, input)
       if (route.isTunnel) return openTunnel(transport, request, signal)
       return lines
         ? streamLines(transport, request, lines, signal)
-        : answer && exchange(transport, request, answer, signal)
+        : answer && sendApiRequest(transport, request, answer, signal)
     }
 
     return route.request ? call : (signal?: AbortSignal) => call({}, signal)
@@ -59,7 +61,7 @@ export function routeMethods<Table extends RouteTable>(
   ) as never
 }
 
-export function requestOf(route: Route, input: object): ApiRequest {
+export function buildApiRequest(route: Route, input: object): ApiRequest {
   if (route.takesBytes && 'body' in input && input.body instanceof Uint8Array) {
     const { body, ...query } = input
     return {
@@ -121,7 +123,7 @@ const isClientError = (error: unknown): boolean =>
 const connectionLostError = (cause?: unknown): NoDaemonError =>
   new NoDaemonError('the connection broke while the daemon was responding', 'try again', { cause })
 
-export async function exchange<T>(
+export async function sendApiRequest<T>(
   transport: DaemonTransport,
   request: ApiRequest,
   schema: z.ZodType<T>,
@@ -174,7 +176,7 @@ const timeoutError = (timeoutMs: number): DaemonApiError =>
     "check the connection to the daemon, the daemon's log, and whether the machine is overloaded",
   )
 
-export const overSocket = (socketPath: string): DaemonTransport => ({
+export const createSocketTransport = (socketPath: string): DaemonTransport => ({
   open: ({ route: { method }, path, headers, body }, signal) =>
     new Promise((resolve, reject) => {
       const createConnection = (): Socket => connect({ path: socketPath })

@@ -14,7 +14,7 @@ import type { AnswerOf, RequestOf } from './routes.ts'
 import type { BoundRoute } from './routing.ts'
 
 export type PlanSettings = Readonly<Omit<AnswerOf<'settings'>, 'apiVersion'>>
-export type TakenFile = AnswerOf<'takeFile'>
+export type StoredFileAnswer = AnswerOf<'takeFile'>
 export type ImageRequest = DeepReadonly<RequestOf<'image'>>
 export type ImageAnswer = AnswerOf<'image'>
 

@@ -6,7 +6,7 @@ import type { OnBug } from '../../core/status/guard.ts'
 import { stackOf } from './as-error.ts'
 import type { WriteLog } from './log/log.ts'
 
-export interface Bugs {
+export interface BugReporter {
   readonly note: OnBug
   problems(): HostProblem[]
 }
@@ -18,7 +18,7 @@ export interface Bugs {
 export const BUG_DISPLAY_DURATION_MS = 10 * 60_000
 const REASON_LENGTH_MAX = 300
 
-export function createBugs(log: WriteLog, withoutSecrets: (text: string) => string): Bugs {
+export function createBugReporter(log: WriteLog, withoutSecrets: (text: string) => string): BugReporter {
   const bugsByPart = new Map<string, { readonly problem: HostProblem; lastAt: number }>()
 
   const forgetExpiredBugs = (): void => {

@@ -35,26 +35,26 @@ export async function podCgroups(group: string, depth = 0): Promise<string[]> {
 }
 
 /** Reads a number from a cgroup's file. Returns NaN if the cgroup has just been removed. */
-export const cgroupCounter = (group: string, file: string, pattern: RegExp): number =>
+export const readCgroupCounter = (group: string, file: string, pattern: RegExp): number =>
   Number(pattern.exec(readTextOrNull(join(group, file)) ?? '')?.[1])
 
 /** Reads a cgroup's memory.stat, and returns a function that looks up its fields. A missing field is NaN. */
-export function memoryStat(group: string): (field: string) => number {
+export function readMemoryStat(group: string): (field: string) => number {
   const text = readTextOrNull(join(group, 'memory.stat')) ?? ''
   return (field) => Number(new RegExp(`^${field} (\\d+)`, 'm').exec(text)?.[1])
 }
 
 /** Counts anonymous memory and tmpfs, but not the page cache, which the kernel can reclaim. */
 export function unreclaimableBytes(group: string): number {
-  const stat = memoryStat(group)
+  const stat = readMemoryStat(group)
   return stat('anon') + stat('shmem') || stat('total_rss') + stat('total_shmem')
 }
 
 /** Returns the memory that a v2 cgroup uses, including caches. */
-export const usedBytes = (group: string): number => cgroupCounter(group, 'memory.current', /(\d+)/)
+export const usedMemoryBytes = (group: string): number => readCgroupCounter(group, 'memory.current', /(\d+)/)
 
 /** Returns the memory that a v2 cgroup uses apart from caches. Like `MemAvailable`, it counts kernel caches as free. */
-export function uncachedBytes(group: string): number {
-  const stat = memoryStat(group)
-  return usedBytes(group) - stat('active_file') - stat('inactive_file') - stat('slab_reclaimable')
+export function uncachedMemoryBytes(group: string): number {
+  const stat = readMemoryStat(group)
+  return usedMemoryBytes(group) - stat('active_file') - stat('inactive_file') - stat('slab_reclaimable')
 }

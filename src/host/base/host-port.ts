@@ -25,7 +25,7 @@ export function parseHostPort(text: string, defaultPort: number): HostPort | nul
   return host !== undefined && isValidHost && port > 0 && port < 65_536 ? { host, port } : null
 }
 
-export const hostPortText = ({ host, port }: HostPort): string =>
+export const formatHostPort = ({ host, port }: HostPort): string =>
   host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 
 /** The default port on which a rendezvous server relays the remote API. */

@@ -27,7 +27,7 @@ export async function* findProcesses(
   }
 }
 
-export function signalIfThere(pid: number, signal: NodeJS.Signals): void {
+export function signalIfRunning(pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(pid, signal)
   } catch (error) {
@@ -36,7 +36,7 @@ export function signalIfThere(pid: number, signal: NodeJS.Signals): void {
 }
 
 /** Whether a process runs a binary from a directory with this name. The name must be unique, such as a checksum. */
-export async function isInUse(directoryName: string): Promise<boolean> {
+export async function isDirectoryInUse(directoryName: string): Promise<boolean> {
   const processes = await listProcesses()
   const binaries = await Promise.all(processes.map((pid) => readlink(`/proc/${pid}/exe`).catch(() => '')))
   return binaries.some((binary) => binary.includes(`/${directoryName}/`))
@@ -55,7 +55,7 @@ export function startTimeOf(pid: number): string | null {
 }
 
 /** Whether the process is a session leader, as every detached process is. */
-export const leadsSession = (pid: number): boolean => processStat(pid)[3] === String(pid)
+export const isSessionLeader = (pid: number): boolean => processStat(pid)[3] === String(pid)
 
 /** Returns the fields of /proc/PID/stat from the third on, or none if the process does not exist. */
 export function processStat(pid: number, root = '/'): string[] {
@@ -66,17 +66,17 @@ export function processStat(pid: number, root = '/'): string[] {
 }
 
 /** Sends SIGTERM, and SIGKILL after `graceMs`. Then waits up to `killTimeoutMs` for the process to exit. */
-export async function endProcess(
+export async function terminateProcess(
   pid: number,
   isRunning: () => boolean,
   graceMs: number,
   killTimeoutMs = Number.POSITIVE_INFINITY,
 ): Promise<void> {
   const deadline = performance.now() + graceMs
-  if (isRunning()) signalIfThere(pid, 'SIGTERM')
+  if (isRunning()) signalIfRunning(pid, 'SIGTERM')
   while (isRunning() && performance.now() < deadline) await sleep(25)
 
-  if (isRunning()) signalIfThere(pid, 'SIGKILL')
+  if (isRunning()) signalIfRunning(pid, 'SIGKILL')
   while (isRunning() && performance.now() < deadline + killTimeoutMs) await sleep(25)
 }
 

@@ -53,7 +53,7 @@ export interface PeerLimits {
   readonly bytes: RateLimit
 }
 
-export const limitsOfPeer = (now: number): PeerLimits => ({
+export const createPeerLimits = (now: number): PeerLimits => ({
   messages: new RateLimit(MESSAGES_PER_SECOND, MESSAGES_BURST, now),
   bytes: new RateLimit(BYTES_PER_SECOND, BYTES_BURST, now),
 })
@@ -68,7 +68,7 @@ export function rateLimitKey(address: string): string {
 }
 
 /** Widens an IPv6 key from {@link rateLimitKey} to its /48, which often belongs to one customer. IPv4 keys are kept. */
-export const networkOf = (key: string): string => key.split(',', 6).join()
+export const widenRateLimitKey = (key: string): string => key.split(',', 6).join()
 
 const TRACKED_KEYS_MAX = 4_096
 

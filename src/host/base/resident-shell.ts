@@ -7,7 +7,7 @@ import { existsSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { delimiter, resolve } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { signalIfThere } from './processes.ts'
+import { signalIfRunning } from './processes.ts'
 import { type ProgramOutcome, runProgram } from './run-program.ts'
 
 /**
@@ -100,7 +100,7 @@ export class ResidentShell {
 
     const timer = setTimeout(() => {
       this.#running = null
-      if (shell.pid !== undefined) signalIfThere(-shell.pid, 'SIGKILL')
+      if (shell.pid !== undefined) signalIfRunning(-shell.pid, 'SIGKILL')
       completion.resolve({ ...buildOutcome(null, '', 'no answer in time'), isTimedOut: true })
     }, timeoutMs)
 

@@ -4,19 +4,19 @@ import { printablePlan } from '../../config.ts'
 import { acceptedAnswer } from '../../core/plan/commands.ts'
 import {
   adoptDisk,
-  kubeconfigOf,
-  offeredImage,
+  imageAnswer,
+  kubeconfigAnswer,
   resetMachine,
-  storedFile,
-  uploadedBytes,
-  withDowntime,
+  storedFileAnswer,
+  uploadAnswer,
+  withAcceptedDowntime,
   withRefusal,
 } from '../api/daemon-requests.ts'
 import type { DaemonView } from '../api/handlers.ts'
 import { trackPreviousSettings } from '../api/previous-settings.ts'
-import { credentialsOf } from '../api/remote/certificate.ts'
+import { createTlsCredentials } from '../api/remote/certificate.ts'
 import { startRemoteApi } from '../api/remote/https-server.ts'
-import { spreadManifest } from '../api/replicate-manifests.ts'
+import { replicateManifest } from '../api/replicate-manifests.ts'
 import { type LocalApiServer, startLocalApi } from '../api/server.ts'
 import { stackOf } from '../base/as-error.ts'
 import { UPLOAD_RETENTION_MS } from '../downloads/content.ts'
@@ -28,8 +28,8 @@ import { pastUpgrades } from '../os/failed-images.ts'
 import { architectureMismatch } from '../os/sources/architecture-mismatch.ts'
 import { signingKeyOf } from '../state/identity/crypto.ts'
 import type { DaemonContext } from './context.ts'
-import { departuresOf } from './departures.ts'
-import type { Parts } from './parts.ts'
+import { createDepartures } from './departures.ts'
+import type { DaemonComponents } from './parts.ts'
 import { knownSecrets } from './peer-calls.ts'
 import { refusalToLeave } from './vetoes.ts'
 
@@ -37,7 +37,7 @@ import { refusalToLeave } from './vetoes.ts'
  * Starts the API servers, and returns the Unix socket server. The caller must close that server last, because the
  * response to `muster reset` is sent after the other components have stopped.
  */
-export async function openApi(context: DaemonContext, view: DaemonView): Promise<LocalApiServer> {
+export async function startApiServers(context: DaemonContext, view: DaemonView): Promise<LocalApiServer> {
   const { config, identity, log, cleanup } = context
   const routeOptions = {
     view,
@@ -46,7 +46,7 @@ export async function openApi(context: DaemonContext, view: DaemonView): Promise
   const localApi = await startLocalApi({ ...routeOptions, socketPath: config.socketPath })
 
   if (config.remote.port !== 0) {
-    const credentials = await credentialsOf(signingKeyOf(identity))
+    const credentials = await createTlsCredentials(signingKeyOf(identity))
     const remoteApi = startRemoteApi({ ...routeOptions, ...config.remote, credentials, log: log.write })
     cleanup.defer(remoteApi.close)
     context.problemSources.push(remoteApi.problems)
@@ -54,7 +54,7 @@ export async function openApi(context: DaemonContext, view: DaemonView): Promise
   return localApi
 }
 
-export function viewOf(context: DaemonContext, parts: Parts, ask: AskPeer): DaemonView {
+export function createDaemonView(context: DaemonContext, parts: DaemonComponents, ask: AskPeer): DaemonView {
   const { bugs, config, features, log, metrics, token, cleanup, keepServices, end } = context
   const { mesh, distribution, driver } = parts
 
@@ -62,7 +62,7 @@ export function viewOf(context: DaemonContext, parts: Parts, ask: AskPeer): Daem
     log.write('warn', 'settings.not-remembered', { message: stackOf(error) }),
   )
   cleanup.defer(previousSettings.stop)
-  const departures = departuresOf(context, driver, ask)
+  const departures = createDepartures(context, driver, ask)
 
   return {
     status: driver.status,
@@ -88,10 +88,10 @@ export function viewOf(context: DaemonContext, parts: Parts, ask: AskPeer): Daem
       return { operators: settings.operators, readers: settings.readers ?? [], labels, revoked, text }
     },
     networkToken: () => token.describeRotation(),
-    kubeconfig: ({ address }) => kubeconfigOf(distribution, address),
+    kubeconfig: ({ address }) => kubeconfigAnswer(distribution, address),
     async order(command, issuer) {
       const findSelf = () => driver.status().nodes.find(({ id }) => id === context.identity.id)
-      const adjustedCommand = withDowntime(command, issuer, config.os.acceptDowntime)
+      const adjustedCommand = withAcceptedDowntime(command, issuer, config.os.acceptDowntime)
       return (
         architectureMismatch(command, findSelf) ?? (await departures.submitCommand(adjustedCommand, issuer))
       )
@@ -122,25 +122,25 @@ export function viewOf(context: DaemonContext, parts: Parts, ask: AskPeer): Daem
 }
 
 /** The handlers for OS images, uploads and manifests. */
-function fileHandlers({ content, driver, slots }: Parts, ask: AskPeer) {
+function fileHandlers({ content, driver, slots }: DaemonComponents, ask: AskPeer) {
   return {
     pastUpgrades: () => pastUpgrades(driver, ask),
     image: async (request, signal) =>
-      offeredImage((await slots).offer(request, signal), request.source, content),
+      imageAnswer((await slots).offer(request, signal), request.source, content),
     imageProgress: async (source) => (await slots).progressOf(source),
     checkImageSize: async (image) => withRefusal((await slots).checkSize(image).then(() => ({}))),
     imageWarnings: async (release) => (await slots).warnings(release),
     upload: async (request) => {
       const isOnPeer = () => isOnAnotherMember(request.sha256, driver.status(), ask)
-      return await uploadedBytes((await slots).beginUpload(request, isOnPeer))
+      return await uploadAnswer((await slots).beginUpload(request, isOnPeer))
     },
-    uploadPiece: async ({ body, ...chunk }) => uploadedBytes((await slots).addToUpload(chunk, body)),
+    uploadPiece: async ({ body, ...chunk }) => uploadAnswer((await slots).addToUpload(chunk, body)),
     compareBlocks: async ({ body, ...chunk }) => withRefusal((await slots).compareBlocks(chunk, body)),
-    takeFile: ({ path }) => storedFile(content.adoptLocal(path, UPLOAD_RETENTION_MS)),
+    takeFile: ({ path }) => storedFileAnswer(content.adoptLocal(path, UPLOAD_RETENTION_MS)),
     takeManifest: async ({ name, text }) => {
-      const stored = await storedFile(content.adoptText(name, text, UPLOAD_RETENTION_MS))
+      const stored = await storedFileAnswer(content.adoptText(name, text, UPLOAD_RETENTION_MS))
       const servers = { status: driver.status(), ask }
-      return stored.ok ? await spreadManifest({ name, sha256: stored.sha256 }, servers) : stored
+      return stored.ok ? await replicateManifest({ name, sha256: stored.sha256 }, servers) : stored
     },
   } satisfies Partial<DaemonView>
 }
@@ -148,7 +148,7 @@ function fileHandlers({ content, driver, slots }: Parts, ask: AskPeer) {
 /** The handlers through which `muster run` coordinates its command with the disruption lock. */
 function guardedCommandHandlers(
   { identity }: DaemonContext,
-  { driver, commandWatch, guardedCommandDrain }: Parts,
+  { driver, commandWatch, guardedCommandDrain }: DaemonComponents,
 ) {
   return {
     beginGuardedCommand: driver.beginGuardedCommand,

@@ -8,7 +8,7 @@ import { deriveKeys, type Token } from '../../core/base/token.ts'
 import type { NodeStart } from '../../core/events.ts'
 import type { ShutdownRecord } from '../../core/shutdown/request.ts'
 import type { Durable, FallbackBoot } from '../../core/state.ts'
-import { type Bugs, createBugs } from '../base/bugs.ts'
+import { type BugReporter, createBugReporter } from '../base/bugs.ts'
 import type { Log, WriteLog } from '../base/log/log.ts'
 import { pollEvery } from '../base/shared-timer.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
@@ -28,7 +28,7 @@ import { rejoinToken } from '../state/rejoin.ts'
 import { readShutdown } from '../state/shutdown-file.ts'
 import { STATE_FORMAT } from '../state/state-format.ts'
 import { openStateStore, type StateStore } from '../state/store.ts'
-import { closeWithin, DAEMON_STOP_TIMEOUT_MS, type DaemonExit } from './exit.ts'
+import { closeWithTimeout, DAEMON_STOP_TIMEOUT_MS, type DaemonExit } from './exit.ts'
 import type { Feature } from './feature.ts'
 
 export interface DaemonOptions {
@@ -55,7 +55,7 @@ export interface DaemonContext extends DaemonOptions {
   /** The network token as written in the configuration files. It is outdated if the cluster has rotated its token. */
   readonly configuredToken: Token
   readonly redactor: StatusRedactor
-  readonly bugs: Bugs
+  readonly bugs: BugReporter
   /** A handle for the core state machine, which components can hold before it has started. */
   readonly core: CoreHandle
   readonly network: NetworkHandle
@@ -83,7 +83,7 @@ const withToken = (config: NodeConfig, token: Token): NodeConfig => ({
   settings: { ...config.settings, pin: token.pin, networkId: deriveKeys(token).networkId },
 })
 
-export async function openContext(options: DaemonOptions): Promise<DaemonContext> {
+export async function openDaemonContext(options: DaemonOptions): Promise<DaemonContext> {
   const { log, metrics } = options
   const { stateDirectory } = options.config
   const cleanup = new AsyncDisposableStack()
@@ -138,7 +138,7 @@ export async function openContext(options: DaemonOptions): Promise<DaemonContext
       crypto: createCrypto(identity),
       token,
       redactor,
-      bugs: createBugs(log.write, (text) => redactor.text(text)),
+      bugs: createBugReporter(log.write, (text) => redactor.text(text)),
       core,
       network,
       isClusterInternal: clusterInternalNow(
@@ -153,7 +153,7 @@ export async function openContext(options: DaemonOptions): Promise<DaemonContext
       keepServices: { isOn: true },
     }
   } catch (error) {
-    await closeWithin(DAEMON_STOP_TIMEOUT_MS, log, () => cleanup.disposeAsync())
+    await closeWithTimeout(DAEMON_STOP_TIMEOUT_MS, log, () => cleanup.disposeAsync())
     throw error
   }
 }

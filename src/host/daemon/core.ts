@@ -11,10 +11,10 @@ import { stackOf } from '../base/as-error.ts'
 import type { Failover } from '../distribution/failover/failover.ts'
 import { isKubeletUnreachable } from '../distribution/failover/kubelet-probe.ts'
 import type { Distribution } from '../distribution/reconciler/reconciler.ts'
-import { observe } from '../observe/health/read-workloads.ts'
+import { observeKubernetes } from '../observe/health/read-workloads.ts'
 import { findUnderReplicatedApps } from '../observe/health/under-replicated-apps.ts'
 import { daemonSecrets } from '../observe/journal/daemon-secrets.ts'
-import { runChecks } from '../observe/preflight/checks.ts'
+import { runPreflightChecks } from '../observe/preflight/checks.ts'
 import { type Preflight, startPreflight } from '../observe/preflight/preflight.ts'
 import { platformArchitecture } from '../os/images/oci.ts'
 import {
@@ -29,9 +29,9 @@ import { machineClaim } from '../state/identity/claim.ts'
 import { bootId, machineFingerprint, machineHardwareIds } from '../state/identity/fingerprint.ts'
 import type { DaemonContext } from './context.ts'
 import { replicatedVolumesOf } from './feature.ts'
-import { controlPlaneOf, type FileParts, type MeshParts, type SystemParts } from './parts.ts'
+import { controlPlaneOf, type FileComponents, type MeshComponents, type SystemComponents } from './parts.ts'
 
-interface Components extends MeshParts, FileParts, SystemParts {
+interface Components extends MeshComponents, FileComponents, SystemComponents {
   readonly distribution: Distribution
   readonly failover: Failover
 }
@@ -47,7 +47,7 @@ type StartupChecks = Pick<Parameters<typeof startPreflight>[0], 'config' | 'init
  * Runs the preflight checks at startup. Skips them if this machine is already in a cluster, so that it restarts
  * quickly.
  */
-export async function runFirstChecks({
+export async function runStartupChecks({
   config,
   cluster,
   durable,
@@ -57,7 +57,9 @@ export async function runFirstChecks({
   const preflightConfig = { ...config, cluster, mayServe, hosts: configuredHosts(config) }
   return {
     config: preflightConfig,
-    initialResult: durable?.certified ? { problems: [], routes: '' } : await runChecks(preflightConfig),
+    initialResult: durable?.certified
+      ? { problems: [], routes: '' }
+      : await runPreflightChecks(preflightConfig),
   }
 }
 
@@ -146,7 +148,7 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
     applyFailoverSpec: parts.failover.apply,
     isKubeletUnreachable,
     appsMissingReplicas: () =>
-      observe(controlPlaneOf(context, distribution), ({ api }) =>
+      observeKubernetes(controlPlaneOf(context, distribution), ({ api }) =>
         findUnderReplicatedApps(
           api,
           context.core.driver.status().nodes,

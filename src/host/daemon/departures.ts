@@ -3,7 +3,7 @@
 import { departureKindOf } from '../../core/membership/vetoes.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { ApiIssuer, DepartureOptions } from '../api/request-schemas.ts'
-import { type DrainCaller, drainFirst, signedRequest } from '../departure/drain-first.ts'
+import { type DrainCaller, drainThenExecute, signedRequest } from '../departure/drain-first.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
@@ -15,7 +15,7 @@ export interface Departures {
   reset(options: DepartureOptions, execute: () => Promise<CommandAnswer>): Promise<CommandAnswer>
 }
 
-export function departuresOf(
+export function createDepartures(
   { features, identity }: DaemonContext,
   driver: CoreDriver,
   ask: AskPeer,
@@ -35,7 +35,7 @@ export function departuresOf(
 
       const kind = departureKindOf(command, issuer.why)
       const [node] = driver.targetsOf(command)
-      return drainFirst(cluster, {
+      return drainThenExecute(cluster, {
         ...driver.previewDeparture({
           command,
           origin: identity.id,
@@ -55,7 +55,7 @@ export function departuresOf(
         refusalToLeave(features, { kind: 'reset', node: identity.id }, allowUnchecked)
 
       const members = servesClients() && driver.mayDrainForReset() ? (driver.plan()?.members ?? []) : []
-      return drainFirst(cluster, {
+      return drainThenExecute(cluster, {
         machines: members.filter(({ id }) => id === identity.id),
         busy: null,
         mode: drain,

@@ -26,7 +26,7 @@ const FULL_STOP_TIMEOUT_MS = KUBERNETES_STOP_GRACE_MS + DAEMON_STOP_TIMEOUT_MS
  * Waits for a stop request, stops the daemon, and returns the exit code.
  * @throws the startup error, unless a stop was requested first
  */
-export async function runUntilEnded(
+export async function runUntilExit(
   starting: Promise<Daemon>,
   exitRequested: Promise<DaemonExit>,
   log: Log,
@@ -40,7 +40,7 @@ export async function runUntilEnded(
   log.write('info', 'daemon.ending', { how: exit })
 
   const timeoutMs = stopsServices(exit) ? FULL_STOP_TIMEOUT_MS : DAEMON_STOP_TIMEOUT_MS
-  const isClosed = await closeWithin(timeoutMs, log, async () => (await starting).stop(exit))
+  const isClosed = await closeWithTimeout(timeoutMs, log, async () => (await starting).stop(exit))
 
   // Exit with code 1 if the daemon must restart, or did not stop cleanly after Ctrl-C. Other exits use code 0 even
   // after an unclean stop, because systemd would otherwise restart the daemon after `muster reset`.
@@ -48,7 +48,11 @@ export async function runUntilEnded(
 }
 
 /** Runs `close` with a timeout, and returns whether it succeeded. Errors are logged instead of thrown. */
-export async function closeWithin(timeoutMs: number, log: Log, close: () => Promise<void>): Promise<boolean> {
+export async function closeWithTimeout(
+  timeoutMs: number,
+  log: Log,
+  close: () => Promise<void>,
+): Promise<boolean> {
   const timeout = Promise.withResolvers<never>()
   const timer = setTimeout(
     () => timeout.reject(`a component has not stopped after ${timeoutMs / 1_000} s`),

@@ -7,11 +7,11 @@ import { startNetwork } from '../net/p2p/network.ts'
 import { startRendezvousIfConfigured } from '../net/rendezvous/start-if-configured.ts'
 import type { DaemonContext } from './context.ts'
 import type { Core } from './core.ts'
-import type { MeshParts } from './parts.ts'
+import type { MeshComponents } from './parts.ts'
 
 export async function openNetwork(
   context: DaemonContext,
-  parts: MeshParts,
+  parts: MeshComponents,
   { driver, preflight }: Core,
 ): Promise<void> {
   const { config, identity, crypto, report, token, isClusterInternal: isInside, cleanup } = context

@@ -55,21 +55,21 @@ import type { DaemonContext } from './context.ts'
 import { replicatedVolumesOf } from './feature.ts'
 import { requireRebootAllowed } from './vetoes.ts'
 
-export interface MeshParts {
+export interface MeshComponents {
   readonly mesh: Mesh
   readonly names: MachineNames
   readonly sharedAddress: SharedAddress
   readonly observedAddress: ObservedAddressWatch
 }
 
-export function startMeshParts({
+export function startMeshComponents({
   config,
   identity,
   report,
   core,
   network,
   ...context
-}: DaemonContext): MeshParts {
+}: DaemonContext): MeshComponents {
   const { cleanup, keepServices, redactor, isClusterInternal: isInside } = context
 
   const mesh = startMesh({
@@ -109,12 +109,12 @@ export function startMeshParts({
   return { mesh, names, sharedAddress, observedAddress }
 }
 
-export interface FileParts {
+export interface FileComponents {
   readonly content: Content
   readonly manifests: ManifestReconciler
 }
 
-export async function startFileParts(context: DaemonContext): Promise<FileParts> {
+export async function startFileComponents(context: DaemonContext): Promise<FileComponents> {
   const { config, report, core, network, cleanup } = context
   const content = await startContent({
     ...report,
@@ -146,7 +146,7 @@ export async function startFileParts(context: DaemonContext): Promise<FileParts>
   return { content, manifests }
 }
 
-export function startDatastore(context: DaemonContext, { content }: FileParts): Distribution {
+export function startDatastore(context: DaemonContext, { content }: FileComponents): Distribution {
   const { config, report, core, network, peerClient, redactor } = context
   const { kubernetes, ...paths } = distributionPaths(config)
   const remoteServers = new ServersElsewhere()
@@ -206,7 +206,7 @@ export const controlPlaneOf = ({ core }: DaemonContext, distribution: Distributi
   kubeconfig: () => distribution.kubeconfig('mesh'),
 })
 
-export function startFailoverPart(context: DaemonContext, distribution: Distribution): Failover {
+export function startFailoverComponent(context: DaemonContext, distribution: Distribution): Failover {
   const failover = startFailover({
     ...controlPlaneOf(context, distribution),
     replicatedVolumes: replicatedVolumesOf(context.features),
@@ -217,10 +217,10 @@ export function startFailoverPart(context: DaemonContext, distribution: Distribu
   return failover
 }
 
-export const notesOf = ({ socketPath }: DaemonContext['config']): string =>
+export const notesPathOf = ({ socketPath }: DaemonContext['config']): string =>
   socketPath.replace(/\.sock$/, '.notes')
 
-export function startServingPart(context: DaemonContext, distribution: Distribution): Serving {
+export function startServingComponent(context: DaemonContext, distribution: Distribution): Serving {
   const { config, core, peerClient, redactor } = context
   const serving = startServing({
     ...controlPlaneOf(context, distribution),
@@ -237,7 +237,7 @@ export function startServingPart(context: DaemonContext, distribution: Distribut
   return serving
 }
 
-export interface SystemParts {
+export interface SystemComponents {
   readonly serving: Serving
   /** The OS updater, which manages the A/B slots. It is a promise, so that slow OS detection does not delay startup. */
   readonly slots: Promise<OsUpdater>
@@ -247,12 +247,12 @@ export interface SystemParts {
   readonly guardedCommandRunner: GuardedCommandRunner
 }
 
-export function startSystemParts(
+export function startSystemComponents(
   context: DaemonContext,
-  { content }: FileParts,
+  { content }: FileComponents,
   distribution: Distribution,
   serving: Serving,
-): SystemParts {
+): SystemComponents {
   const { config, report, core, durable, damaged, redactor, features, identity, cleanup } = context
 
   const beforeReboot = (signal: AbortSignal): Promise<void> =>
@@ -268,7 +268,7 @@ export function startSystemParts(
   }
 
   const { env } = originOptionsOf(config)
-  const notesPath = notesOf(config)
+  const notesPath = notesPathOf(config)
   const slots = startOsUpdater({
     directory: join(config.stateDirectory, 'os'),
     carried: carriedFileHooks(context),
@@ -331,7 +331,7 @@ function startGuardedCommands(
   { config, core, redactor, cleanup }: DaemonContext,
   drainer: NodeDrainer,
   beforeReboot: (signal: AbortSignal) => Promise<void>,
-): Omit<SystemParts, 'serving' | 'slots' | 'rebooters'> {
+): Omit<SystemComponents, 'serving' | 'slots' | 'rebooters'> {
   const commandWatch = startGuardedCommandWatch({
     onExit: (process, code) => core.report({ kind: 'errand.over', process, code }),
   })
@@ -365,13 +365,16 @@ function startGuardedCommands(
   return { commandWatch, guardedCommandDrain, guardedCommandRunner }
 }
 
-export interface Parts extends MeshParts, FileParts, SystemParts {
+export interface DaemonComponents extends MeshComponents, FileComponents, SystemComponents {
   readonly distribution: Distribution
   readonly driver: CoreDriver
 }
 
 /** Starts the built-in controllers that need the core state machine to be running. */
-export function startControllers(context: DaemonContext, { distribution, rebooters, names }: Parts): void {
+export function startControllers(
+  context: DaemonContext,
+  { distribution, rebooters, names }: DaemonComponents,
+): void {
   const { config, core, cleanup, log } = context
   const controlPlane = controlPlaneOf(context, distribution)
   rebooters.join(controlPlane)

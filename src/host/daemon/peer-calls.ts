@@ -31,11 +31,11 @@ import {
   VOLUMES_CALL,
 } from '../observe/diagnostic-calls.ts'
 import { APP_WARNINGS_CALL, APPS_CALL, HEALTH_CALL } from '../observe/health/health-poller.ts'
-import { localHealth } from '../observe/health/local-health.ts'
+import { createLocalHealth } from '../observe/health/local-health.ts'
 import { daemonSecrets, passwordsInFiles } from '../observe/journal/daemon-secrets.ts'
 import { startJournal } from '../observe/journal/journal.ts'
 import { currentSystemdUnit } from '../observe/journal/journald.ts'
-import { encodingsOfText, secretsIn } from '../observe/journal/known-secrets.ts'
+import { encodingsOfText, readSecretsIn } from '../observe/journal/known-secrets.ts'
 import { programLogOf, secretPathsOf } from '../observe/journal/program-logs.ts'
 import { Redactor } from '../observe/journal/redactor.ts'
 import { CHECKS_WHILE_RUNNING, reportCheck } from '../observe/preflight/checks.ts'
@@ -46,10 +46,10 @@ import { guardedCommandDirectory, readGuardedCommandOutput } from '../os/guarded
 import { CONVERSIONS_CALL } from '../os/sources/image-peers.ts'
 import type { DaemonContext } from './context.ts'
 import { replicatedVolumesOf } from './feature.ts'
-import type { Parts } from './parts.ts'
+import type { DaemonComponents } from './parts.ts'
 import { controlPlaneOf } from './parts.ts'
 
-export function startPeerCalls(context: DaemonContext, parts: Parts): Peers {
+export function startPeerCalls(context: DaemonContext, parts: DaemonComponents): Peers {
   const { driver, content, distribution } = parts
 
   const isServerInPlan = (id: NodeId): boolean => {
@@ -113,11 +113,11 @@ export const knownSecrets = async ({
   ...daemonSecrets(identity, token.all(), config),
   ...passwordsInFiles(config),
   ...features.flatMap((feature) => feature.secrets?.() ?? []).flatMap(encodingsOfText),
-  ...(await secretsIn(secretPathsOf(config))),
+  ...(await readSecretsIn(secretPathsOf(config))),
 ]
 
 /** Returns the peer RPC handlers for logs, health and support archives. Secrets are removed from the responses. */
-function createDiagnosticHandlers(context: DaemonContext, parts: Parts): PeerCallHandler[] {
+function createDiagnosticHandlers(context: DaemonContext, parts: DaemonComponents): PeerCallHandler[] {
   const { driver, mesh } = parts
   const { config, core, features } = context
   const secrets = (): Promise<string[]> => knownSecrets(context)
@@ -164,9 +164,12 @@ function createDiagnosticHandlers(context: DaemonContext, parts: Parts): PeerCal
 }
 
 /** Returns the peer RPC handlers for the health of this machine, and of the cluster's apps and volumes. */
-function createHealthHandlers(context: DaemonContext, { driver, distribution }: Parts): PeerCallHandler[] {
+function createHealthHandlers(
+  context: DaemonContext,
+  { driver, distribution }: DaemonComponents,
+): PeerCallHandler[] {
   const { config, core, features } = context
-  const health = localHealth({
+  const health = createLocalHealth({
     ...controlPlaneOf(context, distribution),
     directory: config.stateDirectory,
     imageDirectory() {

@@ -2,17 +2,17 @@
 
 import { originOptionsOf } from '../../config.ts'
 import type { DaemonView } from '../api/handlers.ts'
-import { credentialsOf } from '../api/remote/certificate.ts'
+import { createTlsCredentials } from '../api/remote/certificate.ts'
 import { SYSTEM_CLOCK } from '../base/clock.ts'
 import type { PeerClient } from '../net/rpc/peers.ts'
 import { signingKeyOf } from '../state/identity/crypto.ts'
 import type { DaemonContext } from './context.ts'
 import type { Feature, FeatureContext } from './feature.ts'
-import { controlPlaneOf, type Parts } from './parts.ts'
+import { controlPlaneOf, type DaemonComponents } from './parts.ts'
 
 export function runFeatures(
   daemon: DaemonContext,
-  parts: Parts,
+  parts: DaemonComponents,
   view: DaemonView,
   { ask, send }: PeerClient,
   startFeatures: (context: FeatureContext) => readonly Feature[],
@@ -34,7 +34,7 @@ export function runFeatures(
     onBug: daemon.bugs.note,
     origin: originOptionsOf(config),
     settings: () => daemon.core.settings(),
-    credentials: () => credentialsOf(signingKeyOf(daemon.identity)),
+    credentials: () => createTlsCredentials(signingKeyOf(daemon.identity)),
     withoutSecrets: (text) => daemon.redactor.text(text),
   })
 

@@ -4,7 +4,7 @@ import type { Log } from '../base/log/log.ts'
 import { runProgram } from '../base/run-program.ts'
 
 /** Sets the process name that `ps` shows, which is "MainThread" by default in Node. */
-export function nameProcess(): void {
+export function setProcessName(): void {
   try {
     writeFileSync('/proc/self/comm', 'muster')
   } catch {

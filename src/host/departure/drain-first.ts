@@ -45,7 +45,10 @@ const LEASE_RENEWAL_INTERVAL_MS = 4_000
 export const signedRequest = (command: Command, operator: SignedCommand | null): DrainRequest['signed'] =>
   operator && { ...operator, command, signature: Buffer.from(operator.signature).toString('base64') }
 
-export async function drainFirst(cluster: DrainCaller, departure: PlannedDeparture): Promise<CommandAnswer> {
+export async function drainThenExecute(
+  cluster: DrainCaller,
+  departure: PlannedDeparture,
+): Promise<CommandAnswer> {
   const { machines, busy: busyAnswer, mode, signed } = departure
   if (machines.length === 0) return await departure.execute()
 

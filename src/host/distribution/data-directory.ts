@@ -4,7 +4,7 @@ import { cp, lstat, readdir, rename, rm } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { errorCode } from '../../core/base/error-text.ts'
 import { makeDirectoryDurably, syncDirectory, syncTree } from '../base/files/durable-file.ts'
-import { freeBytes, inMebibytes } from '../base/files/free-space.ts'
+import { formatMebibytes, freeBytes } from '../base/files/free-space.ts'
 import { noSpace } from './datastore-problems.ts'
 import type { Marker } from './marker.ts'
 
@@ -84,7 +84,7 @@ async function checkFreeSpace(directory: string): Promise<void> {
   if (availableBytes >= neededBytes) return
 
   throw noSpace(
-    `muster must first make a safety copy of ${directory}, which needs ${inMebibytes(neededBytes)}, but only ${inMebibytes(availableBytes)} are free`,
+    `muster must first make a safety copy of ${directory}, which needs ${formatMebibytes(neededBytes)}, but only ${formatMebibytes(availableBytes)} are free`,
   )
 }
 

@@ -11,7 +11,7 @@ import { ByteRateLimit } from './byte-rate-limit.ts'
 import { Download } from './download.ts'
 import type { ContentNetwork, LogAndCount, Progress } from './download-options.ts'
 import { DownloadSlots } from './download-slots.ts'
-import { checksumMismatch, problemOf } from './errors.ts'
+import { checksumMismatch, contentErrorToProblem } from './errors.ts'
 import { FILE_PROTOCOL } from './file-protocol.ts'
 import type { OriginOptions } from './origin.ts'
 import type { PartialFile } from './partial-file.ts'
@@ -228,7 +228,7 @@ class ContentService implements Content {
 
   readonly problems: Content['problems'] = () =>
     [...this.#downloads.values()].flatMap(({ download: { problem } }) =>
-      problem === null ? [] : [problemOf(problem)],
+      problem === null ? [] : [contentErrorToProblem(problem)],
     )
 
   readonly stop: Content['stop'] = async () => {

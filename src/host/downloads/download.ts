@@ -16,7 +16,7 @@ import {
 import { ProtocolViolation } from '../net/p2p/streams/typed-stream.ts'
 import type { DownloadOptions, Progress } from './download-options.ts'
 import { DownloadPeers } from './download-peers.ts'
-import { type ContentError, checksumMismatch, diskError, nobodyHas } from './errors.ts'
+import { type ContentError, checksumMismatch, diskError, noSourceError } from './errors.ts'
 import { redactedUrl } from './origin.ts'
 import { fetchFromOrigin } from './origin-fetch.ts'
 import { OriginRecord } from './origin-record.ts'
@@ -155,7 +155,7 @@ export class Download {
     const isStuckWithoutUrl =
       this.artefact.url === null && clock() - this.#lastProgressAt > NO_SOURCE_GRACE_MS
     if (isStuckWithoutUrl && this.#usablePeers().every((peer) => !peer.isWhole && peer.bytes <= bytes)) {
-      this.#reportProblem(nobodyHas(this.artefact, this.#peers.hasOlderRelease))
+      this.#reportProblem(noSourceError(this.artefact, this.#peers.hasOlderRelease))
     }
     this.poll()
   }

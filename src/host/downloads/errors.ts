@@ -23,7 +23,7 @@ const PROBLEM_CODES: Readonly<Record<ContentErrorCode, ProblemCode>> = {
   MUSTER_E_CONTENT_NOBODY: 'content.nobody-has',
 }
 
-export const problemOf = (error: ContentError): HostProblem => ({
+export const contentErrorToProblem = (error: ContentError): HostProblem => ({
   code: PROBLEM_CODES[error.code],
   severity: 'error',
   message: error.message,
@@ -47,14 +47,14 @@ export const sizeMismatch = (
   actualBytes: number,
 ): ContentError =>
   actualBytes > ARTEFACT_BYTES_MAX
-    ? tooLarge(`${artefact.name} from ${source}`, actualBytes)
+    ? fileTooLargeError(`${artefact.name} from ${source}`, actualBytes)
     : new ContentError(
         'MUSTER_E_CONTENT_CHECKSUM',
         `${artefact.name} from ${source} has ${actualBytes} bytes or more, but its expected size is ${artefact.size} bytes`,
         'correct the size or the URL in the configuration, or replace the file at the source',
       )
 
-export const tooLarge = (fileName: string, bytes: number): ContentError =>
+export const fileTooLargeError = (fileName: string, bytes: number): ContentError =>
   new ContentError(
     'MUSTER_E_CONTENT_FILE',
     `${fileName} has ${(bytes / 1024 ** 3).toFixed(1)} GiB, but machines share only files of up to ${ARTEFACT_BYTES_MAX / 1024 ** 3} GiB`,
@@ -65,7 +65,7 @@ export const tooLarge = (fileName: string, bytes: number): ContentError =>
  * Builds the error for a file that has no download URL and that no connected machine has.
  * @param hasOlderRelease whether a connected peer runs an older release that cannot send the file
  */
-export const nobodyHas = (
+export const noSourceError = (
   artefact: { readonly name: string; readonly sha256: string },
   hasOlderRelease = false,
 ): ContentError =>
@@ -82,7 +82,7 @@ export function diskError(error: unknown, context: string): ContentError {
   if (error instanceof ContentError) return error
   const errno = errorCode(error)
   const reason = errorText(error)
-  if (errno === 'ENOSPC' || errno === 'EDQUOT' || errno === 'EFBIG') return noSpace(context, reason)
+  if (errno === 'ENOSPC' || errno === 'EDQUOT' || errno === 'EFBIG') return noSpaceError(context, reason)
   return new ContentError(
     'MUSTER_E_CONTENT_FILE',
     `${context}: ${reason}`,
@@ -91,7 +91,7 @@ export function diskError(error: unknown, context: string): ContentError {
   )
 }
 
-export const noSpace = (context: string, reason: string): ContentError =>
+export const noSpaceError = (context: string, reason: string): ContentError =>
   new ContentError(
     'MUSTER_E_CONTENT_SPACE',
     `${context}: not enough space (${reason})`,

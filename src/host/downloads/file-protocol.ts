@@ -23,7 +23,7 @@ const RECEIVE_BUFFER_BYTES_MAX = 2 * 1024 * 1024
 const byteCountSchema = z.number().int().min(0).max(ARTEFACT_BYTES_MAX)
 
 /** A file request. Unknown fields are ignored here and in the response, so that later releases can add fields. */
-export const questionSchema = z.object({
+export const fileRequestSchema = z.object({
   /** Identifies the requested file: by its SHA-256, or by its name if it is a backup. */
   file: z.string().min(1).max(128),
   /** The byte offset at which to start sending. Null requests only the status of the file. */
@@ -35,10 +35,10 @@ export const questionSchema = z.object({
   /** Requests a delta transfer: only the blocks that are missing from the requester's older images. */
   inBlocks: z.boolean().optional(),
 })
-export type FileRequest = z.infer<typeof questionSchema>
+export type FileRequest = z.infer<typeof fileRequestSchema>
 
 const sha256Schema = z.string().regex(/^[0-9a-f]{64}$/)
-export const answerSchema = z.object({
+export const fileInfoSchema = z.object({
   bytes: byteCountSchema,
   isWhole: z.boolean(),
   /** Whether the responding machine needs the file and has started a download of it. */
@@ -59,7 +59,7 @@ export const answerSchema = z.object({
   gives: z.boolean(),
   inBlocks: z.boolean().optional(),
 })
-export type FileInfo = z.infer<typeof answerSchema>
+export type FileInfo = z.infer<typeof fileInfoSchema>
 
 export const receiverMessageSchema = z.union([
   z.object({ more: z.number().int().min(1).max(ARTEFACT_BYTES_MAX) }),
@@ -70,8 +70,8 @@ const MESSAGE_BYTES_MAX = 1_024
 
 export const FILE_REQUEST = {
   codec: cborCodec({ frameBytesMax: DATA_FRAME_BYTES_MAX, bufferedBytesMax: RECEIVE_BUFFER_BYTES_MAX }),
-  request: questionSchema,
-  response: answerSchema,
+  request: fileRequestSchema,
+  response: fileInfoSchema,
   streamsMax: FILE_STREAMS_MAX,
 }
 export const REQUEST_CODEC = cborCodec({ frameBytesMax: MESSAGE_BYTES_MAX })

@@ -4,7 +4,7 @@ import type { Streams } from '../net/p2p/streams/streams.ts'
 import { ProtocolViolation, type TypedStream } from '../net/p2p/streams/typed-stream.ts'
 import { startRequest, viaPeer } from '../net/rpc/exchange.ts'
 import type { BlockIndex } from './blocks/block-index.ts'
-import { fromBlocks } from './blocks/block-stream.ts'
+import { decodeDeltaTransfer } from './blocks/block-stream.ts'
 import type { ByteRateLimit } from './byte-rate-limit.ts'
 import { FILE_REQUEST, type FileInfo, type FileRequest } from './file-protocol.ts'
 
@@ -51,7 +51,9 @@ export async function getFile(
   if (localBlocks === null || answer.inBlocks !== true) return { ...answer, chunks: data }
   return {
     ...answer,
-    chunks: fromBlocks(data, localBlocks, (missingBitmap) => conversation.send({ lacks: missingBitmap })),
+    chunks: decodeDeltaTransfer(data, localBlocks, (missingBitmap) =>
+      conversation.send({ lacks: missingBitmap }),
+    ),
   }
 }
 

@@ -8,7 +8,7 @@ import {
   releaseUrl,
 } from '../../core/kubernetes/k3s-release.ts'
 import { asError } from '../base/as-error.ts'
-import { checksumIn } from '../base/files/checksum-list.ts'
+import { findChecksum } from '../base/files/checksum-list.ts'
 import { ContentError } from './errors.ts'
 import { fetchText } from './fetch-text.ts'
 import { type OriginOptions, originContentError, redactedUrl } from './origin.ts'
@@ -62,7 +62,7 @@ export async function releaseChecksum(
     },
   )
 
-  const lookup = checksumIn(checksumList, K3S_FILES[arch])
+  const lookup = findChecksum(checksumList, K3S_FILES[arch])
   if ('sha256' in lookup) return lookup.sha256
   throw new ContentError(
     'MUSTER_E_CONTENT_CHECKSUM',

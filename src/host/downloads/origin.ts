@@ -6,9 +6,9 @@ import type { IncomingMessage } from 'node:http'
 import { errorText } from '../../core/base/error-text.ts'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
 import { asError } from '../base/as-error.ts'
-import { reasonOf } from '../base/outbound/failure-reason.ts'
+import { connectionFailureReason } from '../base/outbound/failure-reason.ts'
 import { type OutboundOptions, sendRequest } from '../base/outbound/http-request.ts'
-import { isCausedByProxy, PROXY_HINT, viaProxy } from '../base/outbound/proxies.ts'
+import { formatProxySuffix, isCausedByProxy, PROXY_HINT } from '../base/outbound/proxies.ts'
 import { ContentError } from './errors.ts'
 import { retryAfterMs, retryAfterText } from './retry-after.ts'
 
@@ -89,7 +89,7 @@ export async function openOrigin(
     const description =
       statusCode === 206 ? 'a different part of the file than requested' : `HTTP status ${statusCode}`
     throw new OriginError(
-      `the server responded with ${description}${viaProxy(currentUrl, options.env)}${retryAfterText(retryDelayMs)}`,
+      `the server responded with ${description}${formatProxySuffix(currentUrl, options.env)}${retryAfterText(retryDelayMs)}`,
       PERMANENT_HTTP_STATUSES.has(statusCode),
       {
         restMs: retryDelayMs,
@@ -145,7 +145,7 @@ async function* readBody(response: IncomingMessage, bytesToSkip: number): AsyncG
       remainingSkip = Math.max(0, remainingSkip - bytes.length)
     }
   } catch (error) {
-    throw new OriginError(reasonOf(asError(error)), false, { cause: error })
+    throw new OriginError(connectionFailureReason(asError(error)), false, { cause: error })
   }
 }
 

@@ -7,7 +7,7 @@ import { asError } from '../base/as-error.ts'
 import { KeyedRateLimits } from '../base/rate-limit.ts'
 import type { Streams } from '../net/p2p/streams/streams.ts'
 import { closedByPeer, ProtocolViolation, TypedStream } from '../net/p2p/streams/typed-stream.ts'
-import { asBlocks, DELTA_CHUNK_BYTES } from './blocks/block-stream.ts'
+import { DELTA_CHUNK_BYTES, encodeDeltaChunk } from './blocks/block-stream.ts'
 import { BLOCK_BYTES } from './blocks/blocks.ts'
 import type { ByteRateLimit } from './byte-rate-limit.ts'
 import {
@@ -15,7 +15,7 @@ import {
   FILE_STREAMS_MAX,
   type FileInfo,
   type FileRequest,
-  questionSchema,
+  fileRequestSchema,
   REQUEST_CODEC,
   receiverMessageSchema,
 } from './file-protocol.ts'
@@ -70,7 +70,7 @@ export async function serveFiles(
     if (!rateLimits.take(peer, performance.now())) throw new ProtocolViolation('asks too much')
 
     const conversation = new TypedStream(stream, REQUEST_CODEC)
-    const request = await conversation.receive(questionSchema, AbortSignal.timeout(REQUEST_TIMEOUT_MS))
+    const request = await conversation.receive(fileRequestSchema, AbortSignal.timeout(REQUEST_TIMEOUT_MS))
     const { file, from, others, inBlocks = false } = request
     const { servedFile, ...status } = await options.fileStatus(request, peer)
 
@@ -184,7 +184,9 @@ async function sendFile(
           : source.subarray(offset, offset + length)
 
       missingBitmap = null
-      for await (const data of inBlocks ? asBlocks(chunk, () => waitUntil(() => missingBitmap)) : [chunk]) {
+      for await (const data of inBlocks
+        ? encodeDeltaChunk(chunk, () => waitUntil(() => missingBitmap))
+        : [chunk]) {
         await send(data)
       }
       offset += chunk.length

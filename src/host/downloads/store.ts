@@ -14,9 +14,9 @@ import { errorCode } from '../../core/base/error-text.ts'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
 import { sha256Of } from '../base/files/checksum.ts'
 import { makeDirectoryDurably, syncDirectory, writeDurably } from '../base/files/durable-file.ts'
-import { freeBytes, inMebibytes } from '../base/files/free-space.ts'
+import { formatMebibytes, freeBytes } from '../base/files/free-space.ts'
 import { bootId } from '../state/identity/fingerprint.ts'
-import { ContentError, diskError, noSpace } from './errors.ts'
+import { ContentError, diskError, noSpaceError } from './errors.ts'
 import { PartialFile, STORED_FILE_MODE } from './partial-file.ts'
 import { type ServedFile, wholeFile } from './serve-files.ts'
 
@@ -142,7 +142,7 @@ export class ContentStore {
   }
 
   async assertFreeSpace(bytes: number, fileName: string): Promise<void> {
-    await needSpace(this.directory, bytes, fileName)
+    await assertFreeSpace(this.directory, bytes, fileName)
   }
 
   async collectGarbage(keep: ReadonlySet<string>): Promise<string[]> {
@@ -267,11 +267,11 @@ async function truncateAfterReboot(directory: string): Promise<void> {
   await writeDurably(bootIdPath, currentBootId).catch(() => undefined)
 }
 
-export async function needSpace(directory: string, bytes: number, fileName: string): Promise<void> {
+export async function assertFreeSpace(directory: string, bytes: number, fileName: string): Promise<void> {
   const free = await freeBytes(directory)
   if (free - bytes >= DISK_RESERVE_BYTES) return
-  throw noSpace(
+  throw noSpaceError(
     `cannot store ${fileName}`,
-    `${inMebibytes(bytes + DISK_RESERVE_BYTES)} are needed, ${inMebibytes(free)} are free`,
+    `${formatMebibytes(bytes + DISK_RESERVE_BYTES)} are needed, ${formatMebibytes(free)} are free`,
   )
 }

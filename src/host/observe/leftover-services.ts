@@ -16,7 +16,7 @@ import type { WireguardDump } from '../net/mesh/wg.ts'
 import { readDump, removeInterface } from '../net/mesh/wireguard-interface.ts'
 import { removeKeptAddress } from '../net/shared-address/address-record.ts'
 import { loadIdentity } from '../state/identity/identity.ts'
-import { keyText } from '../state/identity/wireguard-keys.ts'
+import { formatWireguardKey } from '../state/identity/wireguard-keys.ts'
 
 export interface DaemonPaths {
   readonly stateDirectory: string
@@ -59,7 +59,7 @@ export function distributionPaths({ stateDirectory, socketPath, k3s }: DaemonPat
  * @returns the names of what was stopped or removed, such as `etcd`, `k3s`, `192.0.2.10` and `muster0`
  * @throws DatastoreError if a service keeps running, in which case its data must not be moved
  */
-export async function stopLeftRunning(paths: DaemonPaths): Promise<string[]> {
+export async function stopLeftoverServices(paths: DaemonPaths): Promise<string[]> {
   const stopped: string[] = []
   for (const kind of ['etcd', 'k3s', 'k0s'] as const) {
     if (!existsSync(join(paths.stateDirectory, kind))) continue
@@ -100,5 +100,5 @@ export async function stopLeftRunning(paths: DaemonPaths): Promise<string[]> {
 /** Identifies muster's WireGuard interface by its public key, because another program may use the same name. */
 async function isMusterMesh({ stateDirectory }: DaemonPaths, dump: WireguardDump): Promise<boolean> {
   const identity = await loadIdentity(stateDirectory).catch(() => null)
-  return identity !== null && dump.publicKey === keyText(identity.wireguard.publicKey)
+  return identity !== null && dump.publicKey === formatWireguardKey(identity.wireguard.publicKey)
 }

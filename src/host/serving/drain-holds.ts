@@ -23,7 +23,7 @@ const HOLDS_CALL = peerCall({
 /** The time for asking all servers. The rest of an answer's lifetime is left for the evictions. */
 const QUERY_TIMEOUT_MS = DRAIN_ANSWER_TTL_MS - 3_000
 
-export const answerDrainHolds = (controlPlane: LocalControlPlane): PeerCallHandler =>
+export const drainHoldsHandler = (controlPlane: LocalControlPlane): PeerCallHandler =>
   handleCall(HOLDS_CALL, async (_request, _signal, from) => {
     const workloads = await readForPeer(controlPlane, ({ api }) => readWorkloads(api, false))
     const status = controlPlane.status()

@@ -16,7 +16,7 @@ const PEERS_MAX = 6
 const VOLUMES_MAX = 64
 const ipSchema = z.union([z.ipv4(), z.ipv6()])
 const targetSchema = z.object({ host: ipSchema, port: z.number().int().min(1).max(65_535) })
-export type Target = z.infer<typeof targetSchema>
+export type ProbeTarget = z.infer<typeof targetSchema>
 
 const entryPointSchema = targetSchema.extend({
   /**

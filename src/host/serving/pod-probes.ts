@@ -73,7 +73,7 @@ export type PodNetwork = Pick<
   'service' | 'cross-node' | 'packet-size' | 'dns' | 'same-node' | 'egress'
 >
 
-export const wholePodNetwork = (outcome: CheckOutcome): PodNetwork => ({
+export const uniformPodNetwork = (outcome: CheckOutcome): PodNetwork => ({
   service: outcome,
   'cross-node': outcome,
   'packet-size': outcome,
@@ -133,12 +133,12 @@ export async function probeFromPod(
     runProgram('nsenter', ['-t', pid, '-n', '--', nodeBinary, ...args, JSON.stringify(targets)], runOptions),
     router === null ? null : runProgram(nodeBinary, [...args, JSON.stringify({ router })], runOptions),
   ])
-  if (podRun.errno === 'ENOENT') return wholePodNetwork(unknownOutcome('nsenter is not installed'))
+  if (podRun.errno === 'ENOENT') return uniformPodNetwork(unknownOutcome('nsenter is not installed'))
 
   const errors = parseProbeErrors(podRun.stdout)
   const machineErrors = parseProbeErrors(machineRun?.stdout ?? '') ?? {}
   if (errors === undefined) {
-    return wholePodNetwork(failedOutcome(`the probe did not run: ${podRun.why.slice(0, 100)}`))
+    return uniformPodNetwork(failedOutcome(`the probe did not run: ${podRun.why.slice(0, 100)}`))
   }
 
   const outcomeOf = (probe: string, failureText: string): CheckOutcome => {

@@ -7,13 +7,13 @@ import ipaddr from 'ipaddr.js'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { type CheckOutcome, failedOutcome, PASSED, skippedOutcome } from '../../core/serving/verdict.ts'
 import { listProcesses } from '../base/processes.ts'
-import type { EntryPoint, NodeScan, Target } from './node-scan.ts'
+import type { EntryPoint, NodeScan, ProbeTarget } from './node-scan.ts'
 
 export const PROBE_TIMEOUT_MS = 2_000
 /** How often a failed network probe is retried, because a Service may route it to a pod on another, broken machine. */
 const PROBE_RETRIES = 6
 
-async function connectOnce({ host, port }: Target): Promise<void> {
+async function connectOnce({ host, port }: ProbeTarget): Promise<void> {
   const socket = connect({ host, port })
   await once(socket, 'connect', { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) }).finally(() =>
     socket.destroy(),
@@ -21,14 +21,14 @@ async function connectOnce({ host, port }: Target): Promise<void> {
 }
 
 /** Returns null if the target accepts a connection, and otherwise the error code. */
-export const connectionError = (target: Target): Promise<string | null> =>
+export const connectionError = (target: ProbeTarget): Promise<string | null> =>
   connectOnce(target).then(
     () => null,
     (error: unknown) => String(errorCode(error)),
   )
 
 /** Sends full-size packets that are not a valid request, so the Ingress controller rejects them and no app sees them. */
-export async function sendFullSize({ host, port }: Target): Promise<void> {
+export async function sendFullSize({ host, port }: ProbeTarget): Promise<void> {
   const socket = connect({ host, port }).resume()
   socket.write(`${'x'.repeat(10_000)}\r\n\r\n`)
   try {
@@ -40,7 +40,7 @@ export async function sendFullSize({ host, port }: Target): Promise<void> {
   }
 }
 
-export async function probeTcp(target: Target, attempt = connectOnce): Promise<CheckOutcome> {
+export async function probeTcp(target: ProbeTarget, attempt = connectOnce): Promise<CheckOutcome> {
   try {
     await attempt(target)
     return PASSED

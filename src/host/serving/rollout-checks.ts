@@ -33,7 +33,7 @@ import {
 } from '../../core/serving/verdict.ts'
 import type { WriteLog } from '../base/log/log.ts'
 import type { EntryPoint, NodeScan } from './node-scan.ts'
-import { type PodNetwork, wholePodNetwork } from './pod-probes.ts'
+import { type PodNetwork, uniformPodNetwork } from './pod-probes.ts'
 import type { TestPodRequest } from './test-pod.ts'
 
 export interface CheckedMachine {
@@ -393,13 +393,13 @@ export class RolloutChecks {
         state === 'full'
           ? skippedOutcome('the Node is full')
           : failedOutcome(`a new pod does not start: ${run.podFailure ?? reason}`)
-      return { pod, inbound: pod, ...wholePodNetwork(pod) }
+      return { pod, inbound: pod, ...uniformPodNetwork(pod) }
     }
 
     const pid = containerPids.get(container)
     const [network, inbound] = await Promise.all([
       pid === undefined
-        ? wholePodNetwork(unknownOutcome('the process of the test pod is not visible'))
+        ? uniformPodNetwork(unknownOutcome('the process of the test pod is not visible'))
         : this.#machine.probeFromPod(pid, scan),
       run.passed.has('inbound') ? PASSED : this.#machine.probeInbound(),
     ])

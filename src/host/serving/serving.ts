@@ -28,7 +28,7 @@ import { flagValues } from '../distribution/k3s/user-flags.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
 import { handleCall, type PeerCallHandler, peerCall } from '../net/rpc/call.ts'
 import { type ClusterCaller, itemsFrom, itemsFromAnyServer } from '../net/rpc/collect.ts'
-import { answerDrainHolds } from './drain-holds.ts'
+import { drainHoldsHandler } from './drain-holds.ts'
 import { watchEntryPoint } from './entry-point-watch.ts'
 import { type EntryPoint, findEntryPoint, type NodeScan, nodeScanSchema, scanNode } from './node-scan.ts'
 import { probeFromPod } from './pod-probes.ts'
@@ -163,7 +163,7 @@ export function startServing(options: ServingOptions): Serving {
       while (checks.awaitsBaseline) await sleep(100, null, { signal })
     },
     wasBroken: () => checks.wasBroken,
-    peerCalls: [...createProbeHandlers(options), checkNowHandler, answerDrainHolds(options)],
+    peerCalls: [...createProbeHandlers(options), checkNowHandler, drainHoldsHandler(options)],
     // Do not wait for the health check loops to stop, because a slow Kubernetes request would delay the daemon's exit.
     stop: () => void Promise.all([checkLoop.stop(), ingressLoop.stop()]),
   }

@@ -69,7 +69,7 @@ import {
 } from '../../core/status/report.ts'
 import { recordHostProblems } from '../../core/status/since.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
-import type { Bugs } from '../base/bugs.ts'
+import type { BugReporter } from '../base/bugs.ts'
 import type { WriteLog } from '../base/log/log.ts'
 import { runDuePolls } from '../base/shared-timer.ts'
 import { dropSuperseded, refusalWhileDiskFull, saveUntilDone, unsavedCommand } from './disk-full.ts'
@@ -115,7 +115,7 @@ export interface CoreHost {
   problems(): readonly HostProblem[]
   readonly log: WriteLog
   count(name: string, labels?: Readonly<Record<string, string>>): void
-  readonly bugs: Bugs
+  readonly bugs: BugReporter
   /** Called on an unexpected exception. The in-memory state can no longer be trusted, so the process must exit. */
   failed(error: unknown): void
 }
@@ -219,7 +219,11 @@ function updateWallOffset(state: NodeState): void {
 }
 
 /** Builds the document for `muster status`. Unexpected exceptions in the daemon are listed in it as problems. */
-function statusWithBugs(state: NodeState, bugs: Bugs, problems: readonly HostProblem[]): StatusDocument {
+function statusWithBugs(
+  state: NodeState,
+  bugs: BugReporter,
+  problems: readonly HostProblem[],
+): StatusDocument {
   const now = clock()
   const status = statusOf(state, now, { problems, onBug: bugs.note })
 
@@ -244,7 +248,7 @@ export function startCoreDriver(crypto: Crypto, host: CoreHost, startOptions: No
 class RunningCoreDriver implements CoreDriver {
   readonly #crypto: Crypto
   readonly #host: CoreHost
-  readonly #bugs: Bugs
+  readonly #bugs: BugReporter
   readonly #state: NodeState
 
   readonly #eventQueue: Event[] = []
@@ -684,7 +688,7 @@ class RunningCoreDriver implements CoreDriver {
  * Starts a read-only CoreDriver for a node that has lost its saved state and therefore must not vote (rule 2 of
  * docs/protocol.md). The driver serves the status and refuses commands.
  */
-export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, startOptions: NodeStart): CoreDriver {
+export function startReadOnlyDriver(crypto: Crypto, bugs: BugReporter, startOptions: NodeStart): CoreDriver {
   const { state } = start(crypto, clock(), startOptions)
   const refusal = startOptions.damaged ?? { message: STOPPED_ANSWER.message, hint: '' }
   const answer = refusedAnswer(refusal.message, refusal.hint)

@@ -17,7 +17,7 @@ export type OpenedEnvelope =
   | { readonly kind: 'newer'; readonly version: number }
   | { readonly kind: 'damaged'; readonly what: string }
 
-export function envelop(magic: string, version: number, body: Uint8Array): Uint8Array {
+export function wrapInEnvelope(magic: string, version: number, body: Uint8Array): Uint8Array {
   if (body.length > BODY_BYTES_MAX) {
     throw new RangeError(`${body.length} bytes exceed the size limit of a state file`)
   }

@@ -4,7 +4,7 @@
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { mountOf, parseMountInfo, withoutLinks } from '../base/files/mounts.ts'
+import { mountOf, parseMountInfo, resolveSymlinks } from '../base/files/mounts.ts'
 import { readTextOrNull } from '../base/files/read.ts'
 
 /** The marker files of the Kairos boot modes that have no persistent storage. */
@@ -29,7 +29,7 @@ export function ephemeralReason(directory: string, root = '/'): string | null {
   for (const [file, reason] of EPHEMERAL_BOOT_MODES) if (existsSync(join(root, file))) return reason
 
   const mounts = parseMountInfo(readTextOrNull(join(root, 'proc/self/mountinfo')) ?? '')
-  const mount = mountOf(mounts, withoutLinks(directory))
+  const mount = mountOf(mounts, resolveSymlinks(directory))
   if (mount === null) return null
   if (VOLATILE_FILE_SYSTEMS.has(mount.type)) return `${mount.point} is a ${mount.type}`
 

@@ -27,5 +27,5 @@ export function readShutdown(directory: string, now = uptimeNow()): ShutdownReco
   return record && advanceShutdownRecord(record, now)
 }
 
-export const keepShutdown = (directory: string, record: ShutdownRecord): Promise<void> =>
+export const writeShutdown = (directory: string, record: ShutdownRecord): Promise<void> =>
   writeDurably(join(directory, SHUTDOWN_FILE), JSON.stringify(record))

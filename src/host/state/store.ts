@@ -20,7 +20,7 @@ import {
 } from '../base/files/durable-file.ts'
 import { nullIfMissing } from '../base/files/read.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
-import { envelop, openEnvelope, STATE_FILE_BYTES_MAX } from './envelope.ts'
+import { openEnvelope, STATE_FILE_BYTES_MAX, wrapInEnvelope } from './envelope.ts'
 import { takeLock } from './lock.ts'
 import { type OpenedDirectory, openDirectory } from './opened-directory.ts'
 import { StoreError, storeErrorOf } from './store-errors.ts'
@@ -102,7 +102,7 @@ export async function openStateStore<T>(directory: string, format: StateFormat<T
 
       const body = encode(value)
       checkReadable(format, body, path)
-      const bytes = envelop(MAGIC, format.versionOf?.(value) ?? format.version, body)
+      const bytes = wrapInEnvelope(MAGIC, format.versionOf?.(value) ?? format.version, body)
       await writeQueue.run(() => writeFileIn(directory, openedDirectory, STATE_FILE, bytes))
     },
     saveIdentity: (bytes) => writeFileIn(directory, openedDirectory, IDENTITY_FILE, bytes),
@@ -179,7 +179,7 @@ async function readState<T>(
   const path = join(directory, STATE_FILE)
   await rm(temporaryPath(path), { force: true })
 
-  const bytes = await readIfThere(path)
+  const bytes = await readStateFileIfExists(path)
   if (bytes === null) return await loadWithoutStateFile(directory, openedDirectory)
   if (bytes === 'too-large') return await quarantineStateFile(path, 'it is too large')
 
@@ -207,7 +207,7 @@ async function loadWithoutStateFile<T>(
   const path = join(directory, STATE_FILE)
   const names = await readdir(directory)
   if (!names.includes(IDENTITY_FILE)) {
-    await writeFileIn(directory, openedDirectory, STATE_FILE, envelop(MAGIC, 1, new Uint8Array()))
+    await writeFileIn(directory, openedDirectory, STATE_FILE, wrapInEnvelope(MAGIC, 1, new Uint8Array()))
     return { kind: 'fresh' }
   }
 
@@ -254,7 +254,7 @@ const newerError = (path: string, fileVersion: number, supportedVersion: number)
   )
 
 /** Reads a file. Returns null only if the file does not exist, and throws on any other error. */
-export async function readIfThere(path: string): Promise<Uint8Array | 'too-large' | null> {
+export async function readStateFileIfExists(path: string): Promise<Uint8Array | 'too-large' | null> {
   const stats = await nullIfMissing(stat(path))
   if (stats === null) return null
   return stats.size > STATE_FILE_BYTES_MAX ? 'too-large' : await nullIfMissing(readFile(path))

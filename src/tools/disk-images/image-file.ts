@@ -12,7 +12,7 @@ import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
 import { runProgram, streamProgram } from '../../host/base/run-program.ts'
-import { tooLarge } from '../../host/downloads/errors.ts'
+import { fileTooLargeError } from '../../host/downloads/errors.ts'
 import { findInode, hasName } from '../../host/os/images/debugfs.ts'
 import { FORMAT_HEADER_BYTES, imageFormAt, imageFormOf } from '../../host/os/images/image-format.ts'
 import { decompressZstdFrames } from '../../host/os/images/zstd.ts'
@@ -162,7 +162,7 @@ export async function measureImage({
   for await (const chunk of read()) {
     hash.update(chunk)
     size += chunk.length
-    if (size > ARTEFACT_BYTES_MAX) throw tooLarge(name, size)
+    if (size > ARTEFACT_BYTES_MAX) throw fileTooLargeError(name, size)
   }
 
   return { sha256: hash.digest('hex'), size }

@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { parse, stringify } from 'yaml'
 import { errorText } from '../../core/base/error-text.ts'
-import { machineEnvironment } from '../../host/base/environment/machine-environment.ts'
+import { readMachineEnvironment } from '../../host/base/environment/machine-environment.ts'
 import { isRecord } from '../../host/base/files/json.ts'
 import { fetchBytes } from '../../host/downloads/fetch-text.ts'
 import { CLOUD_DIRECTORIES } from '../../host/os/kairos/cloud-config.ts'
@@ -138,7 +138,7 @@ function deepMerge(base: unknown, override: unknown): unknown {
 }
 
 async function fetchCloudConfig(url: string, root: string): Promise<CloudConfig> {
-  const origin = { caFile: null, env: machineEnvironment(process.env, root).outbound }
+  const origin = { caFile: null, env: readMachineEnvironment(process.env, root).outbound }
   const text = String(
     await fetchBytes(url, origin, AbortSignal.timeout(REQUEST_TIMEOUT_MS), RESPONSE_BYTES_MAX),
   )

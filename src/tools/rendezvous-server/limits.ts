@@ -1,5 +1,5 @@
 /** Defines the limits of a rendezvous server. Each limit is an option of `muster rendezvous`. */
-import { KeyedRateLimits, networkOf, RateLimit } from '../../host/base/rate-limit.ts'
+import { KeyedRateLimits, RateLimit, widenRateLimitKey } from '../../host/base/rate-limit.ts'
 
 /** The defaults fit 200 sites of three machines, with room to spare. */
 export const DEFAULT_LIMITS = {
@@ -33,7 +33,8 @@ export function createConnectionLimiter({ maxConnectionRate: rate }: Limits): (a
     rate * GUARANTEED_SHARE * GUARANTEED_BURST_SECONDS,
   )
   return (address) =>
-    guaranteedLimits.take(networkOf(address), performance.now()) || sharedLimit.take(1, performance.now())
+    guaranteedLimits.take(widenRateLimitKey(address), performance.now()) ||
+    sharedLimit.take(1, performance.now())
 }
 
 export const limitFlagName = (name: string): string => `--${name.replace(/[A-Z]/g, '-$&').toLowerCase()}`

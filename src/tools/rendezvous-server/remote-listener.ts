@@ -4,8 +4,8 @@ import { once } from 'node:events'
 import { createServer, type Socket } from 'node:net'
 import { createServer as createTlsServer, type TLSSocket } from 'node:tls'
 import { errorCode } from '../../core/base/error-text.ts'
-import { credentialsOf } from '../../host/api/remote/certificate.ts'
-import { Handshakes } from '../../host/api/remote/handshakes.ts'
+import { createTlsCredentials } from '../../host/api/remote/certificate.ts'
+import { PendingHandshakes } from '../../host/api/remote/handshakes.ts'
 import {
   RATE_ALERT_RECORD,
   RELAY_ALPN,
@@ -14,7 +14,7 @@ import {
   requestSchema,
 } from '../../host/api/remote/relay-protocol.ts'
 import { TCP_KEEP_ALIVE_DELAY_MS } from '../../host/api/remote/sockets.ts'
-import { networkOf, rateLimitKey } from '../../host/base/rate-limit.ts'
+import { rateLimitKey, widenRateLimitKey } from '../../host/base/rate-limit.ts'
 import { peerIdOf } from '../../host/state/identity/peer-id.ts'
 import { createConnectionLimiter } from './limits.ts'
 import type { RelayPolicy } from './quotas.ts'
@@ -31,7 +31,7 @@ export async function serveRemoteRelay(
   const relay = new RemoteRelay(policy)
   const mayConnect = createConnectionLimiter(policy.limits)
   const sockets = new Set<Socket>()
-  const handshakes = new Handshakes(PENDING_HANDSHAKES_MAX)
+  const handshakes = new PendingHandshakes(PENDING_HANDSHAKES_MAX)
 
   const serveCaller = async (socket: TLSSocket): Promise<void> => {
     socket.on('error', () => undefined)
@@ -47,7 +47,7 @@ export async function serveRemoteRelay(
 
   const tlsServer = createTlsServer(
     {
-      ...(await credentialsOf(generateKeyPairSync('ed25519').privateKey)),
+      ...(await createTlsCredentials(generateKeyPairSync('ed25519').privateKey)),
       minVersion: 'TLSv1.3',
       ALPNProtocols: [RELAY_ALPN],
       handshakeTimeout: RELAY_ANSWER_TIMEOUT_MS,
@@ -68,7 +68,7 @@ export async function serveRemoteRelay(
     }
 
     sockets.add(socket.once('close', () => sockets.delete(socket)))
-    handshakes.add(socket, networkOf(address))
+    handshakes.add(socket, widenRateLimitKey(address))
     tlsServer.emit('connection', socket)
   }
 

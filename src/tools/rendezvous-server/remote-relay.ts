@@ -18,7 +18,7 @@ import {
   readMessage,
   sendMessage,
 } from '../../host/api/remote/relay-protocol.ts'
-import { isSiteProof } from '../../host/api/remote/site-key.ts'
+import { isValidSiteProof } from '../../host/api/remote/site-key.ts'
 import { joinSockets } from '../../host/api/tunnel.ts'
 import { MultiMap } from '../../host/base/multi-map.ts'
 import { RateLimit } from '../../host/base/rate-limit.ts'
@@ -156,7 +156,7 @@ export class RemoteRelay {
         this.#refuse(caller, 'maxConnectionRate')
         throw new Error('the server has exceeded the rate limit on signature checks')
       }
-      if (!isSiteProof(site, caller.id, proof)) {
+      if (!isValidSiteProof(site, caller.id, proof)) {
         throw new Error('the server does not have the key of this site')
       }
     }

@@ -17,7 +17,7 @@ import {
 import { listenError } from '../../host/net/p2p/addresses/listen-error.ts'
 import { confirmedListenAddresses } from '../../host/net/p2p/addresses/local-addresses.ts'
 import { startPublicNode } from '../../host/net/rendezvous/public-node.ts'
-import { readIfThere } from '../../host/state/store.ts'
+import { readStateFileIfExists } from '../../host/state/store.ts'
 import { storeErrorOf } from '../../host/state/store-errors.ts'
 import { createLimitReporter, type Limits } from './limits.ts'
 import { RelayQuotas } from './quotas.ts'
@@ -105,7 +105,7 @@ export async function startRendezvousServer(options: {
 /** Loads or creates the rendezvous server's key. The key is persisted because its peer ID is part of the address. */
 async function loadOrCreateServerKey(path: string): Promise<PrivateKey> {
   try {
-    const storedKey = await readIfThere(path)
+    const storedKey = await readStateFileIfExists(path)
     const keyHex =
       storedKey === null ? randomBytes(32).toString('hex') : Buffer.from(storedKey).toString('latin1').trim()
     if (!/^[0-9a-f]{64}$/.test(keyHex)) throw new Error('the file does not contain a key of 64 hex digits')

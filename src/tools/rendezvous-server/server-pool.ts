@@ -1,6 +1,6 @@
 /** Shares a rendezvous' limits on registered servers and their connections fairly among the servers' networks. */
 import { MultiMap } from '../../host/base/multi-map.ts'
-import { networkOf } from '../../host/base/rate-limit.ts'
+import { widenRateLimitKey } from '../../host/base/rate-limit.ts'
 import type { LimitName, Limits } from './limits.ts'
 import type { RelayQuotas } from './quotas.ts'
 
@@ -29,13 +29,13 @@ export class ServerPool<T extends Server> {
   add(server: T): void {
     this.#servers.add(server)
     this.#byAddress.add(server.address, server)
-    this.#byNetwork.add(networkOf(server.address), server)
+    this.#byNetwork.add(widenRateLimitKey(server.address), server)
   }
 
   delete(server: T): void {
     this.#servers.delete(server)
     this.#byAddress.delete(server.address, server)
-    this.#byNetwork.delete(networkOf(server.address), server)
+    this.#byNetwork.delete(widenRateLimitKey(server.address), server)
   }
 
   /**
@@ -48,7 +48,7 @@ export class ServerPool<T extends Server> {
     }
     if (this.#servers.size < this.#limits.maxMachines) return null
 
-    const fairShare = Math.max(GUARANTEED_SERVERS, this.#byNetwork.get(networkOf(address)).size + 1)
+    const fairShare = Math.max(GUARANTEED_SERVERS, this.#byNetwork.get(widenRateLimitKey(address)).size + 1)
     const newest = [...this.#byNetwork.largest()].slice(fairShare).at(-1)
     if (newest === undefined) return 'maxMachines'
     evict(newest)
@@ -61,7 +61,7 @@ export class ServerPool<T extends Server> {
     if (limit === null || clients.size >= GUARANTEED_CONNECTIONS) return limit
 
     // Cap the guaranteed connections per network. Otherwise a network could multiply them by registering many servers.
-    const networkConnections = [...this.#byNetwork.get(networkOf(address))].reduce(
+    const networkConnections = [...this.#byNetwork.get(widenRateLimitKey(address))].reduce(
       (sum, server) => sum + server.clients.size,
       0,
     )

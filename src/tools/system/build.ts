@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { chmod, mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorText } from '../../core/base/error-text.ts'
-import { freeBytes, inMebibytes } from '../../host/base/files/free-space.ts'
+import { formatMebibytes, freeBytes } from '../../host/base/files/free-space.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { MissingDependency } from '../disk-images/tools.ts'
 import { prepareFileInImage } from './add-boot-settings.ts'
@@ -119,7 +119,7 @@ async function makeWorkDirectory(folder: string, requiredBytes: number): Promise
   if (availableBytes < requiredBytes) {
     throw new DiskError(
       'MUSTER_E_DISK_SPACE',
-      `${folder} has ${inMebibytes(availableBytes)} free, but the build needs ${inMebibytes(requiredBytes)}`,
+      `${folder} has ${formatMebibytes(availableBytes)} free, but the build needs ${formatMebibytes(requiredBytes)}`,
       `free up disk space in that directory, or ${hint}`,
     )
   }

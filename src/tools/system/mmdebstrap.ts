@@ -1,7 +1,7 @@
 /** Makes a minimal Debian with mmdebstrap, and runs config/debian/install.sh in it. */
 
 import { textLines } from '../../host/base/files/text-lines.ts'
-import { goVariables } from '../../host/base/outbound/proxies.ts'
+import { goOutboundVariables } from '../../host/base/outbound/proxies.ts'
 import { streamProgram } from '../../host/base/run-program.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { DebianArchitecture } from './architectures.ts'
@@ -105,8 +105,8 @@ function buildEnvironment({
   files,
 }: DebianOptions): Record<string, string> {
   // apt reads only lower-case proxy variables and, like Go, ignores ALL_PROXY.
-  const aptProxies = Object.entries({ ...goVariables(proxies), ...proxies }).flatMap(([name, value = '']) =>
-    /_proxy$/i.test(name) ? [[name.toLowerCase(), value]] : [],
+  const aptProxies = Object.entries({ ...goOutboundVariables(proxies), ...proxies }).flatMap(
+    ([name, value = '']) => (/_proxy$/i.test(name) ? [[name.toLowerCase(), value]] : []),
   )
   return {
     ...Object.fromEntries(aptProxies),

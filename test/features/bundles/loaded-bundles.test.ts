@@ -8,7 +8,7 @@ import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { type Bundles, startBundles } from '../../../src/features/bundles/loaded-bundles.ts'
 import type { BundleManifest } from '../../../src/features/bundles/manifest.ts'
 import { type Content, startContent } from '../../../src/host/downloads/content.ts'
-import { noSpace } from '../../../src/host/downloads/errors.ts'
+import { noSpaceError } from '../../../src/host/downloads/errors.ts'
 import { testDirectory } from '../../directories.ts'
 
 const SIZE = 100_000
@@ -23,7 +23,7 @@ async function startSmall(
   const room = async (_: string, needed: number, what: string): Promise<void> => {
     const whole = readdirSync(store).filter((name) => /^[0-9a-f]{64}$/.test(name))
     const used = whole.reduce((sum, name) => sum + statSync(join(store, name)).size, 0)
-    if (used + needed > bytes) throw noSpace(what, 'the disk of this test is full')
+    if (used + needed > bytes) throw noSpaceError(what, 'the disk of this test is full')
   }
   const report = { log: () => undefined, count: () => undefined }
   const origin = { caFile: null, env: {} }

@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { request } from 'node:http'
 import { afterEach, describe, expect, it } from 'vitest'
 import { showsClusterList } from '../../../src/features/dashboard/cli/dashboard.ts'
-import { connectTo } from '../../../src/host/api/client.ts'
+import { connectToDaemon } from '../../../src/host/api/client.ts'
 import type { ImageAnswer } from '../../../src/host/api/view.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import {
@@ -242,7 +242,7 @@ describe('muster dashboard', () => {
   })
 
   it('opens the local machine’s cluster instead of the cluster list if a local daemon runs and no context is selected', async () => {
-    const here = () => connectTo(lab().socket)
+    const here = () => connectToDaemon(lab().socket)
     expect(await showsClusterList(1, null, here)).toBe(true)
     await lab().start()
     expect(await showsClusterList(1, null, here)).toBe(false)

@@ -5,7 +5,7 @@ import { expect, onTestFinished } from 'vitest'
 import { FakeSite } from '../../../lab/fleet/fake-site.ts'
 import { freePort } from '../../../lab/machines/free-port.ts'
 import { readClusterFiles } from '../../../src/config.ts'
-import { credentialsOf } from '../../../src/host/api/remote/certificate.ts'
+import { createTlsCredentials } from '../../../src/host/api/remote/certificate.ts'
 import { startRemoteApi } from '../../../src/host/api/remote/https-server.ts'
 import { laptop } from '../../cli/remote-member.ts'
 import { Screen } from '../../cli/run.ts'
@@ -38,7 +38,11 @@ export async function setUp() {
   const start = async (name: string) => {
     const site = new FakeSite(name, key.id, readClusterFiles([join(folder, 'common.yaml')], {}).cluster)
     site.setApp('till', APP)
-    const options = { view: site.view(), port: await freePort(), credentials: await credentialsOf(site.key) }
+    const options = {
+      view: site.view(),
+      port: await freePort(),
+      credentials: await createTlsCredentials(site.key),
+    }
     const listen = () => {
       const api = startRemoteApi({ ...options, listen: ['127.0.0.1'], log: () => undefined })
       onTestFinished(() => api.close())

@@ -7,7 +7,7 @@ import { oldResetReason } from '../../../src/core/old-formats/plan.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
 import { acceptedAnswer } from '../../../src/core/plan/commands.ts'
 import { longhornFeature } from '../../../src/features/longhorn/feature.ts'
-import { connectTo } from '../../../src/host/api/client.ts'
+import { connectToDaemon } from '../../../src/host/api/client.ts'
 import type { ApiIssuer } from '../../../src/host/api/request-schemas.ts'
 import type { Feature, FeatureContext } from '../../../src/host/daemon/feature.ts'
 import { refusalToLeave, requireRebootAllowed, sendThroughFeatures } from '../../../src/host/daemon/vetoes.ts'
@@ -30,7 +30,7 @@ const replicasOn = (...replicas: string[]) => {
   answers.volumes = [{ name: 'pvc-1', claim: 'shop/till', machine: null, path: null, createdAt: 0, replicas }]
 }
 const post = (command: Command, more: Partial<ApiIssuer> = {}) =>
-  connectTo(lab().socket).order(command, { who: 'script', why: null, operator: null, ...more })
+  connectToDaemon(lab().socket).order(command, { who: 'script', why: null, operator: null, ...more })
 
 beforeEach(async () => {
   const { daemon } = lab()

@@ -18,9 +18,9 @@ import { digest, type NodeId } from '../../../src/core/base/ids.ts'
 import { Secret } from '../../../src/core/base/secret.ts'
 import { deriveKeys, encodeToken, makeToken } from '../../../src/core/base/token.ts'
 import { Registration } from '../../../src/features/remote-relay/registration.ts'
-import { clientOver } from '../../../src/host/api/client.ts'
-import { credentialsOf } from '../../../src/host/api/remote/certificate.ts'
-import { overHttps } from '../../../src/host/api/remote/https-client.ts'
+import { createDaemonClient } from '../../../src/host/api/client.ts'
+import { createTlsCredentials } from '../../../src/host/api/remote/certificate.ts'
+import { createHttpsTransport } from '../../../src/host/api/remote/https-client.ts'
 import { connectRelayed } from '../../../src/host/api/remote/relay-client.ts'
 import {
   answerSchema,
@@ -49,7 +49,7 @@ const PSK = deriveKeys(TOKEN).psk.reveal()
 
 async function newIdentity() {
   const { privateKey } = generateKeyPairSync('ed25519')
-  return { id: peerIdOf(privateKey) as NodeId, credentials: await credentialsOf(privateKey) }
+  return { id: peerIdOf(privateKey) as NodeId, credentials: await createTlsCredentials(privateKey) }
 }
 
 /** Starts a rendezvous, and creates the CLI context that `muster image build` would save. */
@@ -294,7 +294,7 @@ it('a remote status request tries the next server if the first returns HTTP 503'
   ).listen(at)
   onTestFinished(() => void starting.close())
   await once(starting, 'listening')
-  const transport = overHttps({
+  const transport = createHttpsTransport({
     name: 'shop',
     addresses: () => [at, parseMemberAddress(ready.address)],
     credentials: readOperatorKey(me.file).credentials(),
@@ -302,7 +302,7 @@ it('a remote status request tries the next server if the first returns HTTP 503'
     isServer: () => true,
     onReached: () => undefined,
   })
-  expect((await clientOver(transport).status()).self.id).toBe(ready.id)
+  expect((await createDaemonClient(transport).status()).self.id).toBe(ready.id)
 })
 
 it('a remote `muster history` command updates an outdated member list in the CLI context', async () => {

@@ -11,7 +11,7 @@ import {
 import type { ClaimState } from '../../../src/features/volumes/core/claims.ts'
 import type { ListedVolume } from '../../../src/features/volumes/core/listing.ts'
 import { FinalBackups } from '../../../src/features/volumes/final-backups.ts'
-import { connectTo } from '../../../src/host/api/client.ts'
+import { connectToDaemon } from '../../../src/host/api/client.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 
@@ -43,7 +43,7 @@ type Handlers = Parameters<typeof bindRoutes<typeof CLAIM_ROUTES>>[1]
 let notes: string[]
 let timeout: AbortController
 const context = {
-  connect: () => connectTo(lab().socket),
+  connect: () => connectToDaemon(lab().socket),
   printNote: (note: string) => notes.push(note),
   io: { timeout: () => timeout.signal },
 } as never

@@ -6,7 +6,7 @@ import { withClaimBackups } from '../../../src/features/volumes/cli/claim-deleti
 import { parseTime } from '../../../src/features/volumes/cli/text.ts'
 import type { ListedVolume, VolumeRequest } from '../../../src/features/volumes/core/listing.ts'
 import { forwardError } from '../../../src/features/volumes/errors.ts'
-import { connectTo } from '../../../src/host/api/client.ts'
+import { connectToDaemon } from '../../../src/host/api/client.ts'
 import { jsonLines } from '../../../src/host/api/routing.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { run } from '../../cli/run.ts'
@@ -115,7 +115,7 @@ it('`volume list` labels a backup "earlier claim" if it is from a deleted PVC of
 
 it('a command that deletes a claim sends nothing if the claim’s only repository is known to be damaged', async () => {
   till = { ...till, damage: 'the repository on rack-3 is damaged' }
-  const context = { connect: () => connectTo(lab().socket), printNote: () => undefined }
+  const context = { connect: () => connectToDaemon(lab().socket), printNote: () => undefined }
   const send = vi.fn()
   await expect(withClaimBackups(['shop/till'], {}, context as never, send)).rejects.toThrow('is damaged')
   expect(send).not.toHaveBeenCalled()

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { nodeId } from '../../../src/core/base/ids.ts'
-import { connectTo } from '../../../src/host/api/client.ts'
+import { connectToDaemon } from '../../../src/host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../../../src/host/api/errors.ts'
 import { type LocalApiServer, startLocalApi } from '../../../src/host/api/server.ts'
 import { testDirectory } from '../../directories.ts'
@@ -82,7 +82,7 @@ describe('the daemon’s local API', () => {
   it('serves status, history, traffic and metrics', async () => {
     await start()
     daemon.peers = [{ id: nodeId('12D3KooWBravo'), handshakeS: null, receivedBytes: 2 ** 40, sentBytes: 7 }]
-    const client = connectTo(socketPath)
+    const client = connectToDaemon(socketPath)
     expect(await client.status()).toEqual(readyStatus())
     expect(await client.history()).toEqual(historyOfThree())
     expect(await client.traffic()).toEqual(daemon.peers)
@@ -95,7 +95,7 @@ describe('the daemon’s local API', () => {
 
   it('forwards guarded-command requests to the daemon, and rejects invalid ones with 400', async () => {
     await start()
-    const client = connectTo(socketPath)
+    const client = connectToDaemon(socketPath)
     const process = '77 12345'
     daemon.guardedCommandAnswers.push({ ok: false, message: 'not yet', hint: null, later: true })
     expect(await client.beginGuardedCommand({ attempt: 7, process, reboots: true })).toMatchObject({
@@ -133,7 +133,7 @@ describe('the daemon’s local API', () => {
 
   it('forwards commands to the daemon and returns their results', async () => {
     await start()
-    const client = connectTo(socketPath)
+    const client = connectToDaemon(socketPath)
     expect(await client.adopt()).toEqual({ ok: true, message: 'done', hint: null, later: false })
     daemon.answer = { ok: false, message: 'not blocked', hint: null, later: false }
     expect(await client.reset()).toEqual({
@@ -168,7 +168,7 @@ describe('the daemon’s local API', () => {
   it('streams events to every client, and unsubscribes clients that disconnect', async () => {
     await start()
     const ends = [new AbortController(), new AbortController()]
-    const streams = ends.map(({ signal }) => connectTo(socketPath).events(signal))
+    const streams = ends.map(({ signal }) => connectToDaemon(socketPath).events(signal))
     for (const stream of streams) {
       expect((await stream.next()).value).toMatchObject({ event: 'events.opened' })
     }
@@ -250,7 +250,7 @@ describe('the daemon’s local API server', () => {
       }),
       { numRuns: 40 },
     )
-    expect((await connectTo(socketPath).status()).apiVersion).toBe('muster/v1')
+    expect((await connectToDaemon(socketPath).status()).apiVersion).toBe('muster/v1')
     expect(daemon.commands).toEqual([])
   })
 
@@ -263,7 +263,9 @@ describe('the daemon’s local API server', () => {
     expect(status).toBe(500)
     expect(text).not.toContain('detail')
     expect(failures).toHaveLength(1)
-    await expect(connectTo(socketPath).status()).rejects.toMatchObject({ code: 'MUSTER_E_API_INTERNAL' })
+    await expect(connectToDaemon(socketPath).status()).rejects.toMatchObject({
+      code: 'MUSTER_E_API_INTERNAL',
+    })
   })
 })
 
@@ -294,9 +296,9 @@ describe('the Unix socket of the daemon’s local API', () => {
     dead.kill('SIGKILL')
     await once(dead, 'exit')
     expect(existsSync(socketPath)).toBe(true)
-    await expect(connectTo(socketPath).status()).rejects.toBeInstanceOf(NoDaemonError)
+    await expect(connectToDaemon(socketPath).status()).rejects.toBeInstanceOf(NoDaemonError)
     await start()
-    expect((await connectTo(socketPath).status()).self.name).toBe('rack-1')
+    expect((await connectToDaemon(socketPath).status()).self.name).toBe('rack-1')
   })
 
   it('cannot be taken over by a second daemon while the first is running', async () => {
@@ -305,7 +307,7 @@ describe('the Unix socket of the daemon’s local API', () => {
       code: 'MUSTER_E_SOCKET_IN_USE',
       message: expect.stringContaining(socketPath),
     })
-    expect((await connectTo(socketPath).status()).self.name).toBe('rack-1')
+    expect((await connectToDaemon(socketPath).status()).self.name).toBe('rack-1')
   })
 
   it('is not created if a regular file exists at the socket path, and that file is left intact', async () => {
@@ -316,7 +318,7 @@ describe('the Unix socket of the daemon’s local API', () => {
 
   it('is removed, and its connections closed, when the daemon stops', async () => {
     const server = await start()
-    const stream = connectTo(socketPath).events(new AbortController().signal)
+    const stream = connectToDaemon(socketPath).events(new AbortController().signal)
     await stream.next()
     await server.close()
     servers = []
@@ -336,7 +338,7 @@ describe('the Unix socket of the daemon’s local API', () => {
 
 describe('the client of the daemon’s local API', () => {
   it('fails with an error that names the socket path and suggests `muster up` if no daemon is running', async () => {
-    const error = await connectTo(socketPath)
+    const error = await connectToDaemon(socketPath)
       .status()
       .catch((reason: unknown) => reason)
     expect(error).toBeInstanceOf(NoDaemonError)
@@ -371,14 +373,14 @@ describe('the client of the daemon’s local API', () => {
       expect(waitingFor).toEqual([])
       for (const text of [...strange, JSON.stringify(without)]) {
         answer = text
-        const error = await connectTo(socketPath)
+        const error = await connectToDaemon(socketPath)
           .status()
           .catch((reason: unknown) => reason)
         expect(error, text).toBeInstanceOf(DaemonApiError)
         expect(error).toMatchObject({ code: 'MUSTER_E_API_ANSWER' })
       }
       answer = JSON.stringify({ ...readyStatus(), added: 'later' })
-      expect((await connectTo(socketPath).status()).self.name).toBe('rack-1')
+      expect((await connectToDaemon(socketPath).status()).self.name).toBe('rack-1')
     } finally {
       server.close()
     }

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { acceptedAnswer } from '../../../src/core/plan/commands.ts'
-import { connectTo, type DaemonClient } from '../../../src/host/api/client.ts'
+import { connectToDaemon, type DaemonClient } from '../../../src/host/api/client.ts'
 import type { ApiIssuer } from '../../../src/host/api/request-schemas.ts'
 import { get } from '../../../src/host/api/route.ts'
 import { startLocalApi } from '../../../src/host/api/server.ts'
@@ -23,7 +23,7 @@ async function startDaemon(respond: (response: ServerResponse, request: Incoming
   const server = createServer((request, response) => respond(response, request))
   onTestFinished(() => server.close().closeAllConnections())
   await once(server.listen(socketPath), 'listening')
-  return { server, client: connectTo(socketPath) }
+  return { server, client: connectToDaemon(socketPath) }
 }
 
 const TUNNEL_ROUTES = { tunnel: get('/v1/tunnel', 'forward', { isTunnel: true }) }
@@ -121,7 +121,7 @@ describe('a log that the daemon fetches from another machine', () => {
       yield LOG_LINE
       throw new PeerCallError('MUSTER_E_REFUSED', 'rack-2 is shutting down', 'try again')
     })
-    const lines = connectTo(fixture().socket).logs({ node: 'rack-2' })
+    const lines = connectToDaemon(fixture().socket).logs({ node: 'rack-2' })
     expect((await lines.next()).value).toEqual(LOG_LINE)
     await expect(lines.next()).rejects.toMatchObject({ message: 'rack-2 is shutting down' })
   })

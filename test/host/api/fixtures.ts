@@ -27,7 +27,7 @@ import type { DaemonView } from '../../../src/host/api/handlers.ts'
 import type { ApiIssuer } from '../../../src/host/api/request-schemas.ts'
 import type { AnswerOf, RequestOf } from '../../../src/host/api/routes.ts'
 import { type BoundRoute, bindRoutes, errorResponse, type Handlers } from '../../../src/host/api/routing.ts'
-import type { ImageAnswer, ImageRequest, PlanSettings, TakenFile } from '../../../src/host/api/view.ts'
+import type { ImageAnswer, ImageRequest, PlanSettings, StoredFileAnswer } from '../../../src/host/api/view.ts'
 import type { LogEvent } from '../../../src/host/base/log/log.ts'
 import type { PeerTraffic } from '../../../src/host/net/mesh/wg.ts'
 import { PeerCallError, type PeerRequest } from '../../../src/host/net/rpc/protocol.ts'
@@ -320,12 +320,12 @@ export class FakeDaemon implements DaemonView {
   loadBundle: FeatureHandlers['loadBundle'] = ({ path }, signal) => this.bundles.load(path, signal)
   bundleFile: FeatureHandlers['bundleFile'] = (wanted, signal) => this.bundles.get(wanted, signal)
 
-  takeFile({ path }: RequestOf<'takeFile'>): Promise<TakenFile> {
+  takeFile({ path }: RequestOf<'takeFile'>): Promise<StoredFileAnswer> {
     this.receivedFiles.push(path)
     return Promise.resolve({ ok: true, sha256: 'ef'.repeat(32) })
   }
 
-  takeManifest(manifest: RequestOf<'takeManifest'>): Promise<TakenFile> {
+  takeManifest(manifest: RequestOf<'takeManifest'>): Promise<StoredFileAnswer> {
     this.receivedManifests.push(manifest)
     return Promise.resolve({ ok: true, sha256: 'ef'.repeat(32) })
   }

@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { expect, test, vi } from 'vitest'
-import { spreadManifest } from '../../../src/host/api/replicate-manifests.ts'
+import { replicateManifest } from '../../../src/host/api/replicate-manifests.ts'
 import { unreachableError } from '../../../src/host/net/rpc/client.ts'
 import { useFakeClock } from '../base/faults.ts'
 import { readyStatus } from './fixtures.ts'
@@ -24,7 +24,7 @@ function spreadTo(others: readonly Other[], role: 'server' | 'agent' = 'server')
     yield SHOP.sha256
   }
   const status = { self, nodes: [{ ...self, role }, ...servers] }
-  return spreadManifest(SHOP, { status, ask: async (id) => answer(id) })
+  return replicateManifest(SHOP, { status, ask: async (id) => answer(id) })
 }
 
 test.each<[string, readonly Other[]]>([
@@ -54,7 +54,7 @@ test('a manifest is rejected after 90 seconds if the other server is still fetch
     yield* []
   }
   const status = { self, nodes: nodes.slice(0, 2) }
-  const spreading = spreadManifest(SHOP, {
+  const spreading = replicateManifest(SHOP, {
     status,
     ask: async (_id, _call, _file, signal) => slowFetch(signal),
   })

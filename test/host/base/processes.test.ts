@@ -1,7 +1,12 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { expect, it, onTestFinished } from 'vitest'
-import { endProcess, findProcess, signalIfThere, startTimeOf } from '../../../src/host/base/processes.ts'
+import {
+  findProcess,
+  signalIfRunning,
+  startTimeOf,
+  terminateProcess,
+} from '../../../src/host/base/processes.ts'
 import { defined } from '../../defined.ts'
 
 async function startSleeper(prefix: string) {
@@ -16,16 +21,16 @@ it.each([
   ['SIGKILL', 'still runs after the grace period', 'trap "" TERM;', 50],
 ])('endProcess uses %s for a process that %s', async (signal, _, prefix, graceMs) => {
   const { pid, exit } = await startSleeper(prefix)
-  await endProcess(pid, () => startTimeOf(pid) !== null, graceMs)
+  await terminateProcess(pid, () => startTimeOf(pid) !== null, graceMs)
   expect(startTimeOf(pid)).toBeNull()
   expect(await exit).toEqual([null, signal])
 })
 
 it('endProcess returns after its time limit if the process seems to survive SIGKILL', async () => {
   const { pid, exit } = await startSleeper('trap "" TERM;')
-  await endProcess(pid, () => true, 0, 50)
+  await terminateProcess(pid, () => true, 0, 50)
   expect(await exit).toEqual([null, 'SIGKILL'])
-  expect(() => signalIfThere(pid, 'SIGCONT')).not.toThrow()
+  expect(() => signalIfRunning(pid, 'SIGCONT')).not.toThrow()
 })
 
 it('a search skips a process that exits while it is being examined', async () => {

@@ -4,7 +4,7 @@ import {
   DAEMON_STOP_TIMEOUT_MS,
   type Daemon,
   type DaemonExit,
-  runUntilEnded,
+  runUntilExit,
 } from '../../../src/host/daemon/exit.ts'
 
 const never = new Promise<never>(() => undefined)
@@ -18,7 +18,7 @@ afterEach(() => vi.useRealTimers())
 
 const run = (starting: Promise<Daemon>, ended: Promise<DaemonExit>): Promise<number> => {
   const log = createLog({ format: 'text', level: 'info' }, (line) => lines.push(line))
-  return runUntilEnded(starting, ended, log, () => undefined)
+  return runUntilExit(starting, ended, log, () => undefined)
 }
 
 const CODES = [

@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
-import { createBugs } from '../../../src/host/base/bugs.ts'
+import { createBugReporter } from '../../../src/host/base/bugs.ts'
 import type { DaemonContext } from '../../../src/host/daemon/context.ts'
 import { startWatches } from '../../../src/host/daemon/watches.ts'
 import { node, readyStatus } from '../api/fixtures.ts'
@@ -10,7 +10,7 @@ it('a periodic check that throws is shown as a bug, and runs again in its next r
   useFakeClock()
   const opened = new AsyncDisposableStack()
   onTestFinished(() => opened.disposeAsync())
-  const bugs = createBugs(
+  const bugs = createBugReporter(
     () => undefined,
     (text) => text,
   )

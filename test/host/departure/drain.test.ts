@@ -8,7 +8,11 @@ import type { NodeId } from '../../../src/core/base/ids.ts'
 import { acceptedAnswer, type CommandAnswer, refusedAnswer } from '../../../src/core/plan/commands.ts'
 import { isServer, memberOf } from '../../../src/core/plan/plan.ts'
 import type { DrainRequest } from '../../../src/host/departure/drain-call.ts'
-import { drainFirst, type PlannedDeparture, signedRequest } from '../../../src/host/departure/drain-first.ts'
+import {
+  drainThenExecute,
+  type PlannedDeparture,
+  signedRequest,
+} from '../../../src/host/departure/drain-first.ts'
 import { SelfDrain } from '../../../src/host/departure/self-drain.ts'
 import type { AskPeer } from '../../../src/host/net/rpc/peers.ts'
 import { PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
@@ -76,7 +80,7 @@ async function departingAgent() {
       return acceptedAnswer('removed')
     }
     const departure = { machines: [member], busy: null, signed: null, veto: async () => null, execute }
-    const answer = drainFirst(caller, { ...departure, mode: 'wait', ...changes })
+    const answer = drainThenExecute(caller, { ...departure, mode: 'wait', ...changes })
     let isAnswered = false
     void answer.finally(() => {
       isAnswered = true

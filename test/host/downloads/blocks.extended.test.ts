@@ -3,13 +3,17 @@ import { join } from 'node:path'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { BlockIndex } from '../../../src/host/downloads/blocks/block-index.ts'
-import { BLOCK_BYTES, idsOf, selectMissingBlocks } from '../../../src/host/downloads/blocks/blocks.ts'
+import {
+  BLOCK_BYTES,
+  computeBlockIds,
+  selectMissingBlocks,
+} from '../../../src/host/downloads/blocks/blocks.ts'
 import { ContentStore } from '../../../src/host/downloads/store.ts'
 import { MEBIBYTE, randomContent, sha256, testNodes } from './nodes.ts'
 
 /** Transfers the bytes as a delta, and returns how many bytes the receiver did not already have. */
 async function exchange(index: BlockIndex, bytes: Uint8Array): Promise<number> {
-  const piece = await index.assembleChunk(await idsOf(bytes), bytes.length)
+  const piece = await index.assembleChunk(await computeBlockIds(bytes), bytes.length)
   if (piece === null) throw new Error('the IDs were refused')
   const lacking = selectMissingBlocks(bytes, piece.missingBitmap)
   piece.fill(lacking)
@@ -53,7 +57,7 @@ describe('a delta transfer of part of an OS image', () => {
 
   it('rejects a block hash list or block data whose length does not match the expected size', async () => {
     const index = await BlockIndex.of([])
-    const ids = await idsOf(randomContent(BLOCK_BYTES))
+    const ids = await computeBlockIds(randomContent(BLOCK_BYTES))
     expect(await index.assembleChunk(ids, BLOCK_BYTES + 1)).toBeNull()
     for (const length of [0, 1, 2 * BLOCK_BYTES])
       expect((await index.assembleChunk(ids, BLOCK_BYTES))?.fill(randomContent(length))).toBe(false)

@@ -5,11 +5,11 @@ import { beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Artefact } from '../../../src/core/file-sources.ts'
 import { ByteRateLimit } from '../../../src/host/downloads/byte-rate-limit.ts'
 import {
-  answerSchema,
   FILE_PROTOCOL,
   FILE_REQUEST,
   FILE_STREAMS_MAX,
   type FileRequest,
+  fileInfoSchema,
 } from '../../../src/host/downloads/file-protocol.ts'
 import { getFile } from '../../../src/host/downloads/get-file.ts'
 import { type ServedFile, serveFiles, wholeFile } from '../../../src/host/downloads/serve-files.ts'
@@ -357,7 +357,7 @@ describe('a machine that serves a file', () => {
 
     await conversation.send({ file: 7 })
 
-    await expect(conversation.receive(answerSchema)).rejects.toThrow()
+    await expect(conversation.receive(fileInfoSchema)).rejects.toThrow()
     expect(logged(holder, 'content.breach')).toMatchObject([{ peer: client.peer.id }])
     expect(await download(client, { ...artefact, url: null })).toBe(artefact.sha256)
   })

@@ -9,7 +9,7 @@ import {
 } from '../../../src/core/serving/verdict.ts'
 import { watchEntryPoint } from '../../../src/host/serving/entry-point-watch.ts'
 import type { NodeScan } from '../../../src/host/serving/node-scan.ts'
-import { wholePodNetwork } from '../../../src/host/serving/pod-probes.ts'
+import { uniformPodNetwork } from '../../../src/host/serving/pod-probes.ts'
 import { probeEntryPoint, probeVolumes } from '../../../src/host/serving/probes.ts'
 import { type CheckedMachine, RolloutChecks } from '../../../src/host/serving/rollout-checks.ts'
 import { isSandboxImage } from '../../../src/host/serving/serving.ts'
@@ -49,7 +49,7 @@ function start(order: Partial<ServingSpec>, state: Partial<NodeScan> | null, sto
     scanNode: async (pod): Promise<NodeScan | null> =>
       state === null && pod !== null ? Promise.reject(new Error('timeout')) : { ...HEALTHY, ...state },
     runningContainers: async () => new Map([['live', '7']]),
-    probeFromPod: async () => wholePodNetwork(PASSED),
+    probeFromPod: async () => uniformPodNetwork(PASSED),
     probeEntryPoint: async () => PASSED,
     probeFromLan: vi.fn(async (_: number) => PASSED),
     probeVolumes,
@@ -310,7 +310,7 @@ test.each([
 ])('if muster 0.4.0 saved the pre-upgrade health results, a new OS image %s', async (_, check, failure) => {
   const outcomes = { pod: PASSED, service: PASSED, dns: PASSED, workloads: PASSED }
   const { machine, round } = start({}, {}, { change: 'a', image: 'pause', outcomes, workloads: [] })
-  machine.probeFromPod = async () => ({ ...wholePodNetwork(PASSED), [check]: failedOutcome('timeout') })
+  machine.probeFromPod = async () => ({ ...uniformPodNetwork(PASSED), [check]: failedOutcome('timeout') })
   expect(await round()).toMatchObject({ failure })
 })
 
@@ -319,7 +319,7 @@ test.each([
   [
     'service',
     'the check can no longer run, for example without nsenter',
-    { probeFromPod: async () => wholePodNetwork(unknownOutcome('')) },
+    { probeFromPod: async () => uniformPodNetwork(unknownOutcome('')) },
   ],
   ['system', 'no DNS server is configured any more', { prerequisites: async () => ({ nameServer: false }) }],
 ])('a machine fails the "%s" health check after an OS upgrade if %s', async (check, _, defect) => {

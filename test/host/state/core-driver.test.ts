@@ -12,7 +12,7 @@ import { DEFAULT_ROLLOUT_POLICY, type OsSpec } from '../../../src/core/plan/os.t
 import { isServer } from '../../../src/core/plan/plan.ts'
 import { decodeMessage } from '../../../src/core/protocol.ts'
 import type { Durable } from '../../../src/core/state.ts'
-import { createBugs } from '../../../src/host/base/bugs.ts'
+import { createBugReporter } from '../../../src/host/base/bugs.ts'
 import {
   type CoreDriver,
   type CoreHost,
@@ -105,7 +105,7 @@ class RecordingHost implements CoreHost {
   problems: CoreHost['problems'] = () => []
   readonly logged: string[] = []
   log = (_level: string, event: string): void => void this.logged.push(event)
-  readonly bugs = createBugs(this.log, (text) => text)
+  readonly bugs = createBugReporter(this.log, (text) => text)
   count(name: string): void {
     this.counts.push(name)
   }

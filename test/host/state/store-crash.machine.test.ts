@@ -8,7 +8,7 @@ import type * as FsPromises from 'node:fs/promises'
 import { rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
-import { withoutLinks } from '../../../src/host/base/files/mounts.ts'
+import { resolveSymlinks } from '../../../src/host/base/files/mounts.ts'
 import { openStateStore } from '../../../src/host/state/store.ts'
 import { testDirectory } from '../../directories.ts'
 
@@ -38,7 +38,7 @@ vi.mock('node:fs/promises', async (importOriginal) => {
   return {
     ...real,
     open: async (given: string, flags: string, mode?: number) => {
-      const path = withoutLinks(given)
+      const path = resolveSymlinks(given)
       const handle = await step(
         `open ${flags}`,
         () => real.open(path, flags, mode),
@@ -72,7 +72,7 @@ vi.mock('node:fs/promises', async (importOriginal) => {
       }
     },
     rename: (source: string, target: string) => {
-      const [from, to] = [withoutLinks(source), withoutLinks(target)]
+      const [from, to] = [resolveSymlinks(source), resolveSymlinks(target)]
       if (disk.left !== null && disk.left > 0) copyFileSync(to, `${to}.before`)
       return step(
         'rename',

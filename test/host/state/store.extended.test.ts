@@ -17,7 +17,7 @@ import { createInterface } from 'node:readline'
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import * as z from 'zod'
-import { envelop } from '../../../src/host/state/envelope.ts'
+import { wrapInEnvelope } from '../../../src/host/state/envelope.ts'
 import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
 import { openStateStore, type StateStore } from '../../../src/host/state/store.ts'
 import { StoreError } from '../../../src/host/state/store-errors.ts'
@@ -156,7 +156,7 @@ describe('kill -9 while saving the state', () => {
 })
 
 describe('a state file', () => {
-  const saved = envelop('MUSTERST', 1, Uint8Array.from([0xa1, 0x61, 0x6e, 0x18, 0x2a])) // {n: 42}
+  const saved = wrapInEnvelope('MUSTERST', 1, Uint8Array.from([0xa1, 0x61, 0x6e, 0x18, 0x2a])) // {n: 42}
 
   async function loadFrom(bytes: Uint8Array): Promise<ReturnType<StateStore<Value>['load']>> {
     mkdirSync(directory, { recursive: true })
@@ -215,7 +215,7 @@ describe('a state file', () => {
   })
 
   it('counts as damaged if it has a valid checksum but the wrong schema', async () => {
-    const loaded = await loadFrom(envelop('MUSTERST', 1, Uint8Array.from([0x80])))
+    const loaded = await loadFrom(wrapInEnvelope('MUSTERST', 1, Uint8Array.from([0x80])))
     expect(loaded).toMatchObject({ kind: 'damaged' })
   })
 
@@ -228,7 +228,7 @@ describe('a state file', () => {
   })
 
   it('is rejected and left unchanged if the file has a newer format version than this release supports', async () => {
-    const newer = envelop('MUSTERST', 2, Uint8Array.from([0xa0]))
+    const newer = wrapInEnvelope('MUSTERST', 2, Uint8Array.from([0xa0]))
     mkdirSync(directory, { recursive: true })
     await writeFile(join(directory, 'state'), newer)
     const error = await failure(open())

@@ -20,7 +20,7 @@ import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { Archive } from '../../../core/kubernetes/app-archives.ts'
 import type { Command } from '../../../core/plan/commands.ts'
-import { inMebibytes } from '../../../host/base/files/free-space.ts'
+import { formatMebibytes } from '../../../host/base/files/free-space.ts'
 import { APP_ROUTES, HISTORY_ROUTES } from '../api.ts'
 import { imagesNamedIn } from '../manifest-content.ts'
 import { type AppOptions, warnAndConfirm } from './app-options.ts'
@@ -90,7 +90,7 @@ export async function openImageArchives(
 }
 
 export const formatArchiveUpload = ({ archive: { images, size } }: OpenedArchive): string =>
-  `${joinNames(images)} would be copied to all machines: ${inMebibytes(size)}`
+  `${joinNames(images)} would be copied to all machines: ${formatMebibytes(size)}`
 
 export async function requireUploadsAccepted(
   { name, uploads }: AppChange,

@@ -9,8 +9,8 @@ import { UsageError } from '../../../cli/framework/errors.ts'
 import { errorCode, errorText } from '../../../core/base/error-text.ts'
 import { ARCHIVE_IMAGES_MAX, type Archive, archiveSchema } from '../../../core/kubernetes/app-archives.ts'
 import { fullImageName } from '../../../core/status/apps/images.ts'
-import { otherEncryption } from '../../../host/base/files/encrypted-file.ts'
-import { imagesIn, readImageArchive } from '../../../host/base/files/image-archive.ts'
+import { detectNonSopsEncryption } from '../../../host/base/files/encrypted-file.ts'
+import { listArchiveImages, readImageArchive } from '../../../host/base/files/image-archive.ts'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { type ImageFile, measureImage, unpackedReader } from '../../../tools/disk-images/image-file.ts'
 
@@ -81,12 +81,12 @@ export async function openArchive(name: string): Promise<OpenedArchive> {
 async function readArchiveContent(path: string) {
   // Require a regular file, because the archive is read several times, which is impossible with a pipe.
   if (!(await stat(path)).isFile()) throw new Error('it is not a file')
-  const encryptionTool = otherEncryption(await buffer(createReadStream(path, { end: 255 })))
+  const encryptionTool = detectNonSopsEncryption(await buffer(createReadStream(path, { end: 255 })))
   if (encryptionTool !== null) throw new Error(`it is encrypted with ${encryptionTool.name}`)
 
   const read = await unpackedReader(path)
   const files = await readImageArchive(Readable.from(read()), async ({ header, body }) =>
     header.size > DOCUMENT_BYTES_MAX ? null : jsonOrNull(await text(body)),
   )
-  return { read, images: imagesIn(files) }
+  return { read, images: listArchiveImages(files) }
 }

@@ -9,7 +9,7 @@ import { yamlDocuments } from '../../../config/manifest/kubernetes-yaml.ts'
 import { valueAtPath } from '../../../config/manifest/object-checks.ts'
 import { type DecryptOptions, encryptedWith } from '../../../config/reading/sops.ts'
 import { readConfig } from '../../../config.ts'
-import { otherEncryption } from '../../../host/base/files/encrypted-file.ts'
+import { detectNonSopsEncryption } from '../../../host/base/files/encrypted-file.ts'
 import { isRecord } from '../../../host/base/files/json.ts'
 import { runProgram } from '../../../host/base/run-program.ts'
 import type { SourceOptions } from './app-source.ts'
@@ -74,7 +74,7 @@ async function refuseEncryptedFiles(folder: string, error: string): Promise<void
   const names = await readdir(folder, { recursive: true }).catch(() => [])
   for (const name of names.filter((fileName) => error.includes(fileName))) {
     const path = join(folder, name)
-    const tool = otherEncryption(await readFile(path).catch(() => Buffer.alloc(0)))
+    const tool = detectNonSopsEncryption(await readFile(path).catch(() => Buffer.alloc(0)))
     if (tool !== null) throw new UsageError(`${path} ${encryptedWith(tool).message}`, tool.hint)
   }
 }

@@ -9,7 +9,7 @@ import { type Context, withJson, withSocket } from '../../../cli/framework/conte
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { bucketUrlError, defaultBucketRegion } from '../../../config/local/backup-keys.ts'
 import { errorText } from '../../../core/base/error-text.ts'
-import { isTemporary, keyIdEnd, parseKeys } from '../../../host/base/s3/s3-keys.ts'
+import { formatKeyIdSuffix, isTemporaryKey, parseS3Keys } from '../../../host/base/s3/s3-keys.ts'
 import { changeSetting, type DesiredSetting, settingChangeHelp } from '../../sealed-settings/cli/change.ts'
 import { readSecretFile } from '../../sealed-settings/cli/secret-file.ts'
 import { SETTING_SHOW_HELP, showSetting } from '../../sealed-settings/cli/show.ts'
@@ -101,7 +101,7 @@ export async function readBucket(
 
   const { keys, source } =
     credentials === undefined ? keysInEnvironment(context) : await keysInFile(credentials, context)
-  if (isTemporary(keys)) {
+  if (isTemporaryKey(keys)) {
     context.printNote(
       `warning: the credentials in ${source} are temporary, and off-site backups stop when they expire`,
     )
@@ -117,11 +117,11 @@ export function desiredBucketSetting(bucket: SourcedBucket | null, options: Temp
   return {
     name: 'bucket',
     value,
-    origin: `the key ${keyIdEnd(value.keys)} comes from ${source}`,
+    origin: `the key ${formatKeyIdSuffix(value.keys)} comes from ${source}`,
     guard(previous) {
       // 0.6.0 does not say whether its credentials are temporary, so they count as permanent.
       const mayBePermanent = previous !== null && previous.credentials !== 'temporary'
-      if (mayBePermanent && isTemporary(value.keys) && !options.allowTemporaryCredentials) {
+      if (mayBePermanent && isTemporaryKey(value.keys) && !options.allowTemporaryCredentials) {
         throw new CliError(
           'MUSTER_E_REFUSED',
           `the temporary credentials in ${source} would replace the bucket’s key`,
@@ -152,7 +152,11 @@ async function keysInFile(file: string, context: Context): Promise<SourcedKeys> 
   const { label, text } = await readSecretFile(file, 'the bucket’s credentials', context)
   try {
     const { AWS_PROFILE, AWS_DEFAULT_PROFILE } = context.io.env
-    const { keys, profile, warning } = parseKeys(text, label, AWS_PROFILE || AWS_DEFAULT_PROFILE || 'default')
+    const { keys, profile, warning } = parseS3Keys(
+      text,
+      label,
+      AWS_PROFILE || AWS_DEFAULT_PROFILE || 'default',
+    )
     if (warning !== null) context.printNote(`warning: ${warning}`)
     return { keys, source: profile === null ? label : `the profile ${profile} of ${label}` }
   } catch (error) {

@@ -5,7 +5,7 @@
 import { cp, mkdir, readdir, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { errorCode, errorText } from '../../../core/base/error-text.ts'
-import { needSpace } from '../../../host/downloads/store.ts'
+import { assertFreeSpace } from '../../../host/downloads/store.ts'
 import { BackupError } from '../backup-errors.ts'
 
 /** Copies the datastore, the certificates and the credentials. */
@@ -25,7 +25,7 @@ export async function copyServer(
 
     await mkdir(join(copyDirectory, 'db'), { recursive: true, mode: 0o700 })
     // Require three times the database's size: for its copy, for its conversion to etcd, and for the etcd snapshot.
-    await needSpace(
+    await assertFreeSpace(
       copyDirectory,
       3 * (await totalBytes(databaseFiles.map(({ from }) => from))),
       `a copy of ${serverDirectory}/db`,

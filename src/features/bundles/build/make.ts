@@ -9,7 +9,7 @@ import { moveDurably } from '../../../host/base/files/durable-file.ts'
 import { type Content, startContent } from '../../../host/downloads/content.ts'
 import { ContentError, diskError } from '../../../host/downloads/errors.ts'
 import type { OriginOptions } from '../../../host/downloads/origin.ts'
-import { needSpace } from '../../../host/downloads/store.ts'
+import { assertFreeSpace } from '../../../host/downloads/store.ts'
 import type { RegistrySettings } from '../../../host/os/images/registry/reference.ts'
 import { registryBlobs } from '../../../host/os/images/registry/registry.ts'
 import { SlotError } from '../../../host/os/slot-engine.ts'
@@ -238,7 +238,7 @@ async function writeBundle(
   signal: AbortSignal,
 ): Promise<void> {
   const bytes = filesOf(manifest).reduce((sum, { size }) => sum + size, 0)
-  await needSpace(dirname(output), bytes, output)
+  await assertFreeSpace(dirname(output), bytes, output)
 
   const mtime = new Date(manifest.at)
   const sources: TarSource[] = [

@@ -15,7 +15,7 @@ import {
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { errorText } from '../../../core/base/error-text.ts'
-import type { PartOf } from '../../../host/api/route.ts'
+import type { RouteSchemaType } from '../../../host/api/route.ts'
 import { sha256Of } from '../../../host/base/files/checksum.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { BUNDLE_ROUTES } from '../api.ts'
@@ -82,7 +82,7 @@ function checksumOf(path: string): Promise<string | null> {
 }
 
 async function download(
-  request: PartOf<typeof BUNDLE_ROUTES.bundleFile, 'request', 'input'>,
+  request: RouteSchemaType<typeof BUNDLE_ROUTES.bundleFile, 'request', 'input'>,
   file: string,
   { connect, io }: Context,
   options: Options,

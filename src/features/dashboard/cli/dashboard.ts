@@ -18,7 +18,7 @@ import { connectRemoteCluster } from '../../../cli/sites/remote-cluster.ts'
 import { summarizeSites } from '../../../cli/sites/sites.ts'
 import { errorCode } from '../../../core/base/error-text.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
-import { closeGently, httpServer } from '../../../host/api/http.ts'
+import { closeGracefully, createHttpServer } from '../../../host/api/http.ts'
 import { STYLE } from '../assets.ts'
 import { type BrowserGuard, guardForOneBrowser } from './browser-guard.ts'
 import { CLUSTER_PATH, clustersPage } from './cluster-list.ts'
@@ -81,7 +81,7 @@ async function serveDashboard(
     guard.routes.route('/', clusterRoutes({ base, token, context, options, results, interruptSignal }))
   }
 
-  const server = httpServer(guard.routes)
+  const server = createHttpServer(guard.routes)
   server.listen({ host: '127.0.0.1', port })
   try {
     await once(server, 'listening')
@@ -99,7 +99,7 @@ async function serveDashboard(
   printNote('open this URL in a browser on this machine; Ctrl-C stops the dashboard')
 
   if (!interruptSignal.aborted) await once(interruptSignal, 'abort')
-  await closeGently(server)
+  await closeGracefully(server)
 }
 
 function parsePort({ port = '0' }: DashboardCommandOptions): number {

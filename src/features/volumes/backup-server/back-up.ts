@@ -1,6 +1,6 @@
 /** Backs up one volume to this server, and copies the backup to the configured backup directory and S3 bucket. */
 
-import { inMebibytes } from '../../../host/base/files/free-space.ts'
+import { formatMebibytes } from '../../../host/base/files/free-space.ts'
 import { backupServerOf } from '../core/jobs.ts'
 import type { BackupMethod } from '../core/policy.ts'
 import { copiedTimes } from '../core/protection.ts'
@@ -231,7 +231,7 @@ export async function saveToLocalRepository(
     host: server.host(),
     mayAppend: true,
     signal: job.signal,
-    onBytes: (totalBytes: number) => job.report(`${progressText}: ${inMebibytes(totalBytes)}`),
+    onBytes: (totalBytes: number) => job.report(`${progressText}: ${formatMebibytes(totalBytes)}`),
   }
 
   const { given: saveResult, snapshot } = await withPruneOnFullDisk(

@@ -4,7 +4,7 @@
  * stops once another server has taken over.
  */
 
-import { inMebibytes } from '../../../host/base/files/free-space.ts'
+import { formatMebibytes } from '../../../host/base/files/free-space.ts'
 import { NoResponseError } from '../calls.ts'
 import {
   isAlive,
@@ -251,7 +251,7 @@ export class VolumeOperation {
       host: this.#server.host(),
       mayAppend: false,
       signal,
-      onBytes: (totalBytes: number) => report(`${progressText}: ${inMebibytes(totalBytes)}`),
+      onBytes: (totalBytes: number) => report(`${progressText}: ${formatMebibytes(totalBytes)}`),
     }
 
     const fetchRequest = { path: this.#volume.path, snapshot, order: id }

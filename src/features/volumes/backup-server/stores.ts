@@ -10,7 +10,7 @@ import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { unmountedDiskOf } from '../../../host/base/files/declared-disks.ts'
 import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
-import { goVariables } from '../../../host/base/outbound/proxies.ts'
+import { goOutboundVariables } from '../../../host/base/outbound/proxies.ts'
 import { S3Destination, type S3Options } from '../../backups/s3-destination.ts'
 import { keysOf } from '../../backups/s3-target.ts'
 import type { LocatedSnapshot } from '../core/snapshots.ts'
@@ -147,7 +147,7 @@ export function bucketStore(options: S3Options): BackupStore {
       password: passwordOf(key, claim),
       args: [`--option=s3.region=${region}`, `--option=s3.bucket-lookup=${isByHost ? 'dns' : 'path'}`],
       env: {
-        ...goVariables(origin.env),
+        ...goOutboundVariables(origin.env),
         AWS_ACCESS_KEY_ID: id,
         AWS_SECRET_ACCESS_KEY: secret,
         AWS_SESSION_TOKEN: sessionToken ?? undefined,

@@ -8,7 +8,7 @@ export interface KeyCredentials {
 
 const ALGORITHM = { name: 'Ed25519' } as const
 
-export async function credentialsOf(key: KeyObject): Promise<KeyCredentials> {
+export async function createTlsCredentials(key: KeyObject): Promise<KeyCredentials> {
   // Load the X.509 library on demand, because commands for the local daemon need no certificate.
   await import('reflect-metadata')
   const { X509CertificateGenerator } = await import('@peculiar/x509')

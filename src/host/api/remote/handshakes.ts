@@ -5,7 +5,7 @@
 import type { Socket } from 'node:net'
 import { MultiMap } from '../../base/multi-map.ts'
 
-export class Handshakes {
+export class PendingHandshakes {
   readonly #maxConnections: number
   readonly #connections = new Map<string, { readonly socket: Socket; readonly network: string }>()
   readonly #byNetwork = new MultiMap<string>()

@@ -9,7 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, type TLSSocket } from 'node:tls'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
-import { type HostPort, hostPortText } from '../../base/host-port.ts'
+import { formatHostPort, type HostPort } from '../../base/host-port.ts'
 import { limitConcurrency } from '../../base/limit-concurrency.ts'
 import type { Variables } from '../../base/outbound/settings.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
@@ -18,7 +18,12 @@ import { DaemonApiError, NoDaemonError } from '../errors.ts'
 import type { ApiRequest, DaemonTransport } from '../transport.ts'
 import type { KeyCredentials } from './certificate.ts'
 import { connectRelayed, RelayError, relayFailure } from './relay-client.ts'
-import { contextOf, DNS_LOOKUP_OPTIONS, describeSocketError, TCP_KEEP_ALIVE_DELAY_MS } from './sockets.ts'
+import {
+  DNS_LOOKUP_OPTIONS,
+  describeSocketError,
+  secureContextOf,
+  TCP_KEEP_ALIVE_DELAY_MS,
+} from './sockets.ts'
 
 export interface MemberAddress extends HostPort {
   /** The cluster member to connect to, if this address is that of a rendezvous server that relays the connection. */
@@ -76,7 +81,7 @@ interface BoundMember {
   readonly address: string
 }
 
-export function overHttps(cluster: ClusterAccess): DaemonTransport {
+export function createHttpsTransport(cluster: ClusterAccess): DaemonTransport {
   let bound: BoundMember | null = null
   /** Whether reads may go to any server, because the usual member has stopped answering, for example to reboot. */
   let hasFailedOver = false
@@ -116,12 +121,12 @@ export function overHttps(cluster: ClusterAccess): DaemonTransport {
       const { address, id, socket } = reached
       const response = await sendHttpRequest(
         socket,
-        `${cluster.name} at ${memberAddressText(address)}`,
+        `${cluster.name} at ${formatMemberAddress(address)}`,
         request,
         signal,
       )
       if (request.route.isFirstStep && response.statusCode !== STATUS_UNKNOWN_KEY) {
-        bound = { id, address: memberAddressText(address) }
+        bound = { id, address: formatMemberAddress(address) }
       }
 
       lastRefusal?.destroy()
@@ -258,7 +263,7 @@ async function connectWithRetry(
   cancelSignal: AbortSignal,
 ): Promise<ReachedMember> {
   for (
-    let attemptsLeft = criteria.bound?.address === memberAddressText(address) ? SAME_MEMBER_ATTEMPTS : 1;
+    let attemptsLeft = criteria.bound?.address === formatMemberAddress(address) ? SAME_MEMBER_ATTEMPTS : 1;
     ;
     attemptsLeft -= 1
   ) {
@@ -286,7 +291,7 @@ async function connectTls(
     if (cancelSignal.aborted) return reject(new AddressError(address, 'does not answer in time'))
 
     // The certificates are self-signed, so the `secureConnect` handler checks the public key instead.
-    const options = { secureContext: contextOf(credentials), rejectUnauthorized: false } as const
+    const options = { secureContext: secureContextOf(credentials), rejectUnauthorized: false } as const
     const socket = connect({
       ...options,
       servername: '',
@@ -349,9 +354,9 @@ class AddressError extends Error {
   readonly unexpectedPeer: 'stranger' | 'another' | null
 
   constructor(address: MemberAddress, reason: string, who: AddressError['unexpectedPeer'] = null) {
-    super(`${memberAddressText(address)} ${reason}`)
+    super(`${formatMemberAddress(address)} ${reason}`)
     this.name = 'AddressError'
-    this.address = memberAddressText(address)
+    this.address = formatMemberAddress(address)
     this.isRelayed = address.relayTo !== undefined
     this.unexpectedPeer = who
   }
@@ -402,5 +407,5 @@ function unreachableError(
   )
 }
 
-export const memberAddressText = (address: MemberAddress): string =>
-  `${address.relayTo ? `${address.relayTo.name} via ` : ''}${hostPortText(address)}`
+export const formatMemberAddress = (address: MemberAddress): string =>
+  `${address.relayTo ? `${address.relayTo.name} via ` : ''}${formatHostPort(address)}`

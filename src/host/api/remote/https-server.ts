@@ -11,14 +11,14 @@ import type { NodeId } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { Listener } from '../../base/host-port.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { KeyedRateLimits, networkOf, rateLimitKey } from '../../base/rate-limit.ts'
+import { KeyedRateLimits, rateLimitKey, widenRateLimitKey } from '../../base/rate-limit.ts'
 import { peerIdOf } from '../../state/identity/peer-id.ts'
 import { allRoutes, type RouteOptions } from '../handlers.ts'
-import { httpServer } from '../http.ts'
+import { createHttpServer } from '../http.ts'
 import type { AccessDenied, RemoteCaller } from '../remote-access.ts'
 import type { ErrorDocument } from '../route.ts'
 import type { KeyCredentials } from './certificate.ts'
-import { Handshakes } from './handshakes.ts'
+import { PendingHandshakes } from './handshakes.ts'
 import { TCP_KEEP_ALIVE_DELAY_MS } from './sockets.ts'
 
 /** The API also listens on the cluster's virtual IP, if that shares a network interface with an IP in `listen`. */
@@ -80,7 +80,7 @@ class ClientConnections {
   readonly #httpServers: Readonly<Record<RemoteCaller, HttpServer>>
   readonly #tlsServer: TlsServer
   readonly #rateLimits = new KeyedRateLimits(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST)
-  readonly #handshakes = new Handshakes(HANDSHAKES_MAX)
+  readonly #handshakes = new PendingHandshakes(HANDSHAKES_MAX)
   readonly #clients = new Map<TLSSocket, { readonly id: NodeId; readonly role: RemoteCaller }>()
   /** The connections whose request may remove their own key. They stay open long enough to deliver the answer. */
   readonly #configuringSockets = new WeakSet<Socket>()
@@ -90,8 +90,8 @@ class ClientConnections {
     this.#options = options
 
     this.#httpServers = {
-      operator: httpServer(allRoutes(options, 'operator')),
-      reader: httpServer(allRoutes(options, 'reader')),
+      operator: createHttpServer(allRoutes(options, 'operator')),
+      reader: createHttpServer(allRoutes(options, 'reader')),
     }
     for (const server of Object.values(this.#httpServers)) {
       server.on('request', (request) => this.#onRequest(request))
@@ -113,7 +113,7 @@ class ClientConnections {
   }
 
   /** Starts the TLS handshake on a new connection, unless its source has exceeded a limit. */
-  accept(socket: Socket, source = networkOf(rateLimitKey(socket.remoteAddress ?? ''))): void {
+  accept(socket: Socket, source = widenRateLimitKey(rateLimitKey(socket.remoteAddress ?? ''))): void {
     socket.on('error', () => undefined)
     if (
       this.#handshakes.countOf(source) >= HANDSHAKES_PER_IP ||

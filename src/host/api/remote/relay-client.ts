@@ -6,7 +6,7 @@ import { addAbortListener } from 'node:events'
 import type { TLSSocket } from 'node:tls'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
-import { type HostPort, hostPortText, REMOTE_RELAY_PORT } from '../../base/host-port.ts'
+import { formatHostPort, type HostPort, REMOTE_RELAY_PORT } from '../../base/host-port.ts'
 import { isCausedByProxy } from '../../base/outbound/proxies.ts'
 import { DaemonApiError, NoDaemonError } from '../errors.ts'
 import { durationText } from '../status-text.ts'
@@ -14,9 +14,9 @@ import type { KeyCredentials } from './certificate.ts'
 import {
   answerSchema,
   dialRendezvous,
-  LimitError,
   RELAY_ANSWER_TIMEOUT_MS,
   type RelayAnswer,
+  RelayLimitError,
   type RelayRequest,
   type RendezvousAddress,
   readMessage,
@@ -34,8 +34,8 @@ export class RelayError extends Error {
     reason = 'sent an unexpected answer',
     cause?: unknown,
   ) {
-    super(`${hostPortText(address)} ${reason}`, { cause })
-    this.rendezvous = `the rendezvous ${hostPortText(address)}`
+    super(`${formatHostPort(address)} ${reason}`, { cause })
+    this.rendezvous = `the rendezvous ${formatHostPort(address)}`
     this.answer = answer
   }
 }
@@ -56,7 +56,7 @@ async function requestFromRendezvous(
     using _cancel = addAbortListener(signal, () => socket.destroy())
     return { socket, answer: await readMessage(socket, answerSchema, RELAY_ANSWER_TIMEOUT_MS) }
   } catch (error) {
-    const answer = error instanceof LimitError ? ({ kind: 'limit', limit: error.limit } as const) : null
+    const answer = error instanceof RelayLimitError ? ({ kind: 'limit', limit: error.limit } as const) : null
     const ErrorClass = isConnected && request.kind === 'connect' ? UnansweredError : RelayError
     throw new ErrorClass(address, answer, errorText(error), error)
   }
@@ -90,7 +90,7 @@ export async function lookUpSite(
   rendezvous: readonly RendezvousAddress[],
   credentials: KeyCredentials,
 ): Promise<NodeId[]> {
-  const { isSiteProof } = await import('./site-key.ts')
+  const { isValidSiteProof } = await import('./site-key.ts')
   const finished = new AbortController()
   const lookups = rendezvous.map(async (address) => {
     const { socket, answer } = await requestFromRendezvous(
@@ -102,7 +102,7 @@ export async function lookUpSite(
     socket.destroy()
     if (answer.kind !== 'servers') throw new RelayError(address, answer)
     if (answer.servers.length === 0) throw new RelayError(address, { kind: 'offline', forMs: null })
-    if (!answer.servers.every(({ id, proof }) => isSiteProof(site, id, proof))) {
+    if (!answer.servers.every(({ id, proof }) => isValidSiteProof(site, id, proof))) {
       throw new RelayError(address, null, 'lists a machine that does not have the token of this site')
     }
     return answer.servers.map(({ id }) => id)

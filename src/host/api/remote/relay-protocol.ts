@@ -12,7 +12,12 @@ import { ProxyError } from '../../base/outbound/proxies.ts'
 import { connectWithProxyFallback } from '../../base/outbound/proxy-connection.ts'
 import type { Variables } from '../../base/outbound/settings.ts'
 import type { KeyCredentials } from './certificate.ts'
-import { contextOf, DNS_LOOKUP_OPTIONS, describeSocketError, TCP_KEEP_ALIVE_DELAY_MS } from './sockets.ts'
+import {
+  DNS_LOOKUP_OPTIONS,
+  describeSocketError,
+  secureContextOf,
+  TCP_KEEP_ALIVE_DELAY_MS,
+} from './sockets.ts'
 
 export const RELAY_ALPN = 'muster-remote/1'
 export const RELAY_HEARTBEAT_INTERVAL_MS = 10_000
@@ -33,7 +38,7 @@ const LINE_BYTES_MAX = 8 * 1024
 const RATE_ALERT = 60
 export const RATE_ALERT_RECORD = Uint8Array.of(21, 3, 3, 0, 2, 2, RATE_ALERT)
 
-export class LimitError extends Error {
+export class RelayLimitError extends Error {
   override readonly name = 'LimitError'
   readonly limit: string
 
@@ -131,7 +136,7 @@ export async function dialRendezvous(
   request: RelayRequest,
   signal: AbortSignal,
 ): Promise<TLSSocket> {
-  const socket = await connectWithProxyFallback<TLSSocket | LimitError>({
+  const socket = await connectWithProxyFallback<TLSSocket | RelayLimitError>({
     target: address,
     env: address.outbound ?? {},
     signal,
@@ -139,15 +144,15 @@ export async function dialRendezvous(
     // A rendezvous that reports its rate limit has been reached, so no other route is tried.
     connect: (tunnel, cancel) =>
       handshake(address, tunnel, credentials, cancel).catch((error: unknown) =>
-        error instanceof LimitError ? error : Promise.reject(error),
+        error instanceof RelayLimitError ? error : Promise.reject(error),
       ),
-    discard: (slowerResult) => slowerResult instanceof LimitError || slowerResult.destroy(),
+    discard: (slowerResult) => slowerResult instanceof RelayLimitError || slowerResult.destroy(),
   }).catch((cause: unknown) => {
     throw cause instanceof ProxyError
       ? new Error(`is not reachable directly; ${cause.message}`, { cause })
       : cause
   })
-  if (socket instanceof LimitError) throw socket
+  if (socket instanceof RelayLimitError) throw socket
 
   await new Promise((written) => socket.write(`${JSON.stringify(request)}\n`, written))
   if (socket.destroyed) throw socketCloseError(socket)
@@ -165,7 +170,7 @@ function handshake(
     signal.throwIfAborted()
 
     const tlsOptions = {
-      secureContext: contextOf(credentials),
+      secureContext: secureContextOf(credentials),
       rejectUnauthorized: false,
       ALPNProtocols: [RELAY_ALPN],
     }
@@ -211,6 +216,7 @@ const destroyAfter = (socket: Socket, timeoutMs: number): NodeJS.Timeout =>
  */
 function socketCloseError({ errored }: Socket): Error {
   if (errored === null) return new Error('ended the connection')
-  if (errored.message.includes(`alert number ${RATE_ALERT}`)) return new LimitError('--max-connection-rate')
+  if (errored.message.includes(`alert number ${RATE_ALERT}`))
+    return new RelayLimitError('--max-connection-rate')
   return 'code' in errored ? new Error(describeSocketError(errored as NodeJS.ErrnoException)) : errored
 }

@@ -21,7 +21,7 @@ export const siteIdOf = (psk: Uint8Array): NodeId => peerIdOf(deriveSiteKey(psk)
 export const siteProofOf = (psk: Uint8Array, server: NodeId): string =>
   sign(null, signedStatement(server), deriveSiteKey(psk)).toString('base64')
 
-export function isSiteProof(site: NodeId, server: NodeId, proof: string): boolean {
+export function isValidSiteProof(site: NodeId, server: NodeId, proof: string): boolean {
   const key = publicKeyOf(site)
   return key !== null && verify(null, signedStatement(server), key, Buffer.from(proof, 'base64'))
 }

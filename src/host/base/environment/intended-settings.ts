@@ -6,28 +6,28 @@ import type { Explanation } from '../../../core/base/problem.ts'
 import { OUTBOUND_NAMES } from '../outbound/settings.ts'
 import { type Assignments, parseAsPam, parseAsSystemd } from './file-syntax.ts'
 
-export interface FileFormat {
+export interface EnvironmentFileFormat {
   readonly path: string
   readonly reader: string
   parse(text: string): Assignments
 }
 
-export const SERVICE_FILE: FileFormat = {
+export const SERVICE_FILE: EnvironmentFileFormat = {
   path: 'etc/default/muster',
   reader: 'systemd',
   parse: parseAsSystemd,
 }
-export const LOGIN_FILE: FileFormat = { path: 'etc/environment', reader: 'PAM', parse: parseAsPam }
+export const LOGIN_FILE: EnvironmentFileFormat = { path: 'etc/environment', reader: 'PAM', parse: parseAsPam }
 
 /** Why a line does not do what it seems to. It never quotes the value, which may contain a password. */
-export type Flaw = Explanation
+export type SettingFlaw = Explanation
 
 interface Setting {
   readonly name: string
   /** Null if the line has no effect. */
   readonly value: string | null
   readonly line: number
-  readonly flaw: Flaw | null
+  readonly flaw: SettingFlaw | null
 }
 
 const ASSIGNMENT = /^[ \t]*(?:export[ \t]+)?(\w+)[ \t]*=[ \t]*/
@@ -37,7 +37,7 @@ const STRAY_PROXY = /(?:^|[\s;])((?:https?|all)_proxy)(?:[ \t]*[=:][ \t]*\S|[ \t
 const UNUSABLE_PROXY = 'unusable proxy'
 
 /** Returns the last line for each variable that muster uses. */
-export function settingsIn(text: string, format: FileFormat): Setting[] {
+export function parseIntendedSettings(text: string, format: EnvironmentFileFormat): Setting[] {
   const settings = new Map<string, Setting>()
   const straySettings: Setting[] = []
   const lines = text.split('\n')
@@ -86,7 +86,11 @@ function findStrayProxies(text: string, line: number): Setting[] {
   }))
 }
 
-function readValue(name: string, valueText: string, format: FileFormat): Pick<Setting, 'value' | 'flaw'> {
+function readValue(
+  name: string,
+  valueText: string,
+  format: EnvironmentFileFormat,
+): Pick<Setting, 'value' | 'flaw'> {
   const [firstLine = ''] = valueText.split('\n', 1)
 
   // PAM cuts `http://anna:4711#Rose@proxy` down to the valid URL of another host. The whole URL is refused later.

@@ -11,7 +11,13 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import { decodeText } from '../files/text-encoding.ts'
 import { OUTBOUND_NAMES, outboundVariables, type Variables } from '../outbound/settings.ts'
 import type { Assignments } from './file-syntax.ts'
-import { type FileFormat, type Flaw, LOGIN_FILE, SERVICE_FILE, settingsIn } from './intended-settings.ts'
+import {
+  type EnvironmentFileFormat,
+  LOGIN_FILE,
+  parseIntendedSettings,
+  SERVICE_FILE,
+  type SettingFlaw,
+} from './intended-settings.ts'
 
 interface SourceLocation {
   readonly file: string
@@ -36,7 +42,7 @@ interface EnvironmentFile {
   readonly warnings: HostProblem[]
 }
 
-export function machineEnvironment(env: Variables, root = '/'): MachineEnvironment {
+export function readMachineEnvironment(env: Variables, root = '/'): MachineEnvironment {
   const serviceFile = readEnvironmentFile(SERVICE_FILE, root)
   const loginFile = readEnvironmentFile(LOGIN_FILE, root)
   const files = [serviceFile, loginFile]
@@ -57,7 +63,7 @@ export function machineEnvironment(env: Variables, root = '/'): MachineEnvironme
   }
 }
 
-function readEnvironmentFile(format: FileFormat, root: string): EnvironmentFile {
+function readEnvironmentFile(format: EnvironmentFileFormat, root: string): EnvironmentFile {
   const path = join(root, format.path)
   const file: EnvironmentFile = { exact: new Map(), outbound: {}, locations: new Map(), warnings: [] }
 
@@ -71,7 +77,7 @@ function readEnvironmentFile(format: FileFormat, root: string): EnvironmentFile 
   }
 
   const exact = format.parse(bytes.toString())
-  const settings = settingsIn(decodeText(bytes).text ?? bytes.toString('latin1'), format)
+  const settings = parseIntendedSettings(decodeText(bytes).text ?? bytes.toString('latin1'), format)
   for (const { name, value, line, flaw } of settings) {
     const isAsWritten = exact.get(name)?.trim() === value
     const effectiveFlaw = flaw ?? (isAsWritten ? null : misreadFlaw(name, format.reader))
@@ -95,7 +101,7 @@ const ignoredSettingWarning = (message: string, hint: string): HostProblem => ({
   hint,
 })
 
-const misreadFlaw = (name: string, reader: string): Flaw => ({
+const misreadFlaw = (name: string, reader: string): SettingFlaw => ({
   message: OUTBOUND_NAMES.includes(name)
     ? `${reader} does not read ${name} as it is written, so other programs may not use the value that muster uses`
     : `${reader} and muster do not read ${name} as it is written`,

@@ -4,7 +4,7 @@ import { basename } from 'node:path'
 export const CHECKSUM_LINE = /^([0-9a-fA-F]{64})[ \t]+\*?(\S+)$/
 
 /** Looks up a file's SHA-256 by its base name. Lines with different checksums for that name are an error. */
-export function checksumIn(
+export function findChecksum(
   list: string,
   fileName: string,
 ): { readonly sha256: string } | { readonly error: 'has no line' | 'has several lines' } {

@@ -4,7 +4,7 @@ import { globSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Explanation } from '../../../core/base/problem.ts'
 import { shellQuotedIfNeeded } from '../../../core/base/shell-quoted.ts'
-import { fstabMountPoints, isWithin, type Mount, mountOf, parseMountInfo, withoutLinks } from './mounts.ts'
+import { fstabMountPoints, isWithin, type Mount, mountOf, parseMountInfo, resolveSymlinks } from './mounts.ts'
 import { readTextOrNull } from './read.ts'
 
 export interface KnownDisk {
@@ -20,7 +20,7 @@ export const readMounts = (root: string): Mount[] =>
 
 /** Explains why no binary at `path` can run if its mount has the noexec option. Returns null otherwise. */
 export function noexecMountOf(path: string, root = '/'): Explanation | null {
-  const mount = mountOf(readMounts(root), withoutLinks(path))
+  const mount = mountOf(readMounts(root), resolveSymlinks(path))
   if (!mount?.isNoexec) return null
   return {
     message: `no program at ${path} can run, because ${mount.point} is mounted with noexec`,
@@ -59,6 +59,6 @@ export function unmountedDiskOf(
   // Do not touch a mount point that is in use, because a hanging network share would block the process.
   const resolvedDisks = disks
     .filter(isUnmounted)
-    .map((disk) => ({ ...disk, point: withoutLinks(disk.point) }))
+    .map((disk) => ({ ...disk, point: resolveSymlinks(disk.point) }))
   return resolvedDisks.find((disk) => isUnmounted(disk) && isWithin(path, disk.point)) ?? null
 }

@@ -49,7 +49,7 @@ const OPENPGP_HEADERS: readonly number[] = [0x84, 0x85, 0x8c, 0xc1, 0xc3]
 const HEADER_BYTES = 256
 
 /** Returns the tool other than SOPS that has encrypted the whole file, or null. */
-export function otherEncryption(bytes: Uint8Array): EncryptionTool | null {
+export function detectNonSopsEncryption(bytes: Uint8Array): EncryptionTool | null {
   const header = Buffer.from(bytes.subarray(0, HEADER_BYTES))
   const headerTexts = [header.toString('latin1'), decodeText(header).text?.trimStart() ?? '']
 
@@ -73,7 +73,7 @@ const BEFORE_SEPARATOR = /^(?=---(?:\s|$))/m
 export const DECRYPTED_IN_CLUSTER = 'SopsSecret'
 
 /** Splits a text into the files that SOPS has encrypted and the rest. Several files may have been concatenated. */
-export function sopsParts(text: string): SopsPart[] {
+export function splitSopsParts(text: string): SopsPart[] {
   if (!text.includes('ENC[AES256_GCM,')) return [{ text, format: null, mac: null }]
   if (/^sops_mac=ENC\[/m.test(text)) return [{ text, format: 'dotenv', mac: null }]
   if (/^\[sops\]$/m.test(text) && /^mac *= *ENC\[/m.test(text)) return [{ text, format: 'ini', mac: null }]
@@ -90,11 +90,12 @@ export function sopsParts(text: string): SopsPart[] {
   return parts
 }
 
-export const hasSopsPart = (text: string): boolean => sopsParts(text).some(({ format }) => format !== null)
+export const hasSopsPart = (text: string): boolean =>
+  splitSopsParts(text).some(({ format }) => format !== null)
 
 /** Returns the name of the tool that has encrypted the file or one of its documents, or null. */
 export const encryptionOf = (bytes: Uint8Array): string | null =>
-  otherEncryption(bytes)?.name ?? (hasSopsPart(decodeText(bytes).text ?? '') ? 'SOPS' : null)
+  detectNonSopsEncryption(bytes)?.name ?? (hasSopsPart(decodeText(bytes).text ?? '') ? 'SOPS' : null)
 
 function classifyDocument(text: string): SopsPart {
   const plainPart = { text, format: null, mac: null }

@@ -8,4 +8,4 @@ export async function freeBytes(path: string): Promise<number> {
 }
 
 /** Formats a size in MiB. Rounds up, so that freeing the displayed amount is always enough. */
-export const inMebibytes = (bytes: number): string => `${Math.ceil(bytes / 2 ** 20)} MiB`
+export const formatMebibytes = (bytes: number): string => `${Math.ceil(bytes / 2 ** 20)} MiB`

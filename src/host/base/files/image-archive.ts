@@ -63,7 +63,9 @@ const INDEX_DEPTH_MAX = 3
  * Lists the container images in an archive, each with one image config per platform. If the archive has both an OCI
  * index.json and a Docker manifest.json, index.json is used, as in containerd.
  */
-export function imagesIn(files: ReadonlyMap<string, unknown>): { image: string; configs: unknown[] }[] {
+export function listArchiveImages(
+  files: ReadonlyMap<string, unknown>,
+): { image: string; configs: unknown[] }[] {
   if (!files.has('index.json')) {
     return dockerManifestSchema.parse(files.get('manifest.json') ?? []).flatMap(({ Config, RepoTags }) =>
       (RepoTags?.length ? RepoTags.map(fullImageName) : ['']).map((image) => ({

@@ -19,14 +19,14 @@ export const isWithin = (path: string, directory: string): boolean =>
   `${path}/`.startsWith(join(directory, '/'))
 
 /** Resolves the symbolic links in a path, even if their targets are on a disk that is not mounted yet. */
-export function withoutLinks(inputPath: string, remainingLinks = 8): string {
+export function resolveSymlinks(inputPath: string, remainingLinks = 8): string {
   const path = resolve(inputPath)
   if (path === '/' || remainingLinks === 0) return path
 
-  const parent = withoutLinks(dirname(path), remainingLinks)
+  const parent = resolveSymlinks(dirname(path), remainingLinks)
   const pathInParent = join(parent, basename(path))
   try {
-    return withoutLinks(resolve(parent, readlinkSync(pathInParent)), remainingLinks - 1)
+    return resolveSymlinks(resolve(parent, readlinkSync(pathInParent)), remainingLinks - 1)
   } catch {
     return pathInParent
   }

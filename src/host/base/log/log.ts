@@ -9,7 +9,7 @@ import { escapeControls } from '../../../core/base/redact.ts'
 import { Secret } from '../../../core/base/secret.ts'
 import type { LogFields } from '../../../core/events.ts'
 import type { logEventSchema } from './log-event.ts'
-import { fileBehind } from './output-log.ts'
+import { logFileOfDescriptor } from './output-log.ts'
 
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error'
 
@@ -37,7 +37,7 @@ export interface Log {
 const LEVELS = ['debug', 'info', 'warn', 'error'] as const
 
 /** Parses MUSTER_LOG, a comma-separated format and level. Ignores unknown values so that the daemon still starts. */
-export function logOptions(setting: string | undefined, isTerminal: boolean): LogOptions {
+export function parseLogOptions(setting: string | undefined, isTerminal: boolean): LogOptions {
   const options = (setting ?? '').split(',').map((option) => option.trim().toLowerCase())
   const isText = !options.includes('json') && (options.includes('text') || isTerminal)
   return {
@@ -46,7 +46,7 @@ export function logOptions(setting: string | undefined, isTerminal: boolean): Lo
   }
 }
 
-export function createLog(options: LogOptions, output: (line: string) => void = sinkTo(2)): Log {
+export function createLog(options: LogOptions, output: (line: string) => void = createLogSink(2)): Log {
   const sink = (line: string): void => output(escapeControls(line))
   const listeners = new Set<(event: LogEvent) => void>()
   const minLevelIndex = LEVELS.indexOf(options.level)
@@ -84,11 +84,11 @@ const SIZE_CHECK_INTERVAL_BYTES = 256 * 1024
 const BUFFER_BYTES_MAX = 256 * 1024
 
 /** Returns a synchronous writer, so that a crash loses no log lines. Write errors are ignored. */
-export function sinkTo(descriptor: number): (line: string) => void {
+export function createLogSink(descriptor: number): (line: string) => void {
   const destination = pino.destination({ dest: descriptor, sync: true, maxLength: BUFFER_BYTES_MAX })
   destination.on('error', () => undefined)
 
-  const file = fileBehind(descriptor)
+  const file = logFileOfDescriptor(descriptor)
   let uncheckedBytes = SIZE_CHECK_INTERVAL_BYTES
 
   return (line) => {

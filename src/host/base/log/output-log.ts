@@ -80,7 +80,7 @@ export class OutputLog {
 }
 
 /** Returns the log file open on a descriptor, or null unless it is a regular file in append mode (safe to truncate). */
-export function fileBehind(descriptor: number): OutputLog | null {
+export function logFileOfDescriptor(descriptor: number): OutputLog | null {
   try {
     const [, flags = ''] =
       /^flags:\s*([0-7]+)$/m.exec(readFileSync(`/proc/self/fdinfo/${descriptor}`, 'utf8')) ?? []

@@ -27,7 +27,7 @@ export const isWithoutTls = (error: unknown): boolean =>
   (errorCode(error) === 'EPROTO' &&
     /wrong version number|packet length too long/.test(asError(error).message))
 
-export function reasonOf(error: Error): string {
+export function connectionFailureReason(error: Error): string {
   const cause = error instanceof AggregateError ? asError(error.errors[0]) : error
   if (isWithoutTls(cause)) return 'the port does not use TLS, so its URL must begin with http://'
   return REASONS_BY_CODE[errorCode(cause) ?? ''] ?? cause.message.slice(0, 240)

@@ -9,11 +9,11 @@ import { Agent as HttpsAgent, request as requestHttps } from 'node:https'
 import { isIP, type Socket } from 'node:net'
 import { connect } from 'node:tls'
 import { asError } from '../as-error.ts'
-import { reasonOf } from './failure-reason.ts'
-import { endpointOf, ProxyError, proxyFor, viaProxy } from './proxies.ts'
+import { connectionFailureReason } from './failure-reason.ts'
+import { endpointOf, formatProxySuffix, ProxyError, proxyFor } from './proxies.ts'
 import { connectToProxy, openTunnel } from './proxy-connection.ts'
 import type { Variables } from './settings.ts'
-import { trustedCas } from './trusted-cas.ts'
+import { trustedSecureContext } from './trusted-cas.ts'
 
 const IDLE_TIMEOUT_MS = 30_000
 /** The connection timeout per IP address of a host. Node's default of 250 ms is too short for satellite links. */
@@ -38,7 +38,7 @@ export async function sendRequest(
   { body, ...request }: OutboundRequest,
   options: OutboundOptions,
 ): Promise<IncomingMessage> {
-  const agent = agentTo(url, options, request.signal)
+  const agent = createHttpAgent(url, options, request.signal)
   const headers = { 'user-agent': 'muster', ...request.headers }
 
   return await new Promise((resolve, reject) => {
@@ -50,15 +50,19 @@ export async function sendRequest(
 
     clientRequest.setTimeout(IDLE_TIMEOUT_MS, () => clientRequest.destroy(new Error('no answer')))
     clientRequest.on('error', (cause) => {
-      const proxySuffix = cause instanceof ProxyError ? '' : viaProxy(url, options.env)
-      reject(new Error(`${reasonOf(cause)}${proxySuffix && `; the request went${proxySuffix}`}`, { cause }))
+      const proxySuffix = cause instanceof ProxyError ? '' : formatProxySuffix(url, options.env)
+      reject(
+        new Error(`${connectionFailureReason(cause)}${proxySuffix && `; the request went${proxySuffix}`}`, {
+          cause,
+        }),
+      )
     })
     clientRequest.end(body)
   })
 }
 
 /** Creates an agent for requests to the host of `url`. @throws if a proxy or CA setting is unusable */
-export function agentTo(
+export function createHttpAgent(
   url: URL,
   { caFile, env }: OutboundOptions,
   signal: AbortSignal,
@@ -73,7 +77,7 @@ export function agentTo(
     return proxy === null ? agent : withSockets(agent, () => connectToProxy(proxy, env, signal))
   }
 
-  const secureContext = trustedCas(env, caFile)
+  const secureContext = trustedSecureContext(env, caFile)
   const agent = new HttpsAgent({ ...options, secureContext })
   if (proxy === null) return agent
 

@@ -35,7 +35,7 @@ export function proxyFor(target: URL, env: Variables): HttpProxy | null {
 }
 
 /** Returns a suffix for a failure that either the server or the proxy may have caused, such as an HTTP status. */
-export function viaProxy(target: URL, env: Variables): string {
+export function formatProxySuffix(target: URL, env: Variables): string {
   const proxy = configuredProxy(target, env)
   return proxy === null || proxy instanceof ProxyError ? '' : ` through ${proxy.name}`
 }
@@ -63,7 +63,7 @@ export function proxyErrors(env: Variables): Map<string, ProxyError> {
  * Translates the settings for programs written in Go, such as containerd, restic and Helm. Go ignores ALL_PROXY,
  * and prefers upper-case names. It reads only one CA file, so it gets the bundle of all CAs that muster trusts.
  */
-export function goVariables(env: Variables): Record<string, string> {
+export function goOutboundVariables(env: Variables): Record<string, string> {
   const proxies = SCHEMES.map((scheme) => {
     const variable = proxyVariableFor(scheme, env)
     // Go connects directly if a proxy URL is malformed. A host that cannot exist makes the connection fail instead.

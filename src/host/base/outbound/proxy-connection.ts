@@ -5,11 +5,11 @@ import { connect, isIP, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect as connectTls } from 'node:tls'
 import { asError } from '../as-error.ts'
-import { type HostPort, hostPortText } from '../host-port.ts'
-import { reasonOf } from './failure-reason.ts'
+import { formatHostPort, type HostPort } from '../host-port.ts'
+import { connectionFailureReason } from './failure-reason.ts'
 import { configuredProxy, endpointOf, type HttpProxy, ProxyError } from './proxies.ts'
 import type { Variables } from './settings.ts'
-import { trustedCas } from './trusted-cas.ts'
+import { trustedSecureContext } from './trusted-cas.ts'
 
 /** This timeout is shorter than the callers' own, so that a proxy that drops packets is named as the cause. */
 const CONNECT_TIMEOUT_MS = 8_000
@@ -31,7 +31,7 @@ export async function connectToProxy(
     ? connectTls({
         ...endpoint,
         servername: isIP(endpoint.host) === 0 ? endpoint.host : '',
-        secureContext: trustedCas(env),
+        secureContext: trustedSecureContext(env),
       })
     : connect(endpoint)
   // The socket's next user sees a later error as a closed socket.
@@ -44,7 +44,7 @@ export async function connectToProxy(
     return socket
   } catch (error) {
     socket.destroy()
-    throw new ProxyError(`cannot connect to ${name}: ${reasonOf(asError(error))}`)
+    throw new ProxyError(`cannot connect to ${name}: ${connectionFailureReason(asError(error))}`)
   }
 }
 
@@ -57,7 +57,7 @@ export async function openTunnel(
 ): Promise<Socket> {
   const socket = await connectToProxy(proxy, env, signal)
 
-  const host = hostPortText(target)
+  const host = formatHostPort(target)
   const { username, password } = proxy.url
   const credentials = Buffer.from(decodeURIComponent(`${username}:${password}`)).toString('base64')
   const headers = {
@@ -78,7 +78,9 @@ export async function openTunnel(
     return socket
   } catch (error) {
     socket.destroy()
-    throw new ProxyError(`${proxy.name} did not connect to ${host}: ${reasonOf(asError(error))}`)
+    throw new ProxyError(
+      `${proxy.name} did not connect to ${host}: ${connectionFailureReason(asError(error))}`,
+    )
   }
 }
 
@@ -108,7 +110,7 @@ interface ProxyFallbackOptions<T> {
  */
 export async function connectWithProxyFallback<T>(options: ProxyFallbackOptions<T>): Promise<T> {
   const { target, env } = options
-  const url = URL.parse(`https://${hostPortText(target)}`)
+  const url = URL.parse(`https://${formatHostPort(target)}`)
   const proxy = url && configuredProxy(url, env)
   if (proxy === null) return await options.connect(null, options.signal)
 

@@ -22,7 +22,7 @@ let cachedPem: { readonly versions: string; readonly pem: string } | null = null
 let cachedContext: { readonly pem: string; readonly context: SecureContext } | null = null
 
 /** Reads the files on each call, so that a new or renewed CA needs no restart. @throws if a named file is unusable */
-export function trustedCas(env: Variables, caFile: string | null = null): SecureContext {
+export function trustedSecureContext(env: Variables, caFile: string | null = null): SecureContext {
   if (caFile) checkCaFile(caFile, 'ca_file')
   for (const name of CA_FILE_VARIABLES) if (env[name]) checkCaFile(env[name], name)
 

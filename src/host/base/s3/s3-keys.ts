@@ -23,16 +23,16 @@ interface Profile {
 }
 
 /** Reads the S3 keys without caching, because users rotate them. Errors never quote the file's content. */
-export const readKeys = (path: string): S3Keys => parseKeys(readKeysText(path), path).keys
+export const readS3Keys = (path: string): S3Keys => parseS3Keys(readKeysText(path), path).keys
 
-export const keysWarning = (path: string): string | null => parseKeys(readKeysText(path), path).warning
+export const s3KeysWarning = (path: string): string | null => parseS3Keys(readKeysText(path), path).warning
 
 /** Only AWS' temporary keys have IDs that begin with ASIA. */
-export const isTemporary = ({ id, sessionToken }: S3Keys): boolean =>
+export const isTemporaryKey = ({ id, sessionToken }: S3Keys): boolean =>
   sessionToken !== null || id.startsWith('ASIA')
 
 /** Identifies a key by the last four characters of its ID, as `aws configure list` does. */
-export const keyIdEnd = ({ id }: S3Keys): string => `…${id.slice(-4)}`
+export const formatKeyIdSuffix = ({ id }: S3Keys): string => `…${id.slice(-4)}`
 
 interface ParsedKeys {
   readonly keys: S3Keys
@@ -42,7 +42,7 @@ interface ParsedKeys {
 }
 
 /** @param desiredProfile the profile to use if the file has it. Otherwise the first profile with keys is used. */
-export function parseKeys(text: string, path: string, desiredProfile?: string): ParsedKeys {
+export function parseS3Keys(text: string, path: string, desiredProfile?: string): ParsedKeys {
   const profiles = parseJson(text) ?? parseCsv(text) ?? parseAssignments(text)
   const profilesWithKeys = profiles.filter(({ values }) => keysOf(values) !== null)
   const isNamed = desiredProfile !== undefined && desiredProfile !== 'default'
@@ -60,7 +60,7 @@ export function parseKeys(text: string, path: string, desiredProfile?: string): 
     : firstProfileWithKeys(profiles, path)
 
   const resultWith = (warning: string | null): ParsedKeys => ({ keys, profile: name, warning })
-  if (isTemporary(keys) && keys.sessionToken === null) {
+  if (isTemporaryKey(keys) && keys.sessionToken === null) {
     return resultWith(`${path} has a key that AWS accepts only with its aws_session_token, which is missing`)
   }
 

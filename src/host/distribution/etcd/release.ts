@@ -14,9 +14,9 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { syncDirectory, syncTree } from '../../base/files/durable-file.ts'
 import { tarEntries } from '../../base/files/tar.ts'
-import { isInUse } from '../../base/processes.ts'
+import { isDirectoryInUse } from '../../base/processes.ts'
 import type { Content } from '../../downloads/content.ts'
-import { problemOf } from '../../downloads/errors.ts'
+import { contentErrorToProblem } from '../../downloads/errors.ts'
 import { etcdNotFetched, notAnEtcdRelease } from '../datastore-problems.ts'
 import { BLOCKED_POLL_INTERVAL_MS } from '../timing.ts'
 
@@ -72,7 +72,7 @@ export class EtcdRelease {
         { sha256, size: null, url, name: 'etcd' },
         {
           signal: this.#stopping.signal,
-          progress: ({ problem }) => reportProblem(problem && problemOf(problem)),
+          progress: ({ problem }) => reportProblem(problem && contentErrorToProblem(problem)),
         },
       )
       await unpack(archive, dirname(this.binary))
@@ -115,7 +115,7 @@ async function unpack(archive: string, directory: string): Promise<void> {
     if (
       /^program-[0-9a-f]{16}(\.new)?$/.test(name) &&
       name !== basename(directory) &&
-      !(await isInUse(name))
+      !(await isDirectoryInUse(name))
     ) {
       await rm(join(dirname(directory), name), { recursive: true, force: true })
     }

@@ -1,7 +1,7 @@
 /** Runs etcd, k3s or k0s as a detached process that muster supervises itself, without a service manager. */
 import { errorText } from '../../../core/base/error-text.ts'
 import { OutputLog } from '../../base/log/output-log.ts'
-import { findProcess, leadsSession } from '../../base/processes.ts'
+import { findProcess, isSessionLeader } from '../../base/processes.ts'
 import type { DatastoreError } from '../datastore-problems.ts'
 import { adoptDetached, inodeIdentity, startDetached } from './detached.ts'
 import { type ExitReason, reasonWhileRunning } from './exit-reason.ts'
@@ -95,6 +95,6 @@ export async function pidByOutput({ path }: Pick<OutputLog, 'path'>): Promise<nu
   const logIdentity = await inodeIdentity(path)
   if (logIdentity === null) return null
   return findProcess(
-    async (pid) => leadsSession(pid) && (await inodeIdentity(`/proc/${pid}/fd/2`)) === logIdentity,
+    async (pid) => isSessionLeader(pid) && (await inodeIdentity(`/proc/${pid}/fd/2`)) === logIdentity,
   )
 }

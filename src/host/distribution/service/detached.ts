@@ -5,7 +5,7 @@
 import { closeSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import type { OutputLog } from '../../base/log/output-log.ts'
-import { commandLineOf, endProcess, startTimeOf } from '../../base/processes.ts'
+import { commandLineOf, startTimeOf, terminateProcess } from '../../base/processes.ts'
 import { pollEvery } from '../../base/shared-timer.ts'
 import { type StartedProgram, startProgram } from '../../base/start-program.ts'
 import { ADOPTED_POLL_INTERVAL_MS } from '../timing.ts'
@@ -64,7 +64,7 @@ export async function startDetached(
       const exit = child.exit()
       return exit?.signal ? `signal ${exit.signal}` : `code ${exit?.exitCode ?? null}`
     },
-    end: (graceMs) => endProcess(pid, isRunning, graceMs),
+    end: (graceMs) => terminateProcess(pid, isRunning, graceMs),
   }
 }
 
@@ -87,7 +87,7 @@ export function adoptDetached(pid: number, log: OutputLog, onExit: OnExit): Deta
     since: performance.now(),
     isRunning,
     exitStatus: () => 'exit code unknown',
-    end: (graceMs) => endProcess(pid, isRunning, graceMs),
+    end: (graceMs) => terminateProcess(pid, isRunning, graceMs),
   }
 }
 

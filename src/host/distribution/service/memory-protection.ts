@@ -4,7 +4,13 @@
  */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { cgroupCounter, childCgroups, memoryStat, uncachedBytes, usedBytes } from '../../base/cgroups.ts'
+import {
+  childCgroups,
+  readCgroupCounter,
+  readMemoryStat,
+  uncachedMemoryBytes,
+  usedMemoryBytes,
+} from '../../base/cgroups.ts'
 
 /** The most page cache that counts as a service's code. k3s and containerd together map about 200 MiB. */
 const CODE_MAX_BYTES = 320 * 2 ** 20
@@ -12,12 +18,12 @@ const CODE_MAX_BYTES = 320 * 2 ** 20
 const HEADROOM_BYTES = 24 * 2 ** 20
 
 const systemSlice = (root: string): string => join(root, 'sys/fs/cgroup/system.slice')
-const protectedBytes = (cgroup: string): number => cgroupCounter(cgroup, 'memory.min', /(\d+)/) || 0
+const protectedBytes = (cgroup: string): number => readCgroupCounter(cgroup, 'memory.min', /(\d+)/) || 0
 const sum = (amounts: readonly number[]): number => amounts.reduce((total, amount) => total + amount, 0)
 
 function neededBytes(cgroup: string): number {
-  const codeBytes = Math.min(memoryStat(cgroup)('file_mapped'), CODE_MAX_BYTES)
-  return uncachedBytes(cgroup) + codeBytes + HEADROOM_BYTES
+  const codeBytes = Math.min(readMemoryStat(cgroup)('file_mapped'), CODE_MAX_BYTES)
+  return uncachedMemoryBytes(cgroup) + codeBytes + HEADROOM_BYTES
 }
 
 /**
@@ -30,7 +36,7 @@ export async function adjustMemoryProtection(
   memoryMin: (unit: string) => number,
 ): Promise<void> {
   const slice = systemSlice(root)
-  if (Number.isNaN(usedBytes(slice))) return
+  if (Number.isNaN(usedMemoryBytes(slice))) return
 
   for (const service of services) {
     const cgroup = join(slice, service)
@@ -53,7 +59,8 @@ async function setMemoryMin(cgroup: string, needed: number, limit: number): Prom
 export async function protectedCacheBytes(root: string): Promise<number> {
   const slice = systemSlice(root)
   const services = (await childCgroups(slice)).filter((cgroup) => protectedBytes(cgroup) > 0)
-  const grantedBytes = services.map((cgroup) => Math.min(protectedBytes(cgroup), usedBytes(cgroup)))
-  const cacheBytes = Math.min(sum(grantedBytes), protectedBytes(slice)) - sum(services.map(uncachedBytes))
+  const grantedBytes = services.map((cgroup) => Math.min(protectedBytes(cgroup), usedMemoryBytes(cgroup)))
+  const cacheBytes =
+    Math.min(sum(grantedBytes), protectedBytes(slice)) - sum(services.map(uncachedMemoryBytes))
   return Number.isNaN(cacheBytes) ? 0 : Math.max(cacheBytes, 0)
 }

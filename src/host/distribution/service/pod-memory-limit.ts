@@ -6,7 +6,7 @@ import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { freemem, totalmem } from 'node:os'
 import { join } from 'node:path'
-import { cgroupRoot, uncachedBytes, unreclaimableBytes } from '../../base/cgroups.ts'
+import { cgroupRoot, uncachedMemoryBytes, unreclaimableBytes } from '../../base/cgroups.ts'
 import { protectedCacheBytes } from './memory-protection.ts'
 
 /** The page cache that the code of k3s, containerd and muster needs on a server. cgroup v1 cannot protect it. */
@@ -21,7 +21,7 @@ const CGROUP_V1 = {
 }
 const CGROUP_V2 = {
   limitFile: 'memory.max',
-  usedBytes: uncachedBytes,
+  usedBytes: uncachedMemoryBytes,
   withheldBytes: async (root: string): Promise<number> => (await protectedCacheBytes(root)) + SPARE_BYTES,
 }
 

@@ -9,9 +9,9 @@ import {
   BLOCK_BYTES,
   BLOCK_ID_BYTES,
   BLOCKS_PER_STEP,
-  blocksOf,
-  idOf,
+  blockIdOf,
   PartialChunk,
+  splitIntoBlocks,
   ZERO_BLOCK_ID,
 } from './blocks.ts'
 
@@ -52,7 +52,7 @@ export class BlockIndex {
       for (let blockNumber = 0; signal?.aborted !== true; blockNumber += BLOCKS_PER_STEP) {
         const { bytesRead } = await file.read(readBuffer, 0, readBuffer.length, blockNumber * BLOCK_BYTES)
         if (bytesRead === 0) return
-        for (const [i, block] of blocksOf(readBuffer.subarray(0, bytesRead)).entries()) {
+        for (const [i, block] of splitIntoBlocks(readBuffer.subarray(0, bytesRead)).entries()) {
           index.#add(crc32(block), baseLocation + blockNumber + i)
         }
       }
@@ -70,7 +70,7 @@ export class BlockIndex {
 
     const bytes = Buffer.alloc(length)
     const idAt = (i: number): Buffer => ids.subarray(i * BLOCK_ID_BYTES, (i + 1) * BLOCK_ID_BYTES)
-    const gaps = new Set(blocksOf(bytes).flatMap((_, i) => (ZERO_BLOCK_ID.equals(idAt(i)) ? [] : i)))
+    const gaps = new Set(splitIntoBlocks(bytes).flatMap((_, i) => (ZERO_BLOCK_ID.equals(idAt(i)) ? [] : i)))
 
     const runs: BlockRun[] = []
     for (const firstBlock of gaps) {
@@ -89,8 +89,8 @@ export class BlockIndex {
         if (location < baseLocation || location >= baseLocation + BLOCKS_PER_FILE_MAX) continue
         const part = bytes.subarray(firstBlock * BLOCK_BYTES, (firstBlock + count) * BLOCK_BYTES)
         await file.read(part, 0, part.length, (location - baseLocation) * BLOCK_BYTES)
-        for (const [i, block] of blocksOf(part).entries()) {
-          if (idOf(block).equals(idAt(firstBlock + i))) gaps.delete(firstBlock + i)
+        for (const [i, block] of splitIntoBlocks(part).entries()) {
+          if (blockIdOf(block).equals(idAt(firstBlock + i))) gaps.delete(firstBlock + i)
         }
       }
     })

@@ -7,7 +7,7 @@ import { zstdCompress, zstdDecompress } from 'node:zlib'
 import { decode, encode } from 'it-length-prefixed'
 import { ProtocolViolation } from '../../net/p2p/streams/typed-stream.ts'
 import type { BlockIndex } from './block-index.ts'
-import { BLOCK_BYTES, idsOf, type PartialChunk, selectMissingBlocks } from './blocks.ts'
+import { BLOCK_BYTES, computeBlockIds, type PartialChunk, selectMissingBlocks } from './blocks.ts'
 
 /** A delta transfer processes an OS image in chunks of this size. Each chunk costs one network round trip. */
 export const DELTA_CHUNK_BYTES = 1024 * BLOCK_BYTES
@@ -19,11 +19,11 @@ const encodeMessage = async (bytes: Uint8Array): Promise<Uint8Array> =>
   encode.single(await promisify(zstdCompress)(bytes)).subarray()
 
 /** Encodes one chunk of an image: first its block IDs, then the blocks that the receiver reports as missing. */
-export async function* asBlocks(
+export async function* encodeDeltaChunk(
   chunk: Uint8Array,
   receiveMissing: () => Promise<Uint8Array>,
 ): AsyncGenerator<Uint8Array> {
-  const header = Buffer.concat([Buffer.alloc(LENGTH_BYTES), await idsOf(chunk)])
+  const header = Buffer.concat([Buffer.alloc(LENGTH_BYTES), await computeBlockIds(chunk)])
   header.writeUInt32BE(chunk.length)
   yield await encodeMessage(header)
 
@@ -34,7 +34,7 @@ export async function* asBlocks(
 }
 
 /** Decodes a delta transfer on the receiver, and yields the bytes of the reconstructed file. */
-export async function* fromBlocks(
+export async function* decodeDeltaTransfer(
   data: AsyncIterable<Uint8Array>,
   index: BlockIndex,
   sendMissing: (missingBitmap: Uint8Array) => Promise<void>,

@@ -28,24 +28,25 @@ function computeId(block: Uint8Array): Buffer {
 
 export const ZERO_BLOCK_ID = computeId(ZERO_BLOCK)
 
-export const idOf = (block: Uint8Array): Buffer =>
+export const blockIdOf = (block: Uint8Array): Buffer =>
   ZERO_BLOCK.equals(block) ? ZERO_BLOCK_ID : computeId(block)
 
 /** Splits a chunk of an OS image into fixed-size blocks for delta transfer. The last block may be shorter. */
-export const blocksOf = (chunk: Uint8Array): Uint8Array[] =>
+export const splitIntoBlocks = (chunk: Uint8Array): Uint8Array[] =>
   Array.from({ length: Math.ceil(chunk.length / BLOCK_BYTES) }, (_, i) =>
     chunk.subarray(i * BLOCK_BYTES, (i + 1) * BLOCK_BYTES),
   )
 
-export async function idsOf(chunk: Uint8Array): Promise<Buffer> {
+export async function computeBlockIds(chunk: Uint8Array): Promise<Buffer> {
   const ids: Buffer[] = []
-  for (const block of blocksOf(chunk)) if (ids.push(idOf(block)) % BLOCKS_PER_STEP === 0) await breathe()
+  for (const block of splitIntoBlocks(chunk))
+    if (ids.push(blockIdOf(block)) % BLOCKS_PER_STEP === 0) await breathe()
   return Buffer.concat(ids)
 }
 
 /** Concatenates the blocks of an image chunk that the downloading peer needs. The bitmap has one bit per block. */
 export const selectMissingBlocks = (chunk: Uint8Array, missingBitmap: Uint8Array): Buffer =>
-  Buffer.concat(blocksOf(chunk).filter((_, i) => ((missingBitmap[i >> 3] ?? 0) >> (i & 7)) & 1))
+  Buffer.concat(splitIntoBlocks(chunk).filter((_, i) => ((missingBitmap[i >> 3] ?? 0) >> (i & 7)) & 1))
 
 /** A partly assembled chunk of an image, waiting for the sender to supply the missing blocks. */
 export class PartialChunk {
@@ -70,7 +71,7 @@ export class PartialChunk {
    * Fills the next gaps of this OS image chunk with downloaded blocks. Returns false if their size or number is wrong.
    */
   fill(missingBlocks: Uint8Array): boolean {
-    for (const block of blocksOf(missingBlocks)) {
+    for (const block of splitIntoBlocks(missingBlocks)) {
       const offset = (this.#gaps.shift() ?? Number.POSITIVE_INFINITY) * BLOCK_BYTES
       if (block.length !== Math.min(BLOCK_BYTES, this.#bytes.length - offset)) return false
       this.#bytes.set(block, offset)

@@ -12,7 +12,7 @@ import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { ProgramOutcome } from '../../base/run-program.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
-import { keyText, wireguardPublicKey } from '../../state/identity/wireguard-keys.ts'
+import { formatWireguardKey, wireguardPublicKey } from '../../state/identity/wireguard-keys.ts'
 import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
 import { listLocalEndpoints } from './endpoints.ts'
 import { InterfaceActivity } from './interface-activity.ts'
@@ -151,7 +151,7 @@ class MeshReconciler implements Mesh {
   constructor(options: MeshOptions) {
     this.#options = options
     this.#interfaceName = options.interfaceName
-    this.#localPublicKey = keyText(wireguardPublicKey(options.privateKey))
+    this.#localPublicKey = formatWireguardKey(wireguardPublicKey(options.privateKey))
     this.#roaming = new Roaming(() => this.#paths.network?.suspect(null))
     this.#kernelRoutes = new KernelRoutes(options)
     this.#paths = new PeerPaths({
@@ -483,7 +483,7 @@ class MeshReconciler implements Mesh {
     if (args.length === 0) return
 
     this.#options.count('mesh.wg.set')
-    const secret = { secret: `${keyText(this.#options.privateKey)}\n` }
+    const secret = { secret: `${formatWireguardKey(this.#options.privateKey)}\n` }
     await this.#wgSet(args, needsKey ? secret : undefined)
   }
 

@@ -2,7 +2,7 @@
 import ipaddr from 'ipaddr.js'
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { MeshSpec } from '../../../core/plan/specs.ts'
-import { keyText } from '../../state/identity/wireguard-keys.ts'
+import { formatWireguardKey } from '../../state/identity/wireguard-keys.ts'
 import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
 import { type PeerTraffic, parseEndpoint, type WireguardDump } from './wg.ts'
 
@@ -34,13 +34,13 @@ export function usablePeers(
     if (wireguardKey.length !== 32) return 'its key is not 32 bytes long'
     const isInRange = ipaddr.IPv4.isValidFourPartDecimal(address) && ipaddr.IPv4.parse(address).match(range)
     if (!isInRange) return `its address is not in ${spec.cidr}`
-    if (usedKeys.has(keyText(wireguardKey))) return 'another node has the same key'
+    if (usedKeys.has(formatWireguardKey(wireguardKey))) return 'another node has the same key'
     if (usedAddresses.has(address)) return 'another node has the same address'
     return null
   }
 
   for (const { id, address, wireguardKey, endpoints } of spec.peers) {
-    const publicKey = keyText(wireguardKey)
+    const publicKey = formatWireguardKey(wireguardKey)
     const reason = refusalReason(wireguardKey, address)
     if (reason !== null) {
       refused.push({ id, reason })
@@ -75,6 +75,6 @@ export function interfaceSpecKey({ mode, address, cidr, peers }: MeshSpec): stri
     mode,
     address,
     cidr,
-    peers.map((peer) => [peer.id, peer.address, keyText(peer.wireguardKey), peer.endpoints]),
+    peers.map((peer) => [peer.id, peer.address, formatWireguardKey(peer.wireguardKey), peer.endpoints]),
   ])
 }

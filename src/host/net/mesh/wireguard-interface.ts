@@ -8,7 +8,7 @@ import { open, readFile } from 'node:fs/promises'
 import { createConnection } from 'node:net'
 import { basename } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { findProcess, signalIfThere } from '../../base/processes.ts'
+import { findProcess, signalIfRunning } from '../../base/processes.ts'
 import { startProgram } from '../../base/start-program.ts'
 import type { Interfaces } from '../p2p/addresses/interfaces.ts'
 import type { PacketCounters } from './interface-activity.ts'
@@ -201,7 +201,7 @@ async function stopUserspace(name: string, pid: number): Promise<void> {
     // Before each signal, check that the PID still belongs to wireguard-go, because the kernel reuses PIDs.
     while (await isUserspaceProcess(pid, name)) {
       if (performance.now() > deadline) break
-      signalIfThere(pid, signal)
+      signalIfRunning(pid, signal)
       await sleep(20)
     }
   }

@@ -10,7 +10,7 @@ import type { Connection } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { backOffMs } from '../../../core/base/back-off.ts'
 import { RENDEZVOUS } from '../../../core/plan/specs.ts'
-import { keyText } from '../../state/identity/wireguard-keys.ts'
+import { formatWireguardKey } from '../../state/identity/wireguard-keys.ts'
 import type { Mesh } from '../mesh/mesh.ts'
 import { KEEPALIVE_INTERVAL_S } from '../mesh/mesh-timing.ts'
 import type { ObservedAddressWatch } from '../mesh/nat-traversal/observed-address.ts'
@@ -84,7 +84,7 @@ export async function requestObservedPort(
   mesh: Pick<Mesh, 'setBeacon'>,
 ): Promise<string> {
   const endpoint = await ipv4Endpoint([serverConnection.remoteAddr, ...configured])
-  const key = keyText(randomBytes(32))
+  const key = formatWireguardKey(randomBytes(32))
   const signal = AbortSignal.timeout(PORT_DISCOVERY_TIMEOUT_MS)
   const { response: answer, conversation } = await startRequest(
     viaConnection(serverConnection),

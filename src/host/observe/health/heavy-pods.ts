@@ -7,7 +7,13 @@ import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { HeavyPods, MachineHealth, PodUsage } from '../../../core/status/health.ts'
-import { cgroupCounter, cgroupRoot, podCgroups, podUidOf, unreclaimableBytes } from '../../base/cgroups.ts'
+import {
+  cgroupRoot,
+  podCgroups,
+  podUidOf,
+  readCgroupCounter,
+  unreclaimableBytes,
+} from '../../base/cgroups.ts'
 import { readDirectoryOrEmpty } from '../../base/files/read.ts'
 
 /** The load per core, or the fraction of memory in use, from which a machine is short of that resource. */
@@ -56,8 +62,8 @@ export async function findHeavyPods(
 }
 
 const cpuTimeMs = (cgroup: string): number =>
-  cgroupCounter(cgroup, 'cpu.stat', /^usage_usec (\d+)/m) / 1e3 ||
-  cgroupCounter(cgroup, 'cpuacct.usage', /(\d+)/) / 1e6
+  readCgroupCounter(cgroup, 'cpu.stat', /^usage_usec (\d+)/m) / 1e3 ||
+  readCgroupCounter(cgroup, 'cpuacct.usage', /(\d+)/) / 1e6
 
 async function findCpuHeavyPods(hierarchy: string): Promise<PodMeasurement[]> {
   const measureCores = async (cgroup: string): Promise<PodMeasurement> => {

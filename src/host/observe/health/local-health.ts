@@ -24,8 +24,8 @@ import {
 import type { ReadReplicatedVolumes } from '../../distribution/kubernetes/replicated-volumes.ts'
 import { PeerCallError } from '../../net/rpc/protocol.ts'
 import { APPS_MAX, type MachineHealthReport } from './health-poller.ts'
-import { machineHealth } from './machine.ts'
-import { observe, readJobs, readVolumes, readWorkloads } from './read-workloads.ts'
+import { measureMachineHealth } from './machine.ts'
+import { observeKubernetes, readJobs, readVolumes, readWorkloads } from './read-workloads.ts'
 
 /**
  * Reads the health of this machine, and of the cluster's apps and volumes. All methods except `machine` need a working
@@ -54,7 +54,7 @@ const CACHE_TTL_MIN_MS = 2_000
 /** The cache lifetime is the duration of the last API read times this factor, to limit the load on large clusters. */
 const CACHE_TTL_FACTOR = 5
 
-export function localHealth({
+export function createLocalHealth({
   directory,
   imageDirectory,
   newestBackup,
@@ -69,7 +69,10 @@ export function localHealth({
     new WorkloadIndex(workloads, controlPlane.status().nodes, Date.now())
 
   return {
-    machine: async () => ({ ...(await machineHealth(directory, imageDirectory())), backup: newestBackup() }),
+    machine: async () => ({
+      ...(await measureMachineHealth(directory, imageDirectory())),
+      backup: newestBackup(),
+    }),
     async apps(isBrief) {
       const workloads = await (isBrief ? reader.readBrief() : reader.readCached())
       const index = buildIndex(workloads)
@@ -169,7 +172,7 @@ export async function readForPeer<T>(
   read: (client: LocalApiClient) => Promise<T>,
 ): Promise<T> {
   if (!runsControlPlane(controlPlane)) throw noKubernetesError('the machine does not run the Kubernetes API')
-  const observed = await observe(controlPlane, read)
+  const observed = await observeKubernetes(controlPlane, read)
   if (observed.state === 'unknown') throw noKubernetesError(observed.reason)
   return observed.value
 }

@@ -9,17 +9,17 @@ import { findHeavyPods } from './heavy-pods.ts'
 /** The maximum number of disks to report. Any further mounts usually belong to pods or to a storage server. */
 const DISKS_MAX = 16
 
-export async function machineHealth(
+export async function measureMachineHealth(
   directory: string,
   imageDirectory: string | null,
 ): Promise<MachineHealth> {
   const mounts = parseMountInfo(await readFile('/proc/self/mountinfo', 'utf8').catch(() => ''))
-  const mountPoints = disksOf(mounts, directory)
-  const disks = await Promise.all(mountPoints.map(async (path) => ({ path, used: await usedOf(path) })))
+  const mountPoints = monitoredMountPoints(mounts, directory)
+  const disks = await Promise.all(mountPoints.map(async (path) => ({ path, used: await diskUsageOf(path) })))
 
   const usage = { load: (loadavg()[0] ?? 0) / availableParallelism(), memory: await memoryInUse() }
   const heavyPods = await findHeavyPods(usage).catch(() => ({}))
-  const imageDiskUsed = imageDirectory === null ? null : await usedOf(imageDirectory)
+  const imageDiskUsed = imageDirectory === null ? null : await diskUsageOf(imageDirectory)
 
   return {
     ...usage,
@@ -40,7 +40,7 @@ async function memoryInUse(): Promise<number> {
  * Returns the mount points whose usage is worth monitoring. Skips read-only images, which are always full, and network
  * file systems, where statfs hangs while the server is down.
  */
-export function disksOf(mounts: readonly Mount[], directory: string): string[] {
+export function monitoredMountPoints(mounts: readonly Mount[], directory: string): string[] {
   const neededMounts = new Set([mountOf(mounts, '/'), mountOf(mounts, directory)])
   const disks = new Map<string, string>()
 
@@ -59,7 +59,7 @@ const byDepth = (a: Mount, b: Mount): number =>
   a.root.length - b.root.length || a.point.length - b.point.length
 
 /** Returns the used fraction of blocks or inodes, whichever is higher. Like df, it excludes reserved blocks. */
-export async function usedOf(path: string): Promise<number | null> {
+export async function diskUsageOf(path: string): Promise<number | null> {
   const stats = await statfs(path).catch(() => null)
   if (stats === null || stats.blocks === 0) return null
   const { blocks, bfree, bavail, files, ffree } = stats

@@ -36,7 +36,7 @@ const VOLUMES_PATH = '/api/v1/persistentvolumes'
 const ROOT_CAUSE_LENGTH_MAX = 240
 
 /** Reads from this server's Kubernetes API. After any failure, the whole result is unknown. */
-export async function observe<T>(
+export async function observeKubernetes<T>(
   controlPlane: Pick<LocalControlPlane, 'kubeconfig'>,
   read: (client: LocalApiClient) => Promise<T>,
 ): Promise<Observation<T>> {

@@ -4,7 +4,7 @@ import type { Secret } from '../../../core/base/secret.ts'
 import { deriveKeys, encodeToken, type Token } from '../../../core/base/token.ts'
 import type { FileValue } from '../../base/files/read.ts'
 import { percentDecoded } from '../../base/percent-decoded.ts'
-import { readKeys } from '../../base/s3/s3-keys.ts'
+import { readS3Keys } from '../../base/s3/s3-keys.ts'
 import type { Identity } from '../../state/identity/crypto.ts'
 import { encodingsOfBytes, encodingsOfText } from './known-secrets.ts'
 
@@ -46,7 +46,7 @@ export const tokenEncodings = (token: Token): string[] => [
 export function passwordsInFiles({ backups }: Pick<SettingsWithPasswords, 'backups'>): string[] {
   if (backups.s3 === null) return []
   try {
-    return Object.values(readKeys(backups.s3.credentialsFile)).flatMap((key) =>
+    return Object.values(readS3Keys(backups.s3.credentialsFile)).flatMap((key) =>
       key === null ? [] : encodingsOfText(key),
     )
   } catch {

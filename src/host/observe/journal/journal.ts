@@ -4,8 +4,8 @@ import { compareText } from '../../../core/base/ids.ts'
 import type { Log } from '../../base/log/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { journalReader } from './journald.ts'
-import { clipped, type LogLine, type ProgramLogSource } from './log-line.ts'
-import { LINES_PER_YIELD, type LogReader, lastOf } from './log-reader.ts'
+import { type LogLine, type ProgramLogSource, truncateLogText } from './log-line.ts'
+import { LINES_PER_YIELD, type LogReader, takeLast } from './log-reader.ts'
 import { startLogRingBuffer } from './log-ring-buffer.ts'
 import { outputReader } from './output-reader.ts'
 import { Redactor } from './redactor.ts'
@@ -67,7 +67,7 @@ export function startJournal({ log, unit, program, secrets }: JournalOptions): J
         if (lineCount % LINES_PER_YIELD === 0) await breathe()
         return {
           ...line,
-          text: clipped(redactor.redactLine(line.source, line.text)),
+          text: truncateLogText(redactor.redactLine(line.source, line.text)),
           fields: redactor.redactAll(line.fields),
         }
       }
@@ -77,7 +77,7 @@ export function startJournal({ log, unit, program, secrets }: JournalOptions): J
       const recent = readQueue.run(async () => {
         if (signal.aborted) return []
         const logs = await Promise.all(readers.map((reader) => reader.recent({ since, lines })))
-        return lastOf(mergeByTime(logs, since), lines)
+        return takeLast(mergeByTime(logs, since), lines)
       })
 
       for (const line of await recent) yield await redact(line)

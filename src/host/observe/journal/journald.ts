@@ -6,7 +6,7 @@ import { textLines } from '../../base/files/text-lines.ts'
 import type { LogEvent } from '../../base/log/log.ts'
 import { runProgram, streamProgram } from '../../base/run-program.ts'
 import { type LogLine, type LogSource, lineOfEvent, lineOfProgram } from './log-line.ts'
-import { type LogReader, linesOf } from './log-reader.ts'
+import { type LogReader, parseLogLines } from './log-reader.ts'
 
 /** The timeout for journalctl, long enough for slow SD cards. On a timeout, the partial output is used. */
 const READ_TIMEOUT_MS = 15_000
@@ -58,7 +58,7 @@ export function journalReader(source: LogSource, units: readonly string[]): LogR
           outputMax: READ_BYTES_MAX,
         },
       )
-      return await linesOf(stdout.split('\n').reverse(), parseLine)
+      return await parseLogLines(stdout.split('\n').reverse(), parseLine)
     },
     follow(onLine) {
       const startArg = cursor === null ? '--lines=0' : `--after-cursor=${cursor}`

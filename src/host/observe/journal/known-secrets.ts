@@ -25,7 +25,7 @@ export const encodingsOfText = (text: string): string[] => [
   Buffer.from(text).toString('base64').replace(/=+$/, ''),
 ]
 
-export async function secretsIn(locations: readonly string[]): Promise<string[]> {
+export async function readSecretsIn(locations: readonly string[]): Promise<string[]> {
   const words = new Set<string>()
   let fileCount = 0
 

@@ -46,7 +46,7 @@ export function lineOfProgram(source: LogSource, text: string, at: string | null
 }
 
 /** Truncates a long line. Call this after redaction, which would not recognise a truncated secret. */
-export const clipped = (text: string): string =>
+export const truncateLogText = (text: string): string =>
   text.length <= TEXT_LENGTH_MAX ? text : `${text.slice(0, TEXT_LENGTH_MAX)}…`
 
 /** Extracts a line's timestamp. logrus writes `time="…"`, and zap writes `"ts"` as a string or as Unix seconds. */

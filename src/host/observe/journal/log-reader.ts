@@ -14,13 +14,13 @@ export interface LogReader {
   follow(onLine: (line: LogLine) => void): () => void
 }
 
-export const lastOf = <T>(items: readonly T[], count: number): T[] =>
+export const takeLast = <T>(items: readonly T[], count: number): T[] =>
   items.slice(Math.max(0, items.length - count))
 
 /** The number of lines to process before yielding to the event loop, which is about a millisecond of work. */
 export const LINES_PER_YIELD = 32
 
-export async function linesOf(
+export async function parseLogLines(
   texts: readonly string[],
   parseLine: (text: string) => LogLine | null,
 ): Promise<LogLine[]> {

@@ -1,7 +1,7 @@
 /** Keeps muster's most recent log events in memory. */
 import type { Log, LogEvent } from '../../base/log/log.ts'
 import { type LogLine, lineOfEvent } from './log-line.ts'
-import { type LogReader, lastOf } from './log-reader.ts'
+import { type LogReader, takeLast } from './log-reader.ts'
 
 /** How many log events are kept in memory. That covers hours on an idle machine, in at most half a megabyte. */
 const EVENTS_MAX = 1_000
@@ -43,7 +43,7 @@ export function startLogRingBuffer(log: Pick<Log, 'subscribe'>, capacity = EVENT
           const older = earlierLines.filter(
             ({ at }) => at !== null && (bufferStart === null || at < bufferStart),
           )
-          return lastOf([...older, ...bufferedLines], lines)
+          return takeLast([...older, ...bufferedLines], lines)
         },
         follow(onLine) {
           for (const line of linesSince(readCount)) onLine(line)

@@ -1,7 +1,7 @@
 /** Tails a program's log file. Log rotation may copy the file to `.1` and truncate it at any time. */
 import { open, stat } from 'node:fs/promises'
 import { type LogLine, type LogSource, lineOfProgram } from './log-line.ts'
-import { type LogReader, lastOf, linesOf } from './log-reader.ts'
+import { type LogReader, parseLogLines, takeLast } from './log-reader.ts'
 
 const READ_BYTES_MAX = 2 * 1024 * 1024
 /** The interval for checking whether the log file has grown. Each check costs one system call. */
@@ -12,7 +12,7 @@ export function outputReader(source: LogSource, path: string): LogReader {
   let offset: number | null = null
 
   const parseLines = (bytes: Buffer): Promise<LogLine[]> =>
-    linesOf(bytes.toString('utf8').split('\n'), (text) =>
+    parseLogLines(bytes.toString('utf8').split('\n'), (text) =>
       text.trim() === '' ? null : lineOfProgram(source, text, null),
     )
 
@@ -42,7 +42,7 @@ export function outputReader(source: LogSource, path: string): LogReader {
       const { lines, end } = await readFrom(path, 0)
       offset = end
       const rotatedLines = lines.length >= maxLines ? [] : (await readFrom(`${path}.1`, 0)).lines
-      return lastOf([...rotatedLines, ...lines], maxLines)
+      return takeLast([...rotatedLines, ...lines], maxLines)
     },
     follow(onLine) {
       let isPolling = false

@@ -1,9 +1,9 @@
 /** Renders the metrics in Prometheus' text format. */
 import { Counter, Registry } from 'prom-client'
 import { guarded, type OnBug } from '../../../core/status/guard.ts'
-import { gauge, STATE_METRICS, type StateMetrics } from './state-metrics.ts'
+import { addGauge, STATE_METRICS, type StateMetrics } from './state-metrics.ts'
 
-export function expose(
+export function renderMetrics(
   counters: ReadonlyMap<string, ReadonlyMap<string, CounterSeries>>,
   state: StateMetrics | null,
   onBug: OnBug,
@@ -42,13 +42,13 @@ function exposeProcess(registry: Registry): void {
   new Counter({ name: cpuMetricName, help: 'CPU time of this daemon', registers: [registry] }).inc(
     (user + system) / 1e6,
   )
-  gauge(
+  addGauge(
     registry,
     'process_resident_memory_bytes',
     'Resident memory of this daemon',
     process.memoryUsage.rss(),
   )
-  gauge(registry, 'process_uptime_seconds', 'Time since this daemon started', process.uptime())
+  addGauge(registry, 'process_uptime_seconds', 'Time since this daemon started', process.uptime())
 }
 
 export type MetricLabels = Readonly<Record<string, string>>

@@ -41,8 +41,8 @@ export function createMetrics(): Metrics {
     value: (name, labels = {}) => counters.get(name)?.get(labelsKey(labels))?.count ?? 0,
     async text(state, onBug = rethrow) {
       // Load prom-client on the first scrape, to save memory on machines that are never scraped.
-      const { expose } = await import('./exposition.ts')
-      return await expose(counters, state, onBug)
+      const { renderMetrics } = await import('./exposition.ts')
+      return await renderMetrics(counters, state, onBug)
     },
   }
 }

@@ -31,7 +31,7 @@ export const STATE_METRICS: Readonly<Record<string, (registry: Registry, state: 
   rollouts: (registry, { status }) => exposeRollouts(registry, status),
   nodes: (registry, { status, traffic }) => exposeNodes(registry, status, traffic),
   features(registry, { gauges }) {
-    for (const featureGauge of gauges?.() ?? []) gauge(registry, ...featureGauge)
+    for (const featureGauge of gauges?.() ?? []) addGauge(registry, ...featureGauge)
   },
 }
 
@@ -47,12 +47,13 @@ function exposeCluster(registry: Registry, { version, status }: StateMetrics): v
     1,
   )
 
-  gauge(registry, 'muster_ready', 'Whether this node is ready', Number(self.stage === 'ready'))
-  gauge(registry, 'muster_leader', 'Whether this node is the leader', Number(cluster.leader === self.id))
-  gauge(registry, 'muster_has_leader', 'Whether this node knows a leader', Number(cluster.leader !== null))
-  gauge(registry, 'muster_expect', 'Machines expected at bootstrap', cluster.expect)
-  gauge(registry, 'muster_term', 'Term of the leader', cluster.term)
-  if (cluster.planIndex !== null) gauge(registry, 'muster_plan_index', 'Index of the plan', cluster.planIndex)
+  addGauge(registry, 'muster_ready', 'Whether this node is ready', Number(self.stage === 'ready'))
+  addGauge(registry, 'muster_leader', 'Whether this node is the leader', Number(cluster.leader === self.id))
+  addGauge(registry, 'muster_has_leader', 'Whether this node knows a leader', Number(cluster.leader !== null))
+  addGauge(registry, 'muster_expect', 'Machines expected at bootstrap', cluster.expect)
+  addGauge(registry, 'muster_term', 'Term of the leader', cluster.term)
+  if (cluster.planIndex !== null)
+    addGauge(registry, 'muster_plan_index', 'Index of the plan', cluster.planIndex)
 
   const stateGauge = labelledGauge(
     'muster_cluster_state',
@@ -61,7 +62,7 @@ function exposeCluster(registry: Registry, { version, status }: StateMetrics): v
   )
   for (const name of CLUSTER_STATES) stateGauge.set({ state: name }, Number(cluster.state === name))
 
-  gauge(
+  addGauge(
     registry,
     'muster_distribution_healthy',
     'Whether the datastore is healthy',
@@ -76,14 +77,19 @@ function exposeCluster(registry: Registry, { version, status }: StateMetrics): v
     memberHealth.set({ node: name, voter: String(voter) }, Number(healthy))
   }
 
-  gauge(registry, 'muster_act', 'Whether a disruption lock is held', Number(status.act !== null))
-  gauge(
+  addGauge(registry, 'muster_act', 'Whether a disruption lock is held', Number(status.act !== null))
+  addGauge(
     registry,
     'muster_act_age_seconds',
     'How long the disruption lock has been held',
     (status.act?.ageMs ?? 0) / 1_000,
   )
-  gauge(registry, 'muster_waiting_for', 'How many things this node is waiting for', status.waitingFor.length)
+  addGauge(
+    registry,
+    'muster_waiting_for',
+    'How many things this node is waiting for',
+    status.waitingFor.length,
+  )
 }
 
 function exposeProblems(registry: Registry, { problems }: StatusDocument): void {
@@ -201,6 +207,6 @@ function exposeNodes(
   }
 }
 
-export function gauge(registry: Registry, name: string, help: string, value: number): void {
+export function addGauge(registry: Registry, name: string, help: string, value: number): void {
   new Gauge({ name, help, registers: [registry] }).set(value)
 }

@@ -22,7 +22,7 @@ import { hostArchitecture } from '../../distribution/kubernetes/program/elf.ts'
 import { MeshError, noTun, noWireguard, portTaken, toolMissing } from '../../net/mesh/mesh-problems.ts'
 import { type CheckResult, notChecked, type PreflightConfig } from './environment.ts'
 import { isKernelWireguardMissing, modulesHint } from './kernel-module.ts'
-import { existingKubernetes } from './kubernetes-binary.ts'
+import { findUnmanagedKubernetes } from './kubernetes-binary.ts'
 import { networkFingerprint, newClusterRangeProblems } from './ranges.ts'
 
 type Check = (config: PreflightConfig) => Promise<readonly HostProblem[]>
@@ -51,17 +51,22 @@ export interface PreflightResult {
   readonly routes: string
 }
 
-export async function runChecks(config: PreflightConfig): Promise<PreflightResult> {
+export async function runPreflightChecks(config: PreflightConfig): Promise<PreflightResult> {
   const routes = networkFingerprint()
-  return { routes, problems: (await Promise.all(CHECK_NAMES.map((name) => runCheck(name, config)))).flat() }
+  return {
+    routes,
+    problems: (await Promise.all(CHECK_NAMES.map((name) => runPreflightCheck(name, config)))).flat(),
+  }
 }
 
 /**
  * Runs one preflight check, and returns the problems found. Unexpected exceptions are ignored, because the checked
  * component (such as the mesh or etcd) reports its own errors when it starts.
  */
-export const runCheck = (name: CheckName, config: PreflightConfig): Promise<readonly HostProblem[]> =>
-  CHECKS[name](config).catch(expectedProblems)
+export const runPreflightCheck = (
+  name: CheckName,
+  config: PreflightConfig,
+): Promise<readonly HostProblem[]> => CHECKS[name](config).catch(expectedProblems)
 
 /** Runs one check for a report, in which an unexpected exception must not look like a pass. */
 export async function reportCheck(name: CheckName, config: PreflightConfig): Promise<CheckResult> {
@@ -137,7 +142,7 @@ async function checkDatastorePorts({
   root = '/',
 }: PreflightConfig): Promise<HostProblem[]> {
   const { distribution: kind, k3s } = cluster
-  const existingCluster = isKubernetes(kind) ? existingKubernetes(kind, dataDirectory, root) : null
+  const existingCluster = isKubernetes(kind) ? findUnmanagedKubernetes(kind, dataDirectory, root) : null
   if (existingCluster !== null) return [existingCluster.problem]
 
   if (kind === 'none' || !mayServe) return []

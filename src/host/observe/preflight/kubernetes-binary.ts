@@ -20,7 +20,7 @@ import type { CheckResult } from './environment.ts'
 const PATHS_BY_KIND = { k3s: placesOfK3s, k0s: placesOfK0s }
 
 /** Returns an error if this machine has data of a Kubernetes cluster that muster did not create, and otherwise null. */
-export function existingKubernetes(
+export function findUnmanagedKubernetes(
   kind: KubernetesKind,
   dataDirectory: string | null,
   root: string,

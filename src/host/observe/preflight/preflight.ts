@@ -15,7 +15,7 @@ import { isOnLocalNetwork } from '../../net/p2p/addresses/addresses.ts'
 import { addressesOn, isVirtualInterface } from '../../net/p2p/addresses/interfaces.ts'
 import type { Network } from '../../net/p2p/types.ts'
 import { answersTcp, isUdpRefused } from '../../net/reachability.ts'
-import { type PreflightResult, runCheck, runChecks } from './checks.ts'
+import { type PreflightResult, runPreflightCheck, runPreflightChecks } from './checks.ts'
 import type { PreflightConfig } from './environment.ts'
 import {
   NEIGHBOUR_PROTOCOL,
@@ -142,7 +142,7 @@ class LocalChecks {
   }
 
   async rerun(): Promise<void> {
-    const result = this.#isFormed() ? null : await runChecks(this.#options.config)
+    const result = this.#isFormed() ? null : await runPreflightChecks(this.#options.config)
     this.#checkedRoutes = result?.routes ?? this.#checkedRoutes
     this.#setProblems(result?.problems ?? [])
     this.#reportProblems()
@@ -163,7 +163,7 @@ class LocalChecks {
     }
 
     this.#reportProblems([POSSIBLE_OVERLAP])
-    const overlapProblems = await runCheck('ranges', config)
+    const overlapProblems = await runPreflightCheck('ranges', config)
     const otherProblems = this.#preflightProblems.filter((problem) => !isRangeOverlap(problem))
     this.#setProblems([...otherProblems, ...overlapProblems])
     this.#reportProblems()

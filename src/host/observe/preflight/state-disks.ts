@@ -17,7 +17,7 @@ import {
   unmountedDiskOf,
 } from '../../base/files/declared-disks.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
-import { isWithin, mountOf, withoutLinks } from '../../base/files/mounts.ts'
+import { isWithin, mountOf, resolveSymlinks } from '../../base/files/mounts.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { serverPaths } from '../../distribution/k3s/paths.ts'
@@ -41,7 +41,7 @@ export interface DiskConfig {
 }
 
 const recordFiles = ({ sources }: DiskConfig): string[] =>
-  sources.filter((file) => existsSync(file)).map((file) => join(withoutLinks(dirname(file)), RECORD_FILE))
+  sources.filter((file) => existsSync(file)).map((file) => join(resolveSymlinks(dirname(file)), RECORD_FILE))
 
 const recordedMountPoints = (file: string): string[] => readTextOrNull(file)?.match(/^\/.*/gm) ?? []
 
@@ -70,7 +70,7 @@ function dataPaths({ stateDirectory, settings, k3s }: DiskConfig): string[] {
 export function missingDiskProblem(config: DiskConfig, root = '/'): HostProblem | null {
   const disks = knownDisks(config, root)
   for (const path of dataPaths(config)) {
-    const disk = unmountedDiskOf(withoutLinks(path), root, disks)
+    const disk = unmountedDiskOf(resolveSymlinks(path), root, disks)
     if (disk === null) continue
     return {
       code: 'state.not-mounted',
@@ -103,7 +103,7 @@ export async function rememberStateDisks(config: DiskConfig, log: WriteLog, root
   const mounts = readMounts(root)
   const knownMountPoints = new Set(knownDisks(config, root).map(({ point }) => point))
   for (const path of dataPaths(config)) {
-    const point = mountOf(mounts, withoutLinks(path))?.point ?? '/'
+    const point = mountOf(mounts, resolveSymlinks(path))?.point ?? '/'
     const file = recordFiles(config).find((recordFile) => !isWithin(recordFile, point))
     if (file === undefined || knownMountPoints.has(point) || ephemeralReason(path, root) !== null) continue
 

@@ -5,10 +5,10 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import { isKubernetes } from '../../../core/base/settings.ts'
 import type { DiskHealth } from '../../../core/status/health.ts'
 import { noexecMountOf, readMounts } from '../../base/files/declared-disks.ts'
-import { mountOf, withoutLinks } from '../../base/files/mounts.ts'
+import { mountOf, resolveSymlinks } from '../../base/files/mounts.ts'
 import { readOnlyEtc } from '../../distribution/datastore-problems.ts'
 import { DEFAULT_DATA_DIRECTORY, IMAGE_FOLDER, SEARCH_PATH } from '../../distribution/kubernetes/paths.ts'
-import { usedOf } from '../health/machine.ts'
+import { diskUsageOf } from '../health/machine.ts'
 import type { DaemonPaths } from '../leftover-services.ts'
 import type { PreflightConfig } from './environment.ts'
 
@@ -73,7 +73,7 @@ const K3S_ETC_DIRECTORIES = ['/etc/rancher/k3s', '/etc/rancher/node']
 export function readOnlyEtcProblems({ cluster }: Pick<StorageConfig, 'cluster'>, root = '/'): HostProblem[] {
   if (cluster.distribution !== 'k3s') return []
   const mounts = readMounts(root)
-  const readOnlyMount = K3S_ETC_DIRECTORIES.map((path) => mountOf(mounts, withoutLinks(path))).find(
+  const readOnlyMount = K3S_ETC_DIRECTORIES.map((path) => mountOf(mounts, resolveSymlinks(path))).find(
     (mount) => mount?.isReadOnly,
   )
   return readOnlyMount ? [readOnlyEtc(`${readOnlyMount.point} is mounted read-only`).problem] : []
@@ -95,9 +95,9 @@ export async function usedDisks({ cluster, stateDirectory, k3s }: StorageConfig)
   const mounts = readMounts('/')
   const disks = new Map<string, DiskHealth>()
   for (const path of paths) {
-    const mount = mountOf(mounts, withoutLinks(path))
+    const mount = mountOf(mounts, resolveSymlinks(path))
     if (mount === null || mount.isReadOnly || disks.has(mount.source)) continue
-    const used = await usedOf(mount.point)
+    const used = await diskUsageOf(mount.point)
     if (used !== null) disks.set(mount.source, { path: mount.point, used })
   }
   return [...disks.values()]

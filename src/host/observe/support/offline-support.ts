@@ -10,7 +10,7 @@ import {
   tokenEncodings,
 } from '../journal/daemon-secrets.ts'
 import { startJournal } from '../journal/journal.ts'
-import { secretsIn } from '../journal/known-secrets.ts'
+import { readSecretsIn } from '../journal/known-secrets.ts'
 import { programLogOf, secretPathsOf } from '../journal/program-logs.ts'
 import { Redactor } from '../journal/redactor.ts'
 import type { DaemonPaths } from '../leftover-services.ts'
@@ -41,7 +41,7 @@ export async function* offlineSupportFiles(
     ...tokenEncodings(config.token),
     ...passwordEncodings(config),
     ...passwordsInFiles(config),
-    ...(await secretsIn(secretPathsOf(config))),
+    ...(await readSecretsIn(secretPathsOf(config))),
   ]
 
   const kind = (['k3s', 'k0s', 'etcd'] as const).find((name) => existsSync(join(config.stateDirectory, name)))

@@ -2,7 +2,7 @@
 import { lstatSync, type Stats } from 'node:fs'
 import { opendir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { freeBytes, inMebibytes } from '../../base/files/free-space.ts'
+import { formatMebibytes, freeBytes } from '../../base/files/free-space.ts'
 import { runProgram } from '../../base/run-program.ts'
 import { SLOT_LABELS } from '../engines/kairos/layout.ts'
 import { SlotError } from '../slot-engine.ts'
@@ -61,7 +61,7 @@ export async function requireFreeSpace(directory: string, neededBytes: number): 
   if (availableBytes >= neededBytes) return
   throw new SlotError(
     'MUSTER_E_SLOT_SPACE',
-    `${directory} has ${inMebibytes(availableBytes)} free, but the image needs ${inMebibytes(neededBytes)}`,
+    `${directory} has ${formatMebibytes(availableBytes)} free, but the image needs ${formatMebibytes(neededBytes)}`,
     'free some space on that file system',
   )
 }

@@ -9,7 +9,7 @@ import type { Artefact } from '../../../core/file-sources.ts'
 import type { ContainerIdentity } from '../../../core/os/conversions.ts'
 import { sha256Hex, sha256Of } from '../../base/files/checksum.ts'
 import { syncDirectory } from '../../base/files/durable-file.ts'
-import { freeBytes, inMebibytes } from '../../base/files/free-space.ts'
+import { formatMebibytes, freeBytes } from '../../base/files/free-space.ts'
 import { type PreparedImage, SlotError } from '../slot-engine.ts'
 import { type ImageSource, parseSource } from '../sources/image-source.ts'
 import type { LayerCache } from '../sources/layer-cache.ts'
@@ -228,7 +228,7 @@ export async function withContainer<Result>(
       await mkdir(tree)
       for (const [i, layer] of manifest.layers.entries()) {
         options.signal.throwIfAborted()
-        const layerLabel = `layer ${i + 1} of ${diffIds.length} (${inMebibytes(layer.size)})`
+        const layerLabel = `layer ${i + 1} of ${diffIds.length} (${formatMebibytes(layer.size)})`
         const file = await blobs.file(layer, (bytes) =>
           options.onProgress?.(`downloading ${layerLabel}: ${10 * Math.floor((10 * bytes) / layer.size)} %`),
         )

@@ -2,7 +2,7 @@
 import { ARTEFACT_BYTES_MAX, type Artefact } from '../../../core/file-sources.ts'
 import type { OsRelease } from '../../../core/plan/os.ts'
 import type { EnsureOptions, Progress } from '../../downloads/content.ts'
-import { tooLarge } from '../../downloads/errors.ts'
+import { fileTooLargeError } from '../../downloads/errors.ts'
 import { type MinisignKey, parseSignature, verifyReference, verifySignature } from '../images/minisign.ts'
 import { platformArchitecture } from '../images/oci.ts'
 import { prepareImage } from '../images/prepare-image.ts'
@@ -84,7 +84,7 @@ async function downloadImageFile(
   { ensure, signal, arch, progress }: FetchOptions,
 ): Promise<string> {
   const { digest, size, source } = imageFor(target, arch)
-  if (size !== null && size > ARTEFACT_BYTES_MAX) throw tooLarge(target.version ?? 'the image', size)
+  if (size !== null && size > ARTEFACT_BYTES_MAX) throw fileTooLargeError(target.version ?? 'the image', size)
   return await ensure(
     // An OS image that a member converted from a container image has no URL, so it is downloaded from peers.
     { sha256: digest, size, url: isUrl(source) ? source : null, name: target.version ?? 'image' },

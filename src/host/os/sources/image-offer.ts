@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { ARTEFACT_BYTES_MAX } from '../../../core/file-sources.ts'
 import type { OsRelease as OsTarget } from '../../../core/plan/os.ts'
 import { type Content, UPLOAD_RETENTION_MS } from '../../downloads/content.ts'
-import { tooLarge } from '../../downloads/errors.ts'
+import { fileTooLargeError } from '../../downloads/errors.ts'
 import { imageFormAt } from '../images/image-format.ts'
 import { type MinisignKey, parseSignature, verifyReference } from '../images/minisign.ts'
 import { platformArchitecture } from '../images/oci.ts'
@@ -346,7 +346,7 @@ async function offerPrepared(
       { ...options, directory, arch: nodeArchitecture(architecture) },
     )
     const { path, digest, size } = converted
-    if (size > ARTEFACT_BYTES_MAX) throw tooLarge(source, size)
+    if (size > ARTEFACT_BYTES_MAX) throw fileTooLargeError(source, size)
 
     if (path !== null) await content.adoptLocal(path, UPLOAD_RETENTION_MS)
     if (path?.startsWith(`${directory}/`)) await rm(path, { force: true })

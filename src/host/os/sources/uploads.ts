@@ -9,7 +9,7 @@ import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import { ARTEFACT_BYTES_MAX } from '../../../core/file-sources.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
-import { freeBytes, inMebibytes } from '../../base/files/free-space.ts'
+import { formatMebibytes, freeBytes } from '../../base/files/free-space.ts'
 import { readJsonFile } from '../../base/files/json.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { BlockIndex } from '../../downloads/blocks/block-index.ts'
@@ -255,7 +255,7 @@ export class Uploads {
     if ((await measureFreeBytes()) >= neededBytes + DISK_RESERVE_BYTES) return
     throw new ContentError(
       'MUSTER_E_CONTENT_SPACE',
-      `the file needs ${inMebibytes(neededBytes + DISK_RESERVE_BYTES)} in ${this.#options.directory}, but only ${inMebibytes(await measureFreeBytes())} are free`,
+      `the file needs ${formatMebibytes(neededBytes + DISK_RESERVE_BYTES)} in ${this.#options.directory}, but only ${formatMebibytes(await measureFreeBytes())} are free`,
       FREE_SPACE_HINT,
     )
   }

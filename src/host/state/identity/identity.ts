@@ -11,8 +11,8 @@ import { decode, encode } from '../../../core/base/codec.ts'
 import { nodeId } from '../../../core/base/ids.ts'
 import { keySchema } from '../../../core/base/record.ts'
 import { Secret } from '../../../core/base/secret.ts'
-import { envelop, openEnvelope } from '../envelope.ts'
-import { IDENTITY_FILE, readIfThere, type StateStore } from '../store.ts'
+import { openEnvelope, wrapInEnvelope } from '../envelope.ts'
+import { IDENTITY_FILE, readStateFileIfExists, type StateStore } from '../store.ts'
 import { StoreError, storeErrorOf } from '../store-errors.ts'
 import { type Identity, x25519PublicKey } from './crypto.ts'
 import { wireguardKeys, wireguardPublicKey } from './wireguard-keys.ts'
@@ -30,7 +30,7 @@ type IdentityDocument = z.infer<typeof documentSchema>
 /** Returns the saved identity, or null if there is none. A damaged file is left untouched. */
 export async function loadIdentity(directory: string): Promise<Identity | null> {
   const path = join(directory, IDENTITY_FILE)
-  const bytes = await readIfThere(path).catch((error: unknown) => {
+  const bytes = await readStateFileIfExists(path).catch((error: unknown) => {
     throw storeErrorOf(error, `cannot read the identity ${path}`)
   })
   if (bytes === 'too-large') throw damagedIdentityError(path, 'it is too large')
@@ -51,7 +51,7 @@ export async function loadOrCreateIdentity(
   }
 
   const document = await createDocument()
-  await store.saveIdentity(envelop(MAGIC, VERSION, encode(document)))
+  await store.saveIdentity(wrapInEnvelope(MAGIC, VERSION, encode(document)))
   return identityOf(document)
 }
 

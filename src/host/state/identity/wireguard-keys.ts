@@ -23,6 +23,6 @@ function clampByte(byte: number, index: number): number {
 export const wireguardPublicKey = (privateKey: Uint8Array): Uint8Array => x25519PublicKey(privateKey)
 
 /** Encodes a key in base64, the format that `wg` reads and prints. */
-export function keyText(key: Uint8Array): string {
+export function formatWireguardKey(key: Uint8Array): string {
   return Buffer.from(key).toString('base64')
 }

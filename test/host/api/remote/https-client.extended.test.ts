@@ -6,12 +6,12 @@ import { connect, createServer } from 'node:net'
 import { createServer as createTlsServer } from 'node:tls'
 import { describe, expect, it, vi } from 'vitest'
 import { freePort } from '../../../../lab/machines/free-port.ts'
-import { clientOver } from '../../../../src/host/api/client.ts'
-import { credentialsOf } from '../../../../src/host/api/remote/certificate.ts'
+import { createDaemonClient } from '../../../../src/host/api/client.ts'
+import { createTlsCredentials } from '../../../../src/host/api/remote/certificate.ts'
 import {
   type ClusterAccess,
+  createHttpsTransport,
   type MemberAddress,
-  overHttps,
 } from '../../../../src/host/api/remote/https-client.ts'
 import { connectRelayed, lookUpSite } from '../../../../src/host/api/remote/relay-client.ts'
 import { answerSchema, readMessage, sendMessage } from '../../../../src/host/api/remote/relay-protocol.ts'
@@ -25,7 +25,7 @@ import { listen } from '../../base/outbound/tinyproxy.ts'
 
 const { privateKey } = generateKeyPairSync('ed25519')
 const operator = defined(peerIdOf(privateKey))
-const credentials = await credentialsOf(privateKey)
+const credentials = await createTlsCredentials(privateKey)
 
 const onLoopback = (port: number): MemberAddress => ({ host: '127.0.0.1', port })
 const addressOf = ({ address }: RemoteMember): MemberAddress => onLoopback(Number(address.split(':')[1]))
@@ -37,8 +37,8 @@ async function startAuthorizingMember(): Promise<RemoteMember> {
 }
 
 const clientFor = (addresses: readonly MemberAddress[], access: Partial<ClusterAccess> = {}) =>
-  clientOver(
-    overHttps({
+  createDaemonClient(
+    createHttpsTransport({
       name: 'shop',
       addresses: () => addresses,
       credentials: Promise.resolve(credentials),

@@ -6,9 +6,9 @@ import { type ConnectionOptions, connect, type TLSSocket } from 'node:tls'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { freePort, listenOnLoopback } from '../../../../lab/machines/free-port.ts'
 import { APP_ROUTES } from '../../../../src/features/apps/api.ts'
-import { clientOver } from '../../../../src/host/api/client.ts'
-import { credentialsOf } from '../../../../src/host/api/remote/certificate.ts'
-import { overHttps } from '../../../../src/host/api/remote/https-client.ts'
+import { createDaemonClient } from '../../../../src/host/api/client.ts'
+import { createTlsCredentials } from '../../../../src/host/api/remote/certificate.ts'
+import { createHttpsTransport } from '../../../../src/host/api/remote/https-client.ts'
 import { startRemoteApi } from '../../../../src/host/api/remote/https-server.ts'
 import { peerIdOf } from '../../../../src/host/state/identity/peer-id.ts'
 import { type RemoteMember, startMember } from '../../../cli/remote-member.ts'
@@ -19,7 +19,7 @@ import { FakeDaemon } from '../fixtures.ts'
 const newKey = async () => {
   const { privateKey } = generateKeyPairSync('ed25519')
   const id = defined(peerIdOf(privateKey))
-  return { id, credentials: await credentialsOf(privateKey) }
+  return { id, credentials: await createTlsCredentials(privateKey) }
 }
 
 const sockets: Socket[] = []
@@ -59,11 +59,11 @@ async function post(socket: TLSSocket, path: string, body: object) {
 describe('the remote API’s TLS identity', () => {
   it('the certificate generated from a private key is self-signed, identical each time, and readable by OpenSSL', async () => {
     const { privateKey } = generateKeyPairSync('ed25519')
-    const { cert } = await credentialsOf(privateKey)
+    const { cert } = await createTlsCredentials(privateKey)
     const read = new X509Certificate(cert)
     expect(read.verify(read.publicKey)).toBe(true)
     expect(peerIdOf(read.publicKey)).toBe(peerIdOf(privateKey))
-    expect((await credentialsOf(privateKey)).cert).toBe(cert)
+    expect((await createTlsCredentials(privateKey)).cert).toBe(cert)
   })
 
   it('no libp2p peer ID is derived from an Ed448 key, because only Ed25519 is supported', () => {
@@ -91,7 +91,7 @@ describe('the remote API server', () => {
       slowProxy.close()
     })
     await once(slowProxy, 'listening')
-    const transport = overHttps({
+    const transport = createHttpsTransport({
       name: 'far-away',
       addresses: () => [{ host: '127.0.0.1', port: (slowProxy.address() as AddressInfo).port }],
       credentials: Promise.resolve(me.credentials),
@@ -100,7 +100,7 @@ describe('the remote API server', () => {
       onReached: () => undefined,
     })
     // Use the apps route, because its request timeout is minutes long, unlike that of `status`.
-    expect(await clientOver(transport).routes(APP_ROUTES).apps({})).toEqual([])
+    expect(await createDaemonClient(transport).routes(APP_ROUTES).apps({})).toEqual([])
   })
 
   it('sends HTTP 401 with a reason right after the TLS handshake if the client’s key is not authorized', async () => {

@@ -7,10 +7,10 @@ import { describe, expect, it, onTestFinished } from 'vitest'
 import { Secret } from '../../../../src/core/base/secret.ts'
 import {
   createLog,
+  createLogSink,
   type LogEvent,
   type LogOptions,
-  logOptions,
-  sinkTo,
+  parseLogOptions,
 } from '../../../../src/host/base/log/log.ts'
 import { testDirectory } from '../../../directories.ts'
 
@@ -119,11 +119,11 @@ describe('log subscribers', () => {
 
 describe('MUSTER_LOG', () => {
   it('sets the log format and level, with defaults that depend on whether stderr is a terminal', () => {
-    expect(logOptions(undefined, true)).toEqual({ format: 'text', level: 'info' })
-    expect(logOptions(undefined, false)).toEqual({ format: 'json', level: 'info' })
-    expect(logOptions('json', true)).toEqual({ format: 'json', level: 'info' })
-    expect(logOptions('text, DEBUG', false)).toEqual({ format: 'text', level: 'debug' })
-    expect(logOptions('loud', true)).toEqual({ format: 'text', level: 'info' })
+    expect(parseLogOptions(undefined, true)).toEqual({ format: 'text', level: 'info' })
+    expect(parseLogOptions(undefined, false)).toEqual({ format: 'json', level: 'info' })
+    expect(parseLogOptions('json', true)).toEqual({ format: 'json', level: 'info' })
+    expect(parseLogOptions('text, DEBUG', false)).toEqual({ format: 'text', level: 'debug' })
+    expect(parseLogOptions('loud', true)).toEqual({ format: 'text', level: 'info' })
   })
 })
 
@@ -135,7 +135,7 @@ function sizeAfterWrites(flags: 'a' | 'w'): { readonly now: number; readonly bef
   const directory = testDirectory()
   const path = join(directory, 'muster.log')
   const file = openSync(path, flags)
-  const write = sinkTo(file)
+  const write = createLogSink(file)
   for (let i = 0; i < 320; i++) write(LINE)
   closeSync(file)
   const isKept = statSync(`${path}.1`, { throwIfNoEntry: false }) !== undefined
@@ -158,7 +158,7 @@ describe('a log file', () => {
     const collect: () => void = runInNewContext('gc')
     const file = openSync('/dev/full', 'a')
     onTestFinished(() => closeSync(file))
-    const write = sinkTo(file)
+    const write = createLogSink(file)
     const usedBy = (count: number): number => {
       for (let i = 0; i < count; i++) write(`${i} ${'x'.repeat(1_000)}\n`.toUpperCase())
       collect()

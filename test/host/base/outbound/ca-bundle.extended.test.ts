@@ -5,7 +5,7 @@ import { execa } from 'execa'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { createAuthority, sign } from '../../../../lab/kubernetes/pki.ts'
 import { maintainCaBundle, temporaryCaBundle } from '../../../../src/host/base/outbound/ca-bundle.ts'
-import { goVariables } from '../../../../src/host/base/outbound/proxies.ts'
+import { goOutboundVariables } from '../../../../src/host/base/outbound/proxies.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
 import { useFakeClock } from '../faults.ts'
 import { listen } from './tinyproxy.ts'
@@ -29,7 +29,7 @@ it('restic trusts the CA of every setting at once, also from a file in UTF-16', 
     env[name] = putFile(join(directory, name), Buffer.from(authority.crt, encoding))
   }
   const variables = {
-    ...goVariables({ ORIGIN_CA_BUNDLE: temporaryCaBundle(env) }),
+    ...goOutboundVariables({ ORIGIN_CA_BUNDLE: temporaryCaBundle(env) }),
     RESTIC_PASSWORD: 'secret',
   }
   for (const port of ports) {

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { goVariables, proxyFor } from '../../../../src/host/base/outbound/proxies.ts'
+import { goOutboundVariables, proxyFor } from '../../../../src/host/base/outbound/proxies.ts'
 
 const ALL_PROXY = 'http://proxy.example:3128'
 const isDirect = (url: string, NO_PROXY: string): boolean =>
@@ -37,7 +37,9 @@ it('a proxy URL without a scheme defaults to http://', () => {
 })
 
 it('muster passes an unresolvable proxy URL to Go programs if the configured URL is malformed, so that they cannot bypass the proxy', () => {
-  expect(goVariables({ all_proxy: 'me:50%@proxy:1', http_proxy: 'proxy:x', no_proxy: '.a b' })).toEqual({
+  expect(
+    goOutboundVariables({ all_proxy: 'me:50%@proxy:1', http_proxy: 'proxy:x', no_proxy: '.a b' }),
+  ).toEqual({
     HTTPS_PROXY: 'http://me:50%25@proxy:1/',
     HTTP_PROXY: 'http://malformed-proxy-setting.invalid',
     NO_PROXY: 'a,b',

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { keysWarning, parseKeys, readKeys } from '../../../../src/host/base/s3/s3-keys.ts'
+import { parseS3Keys, readS3Keys, s3KeysWarning } from '../../../../src/host/base/s3/s3-keys.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
 
 const file = (text: string | Buffer): string => putFile(join(testDirectory(), 'keys'), text)
@@ -91,8 +91,8 @@ describe('the parser of S3 credentials files', () => {
     ],
   ])('finds the access key and secret key in a file that %s', (_, text, keys) => {
     const path = file(text)
-    expect(readKeys(path)).toEqual(keys)
-    expect(keysWarning(path)).toBeNull()
+    expect(readS3Keys(path)).toEqual(keys)
+    expect(s3KeysWarning(path)).toBeNull()
   })
 })
 
@@ -118,33 +118,33 @@ describe('loading S3 credentials', () => {
     ['is not valid text', Buffer.from([0xc3, 0x28, 0x0a]), /is not a text file/],
   ])('fails with an error that names the cause if the file %s', (_, text, cause) => {
     const path = file(text)
-    expect(() => readKeys(path)).toThrow(cause)
-    expect(() => keysWarning(path)).toThrow(cause)
+    expect(() => readS3Keys(path)).toThrow(cause)
+    expect(() => s3KeysWarning(path)).toThrow(cause)
   })
 
   it('fails with an error that names the cause if the path is missing or is not a regular file', () => {
-    expect(() => readKeys('/nowhere/keys')).toThrow(/cannot be read: ENOENT/)
-    expect(() => readKeys('/dev')).toThrow(/not an S3 credentials file/)
+    expect(() => readS3Keys('/nowhere/keys')).toThrow(/cannot be read: ENOENT/)
+    expect(() => readS3Keys('/dev')).toThrow(/not an S3 credentials file/)
   })
 })
 
 it('an S3 credentials file causes a warning if it has several profiles or lacks a required session token', () => {
   const several = file(`[work]\n${plain}[home]\n${plain}`)
-  expect(keysWarning(several)).toMatch(/keys of 2 profiles, and muster uses the first: work$/)
-  expect(keysWarning(file(plain.replace('AKIA', 'ASIA')))).toMatch(/aws_session_token, which is missing/)
+  expect(s3KeysWarning(several)).toMatch(/keys of 2 profiles, and muster uses the first: work$/)
+  expect(s3KeysWarning(file(plain.replace('AKIA', 'ASIA')))).toMatch(/aws_session_token, which is missing/)
 })
 
 it('a command uses the named profile or [default] wherever it stands, and refuses to guess among others', () => {
   const text = `[backup]\n${plain}[default]\n${plain.replace(ID, 'admin')}[sso]\nsso_session = shop`
-  const idOf = (profile: string): string => parseKeys(text, 'keys', profile).keys.id
+  const idOf = (profile: string): string => parseS3Keys(text, 'keys', profile).keys.id
   expect(['backup', 'default'].map(idOf)).toEqual([ID, 'admin'])
   expect(() => idOf('bakup')).toThrow('lacks the profile bakup')
   expect(() => idOf('sso')).toThrow('configures SSO')
-  expect(parseKeys(plain, 'keys', 'sso')).toEqual({ keys: KEYS, profile: null, warning: null })
+  expect(parseS3Keys(plain, 'keys', 'sso')).toEqual({ keys: KEYS, profile: null, warning: null })
 })
 
 it('the error for a truncated JSON credentials file does not quote the secret', () => {
-  expect(() => parseKeys(`{"SecretAccessKey": "${SECRET}`, 'keys.json')).toThrow(
+  expect(() => parseS3Keys(`{"SecretAccessKey": "${SECRET}`, 'keys.json')).toThrow(
     /^keys.json lacks aws_access_key_id and aws_secret_access_key$/,
   )
 })

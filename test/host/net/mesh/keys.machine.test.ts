@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import {
-  keyText,
+  formatWireguardKey,
   wireguardKeys,
   wireguardPublicKey,
 } from '../../../../src/host/state/identity/wireguard-keys.ts'
@@ -26,8 +26,11 @@ it('the derived WireGuard public key matches `wg pubkey`', () => {
   fc.assert(
     fc.property(random, (bytes) => {
       const { privateKey, publicKey } = wireguardKeys(bytes)
-      const text = execFileSync('wg', ['pubkey'], { input: `${keyText(privateKey)}\n`, encoding: 'utf8' })
-      expect(keyText(publicKey)).toBe(text.trim())
+      const text = execFileSync('wg', ['pubkey'], {
+        input: `${formatWireguardKey(privateKey)}\n`,
+        encoding: 'utf8',
+      })
+      expect(formatWireguardKey(publicKey)).toBe(text.trim())
     }),
     { numRuns: 10 },
   )

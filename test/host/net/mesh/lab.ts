@@ -11,7 +11,7 @@ import { processesMatching } from '../../../../lab/machines/registry.ts'
 import { type NodeId, nodeId } from '../../../../src/core/base/ids.ts'
 import type { MeshPeer, MeshSpec, ObservedMeshState } from '../../../../src/core/plan/specs.ts'
 import { readTextOrNull } from '../../../../src/host/base/files/read.ts'
-import { keyText, wireguardKeys } from '../../../../src/host/state/identity/wireguard-keys.ts'
+import { formatWireguardKey, wireguardKeys } from '../../../../src/host/state/identity/wireguard-keys.ts'
 import { encodeMeshCommand, type MeshCommand } from './agent.ts'
 
 export const CIDR = '10.86.0.0/16'
@@ -137,7 +137,7 @@ function makeHost(
     lan,
     lan6,
     mesh,
-    privateKeyText: keyText(keys.privateKey),
+    privateKeyText: formatWireguardKey(keys.privateKey),
     peer: (endpoints = [`${lan}:${PORT}`]) => ({
       id: identity?.id ?? nodeId(`node-${number}`),
       name: `node-${number}`,
@@ -149,7 +149,12 @@ function makeHost(
     start(options = {}) {
       starts += 1
       agent = launch(namespace, options)
-      send({ kind: 'start', interfaceName, listenPort: PORT, privateKey: keyText(keys.privateKey) })
+      send({
+        kind: 'start',
+        interfaceName,
+        listenPort: PORT,
+        privateKey: formatWireguardKey(keys.privateKey),
+      })
     },
     join(others, by = 'lan') {
       if (identity === undefined) throw new Error('a host without an identity joins no network')

@@ -11,7 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import type { MeshSpec, ObservedMeshState } from '../../../../src/core/plan/specs.ts'
 import { type Mesh, startMesh } from '../../../../src/host/net/mesh/mesh.ts'
-import { keyText, wireguardKeys } from '../../../../src/host/state/identity/wireguard-keys.ts'
+import { formatWireguardKey, wireguardKeys } from '../../../../src/host/state/identity/wireguard-keys.ts'
 import {
   initiationMatcher,
   isHandshakeInitiation,
@@ -74,12 +74,12 @@ if (process.argv[1] === import.meta.filename) {
   await once(socket, 'listening')
   const key = randomBytes(32)
   const arrived = once(socket, 'message')
-  await mesh.setBeacon(keyText(key), `127.0.0.1:${socket.address().port}`)
+  await mesh.setBeacon(formatWireguardKey(key), `127.0.0.1:${socket.address().port}`)
   const [datagram, from] = await arrived
   mesh.apply(orderOf(2))
   await facts(({ peers }) => peers.length === 2)
   const during = { peers: peersOf(), traffic: await mesh.traffic(), endpoints: [...(await mesh.endpoints())] }
-  await mesh.setBeacon(keyText(key), null)
+  await mesh.setBeacon(formatWireguardKey(key), null)
   const after = peersOf()
   const serviceRoute = run('ip route get 10.43.0.1')
   socket.close()
@@ -111,10 +111,10 @@ if (process.argv[1] === import.meta.filename) {
     JSON.stringify({
       port: from.port,
       isMeant: isHandshakeInitiation(datagram) && initiationMatcher(key)(datagram),
-      isThere: during.peers.includes(keyText(key)),
+      isThere: during.peers.includes(formatWireguardKey(key)),
       counted: during.traffic.length,
       seen: during.endpoints.length,
-      isLeft: after.includes(keyText(key)),
+      isLeft: after.includes(formatWireguardKey(key)),
       left: after.length,
       isServiceLed: new RegExp(`dev ${name} .*src 10.86.0.1`).test(serviceRoute),
       isMarked: marked,

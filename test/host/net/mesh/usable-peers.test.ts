@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import type { MeshPeer, MeshSpec } from '../../../../src/core/plan/specs.ts'
 import { usablePeers } from '../../../../src/host/net/mesh/usable-peers.ts'
-import { keyText } from '../../../../src/host/state/identity/wireguard-keys.ts'
+import { formatWireguardKey } from '../../../../src/host/state/identity/wireguard-keys.ts'
 
 const keyOf = (number: number) => new Uint8Array(32).fill(number)
 const peer = (number: number, changes: Partial<MeshPeer> = {}): MeshPeer => ({
@@ -23,7 +23,7 @@ const order = (...peers: MeshPeer[]): MeshSpec => ({
   peers,
 })
 const usable = (...peers: MeshPeer[]) =>
-  usablePeers(order(...peers), keyText(keyOf(1)), (ip) => ip === '10.42.3.0')
+  usablePeers(order(...peers), formatWireguardKey(keyOf(1)), (ip) => ip === '10.42.3.0')
 
 describe('a mesh peer', () => {
   it('is configured without its unusable and duplicate endpoints, and the remaining endpoints keep their order', () => {
@@ -32,7 +32,7 @@ describe('a mesh peer', () => {
       peers: [
         {
           id: 'n2',
-          publicKey: keyText(keyOf(2)),
+          publicKey: formatWireguardKey(keyOf(2)),
           address: '10.86.0.2',
           candidates: ['192.0.2.9:1', '192.0.2.8:1'],
         },

@@ -1,6 +1,6 @@
 import { describe, expect, it, vi } from 'vitest'
 import { freePort } from '../../../../lab/machines/free-port.ts'
-import { localHealth } from '../../../../src/host/observe/health/local-health.ts'
+import { createLocalHealth } from '../../../../src/host/observe/health/local-health.ts'
 import { readWorkloads } from '../../../../src/host/observe/health/read-workloads.ts'
 import { readyStatus } from '../../api/fixtures.ts'
 import { useFakeClock } from '../../base/faults.ts'
@@ -8,7 +8,7 @@ import { answering, apiServer } from '../../distribution/faults.ts'
 import { apiOf, pod, waiting } from './kubernetes.ts'
 
 const healthWith = (kubeconfig: () => Promise<string>) =>
-  localHealth({
+  createLocalHealth({
     directory: '/',
     imageDirectory: () => '/nowhere',
     newestBackup: () => null,

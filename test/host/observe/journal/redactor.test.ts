@@ -7,7 +7,7 @@ import { passwordsInFiles } from '../../../../src/host/observe/journal/daemon-se
 import {
   encodingsOfBytes,
   encodingsOfText,
-  secretsIn,
+  readSecretsIn,
   secretWords,
 } from '../../../../src/host/observe/journal/known-secrets.ts'
 import { Redactor } from '../../../../src/host/observe/journal/redactor.ts'
@@ -117,5 +117,5 @@ client-key-data: ${Buffer.from(key).toString('base64')}`
 it('a file that cannot be read does not keep the secrets of the other files from being redacted', async () => {
   const secret = 'K10abcdef0123456789ABCDEF'
   const readable = putFile(join(testDirectory(), 'token'), secret)
-  expect(await secretsIn(['/proc/self/mem', readable])).toContain(secret)
+  expect(await readSecretsIn(['/proc/self/mem', readable])).toContain(secret)
 })

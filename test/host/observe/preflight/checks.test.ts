@@ -15,7 +15,11 @@ import { CLUSTER } from '../../../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../../../src/core/base/settings.ts'
 import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import { answersTcp, isUdpRefused } from '../../../../src/host/net/reachability.ts'
-import { type CheckName, reportCheck, runCheck } from '../../../../src/host/observe/preflight/checks.ts'
+import {
+  type CheckName,
+  reportCheck,
+  runPreflightCheck,
+} from '../../../../src/host/observe/preflight/checks.ts'
 import type { PreflightConfig } from '../../../../src/host/observe/preflight/environment.ts'
 import { run } from '../../../cli/run.ts'
 import { putFile } from '../../../directories.ts'
@@ -37,7 +41,7 @@ const configWith = (
   ...more,
 })
 const codesOf = async (check: CheckName, given: PreflightConfig): Promise<string[]> =>
-  (await runCheck(check, given)).map(({ code }) => code)
+  (await runPreflightCheck(check, given)).map(({ code }) => code)
 
 const cleanups: (() => void)[] = []
 afterEach(() => {
@@ -94,7 +98,7 @@ describe('a machine’s preflight checks report', () => {
       server: { ...defaultKubernetesSettings().server, args: [`--cluster-cidr=${range}`] },
     })
     const given = configWith({ vpnMode: 'none', distribution: 'k3s', k3s: k3s(own?.cidr ?? '') })
-    const problems = await runCheck('ranges', given)
+    const problems = await runPreflightCheck('ranges', given)
     expect(problems).toMatchObject([
       { code: 'k3s.range-overlap', hint: expect.stringContaining('args: [--cluster-cidr=') },
     ])
@@ -144,7 +148,7 @@ describe('a preflight check that throws', () => {
   }
 
   it('does not delay the bootstrap, and is shown as not checked in a report', async () => {
-    expect(await runCheck('disk', config)).toEqual([])
+    expect(await runPreflightCheck('disk', config)).toEqual([])
     expect(await reportCheck('disk', config)).toMatchObject(UNCHECKED)
   })
 

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import type { Stream } from '@libp2p/interface'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { CLUSTER } from '../../../../sim/engine/defaults.ts'
-import { runChecks } from '../../../../src/host/observe/preflight/checks.ts'
+import { runPreflightChecks } from '../../../../src/host/observe/preflight/checks.ts'
 import type { PreflightConfig } from '../../../../src/host/observe/preflight/environment.ts'
 import {
   NEIGHBOUR_PROTOCOL,
@@ -59,7 +59,7 @@ it('a failed preflight check is repeated, and stops delaying the bootstrap once 
   const occupant = createSocket('udp4')
   await once(occupant.bind(0, '127.0.0.1'), 'listening')
   const prospect = { ...PROSPECT, meshPort: occupant.address().port }
-  const first = await runChecks(prospect)
+  const first = await runPreflightChecks(prospect)
 
   useFakeClock()
   const reported: (readonly string[])[] = []

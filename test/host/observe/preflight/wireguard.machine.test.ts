@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { CLUSTER } from '../../../../sim/engine/defaults.ts'
-import { runCheck } from '../../../../src/host/observe/preflight/checks.ts'
+import { runPreflightCheck } from '../../../../src/host/observe/preflight/checks.ts'
 import { testDirectory } from '../../../directories.ts'
 
 const kernelFiles = vi.hoisted(() => new Map<string, boolean>())
@@ -36,7 +36,7 @@ it.for<[Part[], string[]]>([
   vi.stubEnv('PATH', bin)
   onTestFinished(() => void vi.unstubAllEnvs())
 
-  const problems = await runCheck('programs', {
+  const problems = await runPreflightCheck('programs', {
     cluster: { ...CLUSTER, maxNodes: 10, distribution: 'none' },
     etcd: [],
     k3s: { dataDirectory: null },

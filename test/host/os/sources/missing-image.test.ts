@@ -1,9 +1,9 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest'
-import { type ContentError, checksumMismatch, nobodyHas } from '../../../../src/host/downloads/errors.ts'
+import { type ContentError, checksumMismatch, noSourceError } from '../../../../src/host/downloads/errors.ts'
 import { delayMissingImage } from '../../../../src/host/os/sources/missing-image.ts'
 
 const image = { name: 'v2', sha256: 'a'.repeat(64) }
-const unavailable = nobodyHas(image)
+const unavailable = noSourceError(image)
 const progress = (problem: ContentError | null) => ({
   bytes: 5,
   size: 9,

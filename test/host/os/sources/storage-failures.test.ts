@@ -6,7 +6,7 @@ import { Readable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { zstdCompressSync } from 'node:zlib'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { idsOf, selectMissingBlocks } from '../../../../src/host/downloads/blocks/blocks.ts'
+import { computeBlockIds, selectMissingBlocks } from '../../../../src/host/downloads/blocks/blocks.ts'
 import type { Content } from '../../../../src/host/downloads/content.ts'
 import type { AskPeer } from '../../../../src/host/net/rpc/peers.ts'
 import { type OsUpdater, startOsUpdater } from '../../../../src/host/os/os-updater.ts'
@@ -114,7 +114,7 @@ describe('an upload', () => {
     const options = { similar: () => [installed] }
     const chunk = { sha256: SHA256, offset: 0 }
     const missingBlocks = async (uploads: Uploads): Promise<Buffer> => {
-      const { lacks } = await uploads.compare(chunk, zstdCompressSync(await idsOf(BYTES)))
+      const { lacks } = await uploads.compare(chunk, zstdCompressSync(await computeBlockIds(BYTES)))
       return zstdCompressSync(selectMissingBlocks(BYTES, Buffer.from(lacks ?? '', 'base64')))
     }
     const before = await openUploads(options)

@@ -6,7 +6,7 @@ import { inspect } from 'node:util'
 import { privateKeyFromProtobuf } from '@libp2p/crypto/keys'
 import { pino } from 'pino'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { envelop } from '../../../../src/host/state/envelope.ts'
+import { wrapInEnvelope } from '../../../../src/host/state/envelope.ts'
 import type { Identity } from '../../../../src/host/state/identity/crypto.ts'
 import { loadOrCreateIdentity } from '../../../../src/host/state/identity/identity.ts'
 import { openStateStore, type StateStore } from '../../../../src/host/state/store.ts'
@@ -130,12 +130,12 @@ it.each([
   ['is too large', (path: string) => truncateSync(path, 2 ** 27), 'MUSTER_E_IDENTITY_DAMAGED'],
   [
     'has invalid content',
-    (path: string) => writeFileSync(path, envelop('MUSTERID', 1, Buffer.of(1))),
+    (path: string) => writeFileSync(path, wrapInEnvelope('MUSTERID', 1, Buffer.of(1))),
     'MUSTER_E_IDENTITY_DAMAGED',
   ],
   [
     'is from a newer release',
-    (path: string) => writeFileSync(path, envelop('MUSTERID', 2, Buffer.of(1))),
+    (path: string) => writeFileSync(path, wrapInEnvelope('MUSTERID', 2, Buffer.of(1))),
     'MUSTER_E_STATE_NEWER',
   ],
 ])('an identity file that %s is not replaced by a new identity', async (_, change, code) => {

@@ -7,7 +7,7 @@ import { readdir, readFile, readlink, rename, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { sha256Of } from '../../../base/files/checksum.ts'
 import { syncDirectory, syncTree, writeDurably } from '../../../base/files/durable-file.ts'
-import { isInUse } from '../../../base/processes.ts'
+import { isDirectoryInUse } from '../../../base/processes.ts'
 import { runProgram } from '../../../base/run-program.ts'
 import { filesIn, isBlankFile } from '../power-cut/torn-files.ts'
 
@@ -36,7 +36,7 @@ export async function removeOldVersions(dataDirectory: string): Promise<void> {
   )
 
   const oldVersions = names.filter((name) => !links.some((path) => basename(path) === name))
-  for (const name of oldVersions) if (!(await isInUse(name))) await removeVersion(directory, name)
+  for (const name of oldVersions) if (!(await isDirectoryInUse(name))) await removeVersion(directory, name)
 }
 
 /** A flag file in each extracted k3s version that muster has verified and flushed, so that it is verified only once. */
@@ -67,7 +67,7 @@ export async function removeTornVersions(dataDirectory: string): Promise<string[
     }
 
     // containerd's shims outlive k3s, and containerd loses a pod's sandbox if the binary of its shim is gone.
-    if (await isInUse(name)) continue
+    if (await isDirectoryInUse(name)) continue
     // Remove k3s' `data/current` symlink if it points to the corrupt directory. Otherwise k3s would rename it to
     // `data/previous` at its next start, and so lose the link to the last good version.
     if (isCurrent) await rm(currentLink)

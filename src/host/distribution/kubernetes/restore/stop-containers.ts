@@ -6,11 +6,11 @@ import { basename } from 'node:path'
 import { readTextOrNull } from '../../../base/files/read.ts'
 import {
   commandLineOf,
-  endProcess,
   findProcesses,
   listProcesses,
   processStat,
   startTimeOf,
+  terminateProcess,
 } from '../../../base/processes.ts'
 import { CONTAINER_GRACE_MS } from '../../timing.ts'
 
@@ -45,6 +45,6 @@ const childrenOf = async (parentPid: number): Promise<number[]> =>
 async function stopProcess(pid: number, graceMs: number): Promise<void> {
   const startTime = startTimeOf(pid)
   if (startTime !== null) {
-    await endProcess(pid, () => startTimeOf(pid) === startTime, graceMs, KILL_TIMEOUT_MS)
+    await terminateProcess(pid, () => startTimeOf(pid) === startTime, graceMs, KILL_TIMEOUT_MS)
   }
 }

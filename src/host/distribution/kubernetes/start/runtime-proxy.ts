@@ -7,7 +7,7 @@ import { hash } from 'node:crypto'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import { k3sEnvironmentForRole } from '../../../../core/old-formats/settings.ts'
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
-import { goVariables } from '../../../base/outbound/proxies.ts'
+import { goOutboundVariables } from '../../../base/outbound/proxies.ts'
 import { CA_FILE_VARIABLES, type Variables } from '../../../base/outbound/settings.ts'
 import { clusterCidrs } from '../../cluster-cidrs.ts'
 import type { MachineNetwork } from '../machine/machine-network.ts'
@@ -65,7 +65,7 @@ function applicableVariables(env: Variables, { settings, role }: KubernetesSpec)
     ]),
   )
 
-  const machineVariables = goVariables(env)
+  const machineVariables = goOutboundVariables(env)
   if (configuredVariables.NO_PROXY) {
     machineVariables.NO_PROXY = [machineVariables.NO_PROXY ?? [], configuredVariables.NO_PROXY].flat().join()
   }

@@ -10,7 +10,11 @@ import { once } from 'node:events'
 import { networkInterfaces } from 'node:os'
 import * as z from 'zod'
 import type { NodeId } from '../../../../core/base/ids.ts'
-import { keyText, type WireguardKeys, wireguardKeys } from '../../../state/identity/wireguard-keys.ts'
+import {
+  formatWireguardKey,
+  type WireguardKeys,
+  wireguardKeys,
+} from '../../../state/identity/wireguard-keys.ts'
 import { jsonCodec } from '../../p2p/streams/typed-stream.ts'
 import { type RequestType, respond, sendRequest, viaPeer } from '../../rpc/exchange.ts'
 import { POLL_IDLE_INTERVAL_MS } from '../mesh-timing.ts'
@@ -53,7 +57,7 @@ export class EndpointProbes {
   acceptedKeys(now: number): string[] {
     for (const [owner, { at }] of this.#acceptedKeys)
       if (now - at > PROBE_KEY_TTL_MS) this.#acceptedKeys.delete(owner)
-    return [...this.#acceptedKeys.values()].map(({ key }) => keyText(Buffer.from(key, 'hex')))
+    return [...this.#acceptedKeys.values()].map(({ key }) => formatWireguardKey(Buffer.from(key, 'hex')))
   }
 
   async serve({ streams }: TunnelNetwork, peerOf: (id: NodeId) => UsablePeer | undefined): Promise<void> {

@@ -7,7 +7,7 @@ import { nodeId } from '../../../../core/base/ids.ts'
 import { MESSAGE_BYTES_MAX } from '../../../../core/protocol.ts'
 import { asError } from '../../../base/as-error.ts'
 import { LogThrottle } from '../../../base/log/log-throttle.ts'
-import { limitsOfPeer, MESSAGES_PER_SECOND, type PeerLimits } from '../../../base/rate-limit.ts'
+import { createPeerLimits, MESSAGES_PER_SECOND, type PeerLimits } from '../../../base/rate-limit.ts'
 import { pollEvery } from '../../../base/shared-timer.ts'
 import { type Connections, SUSPECT_PROBE_TIMEOUT_MS } from '../connections/connections.ts'
 import { Liveness, stallGraceMs } from '../connections/liveness.ts'
@@ -152,7 +152,7 @@ class MessageTransport implements Messages {
   }
 
   #rateLimitsOf(peer: string): PeerLimits {
-    const rateLimits = this.#rateLimits.get(peer) ?? limitsOfPeer(performance.now())
+    const rateLimits = this.#rateLimits.get(peer) ?? createPeerLimits(performance.now())
     this.#rateLimits.set(peer, rateLimits)
     return rateLimits
   }

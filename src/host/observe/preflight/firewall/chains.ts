@@ -1,6 +1,6 @@
 /** Follows the first packet of a connection through iptables or nftables chains, without guessing at unknown matches. */
 import { type ProgramOutcome, runProgram } from '../../../base/run-program.ts'
-import { covers, coversPort, overlaps, type Traffic, type Verdict } from './rules.ts'
+import { coversAddress, coversPort, overlapsAddresses, type Traffic, type Verdict } from './rules.ts'
 
 export type Field = 'protocol' | 'port' | 'input' | 'output' | 'from' | 'to' | 'state' | 'family'
 type Packet = Readonly<Record<Field, string | undefined>> & Pick<Traffic, 'internal'>
@@ -68,8 +68,8 @@ function samplePackets({ direction, port, device = 'cni0', from, to, internal }:
 function matchesValue(field: Field, value: string, packet: Packet): boolean | null {
   const packetValue = packet[field]
   if (field === 'from' || field === 'to') {
-    if (covers(value, packetValue)) return true
-    return value.includes('-') || overlaps(value, packetValue, packet.internal) ? null : false
+    if (coversAddress(value, packetValue)) return true
+    return value.includes('-') || overlapsAddresses(value, packetValue, packet.internal) ? null : false
   }
   if (field === 'port') return coversPort(`${value}/any`, packetValue)
   return /[+*]$/.test(value) ? packetValue?.startsWith(value.slice(0, -1)) === true : packetValue === value

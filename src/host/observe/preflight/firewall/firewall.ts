@@ -11,7 +11,7 @@ import { type BaseChain, judgeChains, listRules } from './chains.ts'
 import { readFirewalld } from './firewalld.ts'
 import { iptablesChains } from './iptables.ts'
 import { nftablesChains } from './nftables.ts'
-import { type Firewall, matches, overlaps, type Traffic, type Verdict } from './rules.ts'
+import { type Firewall, matchesRule, overlapsAddresses, type Traffic, type Verdict } from './rules.ts'
 import { readUfw } from './ufw.ts'
 
 interface FirewallConfig extends Pick<PreflightConfig, 'cluster' | 'interfaceName' | 'meshPort'> {
@@ -162,7 +162,7 @@ function checkManagedFirewall(
   }
 
   const judge: Judge = (traffic, lanTraffic) => {
-    const rule = rules.find((candidate) => matches(candidate, lanTraffic))
+    const rule = rules.find((candidate) => matchesRule(candidate, lanTraffic))
     if (rule === undefined || rule.allows) return 'passes'
 
     // A rule for certain addresses, or for the pods' bridge, may be all that the cluster needs.
@@ -170,7 +170,8 @@ function checkManagedFirewall(
       .slice(0, rules.indexOf(rule))
       .some(
         (earlierRule) =>
-          earlierRule.allows && matches(earlierRule, { device: 'cni0', ...lanTraffic }, overlaps),
+          earlierRule.allows &&
+          matchesRule(earlierRule, { device: 'cni0', ...lanTraffic }, overlapsAddresses),
       )
     // The pod network's own forwarding rules come before the default policy of ufw.
     return { commands: rule.fix(traffic), isCertain: !isPartlyOpen && traffic.direction !== 'routed' }

@@ -51,7 +51,7 @@ export interface Firewall {
 }
 
 /** Whether the first address or range includes the second. */
-export function covers(outer: string | undefined, inner = ''): boolean {
+export function coversAddress(outer: string | undefined, inner = ''): boolean {
   if (outer === undefined) return true
   const outerCidr = outer.includes('/') ? outer : `${outer}/32`
   const innerCidr = inner.includes('/') ? inner : `${inner}/32`
@@ -73,14 +73,19 @@ export function coversPort(range: string, port = ''): boolean {
 }
 
 /** Whether a rule's range includes any of the traffic's addresses. A missing range stands for any address. */
-export const overlaps = (range?: string, addresses?: string, internal: readonly string[] = []): boolean =>
-  covers(range, addresses) || (covers(addresses, range) && !internal.some((cidr) => covers(cidr, range)))
+export const overlapsAddresses = (
+  range?: string,
+  addresses?: string,
+  internal: readonly string[] = [],
+): boolean =>
+  coversAddress(range, addresses) ||
+  (coversAddress(addresses, range) && !internal.some((cidr) => coversAddress(cidr, range)))
 
 /** Whether the rule matches all of the traffic, or with `overlaps` any part of it. */
-export const matches = (
+export const matchesRule = (
   { direction, device, ports, from, to }: Rule,
   traffic: Traffic,
-  compare: typeof overlaps = covers,
+  compare: typeof overlapsAddresses = coversAddress,
 ): boolean =>
   (direction === undefined || direction === traffic.direction) &&
   (device === undefined ||

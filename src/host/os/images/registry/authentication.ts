@@ -6,7 +6,7 @@ import type { IncomingMessage } from 'node:http'
 import * as z from 'zod'
 import type { Secret } from '../../../../core/base/secret.ts'
 import { jsonOrNull } from '../../../base/files/json.ts'
-import { isWithoutTls, reasonOf } from '../../../base/outbound/failure-reason.ts'
+import { connectionFailureReason, isWithoutTls } from '../../../base/outbound/failure-reason.ts'
 import { sendRequest } from '../../../base/outbound/http-request.ts'
 import { readLimited } from '../../../base/read-limited.ts'
 import { PERMANENT_HTTP_STATUSES, redactedUrl } from '../../../downloads/origin.ts'
@@ -236,7 +236,9 @@ function passwordFor(repository: string, passwords: RegistryPasswords): Secret<s
 
 export async function readBounded(response: IncomingMessage): Promise<Buffer> {
   const bytes = await readLimited(response, DOCUMENT_BYTES_MAX).catch((error: unknown) => {
-    throw new RegistryError(error instanceof Error ? reasonOf(error) : String(error), false, { cause: error })
+    throw new RegistryError(error instanceof Error ? connectionFailureReason(error) : String(error), false, {
+      cause: error,
+    })
   })
   if (bytes === null) throw new RegistryError('the registry’s response is too long', true)
   return bytes

@@ -10,7 +10,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { backOffMs } from '../../../../core/base/back-off.ts'
 import { errorCode, errorText } from '../../../../core/base/error-text.ts'
 import { sha256Hex } from '../../../base/files/checksum.ts'
-import { reasonOf } from '../../../base/outbound/failure-reason.ts'
+import { connectionFailureReason } from '../../../base/outbound/failure-reason.ts'
 import { SlotError } from '../../slot-engine.ts'
 import { hexDigestOf, type OciDescriptor } from '../oci.ts'
 import { RegistryClient, RegistryError, readBounded, settingsOf } from './authentication.ts'
@@ -282,7 +282,9 @@ async function saveResponse(
     }
   } catch (error) {
     if (error instanceof RegistryError || error instanceof SlotError) throw error
-    throw new RegistryError(error instanceof Error ? reasonOf(error) : String(error), false, { cause: error })
+    throw new RegistryError(error instanceof Error ? connectionFailureReason(error) : String(error), false, {
+      cause: error,
+    })
   } finally {
     await file.close()
   }

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { signalIfThere, startTimeOf } from '../../../../../src/host/base/processes.ts'
+import { signalIfRunning, startTimeOf } from '../../../../../src/host/base/processes.ts'
 import { runHooks } from '../../../../../src/host/distribution/kubernetes/start/hooks.ts'
 import { HOOK_TIMEOUT_MS } from '../../../../../src/host/distribution/timing.ts'
 import { putFile, useEmptyDirectory } from '../../../../directories.ts'
@@ -24,13 +24,13 @@ it('a hook that times out is stopped together with its programs, so that its nex
   const ran = afterTimeout(download, HOOK_TIMEOUT_MS, () => run(`${download} | sh`))
   await expect(ran).rejects.toMatchObject(problem('k3s.hook-failed'))
   const pid = Number(linesOf(`${download}.pid`)[0])
-  onTestFinished(() => void (startTimeOf(pid) && signalIfThere(pid, 'SIGKILL')))
+  onTestFinished(() => void (startTimeOf(pid) && signalIfRunning(pid, 'SIGKILL')))
   await untilExited(pid)
 })
 
 it('a program that a successful hook has started in the background keeps running', async () => {
   await run(`sleep 600 & echo $! >${root}/pid`)
   const pid = Number(linesOf(join(root, 'pid'))[0])
-  onTestFinished(() => signalIfThere(pid, 'SIGKILL'))
+  onTestFinished(() => signalIfRunning(pid, 'SIGKILL'))
   expect(startTimeOf(pid)).not.toBeNull()
 })

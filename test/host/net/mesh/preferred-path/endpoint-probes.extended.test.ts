@@ -7,7 +7,7 @@ import {
   EndpointProbes,
 } from '../../../../../src/host/net/mesh/preferred-path/endpoint-probes.ts'
 import { respond } from '../../../../../src/host/net/rpc/exchange.ts'
-import { keyText, wireguardKeys } from '../../../../../src/host/state/identity/wireguard-keys.ts'
+import { formatWireguardKey, wireguardKeys } from '../../../../../src/host/state/identity/wireguard-keys.ts'
 import { eventually } from '../../../../eventually.ts'
 import { makePeers } from '../../p2p/peers.ts'
 
@@ -31,7 +31,7 @@ async function connectedPair() {
   const own = await peers.start({ peers: [other.address] })
   await eventually(() => expect(own.network.connected()).toEqual([other.id]))
 
-  const publicKey = keyText(wireguardKeys(new Uint8Array(32).fill(1)).publicKey)
+  const publicKey = formatWireguardKey(wireguardKeys(new Uint8Array(32).fill(1)).publicKey)
   const peer = { id: other.id, publicKey, address: '10.86.0.2', candidates: [] }
   const probes = new EndpointProbes(() => undefined)
   return { other, probe: (endpoints: string[]) => probes.firstAnswering(own.network, peer, endpoints) }
