@@ -3,7 +3,7 @@ import type { Settings } from '../../core/base/settings.ts'
 import { OFFICIAL_K3S } from '../../core/kubernetes/k3s-release.ts'
 import { parseHostPort } from '../../host/base/host-port.ts'
 import { goOutboundVariables } from '../../host/base/outbound/proxies.ts'
-import { hostsAs, type KnownHost } from '../../host/net/ranges/known-hosts.ts'
+import { type KnownHost, toKnownHosts } from '../../host/net/ranges/known-hosts.ts'
 import type { HostSettings } from './host-settings.ts'
 
 /** Returns only the host of each URL, because the rest may be secret. */
@@ -39,22 +39,22 @@ export function configuredHosts({
     .filter((host) => host !== hostOfUrl(OFFICIAL_K3S.address))
 
   return [
-    ...hostsAs('server', 'peer', discovery.peers.map(hostOfPeer)),
-    ...hostsAs('server', 'rendezvous', discovery.rendezvous.map(hostOfPeer)),
-    ...hostsAs('server', 'proxy', [HTTP_PROXY, HTTPS_PROXY].map(hostOfUrl)),
-    ...hostsAs('server', 'external datastore', datastoreUrls.map(hostOfUrl)),
-    ...hostsAs(
+    ...toKnownHosts('server', 'peer', discovery.peers.map(hostOfPeer)),
+    ...toKnownHosts('server', 'rendezvous', discovery.rendezvous.map(hostOfPeer)),
+    ...toKnownHosts('server', 'proxy', [HTTP_PROXY, HTTPS_PROXY].map(hostOfUrl)),
+    ...toKnownHosts('server', 'external datastore', datastoreUrls.map(hostOfUrl)),
+    ...toKnownHosts(
       'optional',
       'remote access relay',
       remote.rendezvous.map(({ host }) => host),
     ),
-    ...hostsAs('optional', 'download server', downloadHosts),
-    ...hostsAs(
+    ...toKnownHosts('optional', 'download server', downloadHosts),
+    ...toKnownHosts(
       'optional',
       'registry',
       registryHosts.map((host) => hostOfUrl(`https://${host}`)),
     ),
-    ...hostsAs('optional', 'backup bucket', [hostOfUrl(backups.s3?.address)]),
-    ...hostsAs('optional', 'webhook', [hostOfUrl(events?.url.reveal())]),
+    ...toKnownHosts('optional', 'backup bucket', [hostOfUrl(backups.s3?.address)]),
+    ...toKnownHosts('optional', 'webhook', [hostOfUrl(events?.url.reveal())]),
   ]
 }

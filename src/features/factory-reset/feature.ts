@@ -3,7 +3,7 @@
 import { type BoundRoute, bindRoutes } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { notesPathOf } from '../../host/daemon/parts.ts'
-import { type NamedNode, nodeNamed } from '../../host/net/rpc/peers.ts'
+import { findNodeByName, type NamedNode } from '../../host/net/rpc/peers.ts'
 import { PeerCallError } from '../../host/net/rpc/protocol.ts'
 import { rebootMachine } from '../../host/os/rollout-step/reboot.ts'
 import { systemShell } from '../../host/os/shell.ts'
@@ -50,7 +50,7 @@ export const factoryResetRoutes = (
   bindRoutes(FACTORY_RESET_ROUTES, {
     async prepareReset({ node, mark }, signal) {
       try {
-        return await prepare(nodeNamed(node, members()), mark, signal)
+        return await prepare(findNodeByName(node, members()), mark, signal)
       } catch (error) {
         if (!(error instanceof PeerCallError)) throw error
         return { ok: false as const, message: error.message, hint: error.hint }

@@ -12,7 +12,10 @@ import { type BugReporter, createBugReporter } from '../base/bugs.ts'
 import type { Log, WriteLog } from '../base/log/log.ts'
 import { pollEvery } from '../base/shared-timer.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
-import { clusterInternalNow, type IsClusterInternal } from '../net/p2p/addresses/cluster-internal.ts'
+import {
+  createLiveClusterInternalCheck,
+  type IsClusterInternal,
+} from '../net/p2p/addresses/cluster-internal.ts'
 import { TokenHistory } from '../net/p2p/admission/token-history.ts'
 import { NetworkHandle } from '../net/p2p/network-handle.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
@@ -141,7 +144,7 @@ export async function openDaemonContext(options: DaemonOptions): Promise<DaemonC
       bugs: createBugReporter(log.write, (text) => redactor.text(text)),
       core,
       network,
-      isClusterInternal: clusterInternalNow(
+      isClusterInternal: createLiveClusterInternalCheck(
         () => core.committedSettings() ?? { index: -1, settings: cluster },
         clusterCidrs,
       ),

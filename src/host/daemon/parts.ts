@@ -32,7 +32,7 @@ import {
   watchObservedAddress,
 } from '../net/mesh/nat-traversal/observed-address.ts'
 import { ipOf, parseAddress } from '../net/p2p/addresses/addresses.ts'
-import { ServersElsewhere } from '../net/p2p/addresses/other-sites.ts'
+import { RemoteServerDetector } from '../net/p2p/addresses/other-sites.ts'
 import type { ClusterCaller } from '../net/rpc/collect.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import { type SharedAddress, startSharedAddress } from '../net/shared-address/shared-address.ts'
@@ -149,7 +149,7 @@ export async function startFileComponents(context: DaemonContext): Promise<FileC
 export function startDatastore(context: DaemonContext, { content }: FileComponents): Distribution {
   const { config, report, core, network, peerClient, redactor } = context
   const { kubernetes, ...paths } = distributionPaths(config)
-  const remoteServers = new ServersElsewhere()
+  const remoteServers = new RemoteServerDetector()
   const cluster: ClusterCaller = { status: () => core.driver.status(), ask: askOnceStarted(peerClient) }
 
   const distribution = startDistribution({

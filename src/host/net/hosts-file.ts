@@ -17,7 +17,7 @@ import { runProgram } from '../base/run-program.ts'
 
 export const HOSTS_FILE = '/etc/hosts'
 
-export function withNames(text: string, interfaceName: string, names: readonly MeshName[]): string {
+export function replaceHostEntries(text: string, interfaceName: string, names: readonly MeshName[]): string {
   const unmanagedText = text
     .split('\n')
     .filter((line) => !isManagedLine(interfaceName, line))
@@ -72,7 +72,7 @@ export async function writeHostNames(
 async function tryWrite(path: string, interfaceName: string, names: readonly MeshName[]): Promise<boolean> {
   const fingerprint = await fileFingerprint(path)
   const text = await readText(path)
-  const desiredText = withNames(text ?? '', interfaceName, names)
+  const desiredText = replaceHostEntries(text ?? '', interfaceName, names)
   if (desiredText === (text ?? '')) return false
 
   if (text === null) {

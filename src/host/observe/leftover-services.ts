@@ -13,8 +13,8 @@ import { startDistribution } from '../distribution/distribution.ts'
 import type { Hooks } from '../distribution/kubernetes/start/hooks.ts'
 import { HOSTS_FILE, writeHostNames } from '../net/hosts-file.ts'
 import type { WireguardDump } from '../net/mesh/wg.ts'
-import { readDump, removeInterface } from '../net/mesh/wireguard-interface.ts'
-import { removeKeptAddress } from '../net/shared-address/address-record.ts'
+import { readWireguardDump, removeInterface } from '../net/mesh/wireguard-interface.ts'
+import { removeRecordedAddress } from '../net/shared-address/address-record.ts'
 import { loadIdentity } from '../state/identity/identity.ts'
 import { formatWireguardKey } from '../state/identity/wireguard-keys.ts'
 
@@ -80,11 +80,11 @@ export async function stopLeftoverServices(paths: DaemonPaths): Promise<string[]
     await distribution.stop()
   }
 
-  const address = await removeKeptAddress(paths.stateDirectory)
+  const address = await removeRecordedAddress(paths.stateDirectory)
   if (address !== null) stopped.push(address)
 
   const { interfaceName } = paths
-  const dump = await readDump(interfaceName).catch(() => null)
+  const dump = await readWireguardDump(interfaceName).catch(() => null)
   const isMusterInterface = dump !== null && (await isMusterMesh(paths, dump))
   if (isMusterInterface) {
     await removeInterface(interfaceName)

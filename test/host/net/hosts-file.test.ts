@@ -14,7 +14,7 @@ import { join } from 'node:path'
 import { execa } from 'execa'
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { withNames, writeHostNames } from '../../../src/host/net/hosts-file.ts'
+import { replaceHostEntries, writeHostNames } from '../../../src/host/net/hosts-file.ts'
 import { fakePrograms } from './fake-programs.ts'
 
 const RACKS = [
@@ -26,14 +26,14 @@ const USUAL = '127.0.0.1\tlocalhost\n::1 localhost ip6-localhost\n'
 
 describe('muster’s editor for /etc/hosts', () => {
   it('appends entries for the cluster’s machines, and changes nothing when run again', () => {
-    const text = withNames(USUAL, 'muster0', RACKS)
+    const text = replaceHostEntries(USUAL, 'muster0', RACKS)
     expect(text).toBe(USUAL + LINES)
-    expect(withNames(text, 'muster0', RACKS)).toBe(text)
+    expect(replaceHostEntries(text, 'muster0', RACKS)).toBe(text)
   })
 
   it('removes the entry of a machine that left the cluster, and keeps lines that a user added between muster’s entries', () => {
     const mixed = `${LINES}192.0.2.1 printer\n${LINES}`
-    expect(withNames(mixed, 'muster0', RACKS.slice(1))).toBe(
+    expect(replaceHostEntries(mixed, 'muster0', RACKS.slice(1))).toBe(
       '192.0.2.1 printer\n10.86.0.2 rack-2.shop-12.muster # muster0\n',
     )
   })
@@ -44,13 +44,13 @@ describe('muster’s editor for /etc/hosts', () => {
     ['a Windows editor', ' ', ' # ', '\r'],
   ])('still recognises muster’s lines after %s has reformatted them', (_, gap, comment, end = '') => {
     const written = RACKS.map(({ name, address }) => `${address}${gap}${name}${comment}muster0${end}\n`)
-    expect(withNames(USUAL + written.join(''), 'muster0', RACKS)).toBe(USUAL + LINES)
-    expect(withNames(USUAL + written.join(''), 'muster0', [])).toBe(USUAL)
+    expect(replaceHostEntries(USUAL + written.join(''), 'muster0', RACKS)).toBe(USUAL + LINES)
+    expect(replaceHostEntries(USUAL + written.join(''), 'muster0', [])).toBe(USUAL)
   })
 
   it('keeps the entries that another muster instance on the same machine wrote', () => {
     const other = '10.87.0.1 till.shop-13.muster # mesh1\n'
-    expect(withNames(other + LINES, 'muster0', [])).toBe(other)
+    expect(replaceHostEntries(other + LINES, 'muster0', [])).toBe(other)
   })
 
   it('leaves exactly the original text after adding and then removing muster’s entries', () => {
@@ -58,7 +58,7 @@ describe('muster’s editor for /etc/hosts', () => {
     fc.assert(
       fc.property(fc.array(line), (lines) => {
         const before = lines.map((text) => `${text}\n`).join('')
-        expect(withNames(withNames(before, 'muster0', RACKS), 'muster0', [])).toBe(before)
+        expect(replaceHostEntries(replaceHostEntries(before, 'muster0', RACKS), 'muster0', [])).toBe(before)
       }),
       { seed: 1, numRuns: 50 },
     )

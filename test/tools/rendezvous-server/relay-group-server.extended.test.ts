@@ -3,7 +3,7 @@ import { createSocket } from 'node:dgram'
 import { afterEach, expect, it } from 'vitest'
 import { freePort } from '../../../lab/machines/free-port.ts'
 import { makeToken, type Token } from '../../../src/core/base/token.ts'
-import { pingWith, ticketIn } from '../../../src/host/net/mesh/nat-traversal/udp-relay-pings.ts'
+import { encodeRelayPing, readRelayTicket } from '../../../src/host/net/mesh/nat-traversal/udp-relay-pings.ts'
 import { testRendezvous } from '../../../src/host/net/rendezvous/dht-visit.ts'
 import { DEFAULT_LIMITS } from '../../../src/tools/rendezvous-server/limits.ts'
 import { RelayQuotas } from '../../../src/tools/rendezvous-server/quotas.ts'
@@ -143,14 +143,18 @@ it('the rendezvous relays UDP datagrams only for machines with an established co
   const tickets = given.filter((ticket) => ticket !== null)
   expect(tickets).toHaveLength(2)
   const heard: string[] = []
-  const sockets = tickets.map(() => createSocket('udp4').on('message', (each) => heard.push(ticketIn(each))))
+  const sockets = tickets.map(() =>
+    createSocket('udp4').on('message', (each) => heard.push(readRelayTicket(each))),
+  )
   const stranger = createSocket('udp4').on('message', () => heard.push('stranger'))
   await eventually(() => {
     for (const [i, { host, port, ticket }] of tickets.entries()) {
-      sockets[i]?.send(pingWith(ticket), port, host)
-      stranger.send(pingWith(new Uint8Array(16)), port, host)
+      sockets[i]?.send(encodeRelayPing(ticket), port, host)
+      stranger.send(encodeRelayPing(new Uint8Array(16)), port, host)
     }
-    expect(new Set(heard)).toEqual(new Set(tickets.map(({ ticket }) => ticketIn(pingWith(ticket)))))
+    expect(new Set(heard)).toEqual(
+      new Set(tickets.map(({ ticket }) => readRelayTicket(encodeRelayPing(ticket)))),
+    )
   })
   for (const socket of [...sockets, stranger]) socket.close()
   expect(await a.network.relayTicket(a.id)).toBeNull()

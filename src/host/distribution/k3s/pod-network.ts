@@ -10,7 +10,7 @@ import { networkInterfaces } from 'node:os'
 import { join } from 'node:path'
 import * as z from 'zod'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
-import { isZero, parseKernelRoutes, readKernelRoutes } from '../../net/mesh/pod-routes.ts'
+import { isZeroHex, parseKernelRoutes, readKernelRoutes } from '../../net/mesh/pod-routes.ts'
 import { interfaceAttribute } from '../../net/p2p/addresses/interfaces.ts'
 import type { PodNetworkState } from '../kubernetes/restore/reset-pod-network.ts'
 import { k3sCidrs } from './cidrs.ts'
@@ -115,6 +115,6 @@ function flannelNetworkExists(backend: FlannelBackend, meshInterface: string | n
   if (backend === 'vxlan') return networkInterfaces()[VXLAN_DEVICE] !== undefined
   if (backend !== 'host-gw') return true
   return parseKernelRoutes(readKernelRoutes()).some(
-    ({ device, gateway }) => device === meshInterface && !isZero(gateway),
+    ({ device, gateway }) => device === meshInterface && !isZeroHex(gateway),
   )
 }

@@ -17,7 +17,7 @@ import { prefixLength } from '../../../core/plan/mesh-addresses.ts'
 import type { MeshSpec } from '../../../core/plan/specs.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { ProgramOutcome } from '../../base/run-program.ts'
-import { problemOf } from './mesh-problems.ts'
+import { meshErrorToProblem } from './mesh-problems.ts'
 import { runNetworkTool } from './network-tools.ts'
 
 /** The priority of the mesh's policy routing rule. It precedes Tailscale's rules, which begin at 5210. */
@@ -147,6 +147,6 @@ export async function routedDevice(lookup: Promise<Pick<ProgramOutcome, 'stdout'
   } catch (error) {
     // A "Permission denied" from `ip route get` means that a route of type `prohibit` blocks the destination. Some VPNs
     // add such routes while disconnected. After any other error, the route is unknown (null).
-    return problemOf(error).code === 'mesh.not-permitted' ? 'prohibit' : null
+    return meshErrorToProblem(error).code === 'mesh.not-permitted' ? 'prohibit' : null
   }
 }

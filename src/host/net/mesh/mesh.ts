@@ -17,7 +17,12 @@ import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
 import { listLocalEndpoints } from './endpoints.ts'
 import { InterfaceActivity } from './interface-activity.ts'
 import { KernelRoutes } from './kernel-routes.ts'
-import { lesserPaths, portTaken, problemOf, toolFailed } from './mesh-problems.ts'
+import {
+  meshErrorToProblem,
+  portTakenError,
+  suboptimalPathsProblem,
+  toolFailedError,
+} from './mesh-problems.ts'
 import {
   BETTER_PATH_PROBE_INTERVAL_MS,
   FAST_POLL_DURATION_MS,
@@ -37,12 +42,12 @@ import { type IpLink, linkCommands, linkNamed } from './network-scan.ts'
 import { type NetworkTool, runNetworkTool } from './network-tools.ts'
 import type { NatTypeOf, PeerPath, RouteChange } from './peer-path.ts'
 import { PeerPaths } from './peer-paths.ts'
-import { type PodRoutes, podRoutesIn, readKernelRoutes, uplinksIn } from './pod-routes.ts'
+import { type PodRoutes, parsePodRoutes, parseUplinks, readKernelRoutes } from './pod-routes.ts'
 import { type Lan, lanOf, readLans } from './preferred-path/lans.ts'
 import type { Move } from './preferred-path/preferred-path.ts'
 import { freeMeshRange } from './range-conflict.ts'
 import { addressesOutsideMesh, Roaming } from './roaming.ts'
-import { hostOfEndpoint, interfaceSpecKey, trafficOf, usablePeers } from './usable-peers.ts'
+import { hostOfEndpoint, interfaceSpecKey, selectUsablePeers, trafficOf } from './usable-peers.ts'
 import {
   beaconArguments,
   endpointArguments,
@@ -52,12 +57,12 @@ import {
   wgSetArguments,
 } from './wg.ts'
 import {
+  ensureWireguardInterface,
   isInterfaceUp,
-  makeInterface,
-  readDump,
   readPacketCounters,
+  readWireguardDump,
   removeInterface,
-  removeInterfaceIfThere,
+  removeInterfaceIfPresent,
 } from './wireguard-interface.ts'
 
 export interface Mesh {
@@ -161,7 +166,7 @@ class MeshReconciler implements Mesh {
         this.#queue.run(() => this.#setEndpoint(peer, endpoint, sendsImmediately)),
       endpoint: async (peer) => {
         const key = this.#paths.pathTo(peer)?.peer.publicKey ?? ''
-        return (await readDump(this.#interfaceName))?.peers.get(key)?.endpoint ?? null
+        return (await readWireguardDump(this.#interfaceName))?.peers.get(key)?.endpoint ?? null
       },
       move: (path, move) => this.#queue.run(() => this.#move(path, move)),
       routes: () => this.#routeTable,
@@ -226,7 +231,7 @@ class MeshReconciler implements Mesh {
 
   #readSharedDump(): Promise<WireguardDump | null> {
     if (this.#address === null) return Promise.resolve(null)
-    this.#pendingDump ??= readDump(this.#interfaceName)
+    this.#pendingDump ??= readWireguardDump(this.#interfaceName)
       .catch(() => null)
       .finally(() => {
         this.#pendingDump = null
@@ -248,7 +253,7 @@ class MeshReconciler implements Mesh {
     await this.#queue.idle()
     if (keepInterface) return
     await removeInterface(this.#interfaceName).catch((error: unknown) => {
-      const { code, message, hint } = problemOf(error)
+      const { code, message, hint } = meshErrorToProblem(error)
       this.#options.log('warn', code, { message, hint })
     })
   }
@@ -310,7 +315,7 @@ class MeshReconciler implements Mesh {
 
       if (this.#appliedSpec === spec && !isDisabled) await this.#kernelRoutes.reconcile(spec, false)
     } catch (error) {
-      this.#recordFailure(problemOf(error))
+      this.#recordFailure(meshErrorToProblem(error))
     }
   }
 
@@ -330,10 +335,10 @@ class MeshReconciler implements Mesh {
     this.#routeTable = routes
 
     this.#isPollRequested ||= JSON.stringify(this.#readLans()) !== JSON.stringify(this.#lans)
-    this.#uplinks = JSON.stringify(uplinksIn(routes))
+    this.#uplinks = JSON.stringify(parseUplinks(routes))
 
     const previousPodRoutes = JSON.stringify([...this.#podRoutes])
-    this.#podRoutes = podRoutesIn(routes, this.#interfaceName, cidr)
+    this.#podRoutes = parsePodRoutes(routes, this.#interfaceName, cidr)
     return JSON.stringify([...this.#podRoutes]) !== previousPodRoutes
   }
 
@@ -356,7 +361,7 @@ class MeshReconciler implements Mesh {
     if (this.#appliedSpec?.mode === 'none') return
     this.#paths.allowTunnels(false)
     this.#paths.setPeers([], spec)
-    await removeInterfaceIfThere(this.#interfaceName)
+    await removeInterfaceIfPresent(this.#interfaceName)
   }
 
   async #bringUp(spec: MeshSpec): Promise<void> {
@@ -378,7 +383,9 @@ class MeshReconciler implements Mesh {
   }
 
   async #ensureInterface(link: IpLink | null): Promise<boolean> {
-    const { kind, isNew: fresh } = await makeInterface(this.#interfaceName, link, () => this.#loop.wake())
+    const { kind, isNew: fresh } = await ensureWireguardInterface(this.#interfaceName, link, () =>
+      this.#loop.wake(),
+    )
     if (!fresh && this.#createdAt !== null) return false
 
     this.#createdAt = performance.now()
@@ -391,7 +398,7 @@ class MeshReconciler implements Mesh {
   }
 
   #admitPeers(spec: MeshSpec): void {
-    const { peers, refused } = usablePeers(spec, this.#localPublicKey, this.#options.isClusterInternal)
+    const { peers, refused } = selectUsablePeers(spec, this.#localPublicKey, this.#options.isClusterInternal)
     this.#paths.setPeers(peers, spec)
     for (const { id, reason } of refused) {
       this.#options.count('mesh.peer.refused')
@@ -400,9 +407,9 @@ class MeshReconciler implements Mesh {
   }
 
   async #poll(): Promise<void> {
-    const dump = await readDump(this.#interfaceName)
+    const dump = await readWireguardDump(this.#interfaceName)
     if (dump === null) {
-      throw toolFailed(`wg show ${this.#interfaceName}`, 'there is no WireGuard interface of that name')
+      throw toolFailedError(`wg show ${this.#interfaceName}`, 'there is no WireGuard interface of that name')
     }
 
     const now = performance.now()
@@ -505,9 +512,9 @@ class MeshReconciler implements Mesh {
     if (outcome.ok) return
     if (outcome.stderr.includes('Address already in use')) {
       this.#paths.allowTunnels(false)
-      throw portTaken(this.#options.listenPort)
+      throw portTakenError(this.#options.listenPort)
     }
-    throw toolFailed(tool, outcome.stderr)
+    throw toolFailedError(tool, outcome.stderr)
   }
 
   /** Recreates the mesh interface after it has disappeared: at once the first time, and with backoff after that. */
@@ -549,7 +556,7 @@ class MeshReconciler implements Mesh {
       if (endpoint === null) return []
       return `${name} at ${hostOfEndpoint(endpoint)} via ${lanOf(endpoint, this.#lans)?.name ?? 'a router or VPN'}`
     })
-    return paths.length === 0 ? [] : [lesserPaths(paths)]
+    return paths.length === 0 ? [] : [suboptimalPathsProblem(paths)]
   }
 
   #reportState(spec: MeshSpec): void {

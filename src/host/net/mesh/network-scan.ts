@@ -3,7 +3,7 @@ import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import { prefixLength } from '../../../core/plan/mesh-addresses.ts'
 import { isPodInterface } from '../p2p/addresses/interfaces.ts'
-import { toolFailed } from './mesh-problems.ts'
+import { toolFailedError } from './mesh-problems.ts'
 import { MTU_DEFAULT, MTU_MIN } from './mesh-timing.ts'
 import { runNetworkTool } from './network-tools.ts'
 
@@ -37,7 +37,7 @@ export async function scanNetwork(): Promise<NetworkScan> {
     text: 'address show\nroute show table main\n',
   })
   const scan = parseNetworkScan(outcome.stdout)
-  if (scan === null) throw toolFailed('ip address show', outcome.stderr)
+  if (scan === null) throw toolFailedError('ip address show', outcome.stderr)
   return scan
 }
 
@@ -78,7 +78,7 @@ export function hasAddress(link: IpLink, address: string, cidr: string): boolean
 }
 
 /** Returns `ip -batch` lines that set the address and MTU. The kernel derives the mesh route from the prefix length. */
-export function linkChange(
+export function buildLinkChanges(
   interfaceName: string,
   link: IpLink | null,
   address: string,
@@ -108,7 +108,7 @@ export function linkCommands(
   endpoints: readonly string[],
   scan: NetworkScan,
 ): string {
-  const lines = linkChange(interfaceName, link, address, cidr, meshMtu(endpoints, scan, interfaceName))
+  const lines = buildLinkChanges(interfaceName, link, address, cidr, meshMtu(endpoints, scan, interfaceName))
   return lines.map((line) => `${line}\n`).join('')
 }
 

@@ -4,7 +4,13 @@ import { ResidentShell } from '../../base/resident-shell.ts'
 import { type ProgramOutcome, runProgram } from '../../base/run-program.ts'
 import { likelyDenial } from '../../base/security-policy.ts'
 import { isFromBusyBox } from '../../base/system/busybox.ts'
-import { deniedByPolicy, type MeshError, notPermitted, toolFailed, toolMissing } from './mesh-problems.ts'
+import {
+  deniedByPolicyError,
+  type MeshError,
+  notPermittedError,
+  toolFailedError,
+  toolMissingError,
+} from './mesh-problems.ts'
 import { TOOL_TIMEOUT_MS } from './mesh-timing.ts'
 
 export type NetworkTool = 'ip' | 'wg'
@@ -36,10 +42,10 @@ export async function runNetworkTool(
 ): Promise<ProgramOutcome> {
   const result = await runWithInput(tool, args, stdin)
 
-  if (result.errno === 'ENOENT' || isFromBusyBox(result)) throw toolMissing(tool)
+  if (result.errno === 'ENOENT' || isFromBusyBox(result)) throw toolMissingError(tool)
   if (result.errno === 'EACCES') throw permissionError(tool, tool, result.errno)
   const command = `${tool} ${args.slice(0, 3).join(' ')}`.trim()
-  if (result.isTimedOut) throw toolFailed(command, `no answer in ${TOOL_TIMEOUT_MS / 1_000} s`)
+  if (result.isTimedOut) throw toolFailedError(command, `no answer in ${TOOL_TIMEOUT_MS / 1_000} s`)
   if (/Operation not permitted|Permission denied/.test(result.stderr)) {
     throw permissionError(tool, command, result.stderr)
   }
@@ -80,5 +86,5 @@ const PIPE_SECRET_SCRIPT = 'read -r secret; echo "$secret" | "$0" "$@"'
 export function permissionError(binary: string, command: string, error: string): MeshError {
   // "Operation not permitted" means that the process lacks CAP_NET_ADMIN, so do not blame AppArmor or SELinux.
   const denial = error.includes('Operation not permitted') ? null : likelyDenial(binary, error)
-  return denial === null ? notPermitted(command) : deniedByPolicy(command, error, denial)
+  return denial === null ? notPermittedError(command) : deniedByPolicyError(command, error, denial)
 }

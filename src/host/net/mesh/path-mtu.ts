@@ -6,10 +6,10 @@
 import type { ObservedRelayState } from '../../../core/plan/specs.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { isUdpRefused } from '../reachability.ts'
-import { toolFailed } from './mesh-problems.ts'
+import { toolFailedError } from './mesh-problems.ts'
 import { MTU_DEFAULT, MTU_MIN } from './mesh-timing.ts'
 import { runNetworkTool } from './network-tools.ts'
-import { podRoutesIn, readKernelRoutes } from './pod-routes.ts'
+import { parsePodRoutes, readKernelRoutes } from './pod-routes.ts'
 import { hostOfEndpoint } from './usable-peers.ts'
 
 /** The UDP discard port. Normally nothing listens there, so the peer's kernel replies "port unreachable". */
@@ -152,7 +152,7 @@ export class PathMtu {
       interfaceName,
       ...LOW_MTU_ARGS,
     ])
-    if (!outcome.ok) throw toolFailed('ip route replace', outcome.stderr)
+    if (!outcome.ok) throw toolFailedError('ip route replace', outcome.stderr)
     this.#lowMtuRanges = ''
     await this.#setPodMtu()
   }
@@ -165,7 +165,7 @@ export class PathMtu {
     const address = this.#address
     const interfaceName = this.#options.interfaceName
     if (this.#lowMtuRanges === null) return
-    const ranges = podRoutesIn(this.#options.routes(), interfaceName, `${address}/32`).get(address) ?? []
+    const ranges = parsePodRoutes(this.#options.routes(), interfaceName, `${address}/32`).get(address) ?? []
     if (mtuArgs === LOW_MTU_ARGS && ranges.join() === this.#lowMtuRanges) return
 
     this.#lowMtuRanges = ranges.join()

@@ -32,16 +32,16 @@ export const parseKernelRoutes = (table: string): KernelRoute[] =>
   })
 
 /** Whether a hex field of /proc/net/route is zero, which means no gateway or a default route. */
-export const isZero = (hex: string): boolean => /^0*$/.test(hex)
+export const isZeroHex = (hex: string): boolean => /^0*$/.test(hex)
 
 /** Finds the ranges routed via each peer. Ranges that overlap the mesh range `cidr` are ignored. */
-export function podRoutesIn(table: string, interfaceName: string, cidr: string): PodRoutes {
+export function parsePodRoutes(table: string, interfaceName: string, cidr: string): PodRoutes {
   const meshRange = ipaddr.IPv4.parseCIDR(cidr)
   const rangesByPeer = new Map<string, string[]>()
   const assignedRanges = new Set<string>()
 
   for (const { device, destination, gateway, mask } of parseKernelRoutes(table)) {
-    if (device !== interfaceName || isZero(gateway) || isZero(mask)) continue
+    if (device !== interfaceName || isZeroHex(gateway) || isZeroHex(mask)) continue
 
     const prefixLength = parseHexAddress(mask)?.prefixLengthFromSubnetMask() ?? null
     const range = parseHexAddress(destination)
@@ -74,13 +74,13 @@ interface Uplink {
 }
 
 /** Lists the routes to the internet, in the kernel's order of preference. */
-export const uplinksIn = (table: string): Uplink[] =>
+export const parseUplinks = (table: string): Uplink[] =>
   parseKernelRoutes(table)
     .filter(({ destination }) => destination === '00000000')
     .map(({ device, gateway, mask }) => ({
       device,
-      gateway: isZero(gateway) ? null : (parseHexAddress(gateway)?.toString() ?? null),
-      isDefault: isZero(mask),
+      gateway: isZeroHex(gateway) ? null : (parseHexAddress(gateway)?.toString() ?? null),
+      isDefault: isZeroHex(mask),
     }))
 
 /** Maps each interface to the metric of its best default route, or else to the metric set on its subnet's route. */
@@ -89,7 +89,7 @@ export function interfaceMetrics(
 ): ReadonlyMap<string, number> {
   const routes = parseKernelRoutes(table)
   const defaults = routes.filter(({ mask }) => mask === '00000000')
-  const subnets = routes.filter(({ gateway, metric }) => isZero(gateway) && metric > 0)
+  const subnets = routes.filter(({ gateway, metric }) => isZeroHex(gateway) && metric > 0)
   const metrics = new Map<string, number>()
   for (const { device, metric } of [...defaults, ...subnets]) {
     if (!metrics.has(device)) metrics.set(device, metric)
@@ -98,7 +98,7 @@ export function interfaceMetrics(
 }
 
 export const defaultRoutes = (): Uplink[] =>
-  uplinksIn(readTextOrNull(ROUTE_TABLE_PATH) ?? '').filter(({ isDefault }) => isDefault)
+  parseUplinks(readTextOrNull(ROUTE_TABLE_PATH) ?? '').filter(({ isDefault }) => isDefault)
 
 /** Returns the IPv4 address of the default route's gateway, or null if there is none. */
 export const defaultGateway = (): string | null =>

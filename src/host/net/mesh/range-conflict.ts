@@ -6,9 +6,9 @@ import type { MeshSpec } from '../../../core/plan/specs.ts'
 import { HOSTS_FILE, writeHostNames } from '../hosts-file.ts'
 import { findConflicts } from '../ranges/conflicts.ts'
 import { localNetworks } from '../ranges/local-networks.ts'
-import { rangeOverlap } from './mesh-problems.ts'
+import { rangeOverlapError } from './mesh-problems.ts'
 import { hasAddress, linkNamed, type NetworkScan, scanNetwork } from './network-scan.ts'
-import { readDump, removeInterface } from './wireguard-interface.ts'
+import { readWireguardDump, removeInterface } from './wireguard-interface.ts'
 
 export async function freeMeshRange(
   spec: MeshSpec,
@@ -29,10 +29,10 @@ export async function freeMeshRange(
 
   const { device } = conflict.use
   if (device === undefined || !(await isManagedInterface(device, localPublicKey)))
-    throw rangeOverlap(conflict)
+    throw rangeOverlapError(conflict)
   await removeInterface(device)
   // The interface stays if its wireguard-go is not visible to muster, for example in another PID namespace.
-  if (linkNamed(await scanNetwork(), device) !== null) throw rangeOverlap(conflict)
+  if (linkNamed(await scanNetwork(), device) !== null) throw rangeOverlapError(conflict)
 
   // Also remove the host names that muster added to /etc/hosts for the mesh interface that it just deleted.
   await writeHostNames(HOSTS_FILE, device, []).catch(() => undefined)
@@ -40,4 +40,4 @@ export async function freeMeshRange(
 }
 
 const isManagedInterface = async (interfaceName: string, localPublicKey: string): Promise<boolean> =>
-  (await readDump(interfaceName).catch(() => null))?.publicKey === localPublicKey
+  (await readWireguardDump(interfaceName).catch(() => null))?.publicKey === localPublicKey

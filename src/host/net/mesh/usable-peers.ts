@@ -18,7 +18,7 @@ export interface UsablePeers {
   readonly refused: readonly { readonly id: NodeId; readonly reason: string }[]
 }
 
-export function usablePeers(
+export function selectUsablePeers(
   spec: MeshSpec,
   localPublicKey: string,
   isClusterInternal: IsClusterInternal,

@@ -42,7 +42,7 @@ const parseCount = (field: string | undefined): number => {
 }
 
 /** Parses `wg show … dump` (see wg(8)), omitting private and preshared keys. */
-export function parseDump(text: string): WireguardDump | null {
+export function parseWireguardDump(text: string): WireguardDump | null {
   const [interfaceLine, ...lines] = text.split('\n').filter((line) => line !== '')
   const interfaceFields = interfaceLine?.split('\t')
   if (interfaceFields?.length !== 4) return null

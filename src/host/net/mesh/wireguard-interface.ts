@@ -15,21 +15,21 @@ import type { PacketCounters } from './interface-activity.ts'
 import { policyRuleFor } from './kernel-routes.ts'
 import {
   MeshError,
-  nameTaken,
-  noTun,
-  noWireguard,
-  socketTaken,
-  toolFailed,
-  userspaceFailed,
+  nameTakenError,
+  noTunError,
+  noWireguardError,
+  socketTakenError,
+  toolFailedError,
+  userspaceFailedError,
 } from './mesh-problems.ts'
 import { USERSPACE_START_TIMEOUT_MS, USERSPACE_STOP_TIMEOUT_MS } from './mesh-timing.ts'
 import { type IpLink, linkNamed, scanNetwork } from './network-scan.ts'
 import { permissionError, runNetworkTool, toolEnvironment } from './network-tools.ts'
-import { parseDump, type WireguardDump } from './wg.ts'
+import { parseWireguardDump, type WireguardDump } from './wg.ts'
 
 export type WireguardKind = 'kernel' | 'userspace'
 
-export interface MadeInterface {
+export interface EnsuredInterface {
   readonly kind: WireguardKind
   readonly isNew: boolean
 }
@@ -49,23 +49,23 @@ export function readPacketCounters(name: string): PacketCounters {
 const RECEIVED_PACKETS_COLUMN = 1
 const SENT_PACKETS_COLUMN = 9
 
-export async function readDump(name: string): Promise<WireguardDump | null> {
+export async function readWireguardDump(name: string): Promise<WireguardDump | null> {
   const outcome = await runNetworkTool('wg', ['show', name, 'dump'])
-  return outcome.ok ? parseDump(outcome.stdout) : null
+  return outcome.ok ? parseWireguardDump(outcome.stdout) : null
 }
 
 /** Creates the interface or reuses an existing one. Calls `onExit` when a wireguard-go started here exits. */
-export async function makeInterface(
+export async function ensureWireguardInterface(
   name: string,
   link: IpLink | null,
   onExit: () => void,
-): Promise<MadeInterface> {
+): Promise<EnsuredInterface> {
   if (link !== null) {
     const kind = link.linkinfo?.info_kind ?? 'none'
     if (kind === 'wireguard') return { kind: 'kernel', isNew: false }
-    if (kind !== 'tun') throw nameTaken(name, kind)
+    if (kind !== 'tun') throw nameTakenError(name, kind)
     if ((await readDumpUnlessHung(name)) !== null) return { kind: 'userspace', isNew: false }
-    if ((await findUserspacePid(name)) === null) throw nameTaken(name, kind)
+    if ((await findUserspacePid(name)) === null) throw nameTakenError(name, kind)
     await removeInterface(name)
   }
 
@@ -73,7 +73,7 @@ export async function makeInterface(
   if (addOutcome.ok) return { kind: 'kernel', isNew: true }
   // `ip link add` fails with "File exists" if another program has just created an interface with this name. After any
   // other error, assume that the kernel lacks WireGuard and fall back to wireguard-go.
-  if (addOutcome.stderr.includes('File exists')) throw toolFailed('ip link add', addOutcome.stderr)
+  if (addOutcome.stderr.includes('File exists')) throw toolFailedError('ip link add', addOutcome.stderr)
   await startUserspace(name, onExit)
   return { kind: 'userspace', isNew: true }
 }
@@ -88,7 +88,7 @@ export async function removeInterface(name: string): Promise<void> {
     const deleteOutcome = await runNetworkTool('ip', ['link', 'delete', 'dev', name])
     // A TUN device disappears with its wireguard-go, so only a kernel interface can be left behind.
     if (!deleteOutcome.ok && kind === 'wireguard' && linkNamed(await scanNetwork(), name) !== null) {
-      throw toolFailed('ip link delete', deleteOutcome.stderr)
+      throw toolFailedError('ip link delete', deleteOutcome.stderr)
     }
     for (const { family, local, prefixlen } of link?.addr_info ?? []) {
       if (family === 'inet') {
@@ -101,16 +101,16 @@ export async function removeInterface(name: string): Promise<void> {
 }
 
 /** Removes the mesh interface. If `ip` is not installed, muster never created the interface, so this does nothing. */
-export async function removeInterfaceIfThere(name: string): Promise<void> {
+export async function removeInterfaceIfPresent(name: string): Promise<void> {
   await removeInterface(name).catch((error: unknown) => {
     if (!(error instanceof MeshError && error.problem.code === 'mesh.no-ip')) throw error
   })
 }
 
-/** Like `readDump`, but returns null instead of throwing if wireguard-go hangs. */
+/** Like `readWireguardDump`, but returns null instead of throwing if wireguard-go hangs. */
 async function readDumpUnlessHung(name: string): Promise<WireguardDump | null> {
   try {
-    return await readDump(name)
+    return await readWireguardDump(name)
   } catch (error) {
     if (error instanceof MeshError && error.problem.code === 'mesh.failed') return null
     throw error
@@ -126,7 +126,7 @@ async function startUserspace(name: string, onExit: () => void): Promise<void> {
     // An earlier wireguard-go process still listens on this interface's control socket. Stop that process if it runs in
     // our network namespace. Otherwise it is not ours, so report the conflict.
     const pid = await findUserspacePid(name)
-    if (pid === null) throw socketTaken(socket)
+    if (pid === null) throw socketTakenError(socket)
     await stopUserspace(name, pid)
   }
 
@@ -142,11 +142,11 @@ async function startUserspace(name: string, onExit: () => void): Promise<void> {
   let exitError: Error | null = null
   const exited = child.ended.then(({ startError, signal, exitCode }) => {
     if (startError?.code === 'ENOENT') {
-      exitError = noWireguard()
+      exitError = noWireguardError()
     } else if (startError?.code === 'EACCES') {
       exitError = permissionError('wireguard-go', 'wireguard-go', startError.code)
     } else {
-      exitError = userspaceFailed(name, `exited with ${signal ?? `exit code ${exitCode}`}`)
+      exitError = userspaceFailedError(name, `exited with ${signal ?? `exit code ${exitCode}`}`)
     }
   })
 
@@ -155,7 +155,7 @@ async function startUserspace(name: string, onExit: () => void): Promise<void> {
     if (exitError !== null) throw exitError
     if (performance.now() > deadline) {
       child.kill('SIGKILL')
-      throw userspaceFailed(name, `did not answer in ${USERSPACE_START_TIMEOUT_MS / 1_000} s`)
+      throw userspaceFailedError(name, `did not answer in ${USERSPACE_START_TIMEOUT_MS / 1_000} s`)
     }
     await Promise.race([sleep(10), exited])
   }
@@ -168,7 +168,7 @@ async function probeTun(): Promise<void> {
     const tun = await open('/dev/net/tun', constants.O_RDWR)
     await tun.close()
   } catch (error) {
-    throw noTun((error as NodeJS.ErrnoException).code ?? String(error))
+    throw noTunError((error as NodeJS.ErrnoException).code ?? String(error))
   }
 }
 

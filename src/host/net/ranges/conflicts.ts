@@ -38,8 +38,8 @@ export function findConflicts(
   cluster: 'new' | 'formed',
 ): RangeConflict[] {
   const overlaps = (range: ClusterRange, { kind, cidr }: AddressUse): boolean => {
-    if (kind !== 'network') return contains(range.cidr, cidr)
-    return startsIn(range.cidr, cidr) || (cluster === 'new' && contains(cidr, range.cidr))
+    if (kind !== 'network') return cidrContains(range.cidr, cidr)
+    return startsIn(range.cidr, cidr) || (cluster === 'new' && cidrContains(cidr, range.cidr))
   }
 
   const isUnreachable = (use: AddressUse): boolean => ranges.some((range) => overlaps(range, use))
@@ -63,13 +63,13 @@ function startsIn(range: string, cidr: string): boolean {
   return address.kind() === parsedRange[0].kind() && address.match(parsedRange)
 }
 
-export const contains = (outer: string, inner: string): boolean =>
+export const cidrContains = (outer: string, inner: string): boolean =>
   startsIn(outer, inner) && prefixLength(outer) <= prefixLength(inner)
 
 export const asCidr = (address: string): string =>
   address.includes('/') ? address : `${address}/${address.includes(':') ? 128 : 32}`
 
-export function conflictText({ range, use: { role, cidr, device } }: RangeConflict): string {
+export function formatRangeConflict({ range, use: { role, cidr, device } }: RangeConflict): string {
   const deviceText = device === undefined ? '' : ` through ${device}`
   return `the ${range.purpose} range ${range.cidr} overlaps the ${role} ${cidr.replace(/\/32$/, '')}${deviceText}`
 }

@@ -11,7 +11,7 @@ export interface KnownHost extends Pick<AddressUse, 'kind' | 'role'> {
   readonly host: string
 }
 
-export const hostsAs = (
+export const toKnownHosts = (
   kind: KnownHost['kind'],
   role: string,
   hosts: readonly (string | undefined)[],
@@ -52,19 +52,19 @@ export function systemHosts(root: string): KnownHost[] {
   const timeServerFiles = globSync(TIME_SERVER_FILES, { cwd: root })
   const hostsFileEntries = findHostsInFiles(root, ['etc/hosts'], /^(?!.*\.muster\b)\S+/gm).filter(isAddress)
   return [
-    ...hostsAs('server', 'name server', nameServers(root)),
-    ...hostsAs('optional', 'time server', findHostsInFiles(root, timeServerFiles, TIME_SERVER_PATTERN)),
-    ...hostsAs(
+    ...toKnownHosts('server', 'name server', nameServers(root)),
+    ...toKnownHosts('optional', 'time server', findHostsInFiles(root, timeServerFiles, TIME_SERVER_PATTERN)),
+    ...toKnownHosts(
       'optional',
       'file server',
       findHostsInFiles(root, ['etc/fstab', 'proc/self/mountinfo'], FILE_SERVER_PATTERN),
     ),
-    ...hostsAs(
+    ...toKnownHosts(
       'optional',
       'registry mirror',
       findHostsInFiles(root, ['etc/rancher/k3s/registries.yaml'], REGISTRY_MIRROR_PATTERN),
     ),
-    ...hostsAs('optional', '/etc/hosts entry', hostsFileEntries),
+    ...toKnownHosts('optional', '/etc/hosts entry', hostsFileEntries),
   ]
 }
 
@@ -74,7 +74,7 @@ export function connectedHosts(root: string): KnownHost[] {
   const hexAddresses =
     readTextOrNull(join(root, 'proc/net/tcp'))?.match(/[\dA-F]{8}(?=:[\dA-F]{4} 01 )/g) ?? []
   const addresses = hexAddresses.map((hex) => Buffer.from(hex, 'hex').reverse().join('.'))
-  return hostsAs('optional', 'connected host', addresses)
+  return toKnownHosts('optional', 'connected host', addresses)
 }
 
 const LOOKUP_TIMEOUT_MS = 1_000

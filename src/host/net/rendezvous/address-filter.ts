@@ -69,7 +69,7 @@ export function advertisedAddresses(
   ]
 }
 
-export function usefulAddresses(
+export function filterDiscoveredAddresses(
   peerAddresses: readonly Multiaddr[],
   observedIp: string | null,
   isClusterInternal: IsClusterInternal,

@@ -15,7 +15,12 @@ import type { Variables } from '../../base/outbound/settings.ts'
 import { ipOf, peerIdOf } from '../p2p/addresses/addresses.ts'
 import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
 import { dialFailure } from '../p2p/dialling/dial-failure.ts'
-import { advertisedAddresses, DhtConnectionGater, observedIps, usefulAddresses } from './address-filter.ts'
+import {
+  advertisedAddresses,
+  DhtConnectionGater,
+  filterDiscoveredAddresses,
+  observedIps,
+} from './address-filter.ts'
 import { RELAY_GROUP_PROTOCOL } from './protocol.ts'
 import type { ProxyAccess } from './proxy-transport.ts'
 import { startPublicNode } from './public-node.ts'
@@ -121,7 +126,7 @@ export async function visitDht(options: VisitOptions): Promise<VisitResult> {
     const dialable = answers
       .flat()
       .map((addresses) =>
-        usefulAddresses(addresses, observedIp, isClusterInternal).filter(
+        filterDiscoveredAddresses(addresses, observedIp, isClusterInternal).filter(
           (address) => !advertisedTexts.has(address),
         ),
       )

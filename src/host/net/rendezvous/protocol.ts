@@ -26,7 +26,7 @@ export const MACHINE_LIST_BYTES_MAX = 2 * 1024
  * machine because it has too many clients, in total or for this token. Since muster 0.4.0, `limit` says which limit was
  * reached.
  */
-export const othersSchema = z.object({
+export const machineListSchema = z.object({
   others: z.array(idSchema).max(LISTED_MACHINES_MAX).nullable(),
   limit: z
     .string()

@@ -28,7 +28,7 @@ export interface PublicNodeOptions
   readonly dht: KadDHTInit & { readonly protocol: string; readonly clientMode: boolean }
 }
 
-export const publicParts = (proxy?: ProxyAccess) => ({
+export const publicNodeDefaults = (proxy?: ProxyAccess) => ({
   // Override the default user agent, which reveals the runtime and its version.
   nodeInfo: { userAgent: 'js-libp2p' },
   transports: [proxy === undefined ? tcp() : tcpWithProxyFallback(proxy)],
@@ -44,7 +44,7 @@ export async function startPublicNode({
 }: PublicNodeOptions): Promise<Libp2p<Services>> {
   return await createLibp2p<Services>({
     ...options,
-    ...publicParts(proxy),
+    ...publicNodeDefaults(proxy),
     services: {
       // DHT clients run libp2p's identify protocol explicitly after dialling. Do not also run it automatically for
       // them, because a server rejects a second concurrent identify request.

@@ -33,12 +33,12 @@ import { requestObservedPort } from './observed-port.ts'
 import {
   type GroupRegistration,
   MACHINE_LIST_BYTES_MAX,
-  othersSchema,
+  machineListSchema,
   RELAY_GROUP_PROTOCOL,
   SESSION_KEEPALIVE_INTERVAL_MS,
 } from './protocol.ts'
 import type { ProxyAccess } from './proxy-transport.ts'
-import { publicParts } from './public-node.ts'
+import { publicNodeDefaults } from './public-node.ts'
 import { groupByRendezvous } from './rendezvous-addresses.ts'
 
 /**
@@ -241,7 +241,7 @@ class RelayGroup {
   async #start(proxy?: ProxyAccess): Promise<Libp2p> {
     const node = await createLibp2p({
       privateKey: await generateKeyPair('Ed25519'),
-      ...publicParts(proxy),
+      ...publicNodeDefaults(proxy),
       connectionManager: { reconnectRetries: 0 },
     })
 
@@ -373,7 +373,7 @@ class ServerSession {
       const { conversation } = this.#current ?? (await this.#open(signal))
       await conversation.send(isNew ? JSON.stringify(this.#registration) : 'who is here?')
 
-      const { others: listedIds, limit = 'the number of machines' } = othersSchema.parse(
+      const { others: listedIds, limit = 'the number of machines' } = machineListSchema.parse(
         JSON.parse(await conversation.receive(textSchema, signal)),
       )
       this.#sessionLimit = listedIds === null ? limit : null

@@ -63,7 +63,7 @@ export function startPeers(options: PeersOptions): Peers {
   return {
     async ask(node, { about }, fields, signal) {
       const request = { about, ...(fields as object) }
-      const member = node === null ? null : nodeNamed(node, options.nodes())
+      const member = node === null ? null : findNodeByName(node, options.nodes())
       if (member === null || member.id === self) return answerLocally(request, signal)
       if (network === null || !(await connectSoon(network, member.id, signal))) {
         throw unreachableError(member.name)
@@ -94,7 +94,7 @@ export function startPeers(options: PeersOptions): Peers {
 }
 
 /** Finds a machine by name or ID prefix. Throws a PeerCallError unless exactly one machine matches. */
-export function nodeNamed(nameOrId: string, nodes: readonly NamedNode[]): NamedMember {
+export function findNodeByName(nameOrId: string, nodes: readonly NamedNode[]): NamedMember {
   const nameMatches = nodes.filter(({ name }) => name === nameOrId)
   const matches = nameMatches.length > 0 ? nameMatches : nodes.filter(({ id }) => id.startsWith(nameOrId))
   const [node] = matches

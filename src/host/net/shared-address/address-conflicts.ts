@@ -1,8 +1,8 @@
 /** Detects other machines that use the cluster's virtual IP, both before and after this server assigns it to itself. */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { HeldAddress } from './held-address.ts'
-import { findDuplicateMac, isRefused, resolveMacAddress } from './network-interface.ts'
-import { contested, taken } from './problems.ts'
+import { findDuplicateMac, hasFailedDad, resolveMacAddress } from './network-interface.ts'
+import { addressContestedProblem, addressTakenProblem } from './problems.ts'
 
 /** How long to wait before trying again when a machine outside the cluster uses the cluster's virtual IP. */
 const BACKOFF_MS = 30_000
@@ -52,12 +52,12 @@ export class AddressConflicts {
     if (assigned === null) return 'moved'
 
     const { address, card: nic } = assigned
-    const hasDadFailed = await isRefused(address, nic)
+    const hasDadFailed = await hasFailedDad(address, nic)
     const duplicateMac = await findDuplicateMac(address, nic)
     if (heldAddress.assigned !== assigned) return 'moved'
 
     if (hasDadFailed) this.#backOff(address, null)
-    this.#duplicateProblems = duplicateMac === null ? [] : [contested(address, duplicateMac)]
+    this.#duplicateProblems = duplicateMac === null ? [] : [addressContestedProblem(address, duplicateMac)]
     return hasDadFailed ? 'refused' : 'held'
   }
 
@@ -72,6 +72,10 @@ export class AddressConflicts {
   #backOff(address: string, mac: string | null): void {
     const now = performance.now()
     const reportedUntil = now + 2 * BACKOFF_MS
-    this.#conflict = { backoffUntil: now + BACKOFF_MS, reportedUntil, problems: [taken(address, mac)] }
+    this.#conflict = {
+      backoffUntil: now + BACKOFF_MS,
+      reportedUntil,
+      problems: [addressTakenProblem(address, mac)],
+    }
   }
 }

@@ -12,22 +12,22 @@ import { removeAddress } from './network-interface.ts'
 
 /** The stored record. `card` is the name of the network interface. */
 const recordSchema = z.strictObject({ address: z.string(), card: z.string() })
-export type PlacedAddress = Readonly<z.infer<typeof recordSchema>>
+export type AssignedAddress = Readonly<z.infer<typeof recordSchema>>
 
 /** Removes the recorded virtual IP from its interface. Returns the address, or null if none is recorded. */
-export async function removeKeptAddress(stateDirectory: string): Promise<string | null> {
-  const recorded = keptFile(stateDirectory).read()
+export async function removeRecordedAddress(stateDirectory: string): Promise<string | null> {
+  const recorded = openAddressRecord(stateDirectory).read()
   if (recorded !== null) await removeAddress(recorded.address, recorded.card)
   return recorded?.address ?? null
 }
 
 /** Reads and writes address.json, which records a permanently assigned virtual IP so that it can be removed later. */
-export function keptFile(directory: string) {
+export function openAddressRecord(directory: string) {
   const path = join(directory, 'address.json')
-  let recorded: PlacedAddress | null = readJsonFile(path, recordSchema)
+  let recorded: AssignedAddress | null = readJsonFile(path, recordSchema)
   return {
     read: () => recorded,
-    note: async (assigned: PlacedAddress): Promise<void> => {
+    note: async (assigned: AssignedAddress): Promise<void> => {
       if (isDeepStrictEqual(recorded, assigned)) return
       await writeDurably(path, JSON.stringify(assigned))
       recorded = assigned

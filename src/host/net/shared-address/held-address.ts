@@ -8,8 +8,8 @@ import type { WriteLog } from '../../base/log/log.ts'
 import { runProgram } from '../../base/run-program.ts'
 import { toolEnvironment } from '../mesh/network-tools.ts'
 import type { Interfaces } from '../p2p/addresses/interfaces.ts'
-import { keptFile, type PlacedAddress } from './address-record.ts'
-import { announce, Renewals, removeAddress, setAddress } from './network-interface.ts'
+import { type AssignedAddress, openAddressRecord } from './address-record.ts'
+import { AddressRenewals, announceAddress, removeAddress, setAddress } from './network-interface.ts'
 
 /** The delays after which the ARP announcement is repeated, because a broadcast may be lost. */
 const REANNOUNCE_DELAYS_MS = [1_000, 2_000, 4_000, 8_000] as const
@@ -28,31 +28,31 @@ type HoldOutcome =
 export class HeldAddress {
   readonly #log: WriteLog
   readonly #bundledTools: string
-  readonly #addressRecord: ReturnType<typeof keptFile>
-  readonly #renewals = new Renewals()
+  readonly #addressRecord: ReturnType<typeof openAddressRecord>
+  readonly #renewals = new AddressRenewals()
   #announcements: NodeJS.Timeout[] = []
   /** Whether the virtual IP was assigned too late to be announced. The next renewal then announces it. */
   #isUnannounced = false
-  #assigned: PlacedAddress | null
+  #assigned: AssignedAddress | null
 
   constructor(stateDirectory: string, bundledTools: string, log: WriteLog) {
     this.#bundledTools = bundledTools
     this.#log = log
-    this.#addressRecord = keptFile(stateDirectory)
+    this.#addressRecord = openAddressRecord(stateDirectory)
     this.#assigned = this.#addressRecord.read()
   }
 
   /** The virtual IP that this or an earlier daemon run assigned. The kernel may have expired it since. */
-  get assigned(): PlacedAddress | null {
+  get assigned(): AssignedAddress | null {
     return this.#assigned
   }
 
   get isAssigned(): boolean {
-    return this.#assigned !== null && isOn(this.#assigned.address)
+    return this.#assigned !== null && isAddressAssigned(this.#assigned.address)
   }
 
   /** Starts managing a virtual IP that is still assigned to a network interface from before the daemon restarted. */
-  adopt(assigned: PlacedAddress): void {
+  adopt(assigned: AssignedAddress): void {
     this.#assigned ??= assigned
   }
 
@@ -111,7 +111,7 @@ export class HeldAddress {
 
   async #announceIfAssigned(): Promise<void> {
     if (this.#assigned !== null && this.isAssigned)
-      await announce(this.#assigned.address, this.#assigned.card)
+      await announceAddress(this.#assigned.address, this.#assigned.card)
   }
 
   async remove(): Promise<void> {
@@ -133,7 +133,7 @@ export class HeldAddress {
 }
 
 /** Whether the IP address is assigned to one of this machine's network interfaces whose link is up. */
-export const isOn = (address: string, interfaces: Interfaces = networkInterfaces()): boolean =>
+export const isAddressAssigned = (address: string, interfaces: Interfaces = networkInterfaces()): boolean =>
   Object.values(interfaces).some((entries) => entries?.some((entry) => entry.address === address))
 
 const CONNTRACK_TIMEOUT_MS = 5_000

@@ -90,7 +90,7 @@ const EARLY_RULE_PRIORITY = 2_500
  * Describes the policy route that takes traffic for an IPv4 address on one of this machine's LANs away from that LAN.
  * @throws if the route is unknown
  */
-export async function divertingRoute(address: string): Promise<Explanation | null> {
+export async function findDivertingRoute(address: string): Promise<Explanation | null> {
   const lans = lanAddresses().filter(({ cidr }) => isInCidr(address, cidr))
   const [lan] = lans
   if (lan === undefined) return null
@@ -135,7 +135,7 @@ const EXIT_TIMEOUT_MS = 500
  * Renews address lifetimes through one long-running `ip -batch`. Spawning `ip` every second would cost more CPU than
  * everything else in an idle daemon.
  */
-export class Renewals {
+export class AddressRenewals {
   #batchProcess: StartedProgram | null = null
 
   renew(address: string, device: string, lifetimeS: number | 'forever'): void {
@@ -217,7 +217,7 @@ const DUPLICATE_CHECK_DURATION_MS = 2_000
  * Whether the kernel has flagged an IPv6 address as `dadfailed`, which means that another machine uses it. This detects
  * conflicts only for addresses without a lifetime, because the kernel deletes the others instead of flagging.
  */
-export async function isRefused(address: string, device: string): Promise<boolean> {
+export async function hasFailedDad(address: string, device: string): Promise<boolean> {
   if (!isIPv6(address)) return false
   await sleep(DUPLICATE_CHECK_DURATION_MS)
   const links =
@@ -245,7 +245,7 @@ export async function findDuplicateMac(address: string, device: string): Promise
 const BROADCAST_MAC = 'ff:ff:ff:ff:ff:ff'
 
 /** Announces the address by ARP, so that neighbours update their caches. The kernel does this for IPv6. */
-export async function announce(address: string, device: string): Promise<void> {
+export async function announceAddress(address: string, device: string): Promise<void> {
   if (isIPv6(address) || (await sendGratuitousArp(address, device))) return
   await triggerArpRequest(address, device)
 }
@@ -275,7 +275,7 @@ async function triggerArpRequest(address: string, device: string): Promise<void>
   const networks = (networkInterfaces()[device] ?? []).flatMap(({ family, cidr }) =>
     family === 'IPv4' && cidr !== null ? [cidr] : [],
   )
-  const unusedIp = neighboursOf(address, networks).find((ip) => !usedIps.has(ip))
+  const unusedIp = nearbyAddresses(address, networks).find((ip) => !usedIps.has(ip))
   if (unusedIp === undefined) return
 
   await sendDummyDatagram(address, unusedIp)
@@ -290,7 +290,7 @@ const NEARBY_ADDRESSES_MAX = 64
  * Lists other addresses in the same subnet, nearest first, excluding the network and broadcast addresses.
  * @param localCidrs the interface's IPv4 addresses, such as `192.0.2.70/26`
  */
-export function neighboursOf(address: string, localCidrs: readonly string[]): readonly string[] {
+export function nearbyAddresses(address: string, localCidrs: readonly string[]): readonly string[] {
   const ip = ipaddr.IPv4.parse(address)
   const range =
     localCidrs.find((cidr) => !cidr.endsWith('/32') && ip.match(ipaddr.IPv4.parseCIDR(cidr))) ??
@@ -323,7 +323,7 @@ async function sendDummyDatagram(source: string | null, destination: string): Pr
   }
 }
 
-export async function isLeased(device: string): Promise<boolean> {
+export async function hasDhcpLease(device: string): Promise<boolean> {
   const links = (await queryIp(addressesSchema, '-4', 'address', 'show', 'dev', device)) ?? []
   return links.some(({ addr_info }) =>
     addr_info.some(({ dynamic, deprecated }) => dynamic === true && !deprecated),

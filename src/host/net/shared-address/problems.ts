@@ -6,21 +6,21 @@ const KUBE_VIP_HINT =
   'If kube-vip on a server uses the address, run `muster config unset distribution.kubevip`, wait until `muster rollout status` says done, then run `kubectl -n kube-system delete daemonset kube-vip`'
 
 /** Reports that another machine already uses the cluster's virtual IP. `mac` is null if unknown. */
-export const taken = (address: string, mac: string | null): HostProblem => ({
+export const addressTakenProblem = (address: string, mac: string | null): HostProblem => ({
   code: 'address.taken',
   severity: 'error',
   message: `another machine${mac === null ? '' : ` (${mac})`} already uses the shared address ${address}, so no server claims the address`,
   hint: `find that machine and give it another address, or ${CHOOSE_ANOTHER_HINT}. ${KUBE_VIP_HINT}`,
 })
 
-export const contested = (address: string, mac: string): HostProblem => ({
+export const addressContestedProblem = (address: string, mac: string): HostProblem => ({
   code: 'address.contested',
   severity: 'error',
   message: `another machine (${mac}) also uses the shared address ${address}, so some clients reach that machine instead`,
   hint: `find that machine and give it another address, or ${CHOOSE_ANOTHER_HINT}. ${KUBE_VIP_HINT}`,
 })
 
-export const outside = (address: string, route: Explanation | null): HostProblem => ({
+export const addressOutsideNetworkProblem = (address: string, route: Explanation | null): HostProblem => ({
   code: 'address.no-network',
   severity: 'warning',
   message: route
@@ -38,7 +38,7 @@ export const addressIsLocalProblem = (address: string, device: string): HostProb
   hint: `give this machine another address, or ${CHOOSE_ANOTHER_HINT}. ${KUBE_VIP_HINT}`,
 })
 
-export const notSet = (address: string, reason: string): HostProblem => ({
+export const addressNotSetProblem = (address: string, reason: string): HostProblem => ({
   code: 'address.not-set',
   severity: 'error',
   message: `cannot set or remove the shared address ${address} on this machine: ${reason}`,

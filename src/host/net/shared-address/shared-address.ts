@@ -15,9 +15,9 @@ import type { WriteLog } from '../../base/log/log.ts'
 import { pollEvery } from '../../base/shared-timer.ts'
 import type { Interfaces } from '../p2p/addresses/interfaces.ts'
 import { AddressConflicts } from './address-conflicts.ts'
-import { HeldAddress, isOn } from './held-address.ts'
-import { type AddressLocation, divertingRoute, isLeased, locateAddress } from './network-interface.ts'
-import { addressIsLocalProblem, notSet, outside } from './problems.ts'
+import { HeldAddress, isAddressAssigned } from './held-address.ts'
+import { type AddressLocation, findDivertingRoute, hasDhcpLease, locateAddress } from './network-interface.ts'
+import { addressIsLocalProblem, addressNotSetProblem, addressOutsideNetworkProblem } from './problems.ts'
 
 const CHECK_INTERVAL_MS = 10_000
 /** How long a stopping daemon waits for another server to take over the virtual IP. */
@@ -131,7 +131,7 @@ class AddressController implements SharedAddress {
       await this.#reconcile(spec)
     } catch (error) {
       const { address } = spec
-      const problems = [notSet(address ?? '', errorText(error))]
+      const problems = [addressNotSetProblem(address ?? '', errorText(error))]
       this.#problems = problems
       this.#report({
         address,
@@ -159,7 +159,7 @@ class AddressController implements SharedAddress {
       return this.#report({ address, canHold: false, isSet: false, done: requestNumber, problems: [] })
     }
 
-    const isStale = performance.now() - this.#checkedAt >= CHECK_INTERVAL_MS && !isOn(address)
+    const isStale = performance.now() - this.#checkedAt >= CHECK_INTERVAL_MS && !isAddressAssigned(address)
     if (this.#checkedAddress !== address || isStale) await this.#findInterface(address)
     if (desiredHold === 'no') await this.#remove()
     if (typeof desiredHold !== 'string') await this.#hold(address, isNew)
@@ -170,7 +170,9 @@ class AddressController implements SharedAddress {
     this.#report({
       address,
       canHold: hasUsableNic && !this.#conflicts.isBackingOff && !this.#hasAssignFailed,
-      isSet: this.#heldAddress.assigned !== null && isOn(this.#heldAddress.assigned.address, interfaces),
+      isSet:
+        this.#heldAddress.assigned !== null &&
+        isAddressAssigned(this.#heldAddress.assigned.address, interfaces),
       // The sequence number of the last completed request to release the virtual IP. Lease renewals do not update this
       // number, because each renewal would then trigger a status update.
       done: desiredHold === 'no' ? requestNumber : (this.#lastReported?.done ?? 0),
@@ -194,11 +196,13 @@ class AddressController implements SharedAddress {
       location.kind === 'card' &&
       (previousLocation.kind !== 'card' || previousLocation.card !== location.card)
     ) {
-      this.#isDhcp = await isLeased(location.card)
+      this.#isDhcp = await hasDhcpLease(location.card)
     }
 
     if (location.kind === 'none') {
-      this.#problems = [outside(address, await divertingRoute(address).catch(() => null))]
+      this.#problems = [
+        addressOutsideNetworkProblem(address, await findDivertingRoute(address).catch(() => null)),
+      ]
     } else if (location.kind === 'own') {
       this.#problems = [addressIsLocalProblem(address, location.card)]
     } else {
@@ -214,7 +218,7 @@ class AddressController implements SharedAddress {
     // Check that no other machine uses the virtual IP before first assigning it. Check again if an IPv6 virtual IP has
     // disappeared, because the kernel deletes an address that fails duplicate address detection.
     const mayBeTaken = isFirst || (this.#heldAddress.assigned !== null && isIPv6(address))
-    if (mayBeTaken && !isOn(address) && (await this.#conflicts.isTaken(address, nic))) {
+    if (mayBeTaken && !isAddressAssigned(address) && (await this.#conflicts.isTaken(address, nic))) {
       this.#problems = this.#conflicts.takenProblems
       return
     }
@@ -228,7 +232,7 @@ class AddressController implements SharedAddress {
     const outcome = await this.#heldAddress.hold(address, nic, spec.hold.until)
     if (outcome.kind === 'unchanged') return
     this.#hasAssignFailed = outcome.kind === 'failed'
-    if (outcome.kind === 'failed') this.#problems = [notSet(address, outcome.error)]
+    if (outcome.kind === 'failed') this.#problems = [addressNotSetProblem(address, outcome.error)]
     else if (!outcome.isLate) this.#checkDuplicate()
   }
 

@@ -19,7 +19,13 @@ import { checkPortFree } from '../../distribution/free-port.ts'
 import { API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../../distribution/kubernetes/paths.ts'
 import { noVxlan } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
 import { hostArchitecture } from '../../distribution/kubernetes/program/elf.ts'
-import { MeshError, noTun, noWireguard, portTaken, toolMissing } from '../../net/mesh/mesh-problems.ts'
+import {
+  MeshError,
+  noTunError,
+  noWireguardError,
+  portTakenError,
+  toolMissingError,
+} from '../../net/mesh/mesh-problems.ts'
 import { type CheckResult, notChecked, type PreflightConfig } from './environment.ts'
 import { isKernelWireguardMissing, modulesHint } from './kernel-module.ts'
 import { findUnmanagedKubernetes } from './kubernetes-binary.ts'
@@ -88,12 +94,12 @@ async function checkMeshBinaries({ cluster }: PreflightConfig): Promise<HostProb
 
   const missing: HostProblem[] = []
   for (const tool of ['ip', 'wg'] as const) {
-    if (!(await isInPath(tool)) || (await isBusyBox(tool))) missing.push(toolMissing(tool).problem)
+    if (!(await isInPath(tool)) || (await isBusyBox(tool))) missing.push(toolMissingError(tool).problem)
   }
 
   const hasUserspace = await isInPath('wireguard-go')
   if ((!hasUserspace || !existsSync('/dev/net/tun')) && (await isKernelWireguardMissing())) {
-    missing.push((hasUserspace ? noTun('ENOENT') : noWireguard()).problem)
+    missing.push((hasUserspace ? noTunError('ENOENT') : noWireguardError()).problem)
   }
   return missing
 }
@@ -123,7 +129,7 @@ async function checkMeshPort({ cluster, meshPort: port }: PreflightConfig): Prom
     await once(socket, 'listening')
     return []
   } catch (error) {
-    return errorCode(error) === 'EADDRINUSE' ? [portTaken(port).problem] : []
+    return errorCode(error) === 'EADDRINUSE' ? [portTakenError(port).problem] : []
   } finally {
     socket.close()
   }

@@ -6,7 +6,7 @@ import { runTool } from '../../net/mesh/network-tools.ts'
 import { defaultGateway } from '../../net/mesh/pod-routes.ts'
 import { ipOf, parseAddress } from '../../net/p2p/addresses/addresses.ts'
 import { type LanAddress, lanAddresses } from '../../net/p2p/addresses/interfaces.ts'
-import { divertingRoute, neighboursOf } from '../../net/shared-address/network-interface.ts'
+import { findDivertingRoute, nearbyAddresses } from '../../net/shared-address/network-interface.ts'
 import { type CheckResult, notChecked } from './environment.ts'
 
 /** Runs a check for each LAN on which muster listens. The check throws if it cannot tell. */
@@ -33,8 +33,8 @@ function checkLans(
 export const checkRoutes = (listen: readonly string[]): Promise<CheckResult<HostProblem>[]> =>
   checkLans(listen, 'route', async ({ address, cidr }) => {
     const localAddresses = lanAddresses().map((lan) => lan.address)
-    const neighbour = neighboursOf(address, [cidr]).find((ip) => !localAddresses.includes(ip))
-    const route = await divertingRoute(neighbour ?? address)
+    const neighbour = nearbyAddresses(address, [cidr]).find((ip) => !localAddresses.includes(ip))
+    const route = await findDivertingRoute(neighbour ?? address)
     return route === null ? [] : [{ code: 'network.policy-route', severity: 'warning', ...route }]
   })
 

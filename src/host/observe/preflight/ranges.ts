@@ -4,16 +4,16 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import { type ClusterSettings, isKubernetes } from '../../../core/base/settings.ts'
 import { cidrFlagFor, kubernetesRanges } from '../../distribution/cluster-cidrs.ts'
 import { isFlagSet } from '../../distribution/k3s/user-flags.ts'
-import { rangeTaken } from '../../net/mesh/mesh-problems.ts'
+import { rangeTakenError } from '../../net/mesh/mesh-problems.ts'
 import { routesOfAllTables } from '../../net/mesh/network-scan.ts'
 import { readKernelRoutes } from '../../net/mesh/pod-routes.ts'
 import {
   type AddressUse,
   asCidr,
   type ClusterRange,
-  conflictText,
-  contains,
+  cidrContains,
   findConflicts,
+  formatRangeConflict,
   type RangeConflict,
 } from '../../net/ranges/conflicts.ts'
 import { connectedHosts, nameServers, resolveHosts, systemHosts } from '../../net/ranges/known-hosts.ts'
@@ -57,7 +57,7 @@ export async function newClusterRangeProblems(config: PreflightConfig): Promise<
     if (!conflict.cutsOff) return conflictWarning(conflict, hint)
 
     const owner = purpose !== 'mesh' && isKubernetes(kind) ? kind : 'mesh'
-    return { code: `${owner}.range-overlap`, severity: 'error', message: conflictText(conflict), hint }
+    return { code: `${owner}.range-overlap`, severity: 'error', message: formatRangeConflict(conflict), hint }
   })
 
   // The errors for the pod and Service ranges share a code.
@@ -81,7 +81,7 @@ export async function formedClusterRangeProblems(
       )
     }
     // While its interface is down, the mesh reports the conflict itself.
-    return interfaceName in networkInterfaces() ? rangeTaken(conflict).problem : []
+    return interfaceName in networkInterfaces() ? rangeTakenError(conflict).problem : []
   })
 }
 
@@ -104,7 +104,7 @@ const WARNING_CODES = { mesh: 'range.mesh', pod: 'range.pod', service: 'range.se
 const conflictWarning = (conflict: RangeConflict, hint: string): HostProblem => ({
   code: WARNING_CODES[conflict.range.purpose],
   severity: 'warning',
-  message: `${conflictText(conflict)}, which this machine or its pods may be unable to reach`,
+  message: `${formatRangeConflict(conflict)}, which this machine or its pods may be unable to reach`,
   hint,
 })
 
@@ -126,7 +126,7 @@ function freeRangeSetting(
   uses: readonly AddressUse[],
 ): string {
   const isFree = (cidr: string): boolean =>
-    [...ranges, ...uses].every((other) => !contains(cidr, other.cidr) && !contains(other.cidr, cidr))
+    [...ranges, ...uses].every((other) => !cidrContains(cidr, other.cidr) && !cidrContains(other.cidr, cidr))
 
   const cidr = SUGGESTED_RANGES[purpose].find(isFree) ?? 'RANGE'
   return purpose === 'mesh'

@@ -1,9 +1,9 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it } from 'vitest'
-import { addressesEvent, PUNCHED_ENDPOINTS_MAX } from '../../../../src/host/net/mesh/endpoints.ts'
+import { buildAddressesEvent, PUNCHED_ENDPOINTS_MAX } from '../../../../src/host/net/mesh/endpoints.ts'
 
 const event = (...addresses: string[]) => {
-  const made = addressesEvent(
+  const made = buildAddressesEvent(
     addresses.map((text) => multiaddr(text)),
     51_871,
   )
@@ -32,7 +32,7 @@ describe('when announcing its addresses to peers, a machine', () => {
       { address, netmask: '', family: 'IPv4' as const, mac: '', internal: false, cidr: null },
     ]
     const interfaces = { tailscale0: on('100.64.0.7'), docker0: on('172.17.0.1'), eth0: on('192.0.2.1') }
-    const made = addressesEvent(
+    const made = buildAddressesEvent(
       ['172.17.0.1', '100.64.0.7', '192.0.2.1'].map((ip) => multiaddr(`/ip4/${ip}/tcp/7946`)),
       51_871,
       ['203.0.113.9:40000'],
@@ -47,7 +47,7 @@ describe('when announcing its addresses to peers, a machine', () => {
 
   it('puts its public endpoint among the first few, which hole punching tries, even if the machine has 20 other addresses', () => {
     const addresses = Array.from({ length: 20 }, (_, i) => multiaddr(`/ip6/2001:db8::${i + 1}/tcp/7946`))
-    const made = addressesEvent(addresses, 51_871, ['203.0.113.9:40000'])
+    const made = buildAddressesEvent(addresses, 51_871, ['203.0.113.9:40000'])
     const endpoints = made.kind === 'addresses' ? made.endpoints : []
     expect(endpoints).toHaveLength(16)
     expect(endpoints.slice(0, PUNCHED_ENDPOINTS_MAX)).toContain('203.0.113.9:40000')

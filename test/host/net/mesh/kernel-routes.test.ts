@@ -1,7 +1,7 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { MeshSpec } from '../../../../src/core/plan/specs.ts'
 import { KernelRoutes, routedDevice } from '../../../../src/host/net/mesh/kernel-routes.ts'
-import { toolFailed, toolMissing } from '../../../../src/host/net/mesh/mesh-problems.ts'
+import { toolFailedError, toolMissingError } from '../../../../src/host/net/mesh/mesh-problems.ts'
 import { permissionError } from '../../../../src/host/net/mesh/network-tools.ts'
 import { fakePrograms } from '../fake-programs.ts'
 
@@ -16,7 +16,7 @@ it.each([
 it('muster attributes a failed `ip` route lookup to a `prohibit` route only if the error is "Permission denied"', async () => {
   const denied = permissionError('ip', 'ip -batch', 'RTNETLINK answers: Permission denied')
   expect(await routedDevice(Promise.reject(denied))).toBe('prohibit')
-  for (const error of [toolFailed('ip -batch', 'no answer in 10 s'), toolMissing('ip')])
+  for (const error of [toolFailedError('ip -batch', 'no answer in 10 s'), toolMissingError('ip')])
     expect(await routedDevice(Promise.reject(error))).toBeNull()
 })
 

@@ -1,5 +1,5 @@
 import { describe, expect, vi } from 'vitest'
-import { initiationAt } from '../../../../src/host/net/mesh/preferred-path/initiation.ts'
+import { buildHandshakeInitiation } from '../../../../src/host/net/mesh/preferred-path/initiation.ts'
 import { wireguardKeys } from '../../../../src/host/state/identity/wireguard-keys.ts'
 import {
   answerTo,
@@ -105,7 +105,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
       await vi.waitFor(() => expect(a.userspace()).toBeNull(), WAIT)
       // The last handshake that `b` received from `a` has tomorrow's timestamp.
       const keys = wireguardKeys(Buffer.from(a.privateKeyText, 'base64'))
-      const initiation = initiationAt(Date.now() + 86_400_000, keys, b.peer().wireguardKey)
+      const initiation = buildHandshakeInitiation(Date.now() + 86_400_000, keys, b.peer().wireguardKey)
       expect(await answerTo(initiation, a, b)).toBe(RESPONSE)
       start(a, [b.peer()])
       await vi.waitFor(() => expect(a.facts().up).toBe(true), WAIT)

@@ -2,10 +2,10 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { serviceRoutes } from '../../../../src/host/net/mesh/kernel-routes.ts'
 import {
+  buildLinkChanges,
   hasAddress,
   type IpLink,
   type IpRoute,
-  linkChange,
   meshMtu,
   parseNetworkScan,
 } from '../../../../src/host/net/mesh/network-scan.ts'
@@ -51,7 +51,7 @@ describe('the mesh MTU', () => {
 
 describe('the mesh interface', () => {
   it('is brought up with its address and MTU when it is new', () => {
-    expect(linkChange('muster0', null, '10.86.0.1', CIDR, 1_420)).toEqual([
+    expect(buildLinkChanges('muster0', null, '10.86.0.1', CIDR, 1_420)).toEqual([
       'link set dev muster0 mtu 1420 up',
       'address add 10.86.0.1/16 dev muster0',
     ])
@@ -60,12 +60,12 @@ describe('the mesh interface', () => {
   it('is not changed if it is already correct', () => {
     const right = link('muster0', 1_420, ['10.86.0.1', 16])
     expect(hasAddress(right, '10.86.0.1', CIDR)).toBe(true)
-    expect(linkChange('muster0', right, '10.86.0.1', CIDR, 1_420)).toEqual([])
+    expect(buildLinkChanges('muster0', right, '10.86.0.1', CIDR, 1_420)).toEqual([])
   })
 
   it('has all IP addresses except the machine’s mesh address removed by muster', () => {
     const wrong = link('muster0', 1_420, ['10.86.0.1', 32], ['10.86.0.9', 16])
-    expect(linkChange('muster0', wrong, '10.86.0.1', CIDR, 1_420)).toEqual([
+    expect(buildLinkChanges('muster0', wrong, '10.86.0.1', CIDR, 1_420)).toEqual([
       'address delete 10.86.0.1/32 dev muster0',
       'address delete 10.86.0.9/16 dev muster0',
       'address add 10.86.0.1/16 dev muster0',

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { podRoutesIn } from '../../../../src/host/net/mesh/pod-routes.ts'
+import { parsePodRoutes } from '../../../../src/host/net/mesh/pod-routes.ts'
 
 const TABLE = `Iface	Destination	Gateway 	Flags	RefCnt	Use	Metric	Mask		MTU	Window	IRTT
 eth0	00000000	010200C0	0003	0	0	0	00000000	0	0	0
@@ -9,7 +9,7 @@ muster0	0007A8C0	0200560A	0003	0	0	0	00FFFFFF	0	0	0
 cni0	00022A0A	00000000	0001	0	0	0	00FFFFFF	0	0	0
 muster0	00032A0A	0300560A	0003	0	0	0	00FFFFFF	0	0	0
 `
-const allowedIps = (table: string) => Object.fromEntries(podRoutesIn(table, 'muster0', '10.86.0.0/16'))
+const allowedIps = (table: string) => Object.fromEntries(parsePodRoutes(table, 'muster0', '10.86.0.0/16'))
 const route = (destination: string, gateway: string, mask: string): string =>
   `muster0\t${destination}\t${gateway}\t0003\t0\t0\t0\t${mask}\t0\t0\t0\n`
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import type { MeshPeer, MeshSpec } from '../../../../src/core/plan/specs.ts'
-import { usablePeers } from '../../../../src/host/net/mesh/usable-peers.ts'
+import { selectUsablePeers } from '../../../../src/host/net/mesh/usable-peers.ts'
 import { formatWireguardKey } from '../../../../src/host/state/identity/wireguard-keys.ts'
 
 const keyOf = (number: number) => new Uint8Array(32).fill(number)
@@ -23,7 +23,7 @@ const order = (...peers: MeshPeer[]): MeshSpec => ({
   peers,
 })
 const usable = (...peers: MeshPeer[]) =>
-  usablePeers(order(...peers), formatWireguardKey(keyOf(1)), (ip) => ip === '10.42.3.0')
+  selectUsablePeers(order(...peers), formatWireguardKey(keyOf(1)), (ip) => ip === '10.42.3.0')
 
 describe('a mesh peer', () => {
   it('is configured without its unusable and duplicate endpoints, and the remaining endpoints keep their order', () => {

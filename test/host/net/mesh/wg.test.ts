@@ -2,8 +2,8 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { KEEPALIVE_INTERVAL_S } from '../../../../src/host/net/mesh/mesh-timing.ts'
 import {
-  parseDump,
   parseEndpoint,
+  parseWireguardDump,
   type WireguardDump,
   type WireguardPeer,
   wgSetArguments,
@@ -57,7 +57,7 @@ describe('parsing `wg show dump`', () => {
   it('recovers the interface and peer settings from any generated dump', () => {
     fc.assert(
       fc.property(dump, key, (expected, secret) => {
-        expect(parseDump(printDump(expected, secret))).toEqual(expected)
+        expect(parseWireguardDump(printDump(expected, secret))).toEqual(expected)
       }),
     )
   })
@@ -65,16 +65,16 @@ describe('parsing `wg show dump`', () => {
   it('omits private and preshared keys', () => {
     fc.assert(
       fc.property(dump, key, (state, secret) => {
-        const parsed = parseDump(printDump(state, secret))
+        const parsed = parseWireguardDump(printDump(state, secret))
         expect(JSON.stringify([parsed, ...(parsed?.peers ?? [])])).not.toContain(secret)
       }),
     )
   })
 
   it('returns null for invalid input and never throws', () => {
-    fc.assert(fc.property(fc.string(), (text) => void parseDump(text)))
-    expect(parseDump('')).toBeNull()
-    expect(parseDump('a\tb\tc\td\ne\tf')).toBeNull()
+    fc.assert(fc.property(fc.string(), (text) => void parseWireguardDump(text)))
+    expect(parseWireguardDump('')).toBeNull()
+    expect(parseWireguardDump('a\tb\tc\td\ne\tf')).toBeNull()
   })
 })
 

@@ -4,9 +4,9 @@ import type { MeshSpec } from '../../../../src/core/plan/specs.ts'
 import { startMesh } from '../../../../src/host/net/mesh/mesh.ts'
 import { freeMeshRange } from '../../../../src/host/net/mesh/range-conflict.ts'
 import {
-  makeInterface,
+  ensureWireguardInterface,
   removeInterface,
-  removeInterfaceIfThere,
+  removeInterfaceIfPresent,
 } from '../../../../src/host/net/mesh/wireguard-interface.ts'
 import { eventually } from '../../../eventually.ts'
 import { fakePrograms } from '../fake-programs.ts'
@@ -34,7 +34,7 @@ const OUT_OF_MEMORY = 'echo "RTNETLINK answers: Cannot allocate memory" >&2; exi
 
 it('removing the mesh interface fails if `ip link delete` leaves the interface in place', async () => {
   fakePrograms({ ip: ipWith('wireguard', OUT_OF_MEMORY) })
-  await expect(removeInterfaceIfThere(NAME)).rejects.toThrow('Cannot allocate memory')
+  await expect(removeInterfaceIfPresent(NAME)).rejects.toThrow('Cannot allocate memory')
 })
 
 it('removing the mesh interface succeeds if another program has just deleted the interface', async () => {
@@ -48,12 +48,12 @@ it('removing the mesh interface succeeds if another program has just deleted the
 it('a machine without `ip` has no mesh interface to remove', async () => {
   fakePrograms({})
   await expect(removeInterface(NAME)).rejects.toMatchObject({ problem: { code: 'mesh.no-ip' } })
-  await expect(removeInterfaceIfThere(NAME)).resolves.toBeUndefined()
+  await expect(removeInterfaceIfPresent(NAME)).resolves.toBeUndefined()
 })
 
 it('wireguard-go is not started if another program has just created an interface with the same name', async () => {
   const calls = fakePrograms({ ip: 'echo "RTNETLINK answers: File exists" >&2; exit 2', 'wireguard-go': '' })
-  await expect(makeInterface(NAME, null, () => undefined)).rejects.toThrow('File exists')
+  await expect(ensureWireguardInterface(NAME, null, () => undefined)).rejects.toThrow('File exists')
   expect(calls()).toEqual([`ip link add dev ${NAME} type wireguard`])
 })
 

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { TARGET_CONNECTIONS } from '../../../../src/host/net/p2p/connections/connection-limit.ts'
 import { choosePeers } from '../../../../src/host/net/p2p/dialling/redial.ts'
 import { nextPauseMs, shouldAnswer } from '../../../../src/host/net/p2p/discovery/mdns.ts'
-import { pauseMs } from '../../../../src/host/net/p2p/relay/relay-dialling.ts'
+import { relayBackoffMs } from '../../../../src/host/net/p2p/relay/relay-dialling.ts'
 
 describe('in a large cluster,', () => {
   it('a machine with enough connections dials only explicitly requested peers and peers behind a relay', () => {
@@ -59,7 +59,7 @@ describe('in a large cluster,', () => {
 
   it('the delay between attempts to reach a peer through a relay grows with the number of offline machines, up to five minutes', () => {
     const HOUR_MS = 3_600_000
-    expect([3, 50, 250].map((absent) => pauseMs(HOUR_MS, absent))).toEqual([30_000, 250_000, 300_000])
-    expect(pauseMs(0, 250)).toBe(1_000)
+    expect([3, 50, 250].map((absent) => relayBackoffMs(HOUR_MS, absent))).toEqual([30_000, 250_000, 300_000])
+    expect(relayBackoffMs(0, 250)).toBe(1_000)
   })
 })

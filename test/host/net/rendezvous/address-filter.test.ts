@@ -5,8 +5,8 @@ import { describe, expect, it } from 'vitest'
 import {
   advertisedAddresses,
   DhtConnectionGater,
+  filterDiscoveredAddresses,
   observedIps,
-  usefulAddresses,
 } from '../../../../src/host/net/rendezvous/address-filter.ts'
 
 const ROUTER = '198.51.100.7'
@@ -15,14 +15,14 @@ const FAR = '/ip4/203.0.113.9/tcp/7946'
 const advertised = (seen: string | null): string[] =>
   advertisedAddresses([multiaddr(LAN)], observedIps(seen === null ? [] : [seen])).map(String)
 const useful = (seen: string | null): string[] =>
-  usefulAddresses([LAN, FAR].map(multiaddr), seen, () => false)
+  filterDiscoveredAddresses([LAN, FAR].map(multiaddr), seen, () => false)
 
 describe('a machine behind a router', () => {
   it('publishes the router’s public IP instead of its own LAN address in the public DHT', () => {
     // Documentation addresses count as private, so the test needs public ones.
     expect(advertised('8.8.4.4')).toEqual(['/ip4/8.8.4.4/tcp/7946'])
     expect(
-      usefulAddresses([multiaddr(LAN), multiaddr('/ip4/8.8.8.8/tcp/1')], '8.8.4.4', () => false),
+      filterDiscoveredAddresses([multiaddr(LAN), multiaddr('/ip4/8.8.8.8/tcp/1')], '8.8.4.4', () => false),
     ).toEqual(['/ip4/8.8.8.8/tcp/1'])
   })
 
@@ -60,9 +60,9 @@ it('an address from a DHT record is dialled only if it is an IP with a TCP port,
     `${LAN}/p2p/12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8`,
     LAN,
   ]
-  expect(usefulAddresses(written.map(multiaddr), '10.0.0.1', isInside)).toEqual([LAN])
+  expect(filterDiscoveredAddresses(written.map(multiaddr), '10.0.0.1', isInside)).toEqual([LAN])
   const many = Array.from({ length: 1_000 }, (_, i) => multiaddr(`/ip4/10.0.0.9/tcp/${i + 1}`))
-  expect(usefulAddresses(many, '10.0.0.1', isInside)).toHaveLength(8)
+  expect(filterDiscoveredAddresses(many, '10.0.0.1', isInside)).toHaveLength(8)
 })
 
 it('a machine publishes no LAN address in a DHT until the DHT nodes have reported the machine’s external IP address', () => {

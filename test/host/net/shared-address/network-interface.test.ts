@@ -1,10 +1,10 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { removeKeptAddress } from '../../../../src/host/net/shared-address/address-record.ts'
+import { removeRecordedAddress } from '../../../../src/host/net/shared-address/address-record.ts'
 import {
-  neighboursOf,
-  Renewals,
+  AddressRenewals,
+  nearbyAddresses,
   removeAddress,
   setAddress,
 } from '../../../../src/host/net/shared-address/network-interface.ts'
@@ -28,7 +28,7 @@ test.each([
 ])(
   'a server announces the shared address with ARP requests for the numerically closest IPs in the subnet, if the address is %s',
   (_where, address, own, first, second) => {
-    expect(neighboursOf(address, own).slice(0, 2)).toEqual([first, second])
+    expect(nearbyAddresses(address, own).slice(0, 2)).toEqual([first, second])
   },
 )
 
@@ -56,7 +56,7 @@ test.each([
 
 test('renewals of the shared address continue in a new `ip` process after the first has died', async () => {
   const calls = fakePrograms({ ip: 'read -r line; echo "$line" >>"$PATH/calls"; exit 1' })
-  const renewals = new Renewals()
+  const renewals = new AddressRenewals()
 
   await eventually(() => {
     renewals.renew('192.0.2.9', 'eth0', 3)
@@ -70,7 +70,7 @@ test('renewals of the shared address continue in a new `ip` process after the fi
 
 test('an `ip` process that hangs is killed when renewals of the shared address stop', async () => {
   const calls = fakePrograms({ ip: 'echo $$ >>"$PATH/calls"; exec /bin/sleep 600' })
-  const renewals = new Renewals()
+  const renewals = new AddressRenewals()
   renewals.renew('192.0.2.9', 'eth0', 3)
   await eventually(() => expect(calls()).toHaveLength(2))
 
@@ -96,7 +96,7 @@ test('a permanent shared address that the daemon fails to remove stays recorded,
   expect(existsSync(record)).toBe(true)
 
   const calls = fakePrograms({ ip: '' })
-  expect(await removeKeptAddress(stateDirectory)).toBe('192.0.2.9')
+  expect(await removeRecordedAddress(stateDirectory)).toBe('192.0.2.9')
   expect(calls()).toEqual(['ip address delete 192.0.2.9/32 dev eth0'])
 })
 

@@ -7,7 +7,7 @@ import { UNREADY_REASONS, type UnreadyPart } from '../../../../core/plan/vocabul
 import { SHARED_TEXT_LENGTH_MAX } from '../../../../core/status/shared-problems.ts'
 import { installHint } from '../../../base/system/packages.ts'
 import type { ContentError } from '../../../downloads/errors.ts'
-import { conflictText, type RangeConflict } from '../../../net/ranges/conflicts.ts'
+import { formatRangeConflict, type RangeConflict } from '../../../net/ranges/conflicts.ts'
 import {
   DatastoreError,
   datastoreError,
@@ -167,7 +167,7 @@ export const unreadableConfiguration = (kind: KubernetesKind, path: string, reas
   )
 
 export const rangesOverlap = (kind: KubernetesKind, conflict: RangeConflict, hint: string): DatastoreError =>
-  datastoreError(`${kind}.range-overlap`, conflictText(conflict), hint)
+  datastoreError(`${kind}.range-overlap`, formatRangeConflict(conflict), hint)
 
 const dropInHint = (kind: KubernetesKind): string =>
   kind === 'k3s'

@@ -9,17 +9,17 @@ import { ipOf } from '../../p2p/addresses/addresses.ts'
 import { jsonCodec } from '../../p2p/streams/typed-stream.ts'
 import type { Network } from '../../p2p/types.ts'
 import { type RequestType, respond, sendRequest, viaPeer } from '../../rpc/exchange.ts'
-import { addressesEvent, endpointsAt } from '../endpoints.ts'
+import { buildAddressesEvent, endpointsAt } from '../endpoints.ts'
 import type { Mesh } from '../mesh.ts'
 import { hostOfEndpoint } from '../usable-peers.ts'
 import { parseEndpoint } from '../wg.ts'
 import {
+  derivePublicEndpoints,
   type NatType,
   NO_PUBLIC_ENDPOINTS,
   OBSERVATION_TTL_MS,
   type ObservedEndpoint,
   ObservedEndpoints,
-  publicEndpoints,
 } from './observed-endpoints.ts'
 import { Observers } from './observers.ts'
 
@@ -107,7 +107,7 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
 
     this.#localAddresses = newAddresses
     this.#observers.restart()
-    this.#onAddresses(addressesEvent(this.#localAddresses, this.#meshPort, this.#advertised.endpoints))
+    this.#onAddresses(buildAddressesEvent(this.#localAddresses, this.#meshPort, this.#advertised.endpoints))
   }
 
   readonly setPublicIp = (ip: string): void => {
@@ -204,12 +204,17 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
     ])
 
     const observations = this.#observations.all(now)
-    const { endpoints, nat } = publicEndpoints(observations, localEndpoints, this.#meshPort, this.#publicIp)
+    const { endpoints, nat } = derivePublicEndpoints(
+      observations,
+      localEndpoints,
+      this.#meshPort,
+      this.#publicIp,
+    )
     this.#advertised = { endpoints: this.#advertised.endpoints, nat }
     if (endpoints.join() === this.#advertised.endpoints.join()) return
 
     // Build the event first. It lists the interfaces, which can fail, and the change must then remain pending.
-    const event = addressesEvent(this.#localAddresses, this.#meshPort, endpoints)
+    const event = buildAddressesEvent(this.#localAddresses, this.#meshPort, endpoints)
     if (!this.#changeRateLimit.take(1, now)) return
 
     this.#advertised = { endpoints, nat }

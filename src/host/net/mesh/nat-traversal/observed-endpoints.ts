@@ -96,7 +96,7 @@ class LatestByObserver {
 }
 
 /** Computes the public endpoints. `seenIp` is this machine's IP address as seen from outside the cluster. */
-export function publicEndpoints(
+export function derivePublicEndpoints(
   observations: readonly ObservedEndpoint[],
   localEndpoints: ReadonlySet<string>,
   meshPort: number,

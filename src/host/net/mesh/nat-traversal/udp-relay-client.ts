@@ -22,7 +22,7 @@ import {
 } from '../mesh-timing.ts'
 import { isWireguardMessage } from './tunnel-frames.ts'
 import { UDP_IDLE_PING_INTERVAL_MS } from './udp-relay.ts'
-import { pingKind, pingWith, pongTo, ticketIn } from './udp-relay-pings.ts'
+import { encodeRelayPing, encodeRelayPong, pingKind, readRelayTicket } from './udp-relay-pings.ts'
 import type { RelayTicket } from './udp-relay-tickets.ts'
 
 interface UdpRelayClientOptions {
@@ -109,7 +109,7 @@ export class UdpRelayClient {
 
   async #runSession(socket: Socket, relay: RelayTicket): Promise<number> {
     const { signal } = this.#closing
-    const ticket = ticketIn(pingWith(relay.ticket))
+    const ticket = readRelayTicket(encodeRelayPing(relay.ticket))
     const session = { openedAt: null as number | null, missed: 0 }
 
     socket.on('message', (datagram) => {
@@ -117,8 +117,8 @@ export class UdpRelayClient {
       if (isWireguardMessage(datagram)) return this.#options.onDatagram(datagram)
 
       const kind = pingKind(datagram)
-      if (kind === 'ping') socket.send(pongTo(datagram))
-      if (kind !== 'pong' || ticketIn(datagram) !== ticket) return
+      if (kind === 'ping') socket.send(encodeRelayPong(datagram))
+      if (kind !== 'pong' || readRelayTicket(datagram) !== ticket) return
 
       session.missed = 0
       if (session.openedAt !== null) return
@@ -152,7 +152,7 @@ export class UdpRelayClient {
         this.#hasSentData = false
         lastPingAt = now
         session.missed += 1
-        socket.send(pingWith(relay.ticket))
+        socket.send(encodeRelayPing(relay.ticket))
       }
       await this.#sleep(UDP_PING_INTERVAL_MS, signal)
     }

@@ -11,14 +11,14 @@ const HEADER_BYTES = 2 + TICKET_BYTES
 
 export type PingKind = 'ping' | 'pong'
 
-export function pingWith(ticket: Uint8Array): Buffer {
+export function encodeRelayPing(ticket: Uint8Array): Buffer {
   const ping = Buffer.alloc(HEADER_BYTES)
   ping[1] = TYPE_PING
   ping.set(ticket, 2)
   return ping
 }
 
-export function pongTo(ping: Uint8Array): Buffer {
+export function encodeRelayPong(ping: Uint8Array): Buffer {
   const pong = Buffer.from(ping)
   pong[1] = TYPE_PONG
   return pong
@@ -31,5 +31,5 @@ export function pingKind(datagram: Uint8Array): PingKind | null {
   return datagram[1] === TYPE_PONG ? 'pong' : null
 }
 
-export const ticketIn = (datagram: Uint8Array): string =>
+export const readRelayTicket = (datagram: Uint8Array): string =>
   Buffer.from(datagram.subarray(2, HEADER_BYTES)).toString('hex')

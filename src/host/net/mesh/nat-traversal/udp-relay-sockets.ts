@@ -14,7 +14,7 @@ import { type Interfaces, isPodInterface } from '../../p2p/addresses/interfaces.
 import { UDP_RECEIVE_BUFFER_BYTES } from '../mesh-timing.ts'
 import { isWireguardMessage } from './tunnel-frames.ts'
 import type { UdpAddress, UdpRelay } from './udp-relay.ts'
-import { pingKind, ticketIn } from './udp-relay-pings.ts'
+import { pingKind, readRelayTicket } from './udp-relay-pings.ts'
 
 export interface UdpRelaySockets {
   /** Updates the sockets to match the local addresses. Returns the UDP port, or null if no socket is open. */
@@ -148,7 +148,7 @@ function forwardDatagrams(
     const kind = pingKind(datagram)
     if (kind === null && !isWireguardMessage(datagram)) return
     if (kind === 'ping')
-      relay.recordClientAddress(ticketIn(datagram), { address, port, socket: socketKey }, now)
+      relay.recordClientAddress(readRelayTicket(datagram), { address, port, socket: socketKey }, now)
 
     const destination = relay.routeDatagram({ address, port }, datagram.length, now)
     if (destination === null) onStray?.(datagram, { address, port }, now)

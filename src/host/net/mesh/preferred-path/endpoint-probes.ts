@@ -20,7 +20,7 @@ import { type RequestType, respond, sendRequest, viaPeer } from '../../rpc/excha
 import { POLL_IDLE_INTERVAL_MS } from '../mesh-timing.ts'
 import type { TunnelNetwork } from '../nat-traversal/peer-tunnel.ts'
 import { hostOfEndpoint, type UsablePeer } from '../usable-peers.ts'
-import { initiationAt, isResponseTo } from './initiation.ts'
+import { buildHandshakeInitiation, isResponseTo } from './initiation.ts'
 import { lanOf, readLans } from './lans.ts'
 
 const PROBE_TIMEOUT_MS = 1_000
@@ -128,7 +128,7 @@ async function answersHandshake(
   const socket = createSocket(endpoint.startsWith('[') ? 'udp6' : 'udp4')
   try {
     // WireGuard only requires that a key's timestamps increase, so the monotonic clock will do.
-    const initiation = initiationAt(performance.now(), keys, Buffer.from(publicKey, 'base64'))
+    const initiation = buildHandshakeInitiation(performance.now(), keys, Buffer.from(publicKey, 'base64'))
     // A connected socket ignores a reply from another of the peer's addresses, to which WireGuard would roam.
     socket.connect(Number(endpoint.split(':').at(-1)), hostOfEndpoint(endpoint))
     await once(socket, 'connect')

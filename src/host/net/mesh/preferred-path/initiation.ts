@@ -5,7 +5,11 @@ import { hkdf } from '@noble/hashes/hkdf.js'
 import { type WireguardKeys, wireguardKeys } from '../../../state/identity/wireguard-keys.ts'
 
 /** Builds the initiation that this sender's WireGuard would send at `timeMs` (WireGuard whitepaper, 5.4.2). */
-export function initiationAt(timeMs: number, sender: WireguardKeys, receiverKey: Uint8Array): Buffer {
+export function buildHandshakeInitiation(
+  timeMs: number,
+  sender: WireguardKeys,
+  receiverKey: Uint8Array,
+): Buffer {
   const ephemeral = wireguardKeys(randomBytes(32))
   let chainingKey = hash(Buffer.from('Noise_IKpsk2_25519_ChaChaPoly_BLAKE2s'))
   let transcript = hash(hash(chainingKey, Buffer.from('WireGuard v1 zx2c4 Jason@zx2c4.com')), receiverKey)

@@ -19,7 +19,7 @@ export type IsClusterInternal = (ip: string) => boolean
 /** Reads the pod and Service CIDRs from the cluster settings. k3s and k0s use different settings for them. */
 type CidrsOf = (settings: ClusterSettings) => Readonly<Record<string, readonly string[]>>
 
-export function clusterInternalBy(
+export function createClusterInternalCheck(
   settings: ClusterSettings,
   cidrsOf: CidrsOf,
   interfaces: () => Interfaces = networkInterfaces,
@@ -37,14 +37,14 @@ export function clusterInternalBy(
     podAndServiceRanges.some((range) => isInCidr(ip, range) && !overlapsLocalLan(range, interfaces()))
 }
 
-export function clusterInternalNow(
+export function createLiveClusterInternalCheck(
   latestSettings: () => PlannedSettings,
   cidrsOf: CidrsOf,
 ): IsClusterInternal {
   let cached: { readonly index: number; readonly isInside: IsClusterInternal } | null = null
   return (ip) => {
     const { index, settings } = latestSettings()
-    if (cached?.index !== index) cached = { index, isInside: clusterInternalBy(settings, cidrsOf) }
+    if (cached?.index !== index) cached = { index, isInside: createClusterInternalCheck(settings, cidrsOf) }
     return cached.isInside(ip)
   }
 }

@@ -17,7 +17,7 @@ export const isPrivateIp = (ip: string): boolean =>
  */
 const STARTUP_GRACE_MS = 10 * 60_000
 
-export class ServersElsewhere {
+export class RemoteServerDetector {
   readonly #isRemoteByServer = new Map<NodeId, boolean>()
   #firstCheckAt: number | null = null
 

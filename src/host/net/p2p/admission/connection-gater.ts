@@ -5,7 +5,7 @@ import { isDialSelf } from '../discovery/clone-detector.ts'
 import type { NetworkOptions } from '../types.ts'
 import { BlockedPeers } from './blocked-peers.ts'
 import { FormerTokenDetector } from './former-token.ts'
-import { remoteIp, type Strangers, watchHandshakes } from './handshake-tracker.ts'
+import { type HandshakeTracker, remoteIp, watchHandshakes } from './handshake-tracker.ts'
 import { Keyring } from './keyring.ts'
 import { encryptWithToken } from './token-encryption.ts'
 
@@ -17,7 +17,7 @@ export interface Gatekeeper {
   readonly keyring: Keyring
   readonly blocked: BlockedPeers
   readonly formerToken: FormerTokenDetector
-  readonly strangers: Strangers
+  readonly strangers: HandshakeTracker
   readonly protector: () => ConnectionProtector
   isBlocked(peer: string): boolean
   /** Whether the peer connected with an old token and is not a cluster member. */

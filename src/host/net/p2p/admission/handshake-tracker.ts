@@ -5,7 +5,7 @@ import { LogThrottle } from '../../../base/log/log-throttle.ts'
 import { ipOf, peerIdOf } from '../addresses/addresses.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'
 
-export interface Strangers {
+export interface HandshakeTracker {
   isHandshaking(ip: string): boolean
   watch(createProtector: () => ConnectionProtector): () => ConnectionProtector
   recordAdmitted(connection: Connection): void
@@ -16,7 +16,7 @@ export interface Strangers {
 export function watchHandshakes(
   callbacks: Pick<NetworkCallbacks, 'log' | 'count'>,
   onLost: (connection: { readonly timeline: object }, ip: string, error: unknown) => void,
-): Strangers {
+): HandshakeTracker {
   // Identify connections by their `timeline` property, which stays the same object when libp2p wraps a connection.
   const admitted = new WeakSet<object>()
   const denied = new WeakSet<object>()

@@ -21,10 +21,10 @@ export function kernelRoundTrips(): Promise<KernelRoundTrips> {
 }
 
 async function readRoundTrips(): Promise<KernelRoundTrips> {
-  return roundTripsIn((await runTool('ss', ['-Htin'], SS_TIMEOUT_MS)).stdout)
+  return parseRoundTrips((await runTool('ss', ['-Htin'], SS_TIMEOUT_MS)).stdout)
 }
 
-export function roundTripsIn(text: string): KernelRoundTrips {
+export function parseRoundTrips(text: string): KernelRoundTrips {
   const rttByPeer = new Map<string, number>()
   let peer = ''
   for (const line of text.split('\n')) {

@@ -68,7 +68,7 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
 
     const now = performance.now()
     const absentCount = targets.all().filter((target) => !targets.isConnected(target)).length
-    nextAttemptAt.set(peer, now + pauseMs(now - absentSince, absentCount) * (0.75 + Math.random() / 2))
+    nextAttemptAt.set(peer, now + relayBackoffMs(now - absentSince, absentCount) * (0.75 + Math.random() / 2))
   }
 
   /** Whether the peer is still queued for its first direct connection attempt, as is common in a large cluster. */
@@ -127,7 +127,7 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
   )
 }
 
-export function pauseMs(absenceMs: number, absentCount: number): number {
+export function relayBackoffMs(absenceMs: number, absentCount: number): number {
   const backoffMaxMs = Math.min(
     Math.max(BACKOFF_MAX_MS, absentCount * BACKOFF_PER_TARGET_MS),
     BACKOFF_CEILING_MS,

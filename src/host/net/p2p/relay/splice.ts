@@ -1,7 +1,7 @@
 /** Pipes two streams into each other on a relay, with backpressure and within the relay's budget. */
 import type { Stream } from '@libp2p/interface'
 import { asError } from '../../../base/as-error.ts'
-import { drained } from '../streams/backpressure.ts'
+import { waitUntilWritable } from '../streams/backpressure.ts'
 import type { RelayShare } from './relay-budget.ts'
 
 const STALL_TIMEOUT_MS = 30_000
@@ -26,7 +26,7 @@ function forward(source: Stream, destination: Stream, share: RelayShare): void {
   const fail = (error: unknown): void => destination.abort(asError(error))
 
   const resumeWhenReady = async (isWithinBudget: boolean): Promise<void> => {
-    await drained(destination, STALL_TIMEOUT_MS)
+    await waitUntilWritable(destination, STALL_TIMEOUT_MS)
     if (!isWithinBudget) await share.waitForBudget()
     if (source.readStatus === 'paused') source.resume()
   }

@@ -11,7 +11,7 @@ export class UnreachablePeerError extends Error {
  * microtask after each `drain` event, because that event concerns the whole connection and this stream's send window
  * may still be full. libp2p's `stream.onDrain()` does not check that.
  */
-export function drained(stream: Stream, stallTimeoutMs: number): Promise<void> {
+export function waitUntilWritable(stream: Stream, stallTimeoutMs: number): Promise<void> {
   if (!stream.writableNeedsDrain) return Promise.resolve()
 
   return new Promise((resolve, reject) => {

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Stream } from '@libp2p/interface'
 import { type LengthPrefixedStream, lpStream } from '@libp2p/utils'
 import { varint } from 'multiformats'
-import { drained } from './backpressure.ts'
+import { waitUntilWritable } from './backpressure.ts'
 
 /** A write fails after this long without progress. This allows for 64 kbit/s, at which a 64 KiB frame takes 8 s. */
 const STALL_TIMEOUT_MS = 30_000
@@ -115,7 +115,7 @@ export async function writeFrame(
   stallMs = STALL_TIMEOUT_MS,
 ): Promise<void> {
   const prefix = varint.encodeTo(bytes.length, new Uint8Array(varint.encodingLength(bytes.length)))
-  if (!stream.send(Buffer.concat([prefix, bytes]))) await drained(stream, stallMs)
+  if (!stream.send(Buffer.concat([prefix, bytes]))) await waitUntilWritable(stream, stallMs)
 }
 
 function asFrameError(error: Error, hasPartialFrame: boolean): Error {

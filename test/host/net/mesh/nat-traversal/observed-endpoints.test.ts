@@ -1,16 +1,17 @@
 import { describe, expect, it } from 'vitest'
 import type { NodeId } from '../../../../../src/core/base/ids.ts'
 import {
+  derivePublicEndpoints,
   type ObservedEndpoint,
   ObservedEndpoints,
-  publicEndpoints,
 } from '../../../../../src/host/net/mesh/nat-traversal/observed-endpoints.ts'
 
 const PORT = 51_871
 const own = new Set(['192.168.1.10:51871'])
 const seenAt = (...endpoints: (string | null)[]): ObservedEndpoint[] =>
   endpoints.map((endpoint) => ({ endpoint, dialled: null }))
-const announced = (observations: readonly ObservedEndpoint[]) => publicEndpoints(observations, own, PORT)
+const announced = (observations: readonly ObservedEndpoint[]) =>
+  derivePublicEndpoints(observations, own, PORT)
 
 describe('in NAT traversal, a machine', () => {
   it('announces no public endpoint if all its peers are on the same LAN', () => {
@@ -55,8 +56,8 @@ describe('in NAT traversal, a machine', () => {
 
 it('a machine announces an IPv6 address as a WireGuard endpoint if a peer has connected to the machine at that address', () => {
   const seen = [{ endpoint: null, dialled: 'fd00::2' }]
-  expect(publicEndpoints(seen, new Set(), PORT).endpoints).toEqual([`[fd00::2]:${PORT}`])
-  expect(publicEndpoints(seen, new Set([`[fd00::2]:${PORT}`]), PORT).endpoints).toEqual([])
+  expect(derivePublicEndpoints(seen, new Set(), PORT).endpoints).toEqual([`[fd00::2]:${PORT}`])
+  expect(derivePublicEndpoints(seen, new Set([`[fd00::2]:${PORT}`]), PORT).endpoints).toEqual([])
 })
 
 describe('a machine that learns its public IP and port from its peers', () => {
@@ -110,7 +111,7 @@ describe('a machine that learns its public IP and port from its peers', () => {
 })
 
 it('a machine behind NAT announces the router’s public IP with the local WireGuard port until a peer reports the actual public endpoint', () => {
-  expect(publicEndpoints([], own, PORT, '198.51.100.7').endpoints).toEqual([`198.51.100.7:${PORT}`])
+  expect(derivePublicEndpoints([], own, PORT, '198.51.100.7').endpoints).toEqual([`198.51.100.7:${PORT}`])
   const seen = [{ endpoint: '198.51.100.7:61001', dialled: null }]
-  expect(publicEndpoints(seen, own, PORT, '198.51.100.7').endpoints).toEqual(['198.51.100.7:61001'])
+  expect(derivePublicEndpoints(seen, own, PORT, '198.51.100.7').endpoints).toEqual(['198.51.100.7:61001'])
 })

@@ -2,7 +2,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { afterEach, expect, it, onTestFinished, vi } from 'vitest'
 import { UdpRelayClient } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay-client.ts'
-import { pongTo } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay-pings.ts'
+import { encodeRelayPong } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay-pings.ts'
 import { makePeers, type TestPeer } from '../../p2p/peers.ts'
 
 const SOON = { timeout: 120_000, interval: 20 }
@@ -83,7 +83,7 @@ it('a UDP relay client retries after an unusable ticket, leaves a relay that dro
   const relay = createSocket('udp4').bind(0, '127.0.0.1')
   onTestFinished(() => void relay.close())
   relay.on('message', (ping, { port, address }) => {
-    if (!isDropping) relay.send(pongTo(ping), port, address)
+    if (!isDropping) relay.send(encodeRelayPong(ping), port, address)
   })
   await once(relay, 'listening')
 

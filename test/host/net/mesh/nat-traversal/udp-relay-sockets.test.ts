@@ -5,7 +5,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { expect, it } from 'vitest'
 import { freePort } from '../../../../../lab/machines/free-port.ts'
 import { UdpRelay } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay.ts'
-import { pingWith } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay-pings.ts'
+import { encodeRelayPing } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay-pings.ts'
 import { openUdpRelaySockets } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay-sockets.ts'
 import type { Interfaces } from '../../../../../src/host/net/p2p/addresses/interfaces.ts'
 import { RelayBudget } from '../../../../../src/host/net/p2p/relay/relay-budget.ts'
@@ -56,7 +56,7 @@ it('the UDP relay replies from the address that each client contacted, including
   ]
   await eventually(() => {
     for (const [i, { socket }] of clients.entries()) {
-      socket.send(pingWith(Buffer.from(tickets[i] ?? '', 'hex')))
+      socket.send(encodeRelayPing(Buffer.from(tickets[i] ?? '', 'hex')))
       socket.send(new Uint8Array(1_452).fill(4))
     }
     for (const { received } of clients) expect(received).toContain(4)

@@ -4,10 +4,10 @@ import {
   UdpRelay,
 } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay.ts'
 import {
+  encodeRelayPing,
+  encodeRelayPong,
   pingKind,
-  pingWith,
-  pongTo,
-  ticketIn,
+  readRelayTicket,
 } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay-pings.ts'
 import { CpuCost } from '../../../../../src/host/net/p2p/relay/cpu-cost.ts'
 import { RelayBudget } from '../../../../../src/host/net/p2p/relay/relay-budget.ts'
@@ -125,11 +125,11 @@ describe('the UDP relay’s estimate of CPU time per datagram', () => {
 it('the UDP relay answers a ping with a datagram of the same length that repeats the client’s access ticket', () => {
   const ticket = new Uint8Array(16).fill(9)
   // Pad the ping to a full datagram, as the previous release does for its first pings.
-  const ping = Buffer.concat([pingWith(ticket), Buffer.alloc(BYTES)])
-  const pong = pongTo(ping)
+  const ping = Buffer.concat([encodeRelayPing(ticket), Buffer.alloc(BYTES)])
+  const pong = encodeRelayPong(ping)
   expect([pingKind(ping), pingKind(pong)]).toEqual(['ping', 'pong'])
   expect(pong.length).toBe(ping.length)
-  expect([ticketIn(ping), ticketIn(pong)]).toEqual(['09'.repeat(16), '09'.repeat(16)])
+  expect([readRelayTicket(ping), readRelayTicket(pong)]).toEqual(['09'.repeat(16), '09'.repeat(16)])
   for (const nonsense of [[], [0, 1], [0, 9, ...ticket], [4, 1, ...ticket]])
     expect(pingKind(Uint8Array.from(nonsense))).toBeNull()
 })

@@ -1,7 +1,7 @@
 import type { NetworkInterfaceInfo } from 'node:os'
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it } from 'vitest'
-import { addressesEvent } from '../../../../../src/host/net/mesh/endpoints.ts'
+import { buildAddressesEvent } from '../../../../../src/host/net/mesh/endpoints.ts'
 import { interfaceMetrics } from '../../../../../src/host/net/mesh/pod-routes.ts'
 import {
   betterEndpoints,
@@ -49,7 +49,7 @@ describe('the ranking of LAN interfaces', () => {
 
   it('orders the advertised endpoints, but does not change the LAN address', () => {
     const addresses = ['10.0.2.1', '10.0.1.1'].map((ip) => multiaddr(`/ip4/${ip}/tcp/7946`))
-    expect(addressesEvent(addresses, 1, [], INTERFACES, ['cable', 'radio'])).toMatchObject({
+    expect(buildAddressesEvent(addresses, 1, [], INTERFACES, ['cable', 'radio'])).toMatchObject({
       endpoints: ['10.0.1.1:1', '10.0.2.1:1'],
       lanAddress: '10.0.2.1',
     })

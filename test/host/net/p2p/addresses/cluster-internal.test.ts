@@ -6,8 +6,8 @@ import { defaultKubernetesSettings } from '../../../../../src/core/kubernetes/se
 import { clusterCidrs } from '../../../../../src/host/distribution/cluster-cidrs.ts'
 import {
   announcedAddresses,
-  clusterInternalBy,
-  clusterInternalNow,
+  createClusterInternalCheck,
+  createLiveClusterInternalCheck,
 } from '../../../../../src/host/net/p2p/addresses/cluster-internal.ts'
 import {
   addressesOn,
@@ -38,7 +38,7 @@ const interfaceWith = (name: string, address: string, bits: number): Interfaces 
 })
 const LAN = { ...interfaceWith('eth0', '192.168.1.5', 24), ...interfaceWith('cni0', '10.42.1.1', 24) }
 const inside = (changes: Partial<ClusterSettings>, interfaces: Interfaces = LAN) =>
-  clusterInternalBy({ ...SETTINGS, ...changes }, clusterCidrs, () => interfaces)
+  createClusterInternalCheck({ ...SETTINGS, ...changes }, clusterCidrs, () => interfaces)
 
 describe('the cluster-internal IP ranges that peer discovery ignores', () => {
   it('include a shared address as soon as the plan adds that address, without a daemon restart', () => {
@@ -50,7 +50,7 @@ describe('the cluster-internal IP ranges that peer discovery ignores', () => {
       image: 'i',
     } as const
     let plan = { index: 1, settings: SETTINGS }
-    const isInside = clusterInternalNow(() => plan, clusterCidrs)
+    const isInside = createLiveClusterInternalCheck(() => plan, clusterCidrs)
     expect(isInside(kubevip.eip)).toBe(false)
     plan = { index: 2, settings: { ...SETTINGS, k3s: { ...defaultKubernetesSettings(), kubevip } } }
     expect(isInside(kubevip.eip)).toBe(true)

@@ -1,7 +1,7 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { expect, it } from 'vitest'
 import { nodeId } from '../../../../../src/core/base/ids.ts'
-import { ServersElsewhere } from '../../../../../src/host/net/p2p/addresses/other-sites.ts'
+import { RemoteServerDetector } from '../../../../../src/host/net/p2p/addresses/other-sites.ts'
 import type { Network } from '../../../../../src/host/net/p2p/types.ts'
 import { node, readyStatus } from '../../../api/fixtures.ts'
 
@@ -10,7 +10,7 @@ type Routes = readonly ({ readonly via: string } | { readonly dialledAt: string 
 
 /** Returns whether the servers count as remote after these polls, which are ten minutes apart. */
 function areServersRemote(...polls: readonly Routes[]): boolean {
-  const elsewhere = new ServersElsewhere()
+  const elsewhere = new RemoteServerDetector()
   const results = polls.map((routes, i) => {
     const nodes = routes.map((_, server) => node(server + 1))
     const routeOf = (peer: string) => routes[nodes.findIndex(({ id }) => id === peer)] ?? null

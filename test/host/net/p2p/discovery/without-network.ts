@@ -10,7 +10,7 @@ import { startRedial } from '../../../../../src/host/net/p2p/dialling/redial.ts'
 import { createMdnsDiscovery } from '../../../../../src/host/net/p2p/discovery/mdns.ts'
 import { MDNS_PORT, openIpv6Mdns } from '../../../../../src/host/net/p2p/discovery/mdns-ipv6.ts'
 import { resolveHosts } from '../../../../../src/host/net/ranges/known-hosts.ts'
-import { publicParts } from '../../../../../src/host/net/rendezvous/public-node.ts'
+import { publicNodeDefaults } from '../../../../../src/host/net/rendezvous/public-node.ts'
 
 const NAME = 'nowhere.invalid'
 const never = (): boolean => false
@@ -22,7 +22,7 @@ async function until(isTrue: () => boolean): Promise<void> {
 const other = createSocket('udp6').bind(MDNS_PORT)
 await once(other, 'listening')
 const node = await createLibp2p({
-  ...publicParts(),
+  ...publicNodeDefaults(),
   services: { mdns: createMdnsDiscovery('_test._udp.local', [], never) },
 })
 const { mdns } = node.services

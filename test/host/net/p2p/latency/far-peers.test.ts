@@ -7,7 +7,7 @@ import {
   type FarPeers,
   watchFarPeers,
 } from '../../../../../src/host/net/p2p/latency/far-peers.ts'
-import { roundTripsIn } from '../../../../../src/host/net/p2p/latency/kernel-round-trips.ts'
+import { parseRoundTrips } from '../../../../../src/host/net/p2p/latency/kernel-round-trips.ts'
 import { eventually } from '../../../../eventually.ts'
 
 const cleanups: (() => void)[] = []
@@ -107,7 +107,7 @@ it('the minimum round-trip time for each remote address is parsed from the outpu
     'ESTAB 0      0         [fd00::1]:7946     [fd00::2]:7946',
     '\t cubic minrtt:12',
   ]
-  expect([...roundTripsIn(text.join('\n'))]).toEqual([
+  expect([...parseRoundTrips(text.join('\n'))]).toEqual([
     ['10.0.0.2:41000', 80.1],
     ['10.0.0.3:7946', 0.031],
     ['fd00::2:7946', 12],

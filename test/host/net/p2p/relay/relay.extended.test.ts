@@ -4,7 +4,7 @@ import { lpStream } from '@libp2p/utils'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import type { NodeId } from '../../../../../src/core/base/ids.ts'
 import { RelayBudget } from '../../../../../src/host/net/p2p/relay/relay-budget.ts'
-import { drained } from '../../../../../src/host/net/p2p/streams/backpressure.ts'
+import { waitUntilWritable } from '../../../../../src/host/net/p2p/streams/backpressure.ts'
 import { deliver } from '../deliver.ts'
 import { bytes, makePeers, pskOf, type TestPeer, text } from '../peers.ts'
 
@@ -60,7 +60,7 @@ describe('two peers that accept no inbound connections', () => {
     let expected = 0
     for (let i = 0; i < 30; i++) {
       for (const byte of piece) expected = (expected * 31 + byte) % 1_000_003
-      if (!stream.send(piece)) await drained(stream, 60_000)
+      if (!stream.send(piece)) await waitUntilWritable(stream, 60_000)
     }
     await stream.close()
     await vi.waitFor(() => expect(count).toBe(3_000_000), SOON)
@@ -158,7 +158,7 @@ describe('a relay', () => {
     // A relay without backpressure would buffer all the data.
     const isStuck = async (): Promise<boolean> =>
       !stream.send(piece) &&
-      (await drained(stream, 2_000).then(
+      (await waitUntilWritable(stream, 2_000).then(
         () => false,
         () => true,
       ))

@@ -3,7 +3,10 @@ import type { Stream } from '@libp2p/interface'
 import { afterEach, expect, it, vi } from 'vitest'
 import { RelayBudget } from '../../../../../src/host/net/p2p/relay/relay-budget.ts'
 import { closeTogether, splice } from '../../../../../src/host/net/p2p/relay/splice.ts'
-import { drained, UnreachablePeerError } from '../../../../../src/host/net/p2p/streams/backpressure.ts'
+import {
+  UnreachablePeerError,
+  waitUntilWritable,
+} from '../../../../../src/host/net/p2p/streams/backpressure.ts'
 import { eventually } from '../../../../eventually.ts'
 import { makePeers } from '../peers.ts'
 
@@ -30,9 +33,9 @@ it('a write to a peer that has stopped reading fails after its timeout, or as so
   const { near, far } = await openStream()
   far.pause()
   near.send(MORE_THAN_A_WINDOW)
-  await expect(drained(near, 100)).rejects.toThrow(UnreachablePeerError)
+  await expect(waitUntilWritable(near, 100)).rejects.toThrow(UnreachablePeerError)
 
-  const waiting = drained(near, 600_000)
+  const waiting = waitUntilWritable(near, 600_000)
   far.abort(new Error('reset'))
   await expect(waiting).rejects.toThrow('stream closed')
 })
