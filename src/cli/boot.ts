@@ -5,7 +5,7 @@ import type { Command } from 'commander'
 import { errorText } from '../core/base/error-text.ts'
 import type { FallbackBoot } from '../core/state.ts'
 import { runProgram } from '../host/base/run-program.ts'
-import { readStandIn } from '../host/os/boots/fallback-boot.ts'
+import { detectFallbackBoot } from '../host/os/boots/fallback-boot.ts'
 import { KairosEngine } from '../host/os/engines/kairos/engine.ts'
 import { installedSlots } from '../host/os/engines/kairos/installed.ts'
 import { type Context, type JsonOption, withJson } from './framework/context.ts'
@@ -68,7 +68,7 @@ async function restoreSystem(options: RestoreOptions, context: Context): Promise
  */
 async function markBootSuccessful({ print }: Context): Promise<void> {
   const warn = (failure: string) => (error: unknown) => print(`${failure}: ${errorText(error)}`)
-  const fallbackBoot = readStandIn('/')
+  const fallbackBoot = detectFallbackBoot('/')
   if (fallbackBoot !== null) print(fallbackBoot.message)
 
   // Record this boot in the boot loader. In the recovery OS, the result says whether to reboot and retry the normal OS.

@@ -16,7 +16,7 @@ import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
 import { formatIssueLine } from '../../src/config/config-error.ts'
 import { readDiskConfig } from '../../src/config/image/disk-config.ts'
 import { validateWithImageTools } from '../../src/config/machine/image-validators.ts'
-import { debugfs, findInode, hasName } from '../../src/host/os/images/debugfs.ts'
+import { debugfs, findInode, imageHasPath } from '../../src/host/os/images/debugfs.ts'
 import { HEAD } from '../config/machine/examples.ts'
 import { VALIDATED_FILES } from './validated-files.ts'
 
@@ -94,7 +94,7 @@ it('the built OS image contains no host name, resolv.conf, SSH host key or machi
     ...['hostname', 'resolv.conf', '.resolv.conf.systemd-resolved.bak'],
     ...['ssh/ssh_host_ed25519_key', 'iscsi/initiatorname.iscsi'],
   ]
-  for (const path of paths) expect(await hasName(system, `/etc/${path}`), path).toBe(false)
+  for (const path of paths) expect(await imageHasPath(system, `/etc/${path}`), path).toBe(false)
   expect(await textIn(system, '/etc/machine-id')).toBe('')
 })
 

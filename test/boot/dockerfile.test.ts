@@ -10,7 +10,7 @@ import { BUILD_NETWORK, type DockerSite, PASSWORD, startDockerSite } from '../..
 import { REGISTRY } from '../../lab/boot/lan.ts'
 import type { QemuMachine } from '../../lab/boot/qemu.ts'
 import { block, command, fillPlaceholders, shownFile } from '../../lab/manual/pages.ts'
-import { bytesOf, type OciDescriptor } from '../../src/host/os/images/oci.ts'
+import { type OciDescriptor, totalLayerBytes } from '../../src/host/os/images/oci.ts'
 import { stepsOf } from './steps.ts'
 
 const PAGE = 'docs/dockerfile.md'
@@ -99,7 +99,7 @@ step('changing a file of 1 kB in the example Dockerfile adds less than 100 kB to
   const known = (await pushLayers()).map(({ digest }) => digest)
   const added = (await pushLayers()).filter(({ digest }) => !known.includes(digest))
   expect(added).not.toEqual([])
-  expect.soft(bytesOf(added)).toBeLessThan(100_000)
+  expect.soft(totalLayerBytes(added)).toBeLessThan(100_000)
 })
 
 step('the machine boots v1, and has the registry’s password in /oem', async () => {

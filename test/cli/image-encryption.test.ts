@@ -3,7 +3,7 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import { obtainRecoveryKey } from '../../src/cli/image/recovery-key.ts'
 import type { Io } from '../../src/cli/terminal/io.ts'
 import { readDiskConfig } from '../../src/config/image/disk-config.ts'
-import { newRecoveryKey, recoveryPair } from '../../src/host/os/encrypted-layout/recovery-key.ts'
+import { deriveRecoveryKeyPair, newRecoveryKey } from '../../src/host/os/encrypted-layout/recovery-key.ts'
 import { type Files, TOKEN, testFiles } from '../config/config-files.ts'
 import { run, Screen } from './run.ts'
 
@@ -46,7 +46,7 @@ describe('the recovery key for encrypted disks', () => {
       (shown) => shown.toUpperCase().replaceAll('-', ' '),
     ])
     expect(output).toContain('typing error')
-    expect(publicHalf).toBe(recoveryPair(key).publicHalf)
+    expect(publicHalf).toBe(deriveRecoveryKeyPair(key).publicHalf)
     expect(Object.keys(JSON.parse(publicHalf))).toEqual(['kty', 'crv', 'x', 'y'])
     expect(
       readdirSync(files.path('home')).map((name) => readFileSync(files.path(`home/${name}`), 'utf8')),
@@ -61,11 +61,11 @@ describe('the recovery key for encrypted disks', () => {
 
   it('is read from the file given to `image build --recovery-key`, or is generated and saved there if the file does not exist', async () => {
     const { publicHalf } = await build(null, files.path('key'))
-    expect(recoveryPair(readFileSync(files.path('key'), 'utf8'))).toMatchObject({ publicHalf })
+    expect(deriveRecoveryKeyPair(readFileSync(files.path('key'), 'utf8'))).toMatchObject({ publicHalf })
     expect(statSync(files.path('key')).mode & 0o777).toBe(0o600)
     const key = newRecoveryKey()
     const ofWindows = await build(null, files.write('key', Buffer.from(`\ufeff${key}\r\n`, 'utf16le')))
-    expect(ofWindows.publicHalf).toBe(recoveryPair(key).publicHalf)
+    expect(ofWindows.publicHalf).toBe(deriveRecoveryKeyPair(key).publicHalf)
     await expect(build(null, files.write('notes', 'milk'))).rejects.toThrow('recovery key is invalid')
   })
 })

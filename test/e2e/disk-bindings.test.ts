@@ -19,7 +19,7 @@ import {
 } from '../../src/features/disk-encryption/unlock.ts'
 import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
 import { type EncryptedDiskPaths, encryptedDiskPaths } from '../../src/host/os/encrypted-layout/paths.ts'
-import { newRecoveryKey, recoveryPair } from '../../src/host/os/encrypted-layout/recovery-key.ts'
+import { deriveRecoveryKeyPair, newRecoveryKey } from '../../src/host/os/encrypted-layout/recovery-key.ts'
 import { run } from '../cli/run.ts'
 import { testDirectory } from '../directories.ts'
 
@@ -45,7 +45,7 @@ beforeEach(async () => {
   places = encryptedDiskPaths(root)
   for (const file of [places.device, places.passphrase]) mkdirSync(dirname(file), { recursive: true })
   await execa('truncate', ['--size=17M', places.device])
-  await new Luks(places.device).format(recoveryPair(KEY).publicHalf, places.passphrase)
+  await new Luks(places.device).format(deriveRecoveryKeyPair(KEY).publicHalf, places.passphrase)
 })
 afterEach(() => {
   vi.restoreAllMocks()
@@ -199,7 +199,7 @@ it('a new disk is not formatted while its recovery key cannot be used, and after
   expect(readFileSync(places.device).equals(before)).toBe(true)
 
   const key = newRecoveryKey()
-  writeFileSync(places.recovery, recoveryPair(key).publicHalf)
+  writeFileSync(places.recovery, deriveRecoveryKeyPair(key).publicHalf)
   await formatDisk(places)
   await unlockWithRecoveryKey(places.device, key, null)
   expect(await unlocks()).toBe(true)

@@ -8,7 +8,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
 import { Luks } from '../../src/features/disk-encryption/luks.ts'
-import { newRecoveryKey, recoveryPair } from '../../src/host/os/encrypted-layout/recovery-key.ts'
+import { deriveRecoveryKeyPair, newRecoveryKey } from '../../src/host/os/encrypted-layout/recovery-key.ts'
 import { type Cluster, createCluster, statusOf, TIMEOUT_MS, untilReady } from './cluster.ts'
 import { makeImmutable } from './immutable.ts'
 
@@ -52,7 +52,7 @@ beforeAll(async () => {
     await makeImmutable(host, true)
     expect(await host.exec(['sh', '-ec', INSTALL])).toMatchObject({ exitCode: 0 })
     await new Luks(onDisk(host, 'luks')).format(
-      recoveryPair(newRecoveryKey()).publicHalf,
+      deriveRecoveryKeyPair(newRecoveryKey()).publicHalf,
       onDisk(host, 'local/.disk-passphrase'),
     )
     host.spawn(['python3', cluster.lab.share('keeper', readFileSync(UNLOCK_SERVER, 'utf8')), KEYS])

@@ -13,8 +13,8 @@ import {
 } from '../../lab/machines/container-registry.ts'
 import { until } from '../../lab/machines/until.ts'
 import { archiveContainer } from '../../src/features/bundles/build/container-archive.ts'
-import { withLayout } from '../../src/host/os/engines/oci-layout.ts'
-import { parseDocument } from '../../src/host/os/images/oci.ts'
+import { withOciLayout } from '../../src/host/os/engines/oci-layout.ts'
+import { parseOciDocument } from '../../src/host/os/images/oci.ts'
 import { prepareImage } from '../../src/host/os/images/prepare-image.ts'
 import { parseReference, type RegistrySettings } from '../../src/host/os/images/registry/reference.ts'
 import { registryBlobs } from '../../src/host/os/images/registry/registry.ts'
@@ -101,9 +101,9 @@ it('muster converts a multi-architecture container image from a real registry in
 
 it('an interrupted download of an image layer from a real container registry resumes with a range request instead of starting over', async () => {
   const whole = blobsIn('whole')
-  const index = parseDocument(await whole.root(), 'the index')
+  const index = parseOciDocument(await whole.root(), 'the index')
   if (index.kind !== 'index' || index.manifests[0] === undefined) throw new Error('no index')
-  const manifest = parseDocument(await whole.document(index.manifests[0]), 'the manifest')
+  const manifest = parseOciDocument(await whole.document(index.manifests[0]), 'the manifest')
   const layer = defined(manifest.kind === 'manifest' ? manifest.manifest.layers[0] : undefined)
   const bytes = readFileSync(await whole.file(layer))
   mkdirSync(place('broken'))
@@ -121,7 +121,7 @@ it('skopeo reads muster’s image archives, and muster reads skopeo’s', async 
   })
   // Run skopeo as an unprivileged user, as bootc and rpm-ostree do.
   const shell = systemShell({ env: process.env, markerDirectory: place('notes') })
-  const unpacked = await withLayout(
+  const unpacked = await withOciLayout(
     shell,
     by(null, 'v2', place('bundled.tar')),
     (layout) =>

@@ -6,7 +6,11 @@ import { readConfigFile } from '../../config/reading/config-files.ts'
 import type { NodeConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
-import { newRecoveryKey, recoveryName, recoveryPair } from '../../host/os/encrypted-layout/recovery-key.ts'
+import {
+  deriveRecoveryKeyPair,
+  newRecoveryKey,
+  recoveryKeyFingerprint,
+} from '../../host/os/encrypted-layout/recovery-key.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import {
@@ -37,7 +41,7 @@ export async function obtainRecoveryKey(
   if (file === undefined && existsSync(publicKeyFile)) {
     const publicKey = readFileSync(publicKeyFile, 'utf8')
     printNote(
-      `The image reuses the existing recovery key ${recoveryName(publicKey)}. If you have lost that key, delete ${publicKeyFile}.`,
+      `The image reuses the existing recovery key ${recoveryKeyFingerprint(publicKey)}. If you have lost that key, delete ${publicKeyFile}.`,
     )
     return publicKey
   }
@@ -49,7 +53,7 @@ export async function obtainRecoveryKey(
   chownToUser(user, publicKeyFile)
 
   printNote(
-    `Store the recovery key ${recoveryName(publicKey)}${file === undefined ? '' : ` in ${file}`} separately from the machines. muster does not keep a copy.`,
+    `Store the recovery key ${recoveryKeyFingerprint(publicKey)}${file === undefined ? '' : ` in ${file}`} separately from the machines. muster does not keep a copy.`,
   )
   return publicKey
 }
@@ -62,7 +66,7 @@ function readOrCreateKeyFile(file: string, user: InvokingUser): string {
       chownToUser(user, file)
     }
     const keyFile = readConfigFile(file, false, issues)
-    if (keyFile !== null) return recoveryPair(keyFile.text).publicHalf
+    if (keyFile !== null) return deriveRecoveryKeyPair(keyFile.text).publicHalf
   } catch (error) {
     throw new UsageError(
       `--recovery-key ${file}: ${errorText(error)}`,
@@ -81,7 +85,7 @@ async function promptForRecoveryKey(network: string, io: Io): Promise<string> {
   }
 
   const key = newRecoveryKey()
-  const keyName = recoveryName(recoveryPair(key).publicHalf)
+  const keyName = recoveryKeyFingerprint(deriveRecoveryKeyPair(key).publicHalf)
 
   for (;;) {
     const instructions =
@@ -99,7 +103,7 @@ async function promptForRecoveryKey(network: string, io: Io): Promise<string> {
     }
 
     try {
-      return recoveryPair(typedKey).publicHalf
+      return deriveRecoveryKeyPair(typedKey).publicHalf
     } catch (error) {
       io.stderr.write(`${errorText(error)}\n`)
     }

@@ -1,5 +1,5 @@
 /** Finds settings in places that muster does not read, to explain why no configuration was found. */
-import { otherProvider, otherProviderProblem } from '../../host/os/kairos/other-provider.ts'
+import { findOtherProvider, otherProviderProblem } from '../../host/os/kairos/other-provider.ts'
 import { type ConfigIssue, NO_LOCATION } from '../config-error.ts'
 import { KNOWN_BLOCKS } from '../kairos/kairos.ts'
 import { type ConfigFile, defaultFiles, readConfigFile } from '../reading/config-files.ts'
@@ -68,7 +68,7 @@ export function remoteConfigError(document: ConfigDocument): ConfigIssue | null 
 export function otherProviderError(document: ConfigDocument, root: string): ConfigIssue | null {
   if (!document.isCloudConfig) return null
   for (const key of document.topKeys()) {
-    const provider = otherProvider(root, { [key]: document.block(key, []) })
+    const provider = findOtherProvider(root, { [key]: document.block(key, []) })
     if (provider !== null) {
       return { ...document.locationOf([key]), ...otherProviderProblem(provider), kind: 'other-provider' }
     }

@@ -8,7 +8,7 @@ import { randomBytes } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import * as z from 'zod'
 import { EncryptionError } from '../../host/os/encrypted-layout/errors.ts'
-import { recoveryName } from '../../host/os/encrypted-layout/recovery-key.ts'
+import { recoveryKeyFingerprint } from '../../host/os/encrypted-layout/recovery-key.ts'
 import type { Binding } from './core/unlock-servers.ts'
 import { runTool } from './tools.ts'
 
@@ -71,7 +71,11 @@ export class Luks {
     await writeFile(keyFile, newPassphrase(), { mode: 0o600 })
     const jwe = await runTool('jose', ['jwe', 'enc', '-I', keyFile, '-k', '-', '-c'], { input: publicKey })
     await this.#run(['luksFormat', ...FORMAT_ARGS, ...FAST_KDF_ARGS, '--key-file', keyFile])
-    await this.#addToken(RECOVERY_SLOT, { type: 'muster-recovery', name: recoveryName(publicKey), jwe })
+    await this.#addToken(RECOVERY_SLOT, {
+      type: 'muster-recovery',
+      name: recoveryKeyFingerprint(publicKey),
+      jwe,
+    })
     await this.addClearKey(keyFile)
   }
 

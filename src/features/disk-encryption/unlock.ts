@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import { EncryptionError } from '../../host/os/encrypted-layout/errors.ts'
 import type { EncryptedDiskPaths } from '../../host/os/encrypted-layout/paths.ts'
-import { recoveryName, recoveryPair } from '../../host/os/encrypted-layout/recovery-key.ts'
+import { deriveRecoveryKeyPair, recoveryKeyFingerprint } from '../../host/os/encrypted-layout/recovery-key.ts'
 import { Clevis } from './clevis.ts'
 import { isTang } from './core/unlock-servers.ts'
 import { lanAddresses } from './find-unlock-server.ts'
@@ -70,10 +70,10 @@ export async function unlockWithRecoveryKey(
     )
   }
 
-  const { publicHalf: publicKey, privateHalf: privateKey } = recoveryPair(enteredKey)
-  if (recoveryName(publicKey) !== recovery.name) {
+  const { publicHalf: publicKey, privateHalf: privateKey } = deriveRecoveryKeyPair(enteredKey)
+  if (recoveryKeyFingerprint(publicKey) !== recovery.name) {
     throw new EncryptionError(
-      `you entered the recovery key ${recoveryName(publicKey)}, but this disk needs ${recovery.name}`,
+      `you entered the recovery key ${recoveryKeyFingerprint(publicKey)}, but this disk needs ${recovery.name}`,
       'use the recovery key of the image that this machine was installed from',
     )
   }

@@ -20,7 +20,7 @@ import { logLineSchema } from '../observe/journal/log-line.ts'
 import { supportChunkSchema } from '../observe/support/support-files.ts'
 import { guardedCommandOutputSchema } from '../os/guarded-commands/output.ts'
 import {
-  comparedSchema,
+  blockComparisonSchema,
   UPLOAD_CHUNK_BYTES,
   uploadAnswerSchema,
   uploadChunkSchema,
@@ -180,7 +180,7 @@ export const ROUTES = {
   uploadPiece: post('/v1/uploads/piece', 'prepare', { ...UPLOAD_CHUNK_ROUTE, answer: uploadAnswerSchema }),
   compareBlocks: post('/v1/uploads/blocks', 'prepare', {
     ...UPLOAD_CHUNK_ROUTE,
-    answer: outcomeSchemaOf(comparedSchema),
+    answer: outcomeSchemaOf(blockComparisonSchema),
   }),
   /** Stores a manifest. It is applied to Kubernetes only after a command adds its checksum to the plan. */
   takeManifest: post('/v1/manifests', 'prepare', {

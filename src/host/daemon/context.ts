@@ -23,7 +23,7 @@ import { daemonSecrets } from '../observe/journal/daemon-secrets.ts'
 import { StatusRedactor } from '../observe/journal/status-redactor.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
 import { rememberStateDisks, waitForDisks } from '../observe/preflight/state-disks.ts'
-import { readStandIn } from '../os/boots/fallback-boot.ts'
+import { detectFallbackBoot } from '../os/boots/fallback-boot.ts'
 import { CoreHandle } from '../state/core-handle.ts'
 import { createCrypto, type Identity } from '../state/identity/crypto.ts'
 import { loadOrCreateIdentity } from '../state/identity/identity.ts'
@@ -136,7 +136,7 @@ export async function openDaemonContext(options: DaemonOptions): Promise<DaemonC
       durable,
       damaged: loaded.kind === 'damaged' ? { message: loaded.what, hint: loaded.hint } : null,
       shutdown: readShutdown(stateDirectory),
-      standIn: readStandIn('/'),
+      standIn: detectFallbackBoot('/'),
       identity,
       crypto: createCrypto(identity),
       token,

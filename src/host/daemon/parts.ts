@@ -44,7 +44,7 @@ import { type GuardedCommandRunner, startGuardedCommandRunner } from '../os/guar
 import { type GuardedCommandWatch, startGuardedCommandWatch } from '../os/guarded-commands/watch.ts'
 import { type OsUpdater, startOsUpdater } from '../os/os-updater.ts'
 import { type RebooterWatch, watchRebooters } from '../os/rebooters/rebooters.ts'
-import type { CarriedConfig } from '../os/rollout-step/actions.ts'
+import type { EmbeddedCloudConfig } from '../os/rollout-step/actions.ts'
 import { startHealthChecks } from '../os/rollout-step/health-checks.ts'
 import { systemShell } from '../os/shell.ts'
 import { imagePeers } from '../os/sources/image-peers.ts'
@@ -306,7 +306,7 @@ export function startSystemComponents(
 }
 
 /** Returns the hooks with which the OS updater checks the files that are carried over to a new OS image. */
-function carriedFileHooks({ config, core, features }: DaemonContext): CarriedConfig {
+function carriedFileHooks({ config, core, features }: DaemonContext): EmbeddedCloudConfig {
   return {
     admit: (system) => {
       for (const feature of features) feature.checkImage?.(system)

@@ -11,8 +11,8 @@ import { outboundVariables } from '../base/outbound/settings.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
 import type { NodeDrainer } from '../distribution/node-drainer.ts'
 import type { Content, EnsureOptions } from '../downloads/content.ts'
-import { type FoundEngine, searchEngine, unreadable } from './engines/find-engine.ts'
-import { KAIROS_PATHS, layoutOf } from './engines/kairos/layout.ts'
+import { type FoundEngine, findSlotEngine, unreadableOsState } from './engines/find-engine.ts'
+import { KAIROS_PATHS, kairosLayoutOf } from './engines/kairos/layout.ts'
 import { pinBranch } from './engines/ostree.ts'
 import { unreadImageWarnings, upgradeWarnings } from './images/content-checks.ts'
 import { filesInImage, filesInRoot } from './images/image-files.ts'
@@ -20,8 +20,8 @@ import { type MinisignKey, parseSigningKey } from './images/minisign.ts'
 import { type ImageConfig, platformArchitecture } from './images/oci.ts'
 import type { RegistrySettings } from './images/registry/reference.ts'
 import { instructionWarnings } from './images/unused-content.ts'
-import type { CarriedConfig } from './rollout-step/actions.ts'
-import { noteStarted } from './rollout-step/failed-start.ts'
+import type { EmbeddedCloudConfig } from './rollout-step/actions.ts'
+import { markDaemonStarted } from './rollout-step/failed-start.ts'
 import { startHealthChecks } from './rollout-step/health-checks.ts'
 import { rebootMachine } from './rollout-step/reboot.ts'
 import { stagedImageError } from './rollout-step/staged-image-check.ts'
@@ -31,7 +31,7 @@ import type { SlotEngine, SlotError } from './slot-engine.ts'
 import { trackSlotLevels } from './slot-levels.ts'
 import type { HealthSettings, SlotKind, SlotsSettings } from './slot-settings.ts'
 import { Conversions } from './sources/conversions.ts'
-import { fetchForSystem, fetchImage } from './sources/fetch-image.ts'
+import { fetchForUpdateTool, fetchImage } from './sources/fetch-image.ts'
 import {
   type ImageOffer,
   type OfferOptions,
@@ -47,7 +47,7 @@ import type { UploadChunk, UploadRequest } from './sources/upload-requests.ts'
 import { Uploads } from './sources/uploads.ts'
 
 export interface OsUpdaterOptions {
-  readonly carried?: CarriedConfig
+  readonly carried?: EmbeddedCloudConfig
   /** The updater's state directory, which persists across daemon restarts and reboots. */
   readonly directory: string
   readonly root: string
@@ -97,7 +97,7 @@ export interface OsUpdater {
 const COMMIT_BASED_KINDS: ReadonlySet<SlotKind> = new Set(['ostree', 'rpm-ostree', 'atomic'])
 
 export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdater> {
-  noteStarted(options.root)
+  markDaemonStarted(options.root)
   const { directory, env, root } = options
   const shell = systemShell({
     env: { ...process.env, ...env },
@@ -126,7 +126,10 @@ class ImageStorage {
     const { directory, root, content, peers, log } = options
     this.#options = options
 
-    const installedConversion = readJsonFile(join(root, layoutOf(KAIROS_PATHS).conversion), conversionSchema)
+    const installedConversion = readJsonFile(
+      join(root, kairosLayoutOf(KAIROS_PATHS).conversion),
+      conversionSchema,
+    )
     this.conversions = new Conversions(join(directory, 'conversions.json'), peers, installedConversion)
     this.layerCache = new LayerCache({
       path: join(directory, 'layers.json'),
@@ -299,13 +302,13 @@ class RunningOsUpdater implements OsUpdater {
     const { directory, root, os, log } = options
     const { signal } = this.#stopController
 
-    const foundEngine = await searchEngine({ shell: this.#shell, stateDirectory: directory, root }, os, {
+    const foundEngine = await findSlotEngine({ shell: this.#shell, stateDirectory: directory, root }, os, {
       signal,
       ...(options.retryDelayMs === undefined ? {} : { retryDelayMs: options.retryDelayMs }),
       onError: (error) => {
         this.#slotError = error
         log('warn', 'slots.unreadable', { message: error.message, hint: error.hint })
-        options.onObserved(unreadable(os.slots, error))
+        options.onObserved(unreadableOsState(os.slots, error))
         this.#firstDetection.resolve()
       },
     })
@@ -397,7 +400,7 @@ function createSlotController(
     prepare: async (target, signal, onProgress) => {
       using delayed = delayMissingImage(onProgress)
       const fetchOptions = { ...fetchDefaults, signal, progress: delayed.onProgress }
-      if (kind !== 'kairos') return await fetchForSystem(target, kind, fetchOptions)
+      if (kind !== 'kairos') return await fetchForUpdateTool(target, kind, fetchOptions)
       const image = await fetchImage(target, fetchOptions)
       await conversions.copyRecordsOf(target.images.map(({ digest }) => digest))
       return image
@@ -421,7 +424,7 @@ function createSlotController(
  * systems without the Kairos layout, which do not store their images as files.
  */
 function slotFiles(root: string): string[] {
-  const { active, passive } = layoutOf(KAIROS_PATHS)
+  const { active, passive } = kairosLayoutOf(KAIROS_PATHS)
   return [active, passive].map((path) => join(root, path)).filter((path) => existsSync(path))
 }
 

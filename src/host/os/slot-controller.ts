@@ -12,18 +12,18 @@ import {
   type SlotLevels,
 } from '../../core/plan/os.ts'
 import { type Controller, ControllerLoop } from '../base/controller-loop.ts'
-import { errorIn, unreadable } from './engines/find-engine.ts'
+import { asSlotError, unreadableOsState } from './engines/find-engine.ts'
 import { RolloutStepActions, type RolloutStepActionsOptions } from './rollout-step/actions.ts'
 import { BootedImage } from './rollout-step/booted-image.ts'
 import { DiskReserve, RESERVE_BYTES } from './rollout-step/disk-reserve.ts'
 import type { HealthChecks } from './rollout-step/health-checks.ts'
 import { observeMaintenanceWindow } from './rollout-step/maintenance-window.ts'
 import {
-  armedIn,
-  armedVersionIn,
-  drainedFor,
+  armedAttemptOf,
+  armedVersionOf,
+  drainedAttemptOf,
   recordedImageOf,
-  stagedIn,
+  stagedRolloutOf,
 } from './rollout-step/observed-state.ts'
 import { RolloutStepRecord } from './rollout-step/rollout-step.ts'
 import type { SlotStatus, StageTarget } from './slot-engine.ts'
@@ -119,7 +119,7 @@ export class SlotController {
       this.#options.log('warn', 'slots.status-failed', { message: String(error) })
       // Publish the last known OS status together with the error, so that other machines can show why the rollout
       // waits.
-      const unreadableState = unreadable(this.#options.name, errorIn(error))
+      const unreadableState = unreadableOsState(this.#options.name, asSlotError(error))
       this.#publish({
         ...(this.#lastObserved ?? unreadableState),
         ...(await observeMaintenanceWindow(spec)),
@@ -175,14 +175,14 @@ export class SlotController {
     this.#publish({
       engine: name,
       booted,
-      staged: isTargetBooted ? spec.number : stagedIn(status, image, declares.stageArms),
+      staged: isTargetBooted ? spec.number : stagedRolloutOf(status, image, declares.stageArms),
       isReversible: status.reversible !== null,
       ...(levelsOf && { levels: await levelsOf(status) }),
       fetched: null,
       ...(await observeMaintenanceWindow(spec)),
-      drained: drainedFor(state, status, declares),
-      armed: armedIn(state, status, declares),
-      armedVersion: armedVersionIn(status),
+      drained: drainedAttemptOf(state, status, declares),
+      armed: armedAttemptOf(state, status, declares),
+      armedVersion: armedVersionOf(status),
       trial: isTrial ? state.attempt : null,
       isOrdered: isTrial && state.isOrdered,
       isLeaving,

@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { mkdtemp, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { debugfs, findInode, headOf } from '../../host/os/images/debugfs.ts'
+import { debugfs, findInode, readImageFileHead } from '../../host/os/images/debugfs.ts'
 import { kernelArchitecture } from '../../host/os/images/inspect-image.ts'
 import { copyTree } from './copy-tree.ts'
 import { DiskError } from './errors.ts'
@@ -46,7 +46,7 @@ export const NEEDS_SECURE_BOOT_OFF =
  */
 export async function extractBootLoaders(systemImage: string, workDirectory: string): Promise<BootLoaders> {
   const inode = await findInode(systemImage, '/boot/vmlinuz')
-  const kernel = Buffer.from(inode === null ? [] : await headOf(systemImage, inode.path))
+  const kernel = Buffer.from(inode === null ? [] : await readImageFileHead(systemImage, inode.path))
   const arch = kernelArchitecture(kernel)
   if (arch !== 'x64' && arch !== 'arm64') {
     throw new DiskError(

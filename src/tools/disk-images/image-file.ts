@@ -13,8 +13,8 @@ import { HintedError } from '../../core/base/hinted-error.ts'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
 import { runProgram, streamProgram } from '../../host/base/run-program.ts'
 import { fileTooLargeError } from '../../host/downloads/errors.ts'
-import { findInode, hasName } from '../../host/os/images/debugfs.ts'
-import { FORMAT_HEADER_BYTES, imageFormAt, imageFormOf } from '../../host/os/images/image-format.ts'
+import { findInode, imageHasPath } from '../../host/os/images/debugfs.ts'
+import { detectImageFormat, FORMAT_HEADER_BYTES, readImageFormat } from '../../host/os/images/image-format.ts'
 import { decompressZstdFrames } from '../../host/os/images/zstd.ts'
 import type { UploadRequest } from '../../host/os/sources/upload-requests.ts'
 import { type DiskImage, readDiskImage } from '../pxe/disk-image.ts'
@@ -36,7 +36,7 @@ export interface ImageFile {
 export const EMBEDDED_CONFIG_MARKER = '.carries-config'
 
 export const supportsEmbeddedConfig = ({ path, partitionOffsets }: DiskImage): Promise<boolean> =>
-  hasName(`${path}?offset=${partitionOffsets.get('oem')}`, EMBEDDED_CONFIG_MARKER)
+  imageHasPath(`${path}?offset=${partitionOffsets.get('oem')}`, EMBEDDED_CONFIG_MARKER)
 
 const READ_CHUNK_BYTES = 1024 ** 2
 const ACTIVE_IMAGE_PATH = '/cOS/active.img'
@@ -56,7 +56,7 @@ export async function openImageFile(name: string): Promise<ImageFile> {
       )
     }
 
-    const outerForm = await imageFormAt(path)
+    const outerForm = await readImageFormat(path)
     const read = outerForm === 'disk' ? await activeSlotReader(path) : await unpackedReader(path)
     return {
       name,
@@ -71,7 +71,7 @@ export async function openImageFile(name: string): Promise<ImageFile> {
 
 /** Returns a reader for a file, which decompresses gzip or Zstandard if necessary. */
 export async function unpackedReader(path: string): Promise<ImageFile['read']> {
-  const outerForm = await imageFormAt(path)
+  const outerForm = await readImageFormat(path)
   const openRawStream = () => createReadStream(path, { highWaterMark: READ_CHUNK_BYTES })
   if (outerForm === 'gzip') {
     return () => pipeline(openRawStream(), createGunzip({ chunkSize: READ_CHUNK_BYTES }), () => undefined)
@@ -81,7 +81,7 @@ export async function unpackedReader(path: string): Promise<ImageFile['read']> {
 
 async function detectForm(name: string, bytes: AsyncIterable<Uint8Array>): Promise<ImageFile['form']> {
   for await (const head of rechunk(bytes, FORMAT_HEADER_BYTES)) {
-    const form = imageFormOf(head)
+    const form = detectImageFormat(head)
     if (form === 'file-system' || form === 'container' || form === 'other') return form
     if (form === 'text') {
       throw fileError(`${name} is a text file, not an operating system`, SUPPORTED_FORMATS_HINT)

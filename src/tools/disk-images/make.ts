@@ -5,11 +5,11 @@ import { copyFile, mkdir, rename, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { Conversion } from '../../core/os/conversions.ts'
 import { moveDurably } from '../../host/base/files/durable-file.ts'
-import { layoutOf, SLOT_LABELS } from '../../host/os/engines/kairos/layout.ts'
+import { kairosLayoutOf, SLOT_LABELS } from '../../host/os/engines/kairos/layout.ts'
 import { EMPTY_SLOT_RECORD, formatRecord } from '../../host/os/engines/kairos/record.ts'
-import { seal } from '../../host/os/engines/kairos/slot-disk.ts'
+import { sealImage } from '../../host/os/engines/kairos/slot-disk.ts'
 import { uuidOfDigest } from '../../host/os/engines/kairos/superblock.ts'
-import { findInode, headOf } from '../../host/os/images/debugfs.ts'
+import { findInode, readImageFileHead } from '../../host/os/images/debugfs.ts'
 import { requireFreeSpace } from '../../host/os/images/file-system.ts'
 import { type PreparedImage, SlotError } from '../../host/os/slot-engine.ts'
 import { BOOT_ARCHITECTURES, extractBootLoaders, NEEDS_SECURE_BOOT_OFF } from './boot-loaders.ts'
@@ -99,7 +99,7 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
       options.onWarning(warning)
     }
     await options.checkSystem(async (path, bytesMax) =>
-      headOf(image.path, (await findInode(image.path, path))?.path ?? path, bytesMax),
+      readImageFileHead(image.path, (await findInode(image.path, path))?.path ?? path, bytesMax),
     )
 
     const bootLoaders = await extractBootLoaders(image.path, workDirectory)
@@ -179,7 +179,7 @@ async function fillPartitions(
   isGeneratedImage: boolean,
   { cloudConfig, oemFiles }: MakeDiskOptions,
 ): Promise<void> {
-  const layout = layoutOf(trees)
+  const layout = kairosLayoutOf(trees)
   const uuid = uuidOfDigest(digest)
 
   await (isGeneratedImage
@@ -187,7 +187,7 @@ async function fillPartitions(
     : copyFile(path, layout.active, constants.COPYFILE_FICLONE))
   await sealActive(layout.active, uuid)
   await copyFile(layout.active, layout.recovery.image, constants.COPYFILE_FICLONE)
-  await seal(layout.recovery.image, { label: SLOT_LABELS.recovery, uuid })
+  await sealImage(layout.recovery.image, { label: SLOT_LABELS.recovery, uuid })
 
   await mkdir(dirname(layout.record), { recursive: true })
   await writeFile(

@@ -5,7 +5,7 @@
 import { open } from 'node:fs/promises'
 import { readRange } from '../../host/base/files/file-part.ts'
 import { SLOT_LABELS } from '../../host/os/engines/kairos/layout.ts'
-import { seal } from '../../host/os/engines/kairos/slot-disk.ts'
+import { sealImage } from '../../host/os/engines/kairos/slot-disk.ts'
 import { readSuperblock } from '../../host/os/engines/kairos/superblock.ts'
 import { changeImage } from '../../host/os/images/debugfs.ts'
 import { MOUNT_POINTS } from '../../host/os/images/mount-points.ts'
@@ -48,7 +48,7 @@ export async function makeReproducible(image: string): Promise<void> {
 export async function sealActive(image: string, uuid: string): Promise<void> {
   const superblock = await readSuperblock(image)
   if (superblock?.uuid !== FIXED_UUID || superblock.label !== SLOT_LABELS.active) {
-    return await seal(image, { label: SLOT_LABELS.active, uuid })
+    return await sealImage(image, { label: SLOT_LABELS.active, uuid })
   }
 
   await using file = await open(image, 'r+')

@@ -1,7 +1,7 @@
 /** Detects the CPU architecture of an OS image or root directory from its kernel. */
 import { join } from 'node:path'
 import { readRange } from '../../host/base/files/file-part.ts'
-import { findInode, headOf } from '../../host/os/images/debugfs.ts'
+import { findInode, readImageFileHead } from '../../host/os/images/debugfs.ts'
 import { filesInRoot } from '../../host/os/images/image-files.ts'
 import { kernelArchitecture } from '../../host/os/images/inspect-image.ts'
 
@@ -25,7 +25,7 @@ export async function detectSystemArchitecture(source: string): Promise<string |
 
 async function readKernelHeaderFromImage(image: string): Promise<Uint8Array | null> {
   const inode = await findInode(image, KERNEL_PATH)
-  return inode === null ? null : headOf(image, inode.path)
+  return inode === null ? null : readImageFileHead(image, inode.path)
 }
 
 async function readKernelHeaderFromDirectory(root: string): Promise<Uint8Array | null> {

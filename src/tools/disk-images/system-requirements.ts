@@ -1,8 +1,18 @@
 /** Checks that machines can boot an operating system from a new disk, and run muster. */
 
 import { SLOTS_SCRIPT } from '../../host/os/images/boot-settings.ts'
-import { contentFindings, FINISH_HINT, findingText, sharedKeys } from '../../host/os/images/content-checks.ts'
-import { findInode, hasName, headOf, namesIn } from '../../host/os/images/debugfs.ts'
+import {
+  checkSharedKeys,
+  contentFindings,
+  FINISH_HINT,
+  formatFinding,
+} from '../../host/os/images/content-checks.ts'
+import {
+  findInode,
+  imageHasPath,
+  listImageDirectory,
+  readImageFileHead,
+} from '../../host/os/images/debugfs.ts'
 import { filesInImage, PROGRAM_DIRECTORIES } from '../../host/os/images/image-files.ts'
 import { programArchitecture } from '../../host/os/images/inspect-image.ts'
 import { fileWarnings } from '../../host/os/images/unused-content.ts'
@@ -55,7 +65,7 @@ export async function checkSystemRequirements(
     )
   }
 
-  warnings.push(...(await contentFindings(filesInImage(image))).map(findingText))
+  warnings.push(...(await contentFindings(filesInImage(image))).map(formatFinding))
   warnings.push(...(await fileWarnings(filesInImage(image))))
 
   if (otherKeys.length === 0 || isKairos) return warnings
@@ -67,7 +77,7 @@ const hasFile = async (image: string, path: string): Promise<boolean> =>
 
 /** Throws unless the image has no shared keys, can mount its slots, and starts muster at boot. */
 async function checkBootable(image: string, isKairos: boolean): Promise<void> {
-  const sharedKeysProblem = await sharedKeys(filesInImage(image))
+  const sharedKeysProblem = await checkSharedKeys(filesInImage(image))
   if (sharedKeysProblem !== null) throw unusableImage(sharedKeysProblem.message, sharedKeysProblem.hint)
 
   if (!isKairos && !(await hasFile(image, SLOTS_SCRIPT))) {
@@ -92,7 +102,7 @@ async function checkBootable(image: string, isKairos: boolean): Promise<void> {
     '/etc/systemd/system/multi-user.target.wants/muster.service',
     '/etc/runlevels/default/muster',
   ]
-  const linksExist = await Promise.all(serviceLinks.map((path) => hasName(image, path)))
+  const linksExist = await Promise.all(serviceLinks.map((path) => imageHasPath(image, path)))
   if (!isKairos && !linksExist.includes(true)) {
     throw unusableImage(
       'the muster service is not enabled',
@@ -127,7 +137,7 @@ async function refuseOtherProvider(image: string, blocks: CloudConfig): Promise<
   )
   const paths = await Promise.all(
     visibleDirectories.map(async (directory) =>
-      (await namesIn(image, `/${directory}`)).map((name) => `${directory}/${name}`),
+      (await listImageDirectory(image, `/${directory}`)).map((name) => `${directory}/${name}`),
     ),
   )
 
@@ -150,7 +160,7 @@ async function requireKubernetesBinary(
   )
 
   if (inode != null && path?.startsWith(PERSISTENT_MOUNT) !== true) {
-    const arch = programArchitecture(await headOf(image, inode.path))
+    const arch = programArchitecture(await readImageFileHead(image, inode.path))
     if (arch === null || arch === targetArch) return []
     throw unusableImage(
       `${inode.path} is built for ${arch}, but the image is for ${targetArch}`,

@@ -6,7 +6,7 @@ import { pipeline } from 'node:stream/promises'
 import { sha256Of } from '../../host/base/files/checksum.ts'
 import { requireFreeSpace } from '../../host/os/images/file-system.ts'
 import { filesInImage } from '../../host/os/images/image-files.ts'
-import { imageFormAt } from '../../host/os/images/image-format.ts'
+import { readImageFormat } from '../../host/os/images/image-format.ts'
 import type { ImageConfig } from '../../host/os/images/oci.ts'
 import { type PrepareOptions, prepareImage } from '../../host/os/images/prepare-image.ts'
 import { instructionWarnings } from '../../host/os/images/unused-content.ts'
@@ -43,13 +43,13 @@ export async function resolveSystemSource(system: string, workDirectory: string)
   }
 
   if (stats.isDirectory()) return existsSync(join(path, 'oci-layout')) ? `ocidir:${path}` : `dir:${path}`
-  if (['disk', 'gzip', 'zstd'].includes(await imageFormAt(path))) {
+  if (['disk', 'gzip', 'zstd'].includes(await readImageFormat(path))) {
     const { read: readImage } = await openImageFile(path)
     path = join(workDirectory, 'source')
     await pipeline(readImage(), createWriteStream(path))
   }
 
-  return (await imageFormAt(path)) === 'file-system' ? `file:${path}` : `ocifile:${path}`
+  return (await readImageFormat(path)) === 'file-system' ? `file:${path}` : `ocifile:${path}`
 }
 
 /** @param arch the machines' architecture, as Node.js names it */

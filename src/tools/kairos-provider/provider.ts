@@ -24,7 +24,7 @@ import { KAIROS_CLOUD_CONFIG, LAST_CLOUD_CONFIG } from '../../host/os/kairos/clo
 import {
   type CloudConfig,
   distributionIn,
-  otherProvider,
+  findOtherProvider,
   otherProviderProblem,
 } from '../../host/os/kairos/other-provider.ts'
 import {
@@ -130,7 +130,7 @@ async function bootstrap(data: unknown, machine: ProviderMachine): Promise<Plugi
 }
 
 async function startIfConfigured(blocks: CloudConfig, machine: ProviderMachine): Promise<PluginResponse> {
-  const competingProvider = otherProvider(machine.root, blocks)
+  const competingProvider = findOtherProvider(machine.root, blocks)
   if (!hasToken(blocks)) {
     const enabledDistribution = distributionIn(blocks)
     if (enabledDistribution !== null && competingProvider === null) {

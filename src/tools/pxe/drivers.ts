@@ -2,7 +2,7 @@
 import { readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { gunzipSync, zstdDecompressSync } from 'node:zlib'
-import { findInode, namesIn } from '../../host/os/images/debugfs.ts'
+import { findInode, listImageDirectory } from '../../host/os/images/debugfs.ts'
 import { runDiskTool } from '../disk-images/tools.ts'
 import { extractFromImage, isPlainPath } from './copy-out.ts'
 
@@ -85,7 +85,7 @@ export async function addDrivers(systemImage: string, root: string, kernel: stri
 
 /** Returns the name of the kernel's directory in /lib/modules. */
 async function findKernelRelease(systemImage: string, kernel: string): Promise<string | null> {
-  const releases = (await namesIn(systemImage, '/lib/modules')).filter((name) => /^\d/.test(name))
+  const releases = (await listImageDirectory(systemImage, '/lib/modules')).filter((name) => /^\d/.test(name))
   return releases.find((name) => basename(kernel).endsWith(name)) ?? releases.at(-1) ?? null
 }
 

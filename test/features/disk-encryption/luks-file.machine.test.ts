@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { expect, it, vi } from 'vitest'
 import { Luks } from '../../../src/features/disk-encryption/luks.ts'
 import { encryptedDiskPaths } from '../../../src/host/os/encrypted-layout/paths.ts'
-import { newRecoveryKey, recoveryPair } from '../../../src/host/os/encrypted-layout/recovery-key.ts'
+import { deriveRecoveryKeyPair, newRecoveryKey } from '../../../src/host/os/encrypted-layout/recovery-key.ts'
 import { run } from '../../cli/run.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 
@@ -25,7 +25,7 @@ vi.mock(import('../../../src/features/disk-encryption/unlock.ts'), async (origin
 async function encryptedDisk() {
   machine.root = testDirectory()
   const places = encryptedDiskPaths(machine.root)
-  const { publicHalf } = recoveryPair(newRecoveryKey())
+  const { publicHalf } = deriveRecoveryKeyPair(newRecoveryKey())
   putFile(places.recovery, publicHalf)
   const luks = new Luks(putFile(places.device, new Uint8Array(17 * 2 ** 20)))
   await luks.format(publicHalf, putFile(places.passphrase, ''))

@@ -25,7 +25,7 @@ import { readLastStartWithCa } from '../../../src/host/distribution/kubernetes/s
 import { readMarker } from '../../../src/host/distribution/marker.ts'
 import { readFormerKeys } from '../../../src/host/net/p2p/admission/former-keys.ts'
 import { readRememberedPeers } from '../../../src/host/net/p2p/discovery/remembered-peers.ts'
-import { lastArmed } from '../../../src/host/os/engines/tool-engine.ts'
+import { readLastArmedSlot } from '../../../src/host/os/engines/tool-engine.ts'
 import { trackFailedImages } from '../../../src/host/os/failed-images.ts'
 import { readRolloutStep } from '../../../src/host/os/rollout-step/record-file.ts'
 import { trackSlotLevels } from '../../../src/host/os/slot-levels.ts'
@@ -195,7 +195,7 @@ describe('given files written by an older muster (commit b34da5e0), the current 
       image: { number: 1, digest: image },
       state: { kind: 'up', attempt: 9 },
     })
-    expect(await lastArmed(join(server, 'os/slots.json'))).toBe('b')
+    expect(await readLastArmedSlot(join(server, 'os/slots.json'))).toBe('b')
     const kept: string[] = []
     new KeptImages(join(server, 'os/kept.json'), (sha256s) => kept.push(...sha256s))
     expect(kept).toEqual([image])

@@ -8,7 +8,7 @@ import {
   type OciDescriptor,
   type OciDocument,
   parseConfig,
-  parseDocument,
+  parseOciDocument,
 } from '../../../host/os/images/oci.ts'
 import type { ImageBlobs } from '../../../host/os/images/registry/blobs.ts'
 
@@ -35,7 +35,7 @@ export async function archiveContainer(
   }
 
   addBlob(root.digest, { content: bytes })
-  const document = parseDocument(bytes, blobs.name)
+  const document = parseOciDocument(bytes, blobs.name)
   const manifests: Extract<OciDocument, { kind: 'manifest' }>['manifest'][] = []
   if (document.kind === 'manifest') {
     manifests.push(document.manifest)
@@ -44,7 +44,7 @@ export async function archiveContainer(
       const descriptor = chooseManifest(document.manifests, blobs.name, architecture)
       const content = await blobs.document(descriptor)
       addBlob(descriptor.digest, { content })
-      const platformDocument = parseDocument(content, blobs.name)
+      const platformDocument = parseOciDocument(content, blobs.name)
       if (platformDocument.kind === 'manifest') manifests.push(platformDocument.manifest)
     }
   }

@@ -22,7 +22,7 @@ import { readTextOrNull } from '../../base/files/read.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { serverPaths } from '../../distribution/k3s/paths.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../../distribution/kubernetes/paths.ts'
-import { readStandIn } from '../../os/boots/fallback-boot.ts'
+import { detectFallbackBoot } from '../../os/boots/fallback-boot.ts'
 import { ephemeralReason } from '../../state/ephemeral.ts'
 import { StoreError } from '../../state/store-errors.ts'
 
@@ -90,7 +90,7 @@ export function requireMountedDisks(config: DiskConfig): void {
 export async function waitForDisks(config: DiskConfig, log: WriteLog): Promise<void> {
   const problem = missingDiskProblem(config)
   // The recovery system mounts no data, and runs the daemon only to report its status.
-  if (problem === null || readStandIn('/')?.code === 'boot.recovery') return
+  if (problem === null || detectFallbackBoot('/')?.code === 'boot.recovery') return
 
   log('warn', 'state.not-mounted', { message: problem.message })
   const deadline = performance.now() + MOUNT_WAIT_TIMEOUT_MS

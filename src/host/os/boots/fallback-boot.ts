@@ -6,7 +6,7 @@ import { DATA_MAPPER_NAME } from '../encrypted-layout/paths.ts'
 import { fallbackTriggerOf } from '../engines/kairos/boot-counting.ts'
 import { bootedSlot, type FallbackTrigger, parseFallbackTrigger } from '../engines/kairos/booted-slot.ts'
 import { parseEnvBlock } from '../engines/kairos/grub-env.ts'
-import { KAIROS_PATHS, layoutOf } from '../engines/kairos/layout.ts'
+import { KAIROS_PATHS, kairosLayoutOf } from '../engines/kairos/layout.ts'
 
 /**
  * The files in which the recovery initramfs (config/debian/initramfs-tools/scripts/recovery) reports the state of the
@@ -23,7 +23,7 @@ const TRIGGER_DESCRIPTIONS: Readonly<Record<FallbackTrigger, string>> = {
 }
 
 /** Detects a fallback boot. The function is synchronous, because its result decides whether k3s may start. */
-export function readStandIn(root: string): FallbackBoot | null {
+export function detectFallbackBoot(root: string): FallbackBoot | null {
   const readOrEmpty = (path: string): Buffer => {
     try {
       return readFileSync(join(root, path))
@@ -36,7 +36,7 @@ export function readStandIn(root: string): FallbackBoot | null {
   const slot = bootedSlot(commandLine)
   if (slot !== 'passive' && slot !== 'recovery') return null
 
-  const { assessment, bootError } = layoutOf(KAIROS_PATHS)
+  const { assessment, bootError } = kairosLayoutOf(KAIROS_PATHS)
   const trigger = fallbackTriggerOf(
     { slot, fallbackTrigger: parseFallbackTrigger(commandLine) },
     parseEnvBlock(readOrEmpty(assessment)),

@@ -22,7 +22,10 @@ export const newRecoveryKey = (): string =>
   formatKey(toModhex(randomBytes(SECRET_LETTERS / 2).toString('hex')))
 
 /** Derives the JWK key pair from a recovery key, ignoring case and non-letters. @throws EncryptionError */
-export function recoveryPair(input: string): { readonly publicHalf: string; readonly privateHalf: string } {
+export function deriveRecoveryKeyPair(input: string): {
+  readonly publicHalf: string
+  readonly privateHalf: string
+} {
   const letters = input.toLowerCase().replace(/[^a-z]/g, '')
   const secret = letters.slice(0, SECRET_LETTERS)
   if (formatKey(secret).replaceAll('-', '') !== letters) {
@@ -50,4 +53,4 @@ export function recoveryPair(input: string): { readonly publicHalf: string; read
 }
 
 /** Returns a short fingerprint that tells an operator which recovery key a machine needs. */
-export const recoveryName = (publicKey: string): string => hash('sha256', publicKey).slice(0, 6)
+export const recoveryKeyFingerprint = (publicKey: string): string => hash('sha256', publicKey).slice(0, 6)

@@ -9,7 +9,7 @@ import * as z from 'zod'
 import { rejectAutoRebooters } from '../rebooters/rebooters.ts'
 import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
-import { withLayout } from './oci-layout.ts'
+import { withOciLayout } from './oci-layout.ts'
 import { deploymentOf } from './ostree.ts'
 import { refusePendingChange, selectingNextBoot } from './pending-change.ts'
 import { deploymentFailure, GREENBOOT_PATH } from './rpm-ostree.ts'
@@ -88,7 +88,7 @@ export class BootcTool implements SlotTool {
     await this.#requireNoOtherUpdater()
     await selectingNextBoot(this.#shell, this, () =>
       ref === null
-        ? withLayout(this.#shell, target, (layout) => this.#switch('--transport', 'oci', layout))
+        ? withOciLayout(this.#shell, target, (layout) => this.#switch('--transport', 'oci', layout))
         : this.#switch(ref),
     )
 

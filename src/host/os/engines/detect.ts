@@ -23,7 +23,7 @@ import { SnapTool } from './snap.ts'
 import { SnapperTool } from './snapper.ts'
 import { TalosTool } from './talos.ts'
 import type { SlotTool } from './tool.ts'
-import { lastArmed, ToolEngine } from './tool-engine.ts'
+import { readLastArmedSlot, ToolEngine } from './tool-engine.ts'
 
 export interface EngineContext {
   readonly shell: Shell
@@ -33,7 +33,7 @@ export interface EngineContext {
 
 const SLOT_RECORD_FILE = 'slots.json'
 
-export async function detectSlots(machine: EngineContext, settings: SlotsSettings): Promise<SlotKind> {
+export async function detectSlotKind(machine: EngineContext, settings: SlotsSettings): Promise<SlotKind> {
   const { shell } = machine
   if (settings.slots !== 'auto') return settings.slots
   if (settings.exec !== null) return 'exec'
@@ -84,13 +84,13 @@ async function isImageBased(shell: Shell): Promise<boolean> {
  * is recorded by its OSTree commit and bootc identifies deployments by image.
  */
 async function wasUpgradedWithRpmOstree({ shell, stateDirectory }: EngineContext): Promise<boolean> {
-  const lastArmedSlot = await lastArmed(join(stateDirectory, SLOT_RECORD_FILE))
+  const lastArmedSlot = await readLastArmedSlot(join(stateDirectory, SLOT_RECORD_FILE))
   if (lastArmedSlot === null || !(await shell.has('rpm-ostree'))) return false
   const { slots } = await (await RpmOstreeTool.start(shell)).observe()
   return slots.some(({ slot }) => slot === lastArmedSlot)
 }
 
-export async function engineOf(
+export async function createSlotEngine(
   kind: Exclude<SlotKind, 'none'>,
   machine: EngineContext,
   settings: SlotsSettings,

@@ -7,7 +7,7 @@ import { errorText } from '../../../core/base/error-text.ts'
 import type { ObservedOsState } from '../../../core/plan/os.ts'
 import { type SlotEngine, SlotError } from '../slot-engine.ts'
 import type { SlotKind, SlotsSettings } from '../slot-settings.ts'
-import { detectSlots, type EngineContext, engineOf } from './detect.ts'
+import { createSlotEngine, detectSlotKind, type EngineContext } from './detect.ts'
 
 export interface FoundEngine {
   readonly engine: SlotEngine
@@ -22,7 +22,7 @@ export interface SearchOptions {
 
 const RETRY_DELAY_MS = 10_000
 
-export async function searchEngine(
+export async function findSlotEngine(
   machine: EngineContext,
   settings: SlotsSettings,
   { signal, onError, retryDelayMs = RETRY_DELAY_MS }: SearchOptions,
@@ -30,10 +30,10 @@ export async function searchEngine(
   let lastMessage: string | null = null
   while (!signal.aborted) {
     try {
-      const kind = await detectSlots(machine, settings)
-      return kind === 'none' ? null : { engine: await engineOf(kind, machine, settings), kind }
+      const kind = await detectSlotKind(machine, settings)
+      return kind === 'none' ? null : { engine: await createSlotEngine(kind, machine, settings), kind }
     } catch (error) {
-      const failure = errorIn(error)
+      const failure = asSlotError(error)
       if (failure.message !== lastMessage) onError(failure)
       lastMessage = failure.message
     }
@@ -42,14 +42,14 @@ export async function searchEngine(
   return null
 }
 
-export function errorIn(error: unknown): SlotError {
+export function asSlotError(error: unknown): SlotError {
   if (error instanceof SlotError) return error
   const message = errorText(error)
   return new SlotError('MUSTER_E_SLOT_IO', message, 'see the log', { cause: error })
 }
 
 /** Builds the observed OS state that a machine reports while its slots cannot be read. */
-export const unreadable = (engine: string, { message, hint }: SlotError): ObservedOsState => ({
+export const unreadableOsState = (engine: string, { message, hint }: SlotError): ObservedOsState => ({
   engine,
   booted: { slot: null, digest: null, version: null },
   staged: null,

@@ -18,16 +18,16 @@ chmod 700 "$1"
 chown -R nobody "$1"
 `
 
-export const layoutPath = ({ digest }: StageTarget, parentDirectory = CACHE_DIRECTORY): string =>
+export const ociLayoutPath = ({ digest }: StageTarget, parentDirectory = CACHE_DIRECTORY): string =>
   `${parentDirectory}/os-${digest.slice(0, 16)}`
 
-export async function withLayout<T>(
+export async function withOciLayout<T>(
   shell: Shell,
   target: StageTarget,
   action: (layout: string) => Promise<T>,
   parentDirectory = CACHE_DIRECTORY,
 ): Promise<T> {
-  const layout = layoutPath(target, parentDirectory)
+  const layout = ociLayoutPath(target, parentDirectory)
   try {
     await runOrThrow(shell, 'sh', ['-c', UNPACK_SCRIPT, target.path ?? '', layout], {
       timeoutMs: STAGE_TIMEOUT_MS,

@@ -6,7 +6,7 @@
 
 import { runOrThrow, type Shell, STAGE_TIMEOUT_MS, toolError } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
-import { taggedImage } from './tagged-image.ts'
+import { requireTaggedImage } from './tagged-image.ts'
 import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 
 const STAGED_MARKER = 'ros-staged'
@@ -41,7 +41,7 @@ export class RosTool implements SlotTool {
   }
 
   async stage({ ref }: StageTarget): Promise<string> {
-    const { image, tag } = taggedImage(
+    const { image, tag } = requireTaggedImage(
       ref,
       await this.#runningVersion(),
       this.name,

@@ -6,7 +6,7 @@
 import * as z from 'zod'
 import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
-import { layoutPath, withLayout } from './oci-layout.ts'
+import { ociLayoutPath, withOciLayout } from './oci-layout.ts'
 import { deploymentOf } from './ostree.ts'
 import { refusePendingChange, selectingNextBoot } from './pending-change.ts'
 import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
@@ -78,7 +78,7 @@ export class RpmOstreeTool implements SlotTool {
     if (command !== null) {
       const deploy = (): Promise<void> => this.#deploy(command)
       await selectingNextBoot(this.#shell, this, () =>
-        target.ref === null ? withLayout(this.#shell, target, deploy) : deploy(),
+        target.ref === null ? withOciLayout(this.#shell, target, deploy) : deploy(),
       )
     }
 
@@ -172,7 +172,7 @@ export class RpmOstreeTool implements SlotTool {
 /** Returns the target in rpm-ostree's notation: a container image, REMOTE:BRANCH, a version or a commit. */
 function referenceOf(target: StageTarget): string {
   if (target.ref !== null) return target.ref
-  if (target.path !== null) return `ostree-unverified-image:oci:${layoutPath(target)}`
+  if (target.path !== null) return `ostree-unverified-image:oci:${ociLayoutPath(target)}`
   throw new SlotError(
     'MUSTER_E_SLOT_UNSUPPORTED',
     'rpm-ostree requires an upgrade target',

@@ -12,7 +12,7 @@ export interface TaggedImage {
  * Returns the image and the version that its tag names.
  * @throws SlotError if that version is running, because a fallback would then look the same as a successful upgrade
  */
-export function taggedImage(
+export function requireTaggedImage(
   ref: string | null,
   runningVersion: string,
   tool: string,

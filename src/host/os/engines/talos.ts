@@ -6,7 +6,7 @@
 import * as z from 'zod'
 import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
-import { type TaggedImage, taggedImage } from './tagged-image.ts'
+import { requireTaggedImage, type TaggedImage } from './tagged-image.ts'
 import type { FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
 
@@ -71,7 +71,7 @@ export class TalosTool implements SlotTool {
     }
 
     const runningVersion = await readTalosVersion(this.#shell, this.#node)
-    return taggedImage(ref, runningVersion, this.name, 'REGISTRY/installer:v1.13.0')
+    return requireTaggedImage(ref, runningVersion, this.name, 'REGISTRY/installer:v1.13.0')
   }
 
   async arm(): Promise<void> {

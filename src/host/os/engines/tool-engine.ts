@@ -20,7 +20,7 @@ import {
 } from '../slot-engine.ts'
 import { parseSlotRecord } from './parse-slot-record.ts'
 import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool, ToolSlot } from './tool.ts'
-import { refuseOnTrial, toConfirm, toRollBack } from './trial-checks.ts'
+import { refuseOnTrial, upgradeToConfirm, upgradeToRollBack } from './trial-checks.ts'
 
 const nameSchema = z.string().max(256)
 const attemptSchema = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER)
@@ -304,7 +304,7 @@ export class ToolEngine implements SlotEngine {
   async confirm(attempt: number): Promise<void> {
     const state = await this.#readState()
     const { record } = state
-    const armed = toConfirm(record, trialOf(state), attempt)
+    const armed = upgradeToConfirm(record, trialOf(state), attempt)
     if (armed === null) return
 
     await this.#tool.confirm(armed)
@@ -317,7 +317,7 @@ export class ToolEngine implements SlotEngine {
     // report that image while it shuts down, and must not be run twice.
     const isRejectedImageNext = next.slot === record.ended?.slot && !this.traits.rollbackReboots
     const lastUpgrade: ArmedSlot | null =
-      toRollBack(record, attempt) ?? (isRejectedImageNext ? record.ended : null)
+      upgradeToRollBack(record, attempt) ?? (isRejectedImageNext ? record.ended : null)
     if (lastUpgrade === null) return
 
     const leaving = { bootId, reason: reason.slice(0, 1_024) }
@@ -411,7 +411,7 @@ async function readRecord(path: string): Promise<ToolRecord> {
 }
 
 /** Returns the slot of the latest trial boot, under the name that the update tool gave it. */
-export async function lastArmed(path: string): Promise<string | null> {
+export async function readLastArmedSlot(path: string): Promise<string | null> {
   const { armed, ended } = await readRecord(path)
   return (armed ?? ended)?.slot ?? null
 }

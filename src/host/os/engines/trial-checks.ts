@@ -18,7 +18,7 @@ export function refuseOnTrial(trial: Trial): void {
 }
 
 /** Returns the record of the upgrade that is on trial, or null if it is already confirmed. Throws otherwise. */
-export function toConfirm<A, E>(
+export function upgradeToConfirm<A, E>(
   { armed, ended }: TrialAttempts<A, E>,
   trial: Trial,
   attempt: number,
@@ -37,7 +37,10 @@ export function toConfirm<A, E>(
  * Returns the record of the OS upgrade with this attempt number, or null if it is already rolled back. Even an upgrade
  * that succeeded on this machine can be rolled back, because an operator may undo the whole rollout.
  */
-export function toRollBack<A, E>({ armed, ended }: TrialAttempts<A, E>, attempt: number): A | E | null {
+export function upgradeToRollBack<A, E>(
+  { armed, ended }: TrialAttempts<A, E>,
+  attempt: number,
+): A | E | null {
   if (ended?.attempt === attempt && ended.how === 'rolled-back') return null
 
   const lastUpgrade = armed ?? ended

@@ -11,9 +11,9 @@ import { errorCode, errorText } from '../../../core/base/error-text.ts'
 import { dockerManifestSchema, readImageArchive } from '../../base/files/image-archive.ts'
 import { jsonOrNull } from '../../base/files/json.ts'
 import { SlotError } from '../slot-engine.ts'
-import { imageFormAt } from './image-format.ts'
-import { type OciDescriptor, severalImages } from './oci.ts'
-import { type ImageBlobs, requireSmall, taggedRoot } from './registry/blobs.ts'
+import { readImageFormat } from './image-format.ts'
+import { type OciDescriptor, severalImagesError } from './oci.ts'
+import { type ImageBlobs, requireSmallDocument, taggedRoot } from './registry/blobs.ts'
 
 interface StoredBlob {
   readonly digest: string
@@ -52,7 +52,7 @@ export async function archiveBlobs(
       }
       return convertDockerManifest(await readFile(blobPath(dockerManifest.digest)), storedBlobs, name)
     },
-    document: async (descriptor) => readFile(await blobFile(requireSmall(descriptor, name))),
+    document: async (descriptor) => readFile(await blobFile(requireSmallDocument(descriptor, name))),
     file: blobFile,
   }
 }
@@ -65,7 +65,7 @@ function convertDockerManifest(
   const parsed = dockerManifestSchema.safeParse(jsonOrNull(Buffer.from(bytes).toString('utf8')))
   if (!parsed.success) throw badArchiveError(name, `manifest.json: ${z.prettifyError(parsed.error)}`)
 
-  if (parsed.data.length > 1) throw severalImages(name, parsed.data.length)
+  if (parsed.data.length > 1) throw severalImagesError(name, parsed.data.length)
   const [image] = parsed.data
   if (!image?.Layers?.length) throw badArchiveError(name, 'manifest.json lists no layers')
 
@@ -85,7 +85,7 @@ async function unpack(path: string, workDirectory: string, name: string): Promis
     return await readImageArchive(createReadStream(path), ({ body }) => storeBlob(body, workDirectory))
   } catch (error) {
     if (errorCode(error) !== null) throw error
-    if ((await imageFormAt(path)) === 'container') throw badArchiveError(name, errorText(error))
+    if ((await readImageFormat(path)) === 'container') throw badArchiveError(name, errorText(error))
     throw badArchiveError(name, 'it is not a tar archive. If it is compressed, unpack it first')
   }
 }

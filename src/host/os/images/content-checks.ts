@@ -5,12 +5,12 @@ import { missingSettings, readBootSettings, SLOTS_SCRIPT } from './boot-settings
 import { filesUnder, findProgram, hasFile, type ImageFiles } from './image-files.ts'
 import { accountWarnings, fileWarnings, LOCAL_DATA_DIRECTORIES } from './unused-content.ts'
 
-export const findingText = ({ message, hint }: Explanation): string => `${message}: ${hint}`
+export const formatFinding = ({ message, hint }: Explanation): string => `${message}: ${hint}`
 
 export const FINISH_HINT = 'end the image’s Dockerfile with `RUN muster image finish`'
 
 /** Finds an initrd that was made for another kernel, and therefore cannot load any driver. */
-export async function staleInitrd(files: ImageFiles): Promise<Explanation | null> {
+export async function checkStaleInitrd(files: ImageFiles): Promise<Explanation | null> {
   const kernelReleaseOf = async (link: string): Promise<string | undefined> =>
     /\/(?:vmlinuz|initrd\.img)-(\d[^/]*)$/.exec((await files.resolve(link)) ?? '')?.[1]
 
@@ -31,7 +31,7 @@ const PER_MACHINE_KEYS = {
 /** Kairos generates new keys and names on each machine. */
 const isKairos = (files: ImageFiles): Promise<boolean> => hasFile(files, '/etc/kairos-release')
 
-export async function sharedKeys(files: ImageFiles): Promise<Explanation | null> {
+export async function checkSharedKeys(files: ImageFiles): Promise<Explanation | null> {
   if (await isKairos(files)) return null
   for (const [path, description] of Object.entries(PER_MACHINE_KEYS)) {
     if (!(await hasFile(files, path))) continue
@@ -93,13 +93,19 @@ async function checkRemovedPrograms(files: ImageFiles): Promise<Explanation | nu
 }
 
 export async function contentFindings(files: ImageFiles): Promise<Explanation[]> {
-  const checks = [staleInitrd, sharedKeys, checkSharedInitiator, checkHiddenPrograms, checkRemovedPrograms]
+  const checks = [
+    checkStaleInitrd,
+    checkSharedKeys,
+    checkSharedInitiator,
+    checkHiddenPrograms,
+    checkRemovedPrograms,
+  ]
   return (await Promise.all(checks.map((check) => check(files)))).filter((finding) => finding !== null)
 }
 
 /** Lists what is wrong with a new image, and what the machines would lose by upgrading to it. */
 export async function upgradeWarnings(runningImage: ImageFiles, newImage: ImageFiles): Promise<string[]> {
-  const warnings = (await contentFindings(newImage)).map(findingText)
+  const warnings = (await contentFindings(newImage)).map(formatFinding)
   warnings.push(...(await fileWarnings(newImage)))
   if (!(await hasFile(runningImage, SLOTS_SCRIPT))) return warnings
 

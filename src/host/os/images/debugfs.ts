@@ -32,10 +32,10 @@ export async function findInode(image: string, path: string): Promise<Inode | nu
 }
 
 /** Returns whether the path exists in the image, even as a dangling symlink. */
-export const hasName = async (image: string, path: string): Promise<boolean> =>
+export const imageHasPath = async (image: string, path: string): Promise<boolean> =>
   /\bType: /.test(await debugfs(image, `stat "${path}"`))
 
-export async function namesIn(image: string, directory: string): Promise<readonly string[]> {
+export async function listImageDirectory(image: string, directory: string): Promise<readonly string[]> {
   const inode = await findInode(image, directory)
   // `ls -p` prints each entry as /INODE/MODE/OWNER/GROUP/NAME/SIZE/.
   const lines = inode === null ? [] : (await debugfs(image, `ls -p "${inode.path}"`)).split('\n')
@@ -46,7 +46,11 @@ export async function namesIn(image: string, directory: string): Promise<readonl
  * Reads the first bytes of a file without a temporary file, because the image may be on a read-only USB stick.
  * @param file a path that `findInode` has resolved
  */
-export async function headOf(image: string, file: string, bytes = HEAD_BYTES): Promise<Uint8Array> {
+export async function readImageFileHead(
+  image: string,
+  file: string,
+  bytes = HEAD_BYTES,
+): Promise<Uint8Array> {
   const { output, ended, stop } = streamProgram('debugfs', ['-R', `cat "${file}"`, image])
   const chunks: Buffer[] = []
   let length = 0

@@ -3,7 +3,7 @@ import { readdir, readlink, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorCode } from '../../../core/base/error-text.ts'
 import { readRange } from '../../base/files/file-part.ts'
-import { findInode, headOf, namesIn } from './debugfs.ts'
+import { findInode, listImageDirectory, readImageFileHead } from './debugfs.ts'
 
 const TEXT_BYTES_MAX = 64 * 1024
 const SYMLINKS_MAX = 40
@@ -22,12 +22,13 @@ export function filesInImage(image: string): ImageFiles {
   return {
     resolve,
     isDirectory: async (path) => (await findInode(image, path))?.type === 'directory',
-    names: async (directory) => (await namesIn(image, directory)).filter((name) => !/^\.{0,2}$/.test(name)),
+    names: async (directory) =>
+      (await listImageDirectory(image, directory)).filter((name) => !/^\.{0,2}$/.test(name)),
     async text(path) {
       const resolvedPath = await resolve(path)
       return resolvedPath === null
         ? ''
-        : Buffer.from(await headOf(image, resolvedPath, TEXT_BYTES_MAX)).toString()
+        : Buffer.from(await readImageFileHead(image, resolvedPath, TEXT_BYTES_MAX)).toString()
     },
   }
 }

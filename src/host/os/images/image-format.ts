@@ -1,12 +1,12 @@
 /** Detects the format of an image file from its magic numbers. */
 import { readRange } from '../../base/files/file-part.ts'
 
-export type ImageForm = 'file-system' | 'container' | 'disk' | 'gzip' | 'zstd' | 'text' | 'other'
+export type ImageFormat = 'file-system' | 'container' | 'disk' | 'gzip' | 'zstd' | 'text' | 'other'
 
 /** The number of bytes needed to detect the format. The furthest magic number is that of ext, at offset 1,080. */
 export const FORMAT_HEADER_BYTES = 2_048
 
-export function imageFormOf(head: Buffer): ImageForm {
+export function detectImageFormat(head: Buffer): ImageFormat {
   const hasMagic = (offset: number, magic: string): boolean =>
     head.toString('latin1', offset, offset + magic.length) === magic
 
@@ -21,6 +21,6 @@ export function imageFormOf(head: Buffer): ImageForm {
   return isUtf16 || !head.includes(0) ? 'text' : 'other'
 }
 
-export async function imageFormAt(path: string): Promise<ImageForm> {
-  return imageFormOf(await readRange(path, 0, FORMAT_HEADER_BYTES))
+export async function readImageFormat(path: string): Promise<ImageFormat> {
+  return detectImageFormat(await readRange(path, 0, FORMAT_HEADER_BYTES))
 }

@@ -2,10 +2,10 @@
 import { constants, gunzipSync } from 'node:zlib'
 import { readSuperblock } from '../engines/kairos/superblock.ts'
 import { SlotError } from '../slot-engine.ts'
-import { FINISH_HINT, staleInitrd } from './content-checks.ts'
-import { debugfs, findInode, headOf } from './debugfs.ts'
+import { checkStaleInitrd, FINISH_HINT } from './content-checks.ts'
+import { debugfs, findInode, readImageFileHead } from './debugfs.ts'
 import { filesInImage } from './image-files.ts'
-import { imageFormAt } from './image-format.ts'
+import { readImageFormat } from './image-format.ts'
 import { missingMountPoint } from './mount-points.ts'
 
 const KERNEL_PATH = '/boot/vmlinuz'
@@ -19,7 +19,7 @@ export interface InspectedImage {
 
 export async function inspectImage(path: string, arch: string = process.arch): Promise<InspectedImage> {
   if ((await readSuperblock(path)) === null) {
-    const isContainer = (await imageFormAt(path)) === 'container'
+    const isContainer = (await readImageFormat(path)) === 'container'
     throw new SlotError(
       'MUSTER_E_SLOT_IMAGE',
       `${path} is not an ext2, ext3 or ext4 file system`,
@@ -39,7 +39,7 @@ export async function inspectImage(path: string, arch: string = process.arch): P
     )
   }
 
-  const kernelArch = kernelArchitecture(await headOf(path, kernel))
+  const kernelArch = kernelArchitecture(await readImageFileHead(path, kernel))
   if (kernelArch !== arch) {
     const hint = 'build the image for this machine’s architecture'
     throw kernelArch === null
@@ -51,7 +51,7 @@ export async function inspectImage(path: string, arch: string = process.arch): P
         )
   }
 
-  const initrdFinding = await staleInitrd(filesInImage(path))
+  const initrdFinding = await checkStaleInitrd(filesInImage(path))
   if (initrdFinding !== null) {
     throw new SlotError('MUSTER_E_SLOT_KERNEL', initrdFinding.message, initrdFinding.hint)
   }

@@ -2,7 +2,7 @@
  * Checks and creates the mount points in an OS image. Slots are read-only, and some images lack directories that an
  * installer would add, such as Kairos' /oem (kairos-agent: CreateDirStructure).
  */
-import { changeImage, findInode, hasName } from './debugfs.ts'
+import { changeImage, findInode, imageHasPath } from './debugfs.ts'
 
 export const MOUNT_POINTS: Readonly<Record<string, number>> = {
   '/run': 0o755,
@@ -24,7 +24,7 @@ const KAIROS_MOUNT_POINTS = ['/oem', '/usr/local']
 export async function addMountPoints(image: string): Promise<void> {
   const requests: string[] = []
   for (const [path, mode] of Object.entries(MOUNT_POINTS)) {
-    if (await hasName(image, path)) continue
+    if (await imageHasPath(image, path)) continue
     requests.push(`mkdir "${path}"`)
     if (mode !== 0o755) {
       requests.push(`set_inode_field "${path}" mode 0${(DIRECTORY_MODE_BIT | mode).toString(8)}`)

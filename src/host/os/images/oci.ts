@@ -25,7 +25,7 @@ export type OciDescriptor = z.infer<typeof descriptorSchema>
 
 export const hexDigestOf = ({ digest }: OciDescriptor): string => digest.slice('sha256:'.length)
 
-export const bytesOf = (layers: readonly OciDescriptor[]): number =>
+export const totalLayerBytes = (layers: readonly OciDescriptor[]): number =>
   layers.reduce((sum, { size }) => sum + size, 0)
 
 /** The maximum number of layers in an image, or of manifests in an index. Real images have fewer. */
@@ -60,7 +60,7 @@ export type OciDocument =
 /** The size limit for an image's index, manifest or configuration, which usually has a few kilobytes. */
 export const DOCUMENT_BYTES_MAX = 4 * 1024 * 1024
 
-export function parseDocument(bytes: Uint8Array, imageName: string): OciDocument {
+export function parseOciDocument(bytes: Uint8Array, imageName: string): OciDocument {
   const json = parseJson(bytes, imageName)
   const index = indexSchema.safeParse(json)
   if (index.success) return { kind: 'index', manifests: index.data.manifests }
@@ -118,7 +118,7 @@ export function chooseManifest(
       ({ platform }) => !platform || !chosen.platform || platform.variant === chosen.platform.variant,
     )
     const { size } = new Set(candidates.map(({ digest }) => digest))
-    if (size > 1) throw severalImages(imageName, size)
+    if (size > 1) throw severalImagesError(imageName, size)
     return chosen
   }
 
@@ -132,7 +132,7 @@ export function chooseManifest(
   )
 }
 
-export const severalImages = (imageName: string, count: number): SlotError =>
+export const severalImagesError = (imageName: string, count: number): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `${imageName} contains ${count} different images`,
@@ -142,7 +142,7 @@ export const severalImages = (imageName: string, count: number): SlotError =>
 /** The image labels that may hold the OS version, in order of preference. */
 const VERSION_LABELS = ['org.opencontainers.image.version', 'KAIROS_VERSION', 'version']
 
-export function versionIn(config: ImageConfig): string | null {
+export function versionLabelOf(config: ImageConfig): string | null {
   const labels = config.config?.Labels ?? {}
   const label = VERSION_LABELS.find((name) => (labels[name] ?? '') !== '')
   return label === undefined ? null : (labels[label]?.slice(0, 256) ?? null)

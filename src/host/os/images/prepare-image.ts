@@ -20,15 +20,15 @@ import { extractLayer } from './layers.ts'
 import { type MinisignKey, parseSignature, verifySignature } from './minisign.ts'
 import { addMountPoints } from './mount-points.ts'
 import {
-  bytesOf,
   chooseManifest,
   hexDigestOf,
   type ImageConfig,
   type OciManifest,
   parseConfig,
-  parseDocument,
+  parseOciDocument,
   platformArchitecture,
-  versionIn,
+  totalLayerBytes,
+  versionLabelOf,
 } from './oci.ts'
 import { type ImageBlobs, layoutBlobs } from './registry/blobs.ts'
 import { registryBlobs } from './registry/registry.ts'
@@ -216,7 +216,7 @@ export async function withContainer<Result>(
     }
 
     const architecture = architectureOf(options)
-    const id = sha256Hex(JSON.stringify([architecture, versionIn(config), diffIds]))
+    const id = sha256Hex(JSON.stringify([architecture, versionLabelOf(config), diffIds]))
 
     const convert = async (): Promise<PreparedImage> => {
       const downloadDirectory = join(options.directory, LAYERS_DIRECTORY)
@@ -238,7 +238,7 @@ export async function withContainer<Result>(
 
       await options.onUnpacked?.(tree)
       const writeImage = (path: string): Promise<void> => makeFileSystem(tree, path, options.signal)
-      const image = await buildImage(options, writeImage, request.version ?? versionIn(config))
+      const image = await buildImage(options, writeImage, request.version ?? versionLabelOf(config))
 
       await rm(tree, { recursive: true })
       await cache?.save(manifest.layers, downloadDirectory, architecture)
@@ -258,7 +258,7 @@ async function ensureFreeSpace(
 ): Promise<void> {
   await deleteOtherLayers(directory, manifest)
   // The compressed layers, the extracted tree and the file system image all need disk space at the same time.
-  const neededBytes = 3 * bytesOf(manifest.layers)
+  const neededBytes = 3 * totalLayerBytes(manifest.layers)
   if ((await freeBytes(directory)) < neededBytes) await layerCache?.clear()
   await requireFreeSpace(directory, neededBytes)
 }
@@ -313,11 +313,11 @@ async function readVerifiedManifest(
   await writeFile(signedPath, root)
   await checkSignature(signedPath, request, options)
 
-  let document = parseDocument(root, blobs.name)
+  let document = parseOciDocument(root, blobs.name)
   // `docker save` and buildx nest the image's index inside the archive's index.
   for (let depth = 0; document.kind === 'index' && depth < INDEX_DEPTH_MAX; depth++) {
     const chosenManifest = chooseManifest(document.manifests, blobs.name, architectureOf(options))
-    document = parseDocument(await blobs.document(chosenManifest), blobs.name)
+    document = parseOciDocument(await blobs.document(chosenManifest), blobs.name)
   }
   if (document.kind === 'manifest') return { rootDigest: digest, manifest: document.manifest }
 

@@ -29,7 +29,7 @@ export const distributionIn = (blocks: CloudConfig): string | null =>
   DISTRIBUTIONS.find((key) => enabledSchema.safeParse(blocks[key]).success) ?? null
 
 /** Returns the path of an installed Kairos provider, other than muster, that would also act on this cloud-config. */
-export function otherProvider(root: string, blocks: CloudConfig): string | null {
+export function findOtherProvider(root: string, blocks: CloudConfig): string | null {
   const isForAnyProvider = isForKairos(blocks) || blocks.cluster !== undefined
   return isForAnyProvider ? providerFor(blocks, providersIn(root)) : null
 }

@@ -8,14 +8,21 @@ import { isImageOf, type OsRelease, type OsSpec } from '../../../core/plan/os.ts
 import { DrainError, type NodeDrainer, PodsRemainError } from '../../distribution/node-drainer.ts'
 import { type SlotEngine, SlotError, type SlotStatus, type StageTarget } from '../slot-engine.ts'
 import type { BootedImage } from './booted-image.ts'
-import { armedIn, drainedFor, inSlot, isLeftArmed, recordedImageOf, stagedIn } from './observed-state.ts'
+import {
+  armedAttemptOf,
+  drainedAttemptOf,
+  findImageInSlots,
+  isLeftArmed,
+  recordedImageOf,
+  stagedRolloutOf,
+} from './observed-state.ts'
 import { type RebootOptions, RebootRequest } from './reboot.ts'
 import type { RolloutStepState } from './record-file.ts'
-import { Renewal } from './renewal.ts'
-import { isOnTrial, type OffTrial, type RolloutStepRecord, withdrawn } from './rollout-step.ts'
+import { RecoveryRenewal } from './renewal.ts'
+import { isOnTrial, type OffTrial, type RolloutStepRecord, withdrawnStateOf } from './rollout-step.ts'
 
 /** Manages the cloud-config that is embedded in an OS image. */
-export interface CarriedConfig {
+export interface EmbeddedCloudConfig {
   /** Validates the cloud-config embedded in an image file. @throws SlotError if the image must not be staged */
   admit(system: string): void
   /** Returns the cloud-config error that must fail the running image's trial boot, or null. */
@@ -36,7 +43,7 @@ export interface RolloutStepActionsOptions extends RebootOptions {
   /** Returns why muster could not start in the staged image. Null if it can, or if the image cannot be inspected. */
   stagedImageError(): Promise<SlotError | null>
   /** Manages the cloud-config embedded in the running image, if there is one. */
-  readonly carried?: CarriedConfig | undefined
+  readonly carried?: EmbeddedCloudConfig | undefined
 }
 
 export interface StepContext {
@@ -48,14 +55,14 @@ export class RolloutStepActions {
   readonly #options: RolloutStepActionsOptions
   readonly #record: RolloutStepRecord
   readonly #bootedImage: BootedImage
-  readonly #renewal: Renewal
+  readonly #renewal: RecoveryRenewal
   readonly #rebootRequest: RebootRequest
 
   constructor(options: RolloutStepActionsOptions, record: RolloutStepRecord, booted: BootedImage) {
     this.#options = options
     this.#record = record
     this.#bootedImage = booted
-    this.#renewal = new Renewal(options)
+    this.#renewal = new RecoveryRenewal(options)
     this.#rebootRequest = new RebootRequest(options)
   }
 
@@ -79,7 +86,7 @@ export class RolloutStepActions {
         return
       case 'drain':
         if (isOnTrial(state) || hasFailed(state, step.attempt)) return
-        if (drainedFor(state, status, engine.traits) === step.attempt) return
+        if (drainedAttemptOf(state, status, engine.traits) === step.attempt) return
         if (state.kind === 'up' && state.attempt === step.attempt && state.bootId !== status.bootId) {
           await this.#refuse(
             step.attempt,
@@ -153,12 +160,12 @@ export class RolloutStepActions {
     const status = await this.#bootedImage.status()
     const recordedImage = recordedImageOf(target, this.#record.image)
     if (
-      stagedIn(status, recordedImage, stageArms) === rolloutNumber ||
+      stagedRolloutOf(status, recordedImage, stageArms) === rolloutNumber ||
       isImageOf(target, status.booted.digest)
     )
       return
 
-    const image = (stageArms ? null : inSlot(status, target)) ?? (await fetch(target))
+    const image = (stageArms ? null : findImageInSlots(status, target)) ?? (await fetch(target))
     if (image.path !== null) this.#options.carried?.admit(image.path)
     if (stageArms) {
       await engine.prefetch?.(image)
@@ -334,14 +341,14 @@ export class RolloutStepActions {
     if (isOnTrial(state)) return
 
     const status = await this.#bootedImage.status()
-    const attempt = armedIn(state, status, engine.traits)
+    const attempt = armedAttemptOf(state, status, engine.traits)
     if (attempt !== null) {
       if (status.trial === null) await engine.unstage?.()
       await this.#record.move(state, { kind: 'withdrawn', attempt })
       if (status.trial !== null) await engine.rollback(attempt, 'the rollout step ended before the reboot')
       log('info', 'slots.disarmed', { attempt })
     } else if (state.kind === 'staging' || state.kind === 'ready') {
-      await this.#record.move(state, withdrawn(state))
+      await this.#record.move(state, withdrawnStateOf(state))
     }
     // A reboot that was already requested (state `down`) cannot be cancelled, so mark the rollout step as finished.
     else if (state.kind === 'down') {
@@ -359,7 +366,7 @@ export class RolloutStepActions {
     const { engine } = this.#options
     const { state, image } = this.#record
     if (state.kind !== 'ready' && state.kind !== 'down') return
-    if (drainedFor(state, status, engine.traits) !== attempt) return
+    if (drainedAttemptOf(state, status, engine.traits) !== attempt) return
 
     if (state.kind === 'ready') await this.#record.move(state, { ...state, kind: 'down' })
     const { armReboots, rollbackReboots } = engine.traits

@@ -9,7 +9,7 @@ import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../../core/base/error-text.ts'
 import { DEFAULT_ROLLOUT_POLICY } from '../../../core/plan/os.ts'
-import { detectSlots, engineOf } from '../engines/detect.ts'
+import { createSlotEngine, detectSlotKind } from '../engines/detect.ts'
 import { systemShell } from '../shell.ts'
 import type { SlotEngine } from '../slot-engine.ts'
 import { rebootMachine } from './reboot.ts'
@@ -23,7 +23,7 @@ const AUTO_DETECT_SETTINGS = { slots: 'auto', exec: null, talosNode: null } as c
  * Records that the daemon has started in this boot, so that a later failed start does not roll back the OS. Write
  * errors are ignored, because a daemon that lacks root privileges could not reboot the machine anyway.
  */
-export function noteStarted(root: string): void {
+export function markDaemonStarted(root: string): void {
   try {
     mkdirSync(dirname(join(root, STARTED_MARKER)), { recursive: true })
     writeFileSync(join(root, STARTED_MARKER), '')
@@ -40,10 +40,10 @@ export async function afterFailedStart(
   root = '/',
 ): Promise<unknown> {
   const context = rollbackContext(env, stateDirectory, root)
-  return (context === null ? null : await judgeFailedStart(error, context)) ?? error
+  return (context === null ? null : await handleFailedStartOnTrial(error, context)) ?? error
 }
 
-export interface FailedStart {
+export interface FailedStartContext {
   engine(): Promise<SlotEngine | null>
   reboot(engine: SlotEngine): Promise<void>
   readonly uptimeMs: number
@@ -54,7 +54,7 @@ export interface FailedStart {
  * Returns what is needed to roll back the OS after the daemon failed to start. Returns null, which prevents the
  * rollback, if muster was started manually or has already started successfully in this boot.
  */
-function rollbackContext(env: Environment, stateDirectory: string, root: string): FailedStart | null {
+function rollbackContext(env: Environment, stateDirectory: string, root: string): FailedStartContext | null {
   const isService = env.INVOCATION_ID !== undefined || env.RC_SVCNAME !== undefined
   if (!isService || existsSync(join(root, STARTED_MARKER))) return null
 
@@ -62,8 +62,8 @@ function rollbackContext(env: Environment, stateDirectory: string, root: string)
   const machine = { shell, stateDirectory: join(stateDirectory, 'os'), root }
   return {
     engine: async () => {
-      const kind = await detectSlots(machine, AUTO_DETECT_SETTINGS)
-      return kind === 'none' ? null : await engineOf(kind, machine, AUTO_DETECT_SETTINGS)
+      const kind = await detectSlotKind(machine, AUTO_DETECT_SETTINGS)
+      return kind === 'none' ? null : await createSlotEngine(kind, machine, AUTO_DETECT_SETTINGS)
     },
     reboot: (engine) => rebootMachine(engine, shell, root),
     uptimeMs: uptime() * 1_000,
@@ -71,9 +71,9 @@ function rollbackContext(env: Environment, stateDirectory: string, root: string)
 }
 
 /** Waits or rolls back if a new OS image is on trial. Returns null if the failed start is unrelated to a trial boot. */
-export async function judgeFailedStart(
+export async function handleFailedStartOnTrial(
   error: unknown,
-  { engine: findEngine, reboot, uptimeMs, retryDelayMs = RETRY_DELAY_MS }: FailedStart,
+  { engine: findEngine, reboot, uptimeMs, retryDelayMs = RETRY_DELAY_MS }: FailedStartContext,
 ): Promise<OnTrialError | null> {
   try {
     const engine = await findEngine()

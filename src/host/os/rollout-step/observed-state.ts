@@ -4,7 +4,7 @@ import type { EngineTraits, SlotStatus, StageTarget } from '../slot-engine.ts'
 import type { RolloutStepMemory, RolloutStepState } from './record-file.ts'
 
 /** Returns the target's image if a good inactive slot already holds it, so that it needs no download. */
-export function inSlot({ booted, slots }: SlotStatus, target: OsRelease): StageTarget | null {
+export function findImageInSlots({ booted, slots }: SlotStatus, target: OsRelease): StageTarget | null {
   const slotWithImage = slots.find(
     ({ slot, digest, state }) => slot !== booted.slot && state === 'good' && isImageOf(target, digest),
   )
@@ -25,7 +25,7 @@ export const recordedImageOf = (
  * Returns the number of the rollout whose image is staged, or null. An image that has failed its trial boot no longer
  * counts as staged.
  */
-export function stagedIn(
+export function stagedRolloutOf(
   { staged, trial }: SlotStatus,
   image: RolloutStepMemory['image'],
   stageArms: boolean,
@@ -35,7 +35,7 @@ export function stagedIn(
 }
 
 /** Returns the attempt number of the current upgrade or rollback if the machine is ready to reboot, or else null. */
-export function drainedFor(
+export function drainedAttemptOf(
   state: RolloutStepState,
   { trial }: SlotStatus,
   { armReboots }: EngineTraits,
@@ -48,7 +48,7 @@ export function drainedFor(
  * Returns the attempt number of the OS upgrade that is selected for the next boot. Returns null if there is none, or if
  * undoing the selection would need a reboot.
  */
-export function armedIn(
+export function armedAttemptOf(
   state: RolloutStepState,
   { trial, booted, next }: SlotStatus,
   { rollbackReboots }: EngineTraits,
@@ -60,7 +60,7 @@ export function armedIn(
   return state.kind === 'staging' && next.slot !== null && next.slot !== booted.slot ? state.attempt : null
 }
 
-export const armedVersionIn = ({ trial, booted, slots }: SlotStatus): string | null =>
+export const armedVersionOf = ({ trial, booted, slots }: SlotStatus): string | null =>
   trial === null || trial.isBooted
     ? null
     : (slots.find(({ slot, digest }) => slot !== booted.slot && digest === trial.digest)?.version ?? null)

@@ -3,7 +3,7 @@
 import type { WriteLog } from '../../base/log/log.ts'
 import type { SlotEngine, SlotStatus } from '../slot-engine.ts'
 
-export class Renewal {
+export class RecoveryRenewal {
   readonly #engine: SlotEngine
   readonly #log: WriteLog
   #renewedDigest: string | null = null

@@ -8,7 +8,7 @@ import { platformArchitecture } from '../images/oci.ts'
 import { prepareImage } from '../images/prepare-image.ts'
 import { type PreparedImage, SlotError, type StageTarget } from '../slot-engine.ts'
 import type { SlotKind } from '../slot-settings.ts'
-import { referenceFor, unsignable } from './image-offer.ts'
+import { toolReferenceFor, unsignableError } from './image-offer.ts'
 
 interface FetchOptions {
   /** A dedicated working directory with several gigabytes of free space. */
@@ -43,7 +43,7 @@ export async function fetchImage(target: OsRelease, options: FetchOptions): Prom
  * Prepares the target for a system's own update tool. A file, such as a RAUC bundle, is downloaded and passed on
  * unchanged. Any other source becomes a reference, which the tool downloads and verifies.
  */
-export async function fetchForSystem(
+export async function fetchForUpdateTool(
   target: OsRelease,
   kind: SlotKind,
   options: FetchOptions,
@@ -55,11 +55,11 @@ export async function fetchForSystem(
   if (source !== null && !isUrl(source)) {
     if (keys.length > 0) {
       // Require a pinned digest, because a tag may no longer point to the image that was signed.
-      if (!source.endsWith(`@sha256:${digest}`)) throw unsignable(source)
+      if (!source.endsWith(`@sha256:${digest}`)) throw unsignableError(source)
       if (signature === null) throw unsignedError(`${source} is not signed, and os.keys requires a signature`)
       verifyReference(digest, parseSignature(signature), keys)
     }
-    return { digest, version, path: null, size, ref: referenceFor(kind, source) }
+    return { digest, version, path: null, size, ref: toolReferenceFor(kind, source) }
   }
 
   const path = await downloadImageFile(target, options)

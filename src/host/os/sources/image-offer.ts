@@ -9,7 +9,7 @@ import { ARTEFACT_BYTES_MAX } from '../../../core/file-sources.ts'
 import type { OsRelease as OsTarget } from '../../../core/plan/os.ts'
 import { type Content, UPLOAD_RETENTION_MS } from '../../downloads/content.ts'
 import { fileTooLargeError } from '../../downloads/errors.ts'
-import { imageFormAt } from '../images/image-format.ts'
+import { readImageFormat } from '../images/image-format.ts'
 import { type MinisignKey, parseSignature, verifyReference } from '../images/minisign.ts'
 import { platformArchitecture } from '../images/oci.ts'
 import {
@@ -25,7 +25,7 @@ import type { SlotKind } from '../slot-settings.ts'
 import type { Conversions, ConvertedImage } from './conversions.ts'
 import { parseSource } from './image-source.ts'
 import { checkNativeReference, nameOfNativeReference, nativeReference } from './native-reference.ts'
-import { type UploadRequest, uploadIn } from './upload-requests.ts'
+import { type UploadRequest, uploadChecksumOf } from './upload-requests.ts'
 
 export interface OfferRequest {
   /** Where the OS image comes from, such as a URL, `oci:REFERENCE`, `ref:VERSION`, `bundle:NAME` or `upload:SHA256`. */
@@ -76,10 +76,10 @@ export async function offerImage(request: OfferRequest, options: OfferOptions): 
   const bundleName = /^bundle:(.+)$/.exec(request.source)?.[1]
   if (bundleName !== undefined) return await offerBundled(bundleName, request, options)
 
-  const sha256 = uploadIn(request.source)
+  const sha256 = uploadChecksumOf(request.source)
   if (sha256 !== undefined && options.uploaded !== undefined) {
     const { path, size } = await options.uploaded(sha256)
-    const isContainer = (await imageFormAt(path)) === 'container'
+    const isContainer = (await readImageFormat(path)) === 'container'
     return await offerShared(
       { path, sha256, size, isContainer, arch: request.architectures[0] ?? null },
       request,
@@ -209,7 +209,7 @@ async function offerNative(
   { kind, keys, pin }: OfferOptions,
 ): Promise<ImageOffer> {
   checkNativeReference(kind, ref)
-  if (keys.length > 0) throw unsignable(source)
+  if (keys.length > 0) throw unsignableError(source)
   if (architectures.length > 0) {
     throw new SlotError(
       'MUSTER_E_SLOT_ARCHITECTURE',
@@ -229,7 +229,7 @@ async function offerNative(
   }
 }
 
-export const unsignable = (source: string): SlotError =>
+export const unsignableError = (source: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_SIGNATURE',
     `os.keys requires a signature, and ${source} cannot be signed, because it has no digest`,
@@ -403,7 +403,7 @@ function nodeArchitecture(architecture: string): string {
 }
 
 /** Converts an image source to the notation of the system's update tool. */
-export function referenceFor(kind: SlotKind, source: string): string {
+export function toolReferenceFor(kind: SlotKind, source: string): string {
   const ref = nativeReference(source)
   if (ref !== null) return checkNativeReference(kind, ref)
 

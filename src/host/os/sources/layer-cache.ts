@@ -12,7 +12,7 @@ import { freeBytes } from '../../base/files/free-space.ts'
 import { readJsonFile } from '../../base/files/json.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { Content } from '../../downloads/content.ts'
-import { bytesOf, hexDigestOf, type OciDescriptor } from '../images/oci.ts'
+import { hexDigestOf, type OciDescriptor, totalLayerBytes } from '../images/oci.ts'
 import type { ImagePeers } from './image-peers.ts'
 
 /** An image's layers are not kept if they would take more than this share of the free disk space. */
@@ -54,7 +54,7 @@ export class LayerCache {
   /** Replaces the cached layers of an architecture with those in the download directory. */
   async save(layers: readonly OciDescriptor[], directory: string, architecture: string): Promise<void> {
     try {
-      const fits = bytesOf(layers) <= FREE_SPACE_SHARE * (await freeBytes(directory))
+      const fits = totalLayerBytes(layers) <= FREE_SPACE_SHARE * (await freeBytes(directory))
       const digests = fits ? layers.map(hexDigestOf) : []
       await this.#setLayers({ ...this.#layers, [architecture]: digests })
       for (const digest of digests) await this.#options.content.adoptLocal(join(directory, digest), 0)

@@ -36,7 +36,7 @@ export const uploadAnswerSchema = z.discriminatedUnion('ok', [
  * The daemon's response when the client sends the block IDs of an upload chunk (downloads/blocks/blocks.ts). If the
  * daemon already has all the blocks, it stores the chunk without an upload.
  */
-export const comparedSchema = z.object({
+export const blockComparisonSchema = z.object({
   bytes: z.number().int().min(0),
   /**
    * A base64 bitmap of the blocks that the client must upload, because the daemon did not find them in its installed OS
@@ -44,7 +44,8 @@ export const comparedSchema = z.object({
    */
   lacks: z.string().nullable(),
 })
-export type Compared = z.infer<typeof comparedSchema>
+export type BlockComparison = z.infer<typeof blockComparisonSchema>
 
 /** Returns the checksum in an image source of the form `upload:SHA256`. */
-export const uploadIn = (source: string): string | undefined => /^upload:([0-9a-f]{64})$/.exec(source)?.[1]
+export const uploadChecksumOf = (source: string): string | undefined =>
+  /^upload:([0-9a-f]{64})$/.exec(source)?.[1]

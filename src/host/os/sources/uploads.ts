@@ -18,7 +18,12 @@ import type { Content } from '../../downloads/content.ts'
 import { ContentError, diskError } from '../../downloads/errors.ts'
 import type { PartialFile } from '../../downloads/partial-file.ts'
 import { ContentStore, DISK_RESERVE_BYTES } from '../../downloads/store.ts'
-import { type Compared, UPLOAD_CHUNK_BYTES, type UploadChunk, type UploadRequest } from './upload-requests.ts'
+import {
+  type BlockComparison,
+  UPLOAD_CHUNK_BYTES,
+  type UploadChunk,
+  type UploadRequest,
+} from './upload-requests.ts'
 
 /** How long an upload is kept, so that the user can still resume it the next morning. */
 const RETENTION_MS = 24 * 3_600_000
@@ -137,7 +142,7 @@ export class Uploads {
   }
 
   /** Reports which blocks of a chunk are missing locally. @param compressed the chunk's compressed block IDs */
-  compare({ sha256, offset }: UploadChunk, compressed: Uint8Array): Promise<Compared> {
+  compare({ sha256, offset }: UploadChunk, compressed: Uint8Array): Promise<BlockComparison> {
     return this.#enqueue(async () => {
       const upload = this.#requireUpload(sha256)
       if ((await this.#options.content.find(sha256)) !== null) return { bytes: upload.size, lacks: '' }

@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { expect, it } from 'vitest'
-import { readStandIn } from '../../../../src/host/os/boots/fallback-boot.ts'
+import { detectFallbackBoot } from '../../../../src/host/os/boots/fallback-boot.ts'
 import { formatEnvBlock } from '../../../../src/host/os/engines/kairos/grub-env.ts'
 
 const STATE = 'run/initramfs/cos-state'
@@ -18,7 +18,7 @@ function fallbackProblem(
     mkdirSync(dirname(join(root, path)), { recursive: true })
     writeFileSync(join(root, path), content)
   }
-  const found = readStandIn(root)
+  const found = detectFallbackBoot(root)
   rmSync(root, { recursive: true })
   return found
 }

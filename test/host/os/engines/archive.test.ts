@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { withLayout } from '../../../../src/host/os/engines/oci-layout.ts'
+import { withOciLayout } from '../../../../src/host/os/engines/oci-layout.ts'
 import { systemShell } from '../../../../src/host/os/shell.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
 import { BootcFake, RpmOstreeFake } from './deployments.ts'
@@ -44,7 +44,7 @@ it('an OS upgrade from an OCI archive unpacks the archive into a private directo
   // Simulate a directory that a killed daemon left behind.
   mkdirSync(join(place, 'os-before'), { recursive: true })
   const shell = systemShell({ env: process.env, markerDirectory: directory })
-  const seen = await withLayout(
+  const seen = await withOciLayout(
     shell,
     by(null, 'v2', archive),
     async (layout) => {
@@ -71,7 +71,7 @@ it.each([
   const shell = systemShell({ env: process.env, markerDirectory: directory })
   const cache = join(directory, 'cache')
 
-  const installed = withLayout(
+  const installed = withOciLayout(
     shell,
     by(null, 'v2', archive),
     () => Promise.reject(new Error('the tool fails')),

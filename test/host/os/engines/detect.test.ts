@@ -1,12 +1,12 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { detectSlots } from '../../../../src/host/os/engines/detect.ts'
+import { detectSlotKind } from '../../../../src/host/os/engines/detect.ts'
 import { bootedSlot } from '../../../../src/host/os/engines/kairos/booted-slot.ts'
 import { parseSigningKey } from '../../../../src/host/os/images/minisign.ts'
 import type { ProgramResult, Shell } from '../../../../src/host/os/shell.ts'
 import type { SlotsSettings } from '../../../../src/host/os/slot-settings.ts'
-import { fetchForSystem } from '../../../../src/host/os/sources/fetch-image.ts'
+import { fetchForUpdateTool } from '../../../../src/host/os/sources/fetch-image.ts'
 import { useSharedDirectory } from '../../../directories.ts'
 
 const directory = useSharedDirectory()
@@ -39,7 +39,7 @@ it('the booted slot is detected from the kernel command line of every entry in m
   )
   expect(commandLines.map(bootedSlot)).toEqual(['active', 'passive', 'recovery', 'recovery'])
   for (const line of commandLines)
-    expect(await detectSlots(machine(shellOf({ '/proc/cmdline': line }, [])), AUTO)).toBe('kairos')
+    expect(await detectSlotKind(machine(shellOf({ '/proc/cmdline': line }, [])), AUTO)).toBe('kairos')
 })
 
 describe('detecting the OS update mechanism', () => {
@@ -77,12 +77,12 @@ describe('detecting the OS update mechanism', () => {
     ['RancherOS', {}, ['ros'], 'ros'],
     ['Debian', { '/proc/cmdline': 'root=UUID=1' }, ['apt-get'], 'none'],
   ] as const)('returns "$3" for %s', async (_, files, programs, kind) => {
-    expect(await detectSlots(machine(shellOf(files, programs)), AUTO)).toBe(kind)
+    expect(await detectSlotKind(machine(shellOf(files, programs)), AUTO)).toBe(kind)
   })
 
   it('prefers bootc to rpm-ostree if both are installed, unless the OS has layered packages or was not booted from a bootc image', async () => {
     const programs = ['bootc', 'rpm-ostree']
-    const by = (stdout: string) => detectSlots(machine(shellOf(ostree, programs, { stdout })), AUTO)
+    const by = (stdout: string) => detectSlotKind(machine(shellOf(ostree, programs, { stdout })), AUTO)
     const booted = (entry: unknown) => by(JSON.stringify({ status: { staged: null, booted: entry } }))
     const image = { image: { image: 'quay.io/os', transport: 'registry' }, imageDigest: 'sha256:a' }
     expect(await booted({ image, incompatible: false })).toBe('bootc')
@@ -92,7 +92,7 @@ describe('detecting the OS update mechanism', () => {
     expect(await by('no JSON')).toBe('rpm-ostree')
     // A bootc machine with composefs storage has no /run/ostree-booted.
     const stdout = JSON.stringify({ status: { booted: { image, incompatible: false } } })
-    expect(await detectSlots(machine(shellOf({}, programs, { stdout })), AUTO)).toBe('bootc')
+    expect(await detectSlotKind(machine(shellOf({}, programs, { stdout })), AUTO)).toBe('bootc')
   })
 
   it('keeps the tool that installed the new image (bootc or rpm-ostree) while a trial boot is in progress', async () => {
@@ -107,7 +107,7 @@ describe('detecting the OS update mechanism', () => {
       const trial = { attempt: 1, digest: 'v2', slot, own: slot, from: null, bootId: 'b', isSet: true }
       const record = { version: 1, known: [], staged: null, armed: trial, ended: null, leaving: null }
       writeFileSync(join(directory, 'slots.json'), JSON.stringify(record))
-      return detectSlots(machine(shell), AUTO)
+      return detectSlotKind(machine(shell), AUTO)
     }
     try {
       expect(await armed(commit)).toBe('rpm-ostree')
@@ -119,9 +119,9 @@ describe('detecting the OS update mechanism', () => {
 
   it('returns the mechanism that the configuration names, even if the machine has a different one', async () => {
     const shell = shellOf({ '/etc/kairos-release': '' }, ['rauc'])
-    expect(await detectSlots(machine(shell), { ...AUTO, slots: 'rauc' })).toBe('rauc')
-    expect(await detectSlots(machine(shell), { ...AUTO, slots: 'none' })).toBe('none')
-    expect(await detectSlots(machine(shell), { ...AUTO, exec: '/opt/slots' })).toBe('exec')
+    expect(await detectSlotKind(machine(shell), { ...AUTO, slots: 'rauc' })).toBe('rauc')
+    expect(await detectSlotKind(machine(shell), { ...AUTO, slots: 'none' })).toBe('none')
+    expect(await detectSlotKind(machine(shell), { ...AUTO, exec: '/opt/slots' })).toBe('exec')
   })
 
   it('determines the form in which the update tool gets an OS image: bootc gets a container reference, and RAUC gets a downloaded file', async () => {
@@ -140,14 +140,14 @@ describe('detecting the OS update mechanism', () => {
     const common = { digest, version: 'v2', size: 5 }
     const ref = `quay.io/os@sha256:${digest}`
     const container = target(`docker://${ref}`)
-    expect(await fetchForSystem(container, 'bootc', options)).toEqual({ ...common, path: null, ref })
+    expect(await fetchForUpdateTool(container, 'bootc', options)).toEqual({ ...common, path: null, ref })
     const file = { ...common, path: '/images/file', ref: null }
-    expect(await fetchForSystem(target('https://images.test/v2.raucb'), 'rauc', options)).toEqual(file)
-    expect(await fetchForSystem(target(null), 'rauc', options)).toEqual(file)
+    expect(await fetchForUpdateTool(target('https://images.test/v2.raucb'), 'rauc', options)).toEqual(file)
+    expect(await fetchForUpdateTool(target(null), 'rauc', options)).toEqual(file)
     const key = parseSigningKey('RWSNFKFKgT/3O9B9V+lUJ4VJAG/kGw5rZkVBrYBdsLrYiae12B8v+qHl')
     const signed = { ...options, keys: key === null ? [] : [key] }
     for (const source of [`docker://${ref}`, null]) {
-      await expect(fetchForSystem(target(source), 'rauc', signed)).rejects.toMatchObject({
+      await expect(fetchForUpdateTool(target(source), 'rauc', signed)).rejects.toMatchObject({
         code: 'MUSTER_E_SLOT_SIGNATURE',
       })
     }

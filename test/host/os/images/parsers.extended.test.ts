@@ -7,7 +7,7 @@ import {
   chooseManifest,
   type OciDescriptor,
   parseConfig,
-  parseDocument,
+  parseOciDocument,
 } from '../../../../src/host/os/images/oci.ts'
 import { parseReference } from '../../../../src/host/os/images/registry/reference.ts'
 import { SlotError } from '../../../../src/host/os/slot-engine.ts'
@@ -106,8 +106,8 @@ describe('parsing OCI documents', () => {
   const bytes = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value))
 
   it('accepts a valid image index, image manifest and image configuration', () => {
-    expect(parseDocument(bytes({ manifests: [descriptor] }), 'it').kind).toBe('index')
-    expect(parseDocument(bytes({ config: descriptor, layers: [descriptor] }), 'it').kind).toBe('manifest')
+    expect(parseOciDocument(bytes({ manifests: [descriptor] }), 'it').kind).toBe('index')
+    expect(parseOciDocument(bytes({ config: descriptor, layers: [descriptor] }), 'it').kind).toBe('manifest')
     const config = { architecture: 'amd64', os: 'linux', rootfs: { diff_ids: [`sha256:${HEX}`] } }
     expect(parseConfig(bytes(config), 'it').architecture).toBe('amd64')
   })
@@ -122,7 +122,7 @@ describe('parsing OCI documents', () => {
     ['a manifest without layers', { config: descriptor, layers: [] }],
     ['a Docker schema 1 manifest', { schemaVersion: 1, fsLayers: [] }],
   ])('rejects %s', (_, value) => {
-    expect(() => parseDocument(bytes(value), 'it')).toThrow(SlotError)
+    expect(() => parseOciDocument(bytes(value), 'it')).toThrow(SlotError)
   })
 
   it('either succeeds or throws a SlotError, never another error, if the input is random bytes or JSON', () => {
@@ -133,7 +133,7 @@ describe('parsing OCI documents', () => {
     )
     fc.assert(
       fc.property(any, (given) => {
-        expectOnlySlotError(() => parseDocument(given, 'it'))
+        expectOnlySlotError(() => parseOciDocument(given, 'it'))
         expectOnlySlotError(() => parseConfig(given, 'it'))
       }),
     )
@@ -182,7 +182,7 @@ describe('parsing OCI documents', () => {
     ['its SOCI index', { platform: amd64, artifactType: 'application/vnd.amazon.soci.index.v2+json' }],
   ])('accepts an image that is listed with %s', (_, companion) => {
     const manifests = [first, { ...second, ...companion }]
-    const index = parseDocument(Buffer.from(JSON.stringify({ schemaVersion: 2, manifests })), 'it')
+    const index = parseOciDocument(Buffer.from(JSON.stringify({ schemaVersion: 2, manifests })), 'it')
     expect(chooseManifest(index.kind === 'index' ? index.manifests : [], 'it', 'amd64')).toEqual(first)
   })
 })

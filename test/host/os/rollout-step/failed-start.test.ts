@@ -2,7 +2,7 @@ import { beforeEach, expect, test } from 'vitest'
 import { failureOf } from '../../../../src/cli/framework/failure.ts'
 import { ConfigError, NO_LOCATION } from '../../../../src/config/config-error.ts'
 import { DEFAULT_ROLLOUT_POLICY } from '../../../../src/core/plan/os.ts'
-import { judgeFailedStart } from '../../../../src/host/os/rollout-step/failed-start.ts'
+import { handleFailedStartOnTrial } from '../../../../src/host/os/rollout-step/failed-start.ts'
 import { NEW, TwoSlotMachine } from '../two-slots.ts'
 
 const UNKNOWN = new ConfigError([{ ...NO_LOCATION, key: 'muster.remote', message: 'unknown key', hint: 'x' }])
@@ -16,7 +16,7 @@ beforeEach(() => {
 })
 
 const judge = (upMs: number, engine = async (): Promise<TwoSlotMachine | null> => machine) =>
-  judgeFailedStart(UNKNOWN, {
+  handleFailedStartOnTrial(UNKNOWN, {
     engine,
     uptimeMs: upMs,
     retryDelayMs: 1,

@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test, vi } from 'vitest'
 import type { OsSpec } from '../../../../src/core/plan/os.ts'
-import { afterFailedStart, noteStarted } from '../../../../src/host/os/rollout-step/failed-start.ts'
+import { afterFailedStart, markDaemonStarted } from '../../../../src/host/os/rollout-step/failed-start.ts'
 import { NO_TRAITS, SlotError } from '../../../../src/host/os/slot-engine.ts'
 import { testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
@@ -132,7 +132,7 @@ test.each([
 ])('a failed start keeps its own error if the daemon %s', async (_, env, hasRun) => {
   // With an empty root and an empty PATH, no update tool and no reboot command can be found.
   const root = testDirectory()
-  if (hasRun) noteStarted(root)
+  if (hasRun) markDaemonStarted(root)
   const error = new Error('unknown key')
 
   expect(await afterFailedStart(error, { ...env, PATH: root }, directory, root)).toBe(error)

@@ -9,12 +9,12 @@ import {
 } from '../../../../src/host/os/images/registry/reference.ts'
 import type { SlotError } from '../../../../src/host/os/slot-engine.ts'
 import type { SlotKind } from '../../../../src/host/os/slot-settings.ts'
-import { fetchForSystem, fetchImage } from '../../../../src/host/os/sources/fetch-image.ts'
+import { fetchForUpdateTool, fetchImage } from '../../../../src/host/os/sources/fetch-image.ts'
 import {
   type OfferOptions,
   type OfferRequest,
   offerImage,
-  referenceFor,
+  toolReferenceFor,
 } from '../../../../src/host/os/sources/image-offer.ts'
 import { KeptImages } from '../../../../src/host/os/sources/kept-images.ts'
 import { useSharedDirectory } from '../../../directories.ts'
@@ -165,7 +165,7 @@ describe('an OS container image in a registry', () => {
       expect(files.size).toBe(0)
       expect(registry.sent).toBe(0)
       const [image] = offer.images
-      expect(referenceFor(kind, image?.source ?? '')).toBe(
+      expect(toolReferenceFor(kind, image?.source ?? '')).toBe(
         toReference(`${registry.host}/os/test@sha256:${digestOf(amd().manifest)}`),
       )
     },
@@ -240,7 +240,7 @@ describe('an OS container image in a registry', () => {
     const signed = offerRequest(source, { architectures: ['amd64'], signature })
     const target = await offerImage(signed, options({ kind: 'bootc', keys }))
     const there = (images: typeof target.images, by = SIGNER) =>
-      fetchForSystem({ ...target, images }, 'bootc', {
+      fetchForUpdateTool({ ...target, images }, 'bootc', {
         ...{ directory: work, env: {}, keys: [by.key], arch: 'x64', signal: new AbortController().signal },
         ensure: () => Promise.reject(new Error('a reference is no file')),
       })
@@ -304,10 +304,10 @@ it('the container image reference that muster passes to an OS update tool is alw
       fc.constantFrom<SlotKind>('bootc', 'talos', 'exec'),
       (name, tag, kind) => {
         const sum = 'a'.repeat(64)
-        const given = referenceFor(kind, `docker://${name}${tag}@sha256:${sum}`)
+        const given = toolReferenceFor(kind, `docker://${name}${tag}@sha256:${sum}`)
         expect(parseReference(given)).toMatchObject({ digest: `sha256:${sum}` })
         expect(given.includes(`${tag}@`) && tag !== '').toBe(kind === 'talos' && tag !== '')
-        expect(() => referenceFor(kind, `${name}${tag}`)).toThrow('cannot use an image')
+        expect(() => toolReferenceFor(kind, `${name}${tag}`)).toThrow('cannot use an image')
       },
     ),
   )

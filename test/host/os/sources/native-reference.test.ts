@@ -4,7 +4,7 @@ import { type ImageOrigin, parseImageOrigin } from '../../../../src/core/plan/os
 import { osReleaseSchema } from '../../../../src/core/plan/os-schema.ts'
 import { pinBranch } from '../../../../src/host/os/engines/ostree.ts'
 import type { SlotKind } from '../../../../src/host/os/slot-settings.ts'
-import { fetchForSystem } from '../../../../src/host/os/sources/fetch-image.ts'
+import { fetchForUpdateTool } from '../../../../src/host/os/sources/fetch-image.ts'
 import { type OfferOptions, offerImage } from '../../../../src/host/os/sources/image-offer.ts'
 import { checkNativeReference } from '../../../../src/host/os/sources/native-reference.ts'
 import { BootcFake, OstreeFake, RpmOstreeFake } from '../engines/deployments.ts'
@@ -67,7 +67,7 @@ describe('OS upgrade sources:', () => {
       const machine = make()
       const target = osReleaseSchema.parse(await offer(source, kind))
       const engine = await machine.engine()
-      await engine.stage(await fetchForSystem(target, kind, fetching))
+      await engine.stage(await fetchForUpdateTool(target, kind, fetching))
       await engine.arm({ attempt: 1, digest: target.images[0]?.digest ?? '' })
       expect(machine.called).toContain(command)
       await machine.boot()
@@ -101,7 +101,7 @@ describe('OS upgrade sources:', () => {
       // offerImage pins docker://r.test/os:v2 to a digest in this form (see image-offer.extended.test.ts).
       const source = `docker://r.test/os:v2@sha256:${SUM}`
       const target = { version: 'v2', images: [{ ...image, source }] }
-      await (await machine.engine()).stage(await fetchForSystem(target, kind, fetching))
+      await (await machine.engine()).stage(await fetchForUpdateTool(target, kind, fetching))
       expect(machine.called.join('\n')).toContain(command)
       await machine.remove()
     },
@@ -115,7 +115,7 @@ it('an OS upgrade to an OSTree branch installs the commit that was current when 
   expect(target.images).toMatchObject([{ digest: COMMIT, source: `ref:debian:v2@${COMMIT}` }])
   machine.moved = 'v3'
   const engine = await machine.engine()
-  await engine.stage(await fetchForSystem(target, 'ostree', fetching))
+  await engine.stage(await fetchForUpdateTool(target, 'ostree', fetching))
   await engine.arm({ attempt: 1, digest: COMMIT })
   expect(await machine.boot()).toBe('v2')
   expect(await pin(`debian:v2@${COMMIT}`)).toBe(`debian:v2@${COMMIT}`)
@@ -131,7 +131,7 @@ it.each([
   const target = osReleaseSchema.parse(await offer(`ref:${branch}`, 'rpm-ostree', { pin }))
   expect(target.images).toMatchObject([{ digest: COMMIT, source: `ref:${branch}` }])
   const engine = await machine.engine()
-  await engine.stage(await fetchForSystem(target, 'rpm-ostree', fetching))
+  await engine.stage(await fetchForUpdateTool(target, 'rpm-ostree', fetching))
   expect(machine.called).toContain(`rpm-ostree ${command} ${COMMIT}`)
   await engine.arm({ attempt: 1, digest: COMMIT })
   expect(await machine.boot()).toBe('v2')
@@ -144,7 +144,7 @@ it('two MicroOS machines report different package index hashes if the repositori
     const machine = Object.assign(new SnapperFake(), changes)
     machine.offer(index)
     const engine = await machine.engine()
-    await engine.stage(await fetchForSystem(target, 'transactional-update', fetching))
+    await engine.stage(await fetchForUpdateTool(target, 'transactional-update', fetching))
     await engine.arm({ attempt: 1, digest: target.images[0]?.digest ?? '' })
     await machine.boot()
     const { booted } = await (await machine.engine()).status()

@@ -20,7 +20,7 @@ export const ENTRY_RECOVERY = 'recovery'
 const TRIES_MAX = 2
 
 /** Returns the GRUB variables that schedule the trial boot of a new image and reset its counter of boot attempts. */
-export const armed = (): Record<string, string | null> => ({
+export const armedVariables = (): Record<string, string | null> => ({
   [ENABLE]: 'yes',
   [TENTATIVE]: null,
   [TRIES]: String(TRIES_MAX),
@@ -28,7 +28,7 @@ export const armed = (): Record<string, string | null> => ({
 })
 
 /** Returns the changes that remove the GRUB variables of a trial boot. */
-export const settled = (): Record<string, string | null> => ({
+export const clearedTrialVariables = (): Record<string, string | null> => ({
   [ENABLE]: null,
   [TENTATIVE]: null,
   [TRIES]: null,
@@ -39,7 +39,7 @@ export const settled = (): Record<string, string | null> => ({
  * Returns the GRUB variables that mark the running image as still on trial. muster has to set them again after the
  * boot, because Kairos clears them as soon as userspace starts.
  */
-export const held = (): Record<string, string | null> => ({ [ENABLE]: 'yes', [TENTATIVE]: 'yes' })
+export const onTrialVariables = (): Record<string, string | null> => ({ [ENABLE]: 'yes', [TENTATIVE]: 'yes' })
 
 /** Returns the remaining boot attempts of a new image, or null if GRUB does not count them. */
 export function triesLeft(env: GrubEnv, isBooted = false): number | null {
@@ -57,7 +57,7 @@ const LAST_FALLBACK_SLOT = 'muster_stood_in'
 /** The failed-boot count that leaves a slot exactly one more attempt. GRUB skips a slot after three failed boots. */
 const ONE_BOOT_LEFT = '2'
 
-export interface AfterBoot {
+export interface AfterBootDecision {
   readonly changes: Readonly<Record<string, string | null>>
   /** Whether to reboot and retry the normal OS, after GRUB gave up on it and booted a fallback slot instead. */
   readonly shouldReboot: boolean
@@ -71,13 +71,13 @@ export interface AfterBoot {
  * keeps running, and the active slot gets one attempt at the next boot. A fallback to the passive slot that follows a
  * fallback to recovery causes no reboot, because the machine could otherwise alternate between the two forever.
  */
-export function afterBoot(
+export function decideAfterBoot(
   { slot, fallbackTrigger: trigger }: Pick<BootedSlot, 'slot' | 'fallbackTrigger'>,
   env: GrubEnv,
-): AfterBoot {
+): AfterBootDecision {
   const lastFallbackSlot = env.get(LAST_FALLBACK_SLOT)
 
-  if (slot === 'active') return { changes: uncounted(), shouldReboot: false }
+  if (slot === 'active') return { changes: clearedBootCounters(), shouldReboot: false }
   if (slot === 'passive' && trigger === 'boots') {
     const changes = {
       [ACTIVE_FAILED_BOOTS]: ONE_BOOT_LEFT,
@@ -99,7 +99,7 @@ export function afterBoot(
 }
 
 /** Returns the changes that reset GRUB's counters of failed boots. */
-export const uncounted = (): Record<string, null> => ({
+export const clearedBootCounters = (): Record<string, null> => ({
   [ACTIVE_FAILED_BOOTS]: null,
   [PASSIVE_FAILED_BOOTS]: null,
   [LAST_FALLBACK_SLOT]: null,

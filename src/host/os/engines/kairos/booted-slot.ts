@@ -39,7 +39,7 @@ export function bootedSlot(commandLine: string): KairosSlot | null {
   return SLOTS_BY_IMAGE_FILE.find(([name]) => name === file)?.[1] ?? null
 }
 
-export async function readBooted(root: string): Promise<BootedSlot> {
+export async function readBootedSlot(root: string): Promise<BootedSlot> {
   const commandLine = await readFile(join(root, 'proc/cmdline'), 'utf8')
   const bootId = await readFile(join(root, 'proc/sys/kernel/random/boot_id'), 'utf8')
   const args = commandLine.trim().split(/\s+/)

@@ -24,10 +24,10 @@ import {
   type StageTarget,
   type TrialBoot,
 } from '../../slot-engine.ts'
-import { refuseOnTrial, toConfirm, toRollBack } from '../trial-checks.ts'
+import { refuseOnTrial, upgradeToConfirm, upgradeToRollBack } from '../trial-checks.ts'
 import * as assessment from './boot-counting.ts'
 import type { BootedSlot } from './booted-slot.ts'
-import { type BootState, fallbackOf } from './fallback.ts'
+import { type BootState, diagnoseFallback } from './fallback.ts'
 import { GrubConfigUpdate } from './grub-config-update.ts'
 import { changeEnvBlock, formatEnvBlock, type GrubEnv, parseEnvBlock } from './grub-env.ts'
 import { type KairosLayout, type KairosSlot, SLOT_LABELS } from './layout.ts'
@@ -91,7 +91,7 @@ export class KairosEngine implements SlotEngine {
     const state = await this.#readState()
     const { record, booted, uuids } = state
     const trial = trialOf(state)
-    const fallback = fallbackOf(state)
+    const fallback = diagnoseFallback(state)
 
     const imageOf = (uuid: string | null) => record.images.find((image) => image.uuid === uuid)
     const runningImage = imageOf(state.bootedUuid)
@@ -263,7 +263,7 @@ export class KairosEngine implements SlotEngine {
     const isAwaitingReboot = record.armed?.uuid === uuid && record.armed.bootId === booted.bootId
     // This method may be retried after the new image is already in the active slot. The image then needs to be
     // installed again only if it failed to boot and a fresh copy has been staged.
-    const shouldRetry = fallbackOf(state) !== null && (await this.#isStaged(record, digest))
+    const shouldRetry = diagnoseFallback(state) !== null && (await this.#isStaged(record, digest))
     const installedTrial =
       (isSameAttempt || isAwaitingReboot) && uuids.active === uuid && !shouldRetry ? record.armed : null
 
@@ -289,7 +289,7 @@ export class KairosEngine implements SlotEngine {
       if (installedTrial === null) await this.#setDefaultEntry(fallbackEntry)
 
       await this.#writeRecord({ ...record, armed })
-      await this.#updateEnv(layout.assessment, assessment.armed())
+      await this.#updateEnv(layout.assessment, assessment.armedVariables())
       if (installedTrial === null) await this.#disk.move(layout.transition, layout.active)
       await this.#setDefaultEntry(assessment.ENTRY_ACTIVE)
       await this.#writeRecord({ ...record, armed, ended: null, staged: null })
@@ -301,12 +301,12 @@ export class KairosEngine implements SlotEngine {
   async confirm(attempt: number): Promise<void> {
     const state = await this.#readState()
     const { record } = state
-    const armed = toConfirm(record, trialOf(state), attempt)
+    const armed = upgradeToConfirm(record, trialOf(state), attempt)
     if (armed === null) return
 
     const { digest } = armed
     await this.#disk.writable(async () => {
-      await this.#updateEnv(this.#layout.assessment, assessment.settled())
+      await this.#updateEnv(this.#layout.assessment, assessment.clearedTrialVariables())
       await this.#writeRecord({
         ...record,
         armed: null,
@@ -317,7 +317,7 @@ export class KairosEngine implements SlotEngine {
 
   async rollback(attempt: number, reason: string): Promise<void> {
     const { record, uuids, booted } = await this.#readState()
-    const lastUpgrade = toRollBack(record, attempt)
+    const lastUpgrade = upgradeToRollBack(record, attempt)
     if (lastUpgrade === null) return
     const { digest } = lastUpgrade
 
@@ -335,7 +335,7 @@ export class KairosEngine implements SlotEngine {
     await this.#disk.writable(async () => {
       // Make the previous image GRUB's default first, so that the rollback takes effect even if the later writes fail.
       await this.#setDefaultEntry(assessment.ENTRY_PASSIVE)
-      await this.#updateEnv(this.#layout.assessment, assessment.settled())
+      await this.#updateEnv(this.#layout.assessment, assessment.clearedTrialVariables())
       await this.#writeRecord({
         ...record,
         armed: null,
@@ -351,9 +351,9 @@ export class KairosEngine implements SlotEngine {
   async begin(): Promise<void> {
     const state = await this.#readState()
     if (trialOf(state)?.isBooted === true) {
-      await this.#updateAssessment(state.assessment, assessment.held())
-    } else if (fallbackOf(state)?.reason === 'never-armed') {
-      await this.#updateAssessment(state.assessment, assessment.settled())
+      await this.#updateAssessment(state.assessment, assessment.onTrialVariables())
+    } else if (diagnoseFallback(state)?.reason === 'never-armed') {
+      await this.#updateAssessment(state.assessment, assessment.clearedTrialVariables())
     }
   }
 
@@ -366,7 +366,7 @@ export class KairosEngine implements SlotEngine {
     const { assessment: path, bootError } = this.#layout
     const booted = await this.#readBootedSlot()
     const env = await this.#readEnv(path)
-    const { changes, shouldReboot: shouldRetry } = assessment.afterBoot(booted, env)
+    const { changes, shouldReboot: shouldRetry } = assessment.decideAfterBoot(booted, env)
     await this.#updateAssessment(env, changes)
 
     const isNormalBoot = booted.slot !== 'recovery' && booted.fallbackTrigger === undefined
@@ -412,7 +412,7 @@ export class KairosEngine implements SlotEngine {
       await this.#disk.copy(recovery.image, transition)
       await this.#disk.seal(transition, { label: SLOT_LABELS[slot], uuid: recoverySuperblock.uuid })
       await this.#disk.move(transition, this.#layout[slot])
-      await this.#updateEnv(path, assessment.uncounted())
+      await this.#updateEnv(path, assessment.clearedBootCounters())
     })
     return slot
   }

@@ -15,7 +15,7 @@ export interface BootState {
 }
 
 /** Explains why the new OS image failed. Returns null if its trial boot has not failed, or none was scheduled. */
-export function fallbackOf({
+export function diagnoseFallback({
   record,
   booted,
   bootedUuid,

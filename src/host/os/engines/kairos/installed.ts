@@ -10,10 +10,10 @@ import { encryptedDiskPaths, isEncrypted } from '../../encrypted-layout/paths.ts
 import { BOOT_ARGS, BOOT_ARGS_HEADER } from '../../images/boot-settings.ts'
 import { filesInImage } from '../../images/image-files.ts'
 import { SlotError } from '../../slot-engine.ts'
-import { readBooted } from './booted-slot.ts'
+import { readBootedSlot } from './booted-slot.ts'
 import type { KairosEngineOptions } from './engine.ts'
-import { KAIROS_PATHS, layoutOf } from './layout.ts'
-import { type SlotDisk, slotDisk, whileMounted } from './slot-disk.ts'
+import { KAIROS_PATHS, kairosLayoutOf } from './layout.ts'
+import { createSlotDisk, type SlotDisk, whileMounted } from './slot-disk.ts'
 
 const STATE_DEVICE = '/dev/disk/by-label/COS_STATE'
 const STATE_IN_RECOVERY = '/run/cos/state'
@@ -24,22 +24,22 @@ export async function installedSlots(root: string): Promise<KairosEngineOptions>
   const oem = isEncrypted(root) ? encryptedDiskPaths(root).clear : grubEnvMountPoint
   const recovery = join(root, KAIROS_PATHS.recovery)
 
-  const booted: KairosEngineOptions['booted'] = () => readBooted(root)
-  const layout = layoutOf({ state, oem, recovery })
+  const booted: KairosEngineOptions['booted'] = () => readBootedSlot(root)
+  const layout = kairosLayoutOf({ state, oem, recovery })
   const hasSlots = existsSync(layout.active) || existsSync(layout.passive)
 
   if (hasSlots || (await booted()).slot !== 'recovery') {
-    const disk = slotDisk({ mountPoint: state, oemPoint: oem, recoveryPoint: recovery })
+    const disk = createSlotDisk({ mountPoint: state, oemPoint: oem, recoveryPoint: recovery })
     // Only images with muster's own initrd have this file.
     const ignoresLabel = existsSync(join(root, 'boot/counted'))
     return { layout, disk, booted, ignoresLabel, checkBootable: (image) => checkBootArgs(state, image) }
   }
 
   const mountPoint = join(root, STATE_IN_RECOVERY)
-  const disk = slotDisk({ mountPoint, oemPoint: oem, recoveryPoint: state })
+  const disk = createSlotDisk({ mountPoint, oemPoint: oem, recoveryPoint: state })
   const withMount: WithMount = (action) => whileMounted(STATE_DEVICE, mountPoint, 'ro', action)
   return {
-    layout: layoutOf({ state: mountPoint, oem, recovery: state }),
+    layout: kairosLayoutOf({ state: mountPoint, oem, recovery: state }),
     disk: mountedOnDemand(disk, withMount),
     booted,
   }

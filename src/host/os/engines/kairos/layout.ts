@@ -34,7 +34,11 @@ export const KAIROS_PATHS = {
   recovery: '/run/cos/recovery',
 } as const
 
-export function layoutOf({ state, oem, recovery }: Record<keyof typeof KAIROS_PATHS, string>): KairosLayout {
+export function kairosLayoutOf({
+  state,
+  oem,
+  recovery,
+}: Record<keyof typeof KAIROS_PATHS, string>): KairosLayout {
   return {
     state,
     active: join(state, 'cOS/active.img'),

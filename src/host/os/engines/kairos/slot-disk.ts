@@ -50,7 +50,7 @@ export interface DiskOptions {
   readonly recoveryPoint: string
 }
 
-export function slotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOptions): SlotDisk {
+export function createSlotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOptions): SlotDisk {
   const flushJournalOf = async (path: string): Promise<void> => {
     const point = [mountPoint, oemPoint, recoveryPoint].find((candidate) => path.startsWith(`${candidate}/`))
     if (point !== undefined && (await mountMode(point)) !== null) await flushJournal(point)
@@ -73,7 +73,7 @@ export function slotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOptions): 
     },
     copy: copyVerified,
     link,
-    seal,
+    seal: sealImage,
     move: async (from, to) => {
       // Keep the replaced file allocated until the journal is flushed. After a power cut during the flush, GRUB may
       // still find the old directory entry.
@@ -154,7 +154,7 @@ async function* readChunks(path: string): AsyncGenerator<Buffer, undefined> {
 }
 
 /** Sets an image's label and UUID with tune2fs, which also updates the backup superblocks and checksums. */
-export async function seal(path: string, { label, uuid }: Superblock): Promise<void> {
+export async function sealImage(path: string, { label, uuid }: Superblock): Promise<void> {
   const options = { timeoutMs: TUNE_TIMEOUT_MS, env: { LC_ALL: 'C' } }
   const runTune2fs = () => runProgram('tune2fs', ['-f', '-L', label, '-U', uuid, path], options)
 

@@ -6,7 +6,7 @@ import { mkdir } from 'node:fs/promises'
 import { posix } from 'node:path'
 import { parse } from 'yaml'
 import * as z from 'zod'
-import { changeImage, hasName } from '../../images/debugfs.ts'
+import { changeImage, imageHasPath } from '../../images/debugfs.ts'
 import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../../shell.ts'
 
 export interface KairosStages {
@@ -70,7 +70,7 @@ export async function kairosStages(shell: Shell, mountPoint: string): Promise<Ka
 
 async function hasAgent(image: string): Promise<boolean> {
   for (const directory of ['/usr/bin', '/usr/sbin', '/bin', '/sbin']) {
-    if (await hasName(image, `${directory}/${AGENT}`)) return true
+    if (await imageHasPath(image, `${directory}/${AGENT}`)) return true
   }
   return false
 }
@@ -90,7 +90,7 @@ async function addDirectories(image: string, directories: readonly string[]): Pr
 
   const requests: string[] = []
   for (const path of desiredPaths) {
-    if (path !== '/' && !(await hasName(image, path))) requests.push(`mkdir "${path}"`)
+    if (path !== '/' && !(await imageHasPath(image, path))) requests.push(`mkdir "${path}"`)
   }
   if (requests.length > 0) await changeImage(image, requests)
 }

@@ -5,7 +5,7 @@ import { errorText } from '../../../../core/base/error-text.ts'
 import { sha256Of } from '../../../base/files/checksum.ts'
 import { CONTAINERD_NAME_ANNOTATION, OCI_REF_NAME_ANNOTATION } from '../../../base/files/image-archive.ts'
 import { SlotError } from '../../slot-engine.ts'
-import { DOCUMENT_BYTES_MAX, type OciDescriptor, parseDocument } from '../oci.ts'
+import { DOCUMENT_BYTES_MAX, type OciDescriptor, parseOciDocument } from '../oci.ts'
 
 export interface ImageBlobs {
   readonly name: string
@@ -22,7 +22,7 @@ export function layoutBlobs(directory: string, tag: string | null): ImageBlobs {
 
   const file = async (descriptor: OciDescriptor): Promise<string> => {
     const path = join(directory, 'blobs/sha256', descriptor.digest.slice('sha256:'.length))
-    await checkFile(path, descriptor)
+    await verifyBlobFile(path, descriptor)
     return path
   }
 
@@ -32,13 +32,13 @@ export function layoutBlobs(directory: string, tag: string | null): ImageBlobs {
       const index = await withReadError(readFile(join(directory, 'index.json')), name)
       return tag === null ? index : taggedRoot(index, tag, name)
     },
-    document: async (descriptor) => readFile(await file(requireSmall(descriptor, name))),
+    document: async (descriptor) => readFile(await file(requireSmallDocument(descriptor, name))),
     file,
   }
 }
 
 export function taggedRoot(index: Uint8Array, tag: string, name: string): Uint8Array {
-  const document = parseDocument(index, name)
+  const document = parseOciDocument(index, name)
   const allManifests = document.kind === 'index' ? document.manifests : []
   const manifests = allManifests.filter(
     ({ annotations }) =>
@@ -54,7 +54,7 @@ export function taggedRoot(index: Uint8Array, tag: string, name: string): Uint8A
   )
 }
 
-export function requireSmall(descriptor: OciDescriptor, name: string): OciDescriptor {
+export function requireSmallDocument(descriptor: OciDescriptor, name: string): OciDescriptor {
   if (descriptor.size <= DOCUMENT_BYTES_MAX) return descriptor
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
@@ -63,13 +63,13 @@ export function requireSmall(descriptor: OciDescriptor, name: string): OciDescri
   )
 }
 
-export async function checkFile(path: string, { digest, size }: OciDescriptor): Promise<void> {
+export async function verifyBlobFile(path: string, { digest, size }: OciDescriptor): Promise<void> {
   const stats = await withReadError(stat(path), path)
   const isIntact = stats.size === size && `sha256:${await sha256Of(path)}` === digest
-  if (!isIntact) throw damaged(path, digest)
+  if (!isIntact) throw digestMismatchError(path, digest)
 }
 
-export const damaged = (subject: string, digest: string): SlotError =>
+export const digestMismatchError = (subject: string, digest: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_DIGEST',
     `${subject} does not match its digest ${digest}`,

@@ -13,8 +13,8 @@ import { sha256Hex } from '../../../base/files/checksum.ts'
 import { connectionFailureReason } from '../../../base/outbound/failure-reason.ts'
 import { SlotError } from '../../slot-engine.ts'
 import { hexDigestOf, type OciDescriptor } from '../oci.ts'
-import { RegistryClient, RegistryError, readBounded, settingsOf } from './authentication.ts'
-import { checkFile, damaged, type ImageBlobs, requireSmall } from './blobs.ts'
+import { RegistryClient, RegistryError, readBounded, registrySettingsOf } from './authentication.ts'
+import { digestMismatchError, type ImageBlobs, requireSmallDocument, verifyBlobFile } from './blobs.ts'
 import {
   DEFAULT_REGISTRY_SETTINGS,
   DOCKER_HUB,
@@ -107,18 +107,18 @@ class RegistryBlobs implements ImageBlobs {
     const bytes = await this.#getBytes(`manifests/${target}`, { accept: ACCEPTED_MEDIA_TYPES })
 
     const actualDigest = `sha256:${sha256Hex(bytes)}`
-    if (digest !== null && actualDigest !== digest) throw damaged(this.name, digest)
+    if (digest !== null && actualDigest !== digest) throw digestMismatchError(this.name, digest)
     return bytes
   }
 
   async #fetchDocument(descriptor: OciDescriptor): Promise<Uint8Array> {
-    requireSmall(descriptor, this.name)
+    requireSmallDocument(descriptor, this.name)
     const isManifest = /(manifest|index)/.test(descriptor.mediaType ?? '')
     const path = isManifest ? `manifests/${descriptor.digest}` : `blobs/${descriptor.digest}`
     const bytes = await this.#getBytes(path, isManifest ? { accept: ACCEPTED_MEDIA_TYPES } : {})
 
     const actualDigest = `sha256:${sha256Hex(bytes)}`
-    if (actualDigest !== descriptor.digest) throw damaged(this.name, descriptor.digest)
+    if (actualDigest !== descriptor.digest) throw digestMismatchError(this.name, descriptor.digest)
     return bytes
   }
 
@@ -128,7 +128,7 @@ class RegistryBlobs implements ImageBlobs {
     const path = join(workDirectory, hexDigestOf(descriptor))
     if (existsSync(path)) {
       // Verify the cached layer again, because a power cut may have truncated it.
-      const isIntact = await checkFile(path, descriptor).then(
+      const isIntact = await verifyBlobFile(path, descriptor).then(
         () => true,
         () => false,
       )
@@ -147,7 +147,7 @@ class RegistryBlobs implements ImageBlobs {
     await this.#downloadRest(descriptor, partPath, resumeOffset, onBytes)
 
     try {
-      await checkFile(partPath, descriptor)
+      await verifyBlobFile(partPath, descriptor)
     } catch (error) {
       await rm(partPath, { force: true })
       // The earlier part may come from a damaged mirror, or may have been corrupted by a power cut.
@@ -248,7 +248,7 @@ class RegistryBlobs implements ImageBlobs {
     // A mirror may serve images under a path prefix, as Harbor's proxy projects do.
     const [domain = '', ...prefixSegments] = host.split('/')
     const repository = [...prefixSegments, reference.repository].join('/')
-    const scheme = settingsOf(registries, domain).isPlainHttp ? 'http' : 'https'
+    const scheme = registrySettingsOf(registries, domain).isPlainHttp ? 'http' : 'https'
 
     // The `ns` query parameter tells a mirror which upstream registry has the image, as in containerd.
     const upstream = reference.registry === DOCKER_HUB ? 'docker.io' : reference.registry

@@ -1,7 +1,7 @@
 /** Resolves a container image's tag to its top-level digest and the digest for each architecture. */
 import { join } from 'node:path'
 import { sha256Hex } from '../../../base/files/checksum.ts'
-import { parseConfig, parseDocument, versionIn } from '../oci.ts'
+import { parseConfig, parseOciDocument, versionLabelOf } from '../oci.ts'
 import type { ImageReference, RegistrySettings } from './reference.ts'
 import { registryBlobs } from './registry.ts'
 
@@ -36,7 +36,7 @@ export async function resolveContainer(
 
   const root = await blobs.root()
   const digest = sha256Hex(root)
-  const document = parseDocument(root, blobs.name)
+  const document = parseOciDocument(root, blobs.name)
   if (document.kind === 'index') {
     const images = document.manifests.flatMap(({ digest: manifestDigest, platform }) =>
       platform?.os === 'linux' && platform.architecture !== 'unknown'
@@ -50,5 +50,5 @@ export async function resolveContainer(
     await blobs.document(document.manifest.config),
     `the configuration of ${blobs.name}`,
   )
-  return { digest, version: versionIn(config), images: [{ architecture: config.architecture, digest }] }
+  return { digest, version: versionLabelOf(config), images: [{ architecture: config.architecture, digest }] }
 }

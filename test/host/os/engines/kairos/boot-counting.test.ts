@@ -1,7 +1,7 @@
 /** Tests the boot counting table in docs/protocol.md. boot-counting.slow.test.ts uses the real GRUB. */
 import { expect, it } from 'vitest'
 import {
-  afterBoot,
+  decideAfterBoot,
   fallbackTriggerOf,
   triesLeft,
 } from '../../../../../src/host/os/engines/kairos/boot-counting.ts'
@@ -67,7 +67,7 @@ it.each([
   ],
 ] as const)('at boot, muster %s', (_, booted, previousFallback, isAgain, changes) => {
   const env = new Map(previousFallback === null ? [] : [['muster_stood_in', previousFallback]])
-  expect(afterBoot(booted, env)).toEqual({ changes, shouldReboot: isAgain })
+  expect(decideAfterBoot(booted, env)).toEqual({ changes, shouldReboot: isAgain })
 })
 
 it.each([

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { afterEach, describe, expect, it } from 'vitest'
 import { GRUB_CONFIG } from '../../../../../src/host/os/engines/kairos/grub-config.ts'
 import { installedSlots, mountedOnDemand } from '../../../../../src/host/os/engines/kairos/installed.ts'
-import { type SlotDisk, slotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
+import { createSlotDisk, type SlotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
 import { imageOf } from './machines.ts'
 
 const roots: string[] = []
@@ -26,7 +26,7 @@ function setUp(): Fixture {
   const [unmounted, mounted] = [join(root, 'away'), join(root, 'here')]
   writeFileSync(unmounted, 'one')
   let visits = 0
-  const real = slotDisk({ mountPoint: mounted, oemPoint: root, recoveryPoint: root })
+  const real = createSlotDisk({ mountPoint: mounted, oemPoint: root, recoveryPoint: root })
   const disk = mountedOnDemand(real, async (operation) => {
     visits += 1
     // This rename simulates the mount, and fails if the partition is already mounted.

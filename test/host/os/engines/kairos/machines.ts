@@ -26,9 +26,9 @@ import {
 import {
   type KairosLayout,
   type KairosSlot,
-  layoutOf,
+  kairosLayoutOf,
 } from '../../../../../src/host/os/engines/kairos/layout.ts'
-import { type SlotDisk, slotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
+import { createSlotDisk, type SlotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
 import { readSuperblock } from '../../../../../src/host/os/engines/kairos/superblock.ts'
 import type { PreparedImage } from '../../../../../src/host/os/slot-engine.ts'
 import { SCRATCH } from '../../scratch.ts'
@@ -81,8 +81,8 @@ export class KairosTestMachine {
       mkdirSync(join(root, name, 'cOS'), { recursive: true })
       return join(root, name)
     }
-    this.layout = layoutOf({ state: at('state'), oem: at('oem'), recovery: at('recovery') })
-    this.#disk = slotDisk({
+    this.layout = kairosLayoutOf({ state: at('state'), oem: at('oem'), recovery: at('recovery') })
+    this.#disk = createSlotDisk({
       mountPoint: this.layout.state,
       oemPoint: join(root, 'oem'),
       recoveryPoint: join(root, 'recovery'),

@@ -16,7 +16,7 @@ import {
 import type { KairosEngine } from '../../../../../src/host/os/engines/kairos/engine.ts'
 import { GRUB_CONFIG } from '../../../../../src/host/os/engines/kairos/grub-config.ts'
 import type { KairosSlot } from '../../../../../src/host/os/engines/kairos/layout.ts'
-import { seal } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
+import { sealImage } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
 import type { PreparedImage } from '../../../../../src/host/os/slot-engine.ts'
 import { addBootSettings } from '../../../../../src/tools/system/add-boot-settings.ts'
 import { SCRATCH } from '../../scratch.ts'
@@ -80,7 +80,10 @@ export class GrubMachine implements AsyncDisposable {
     if (passive === null) rmSync(layout.passive)
     rmSync(layout.recovery.squashed)
     writeFileSync(layout.recovery.image, readFileSync(recovery.path))
-    await seal(layout.recovery.image, { label: 'COS_SYSTEM', uuid: 'c05c05c0-0000-4000-8000-000000000000' })
+    await sealImage(layout.recovery.image, {
+      label: 'COS_SYSTEM',
+      uuid: 'c05c05c0-0000-4000-8000-000000000000',
+    })
     writeFileSync(join(layout.state, 'grub.cfg'), config)
     return new GrubMachine(files)
   }

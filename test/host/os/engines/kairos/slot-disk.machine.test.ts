@@ -2,7 +2,7 @@ import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { slotDisk, whileMounted } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
+import { createSlotDisk, whileMounted } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
 import { putFile, testDirectory, useEmptyDirectory } from '../../../../directories.ts'
 import { shortenSleeps } from '../../../downloads/clocks.ts'
 
@@ -19,7 +19,7 @@ it('GRUB reads either the old or the new file if the power fails while a rename 
   const recorder = `#!/bin/sh\n/sbin/fsfreeze "$@"\n[ "$1" != --freeze ] || cp ${at('disk')} ${at('flushed')}\n`
   writeFileSync(at('fsfreeze'), recorder, { mode: 0o755 })
   vi.stubEnv('PATH', `${directory}:${process.env.PATH}`)
-  const disk = slotDisk({ mountPoint: at('state'), oemPoint: at('oem'), recoveryPoint: at('recovery') })
+  const disk = createSlotDisk({ mountPoint: at('state'), oemPoint: at('oem'), recoveryPoint: at('recovery') })
 
   await disk.write(at('state/grub.cfg'), Buffer.from('old'))
   await disk.write(at('state/folder/new.cfg'), Buffer.from('new'))
@@ -46,7 +46,7 @@ describe('the partition with the OS images', () => {
   const directory = useEmptyDirectory()
   const image = join(directory, 'disk')
   const point = join(directory, 'state')
-  const disk = slotDisk({ mountPoint: point, oemPoint: join(directory, 'oem'), recoveryPoint: point })
+  const disk = createSlotDisk({ mountPoint: point, oemPoint: join(directory, 'oem'), recoveryPoint: point })
   const failing = (): Promise<never> => Promise.reject(new Error('no room'))
 
   /** Returns `ro` or `rw` for each mount on the mount point. */

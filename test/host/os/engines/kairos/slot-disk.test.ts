@@ -4,7 +4,7 @@ import { readdirSync } from 'node:fs'
 import { readlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { seal, slotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
+import { createSlotDisk, sealImage } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
 import { putFile, testDirectory } from '../../../../directories.ts'
 
 const SEAL = { label: 'COS_ACTIVE', uuid: '01234567-89ab-cdef-0123-456789abcdef' }
@@ -19,7 +19,7 @@ test('muster can change the file system label of an ext4 OS image even if the im
     stdio: 'ignore',
   })
   execFileSync('debugfs', ['-w', '-R', 'set_super_value mtime 20260101010000', image], { stdio: 'ignore' })
-  const disk = slotDisk({ mountPoint: at('state'), oemPoint: at('oem'), recoveryPoint: at('recovery') })
+  const disk = createSlotDisk({ mountPoint: at('state'), oemPoint: at('oem'), recoveryPoint: at('recovery') })
 
   await disk.seal(image, SEAL)
 
@@ -30,7 +30,7 @@ test('muster can change the file system label of an ext4 OS image even if the im
 test('labelling fails with the error of tune2fs if fsck cannot repair the image either', async () => {
   const image = putFile(join(testDirectory(), 'image.img'), 'no file system')
 
-  await expect(seal(image, SEAL)).rejects.toMatchObject({
+  await expect(sealImage(image, SEAL)).rejects.toMatchObject({
     code: 'MUSTER_E_SLOT_IMAGE',
     message: expect.stringContaining('tune2fs cannot label'),
   })
@@ -38,7 +38,7 @@ test('labelling fails with the error of tune2fs if fsck cannot repair the image 
 
 test('a copy that differs from its source fails, and leaves no file open that could block an unmount', async () => {
   const directory = testDirectory()
-  const disk = slotDisk({ mountPoint: directory, oemPoint: directory, recoveryPoint: directory })
+  const disk = createSlotDisk({ mountPoint: directory, oemPoint: directory, recoveryPoint: directory })
   // This file has content, but its size is 0, so its copy is empty.
   const source = '/proc/version'
 
