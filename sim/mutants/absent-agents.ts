@@ -5,8 +5,8 @@ export const absentAgentMutants: readonly Mutant[] = [
   {
     name: 'absent: a rollout is never deferred',
     file: 'rollouts/deferral.ts',
-    from: "  if (!has(plan, 'cause.defer')) return false\n",
-    to: "  if (has(plan, 'cause.defer')) return false\n",
+    from: "  if (!supportsField(plan, 'cause.defer')) return false\n",
+    to: "  if (supportsField(plan, 'cause.defer')) return false\n",
   },
   {
     name: 'absent: an OS upgrade waits for deferred settings',

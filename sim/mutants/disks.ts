@@ -25,12 +25,12 @@ export const diskMutants: readonly Mutant[] = [
     'true',
   ),
   bug('two evicted machines unbind from each other', 'core/unlock-servers', '? isMember :', '? true :'),
-  bug('failed clear keys use up the key slots', 'luks', 'await this.drop([])', ''),
+  bug('failed clear keys use up the key slots', 'luks', 'await this.removeSlots([])', ''),
   bug(
     'the last binding is dropped before the clear key is stored',
     'binder',
     'await this.#luks.addClearKey(paths.passphrase)',
-    '{ await this.#luks.drop(obsolete.map(({ slot }) => slot)); await this.#luks.addClearKey(paths.passphrase) }',
+    '{ await this.#luks.removeSlots(obsolete.map(({ slot }) => slot)); await this.#luks.addClearKey(paths.passphrase) }',
   ),
   bug(
     'a binding is dropped before its replacement works',
@@ -50,7 +50,7 @@ export const diskMutants: readonly Mutant[] = [
     "owner) === 'revoked'",
     'owner) !== undefined',
   ),
-  bug('the key of a revoked machine is kept', 'encrypted-disk', 'await this.#keys.forget(owner)', ''),
+  bug('the key of a revoked machine is kept', 'encrypted-disk', 'await this.#keys.deleteKeysOf(owner)', ''),
   bug('a half-written Tang key is reused', 'tang-keys', 'texts.every(', 'texts.some('),
   bug(
     'a reboot is never vetoed',

@@ -22,7 +22,7 @@ export const failoverMutants: readonly Mutant[] = [
     seedKind: 'failover',
     name: 'failover: a witness ignores messages from the suspected machine',
     file: 'failover/witness.ts',
-    from: 'unanswered.filter((id) => !isHeardSince(state, id, at))',
+    from: 'unanswered.filter((id) => !isSeenSince(state, id, at))',
     to: 'unanswered',
   },
   {
@@ -31,7 +31,7 @@ export const failoverMutants: readonly Mutant[] = [
     file: 'failover/witness.ts',
     from: '!isVoter(state) || !state.mesh.up',
     to: '!isVoter(state)',
-    also: { from: 'PROBE_ROUND_MS || !state.mesh.up', to: 'PROBE_ROUND_MS' },
+    also: { from: 'KUBELET_PROBE_INTERVAL_MS || !state.mesh.up', to: 'KUBELET_PROBE_INTERVAL_MS' },
   },
   {
     seedKind: 'failover',
@@ -44,7 +44,7 @@ export const failoverMutants: readonly Mutant[] = [
     seedKind: 'failover',
     name: 'failover: probes from during a partition count',
     file,
-    from: '      if (now >= suspect.since + PROBE_MS) suspect.heldAt = now\n',
+    from: '      if (now >= suspect.since + KUBELET_PROBE_TIMEOUT_MS) suspect.heldBackAt = now\n',
     to: '',
   },
   {

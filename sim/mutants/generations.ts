@@ -105,7 +105,7 @@ export const generationMutants: readonly Mutant[] = [
     name: 'generations: a node still votes in a generation that it left',
     seedKind: 'quorum-losses',
     file: 'generations/enter-generation.ts',
-    from: 'if (state.blocked === null || ENDS_WITH_GENERATION.has(state.blocked.code)) {\n    state.blocked = leavingBlock(state)\n  }',
+    from: 'if (state.blocked === null || BLOCKS_CLEARED_BY_RECOVERY.has(state.blocked.code)) {\n    state.blocked = pendingRecoveryBlock(state)\n  }',
     to: '',
   },
   {

@@ -5,8 +5,8 @@ export const guardedCommandMutants: readonly Mutant[] = [
   {
     name: 'guarded command: servers restart together after their Nodes are deleted',
     file: 'guarded-commands/phase.ts',
-    from: '  const lock = ownLock(state)\n',
-    to: '  const lock = ownLock(state)\n  if (state.distribution.awaitsRestart) return true\n',
+    from: '  const lock = localLock(state)\n',
+    to: '  const lock = localLock(state)\n  if (state.distribution.awaitsRestart) return true\n',
   },
   {
     seedKind: 'guarded-commands',
@@ -20,16 +20,16 @@ export const guardedCommandMutants: readonly Mutant[] = [
     name: 'guarded command: the lock is released by a timeout',
     file: 'guarded-commands/guarded-command.ts',
     from: '  if (!decision.began) {\n',
-    to: '  if (!decision.began || now - (commandState.wanted?.at ?? now) >= GUARDED_COMMAND_ABANDONED_MS) {\n',
+    to: '  if (!decision.began || now - (commandState.lastUse?.at ?? now) >= GUARDED_COMMAND_ABANDONED_AFTER_MS) {\n',
   },
   {
     seedKind: 'guarded-commands',
     name: 'guarded command: the lock is released before the node is healthy',
     file: 'guarded-commands/guarded-command.ts',
-    from: '    !isOver(state, decision) ||\n    !isHealthyAgain(state, plan) ||\n    (isRolloutStep && verdictFor(state, lockId) === null)\n',
-    to: '    !isOver(state, decision)\n',
+    from: '    !hasCommandEnded(state, decision) ||\n    !isHealthyAgain(state, plan) ||\n    (isRolloutStep && verdictFor(state, lockId) === null)\n',
+    to: '    !hasCommandEnded(state, decision)\n',
     also: {
-      from: '    if (now - commandState.wellSince >= OS_STEADY_MS && !awaitsChecks(state)) signResult(step, plan, decision)\n',
+      from: '    if (now - commandState.healthySince >= OS_HEALTHY_AFTER_MS && !awaitsChecks(state))\n      signResult(step, plan, decision)\n',
       to: '    signResult(step, plan, decision)\n',
     },
   },
@@ -38,7 +38,7 @@ export const guardedCommandMutants: readonly Mutant[] = [
     name: 'guarded command: a running command counts as finished',
     schedule: 'guarded-command-the-lock-is-released-by-a-timeout',
     file: 'guarded-commands/phase.ts',
-    from: '  return isAnotherBoot || commandState.over === decision.attempt\n',
+    from: '  return isAnotherBoot || commandState.endedLockId === decision.attempt\n',
     to: '  return true\n',
   },
   {
@@ -46,7 +46,7 @@ export const guardedCommandMutants: readonly Mutant[] = [
     name: 'guarded command: a command starts without a permit',
     schedule: 'guarded-command-the-lock-is-released-by-a-timeout',
     file: 'guarded-commands/guarded-command.ts',
-    from: '  if (pendingStart !== null && state.acts.permitted === lockId) {\n',
+    from: '  if (pendingStart !== null && state.locks.permittedLockId === lockId) {\n',
     to: '  if (pendingStart !== null) {\n',
   },
   {
@@ -57,8 +57,8 @@ export const guardedCommandMutants: readonly Mutant[] = [
     to: '  if (id !== node) return true\n',
     also: {
       file: 'guarded-commands/queue.ts',
-      from: '  const shortfall = acceptDowntime ? null : whyNotSpared(step, plan, node)\n',
-      to: '  const shortfall = acceptDowntime && whyNotSpared(step, plan, node)?.all === 0 ? whyNotSpared(step, plan, node) : null\n',
+      from: '  const shortfall = acceptDowntime ? null : quorumShortfallIfDown(step, plan, node)\n',
+      to: '  const shortfall = acceptDowntime && quorumShortfallIfDown(step, plan, node)?.all === 0 ? quorumShortfallIfDown(step, plan, node) : null\n',
     },
   },
   {

@@ -7,7 +7,7 @@ export const k3sMutants: readonly Mutant[] = [
     schedule: 'rollout-a-permit-ignores-the-health-of-other-servers',
     file: 'datastore/distribution.ts',
     from: '  if (isUpgrading && isPermitted(state)) return newestSettings(plan)\n',
-    to: '  if (ownLock(state) !== null || (plan.rollout !== null && plan.voters.includes(state.id))) return newestSettings(plan)\n',
+    to: '  if (localLock(state) !== null || (plan.rollout !== null && plan.voters.includes(state.id))) return newestSettings(plan)\n',
   },
   {
     name: 'rollout: a permit ignores the health of other servers',
@@ -16,8 +16,8 @@ export const k3sMutants: readonly Mutant[] = [
     to: '  return true\n',
     also: {
       file: 'locks/reboot-preview.ts',
-      from: 'export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {\n',
-      to: 'export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {\n  if (view.now >= 0) return null\n',
+      from: 'export function quorumShortfallIfDown(view: StateAt, plan: Plan, node: NodeId): QuorumShortfall | null {\n',
+      to: 'export function quorumShortfallIfDown(view: StateAt, plan: Plan, node: NodeId): QuorumShortfall | null {\n  if (view.now >= 0) return null\n',
     },
   },
   {
@@ -36,12 +36,12 @@ export const k3sMutants: readonly Mutant[] = [
     name: 'rollout: agents do not wait for the servers',
     schedule: 'rollout-a-permit-ignores-the-health-of-other-servers',
     file: 'plan/changes/settings-rollout.ts',
-    from: "  if (rollout?.state !== 'running' || serversLeft(plan).length > 0) return null\n",
+    from: "  if (rollout?.state !== 'running' || serversToUpdate(plan).length > 0) return null\n",
     to: "  if (rollout?.state !== 'running') return null\n",
     also: {
       file: 'rollouts/settings-rollout.ts',
-      from: "    next: servers.length > 0 ? 'servers' : 'agents',\n",
-      to: "    next: servers.length > 0 && agents.length === 0 ? 'servers' : 'agents',\n",
+      from: "    nextRole: servers.length > 0 ? 'servers' : 'agents',\n",
+      to: "    nextRole: servers.length > 0 && agents.length === 0 ? 'servers' : 'agents',\n",
     },
   },
   {
@@ -65,7 +65,7 @@ export const k3sMutants: readonly Mutant[] = [
     name: 'rollout: a server releases the lock before it runs the new settings',
     schedule: 'rollout-a-failed-step-does-not-halt-the-rollout',
     file: 'rollouts/held-lock.ts',
-    from: '  if (!observed.healthy || !observed.voter || !runsNewest(plan, observed)) return\n',
+    from: '  if (!observed.healthy || !observed.voter || !runsNewestSettings(plan, observed)) return\n',
     to: '  if (!observed.healthy || !observed.voter) return\n',
   },
   {
@@ -91,7 +91,7 @@ export const k3sMutants: readonly Mutant[] = [
     name: 'rollout: all machines get the new settings at once',
     schedule: 'rollout-a-permit-ignores-the-health-of-other-servers',
     file: 'plan/revisions.ts',
-    from: '  if (target === null || rollout === null || hasMoved(plan, node)) return target\n',
+    from: '  if (target === null || rollout === null || hasRolloutReached(plan, node)) return target\n',
     to: '  if (target === null || rollout === null || node.length > 0) return target\n',
     also: {
       file: 'datastore/distribution.ts',

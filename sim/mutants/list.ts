@@ -39,7 +39,7 @@ export const mutants: readonly Mutant[] = [
     seedKind: 'racks',
     name: 'bootstrap: a rack forms as soon as the expected machines are present',
     file: 'bootstrap/extra-machines.ts',
-    from: 'if (settleMs <= SHORT_SETTLE_MS) return 0',
+    from: 'if (settleMs <= SHORT_SETTLE_THRESHOLD_MS) return 0',
     to: 'return 0',
   },
   {
@@ -116,13 +116,13 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'bootstrap: nodes form a second cluster despite a known genesis',
     file: 'bootstrap/refusal.ts',
-    from: 'if (!(isFormed || isOrphan) || !isPresent(state, knownRecord, now)) continue',
+    from: 'if (!(isFormed || isOrphan) || !isNodePresent(state, knownRecord, now)) continue',
     to: 'continue',
   },
   {
     name: 'bootstrap: a candidate may campaign without a rate limit',
     file: 'bootstrap/candidates.ts',
-    from: '  if (previous !== undefined && now < previous.at + pauseMs) return false\n',
+    from: '  if (previous !== undefined && now < previous.lastAttemptAt + pauseMs) return false\n',
     to: '',
   },
   {
@@ -174,8 +174,8 @@ export const mutants: readonly Mutant[] = [
     name: 'replication: a new leader drops its uncommitted entry',
     schedule: 'replication-a-vote-goes-to-a-candidate-with-an-older-log',
     file: 'consensus/replication.ts',
-    from: '  const loggedChanges: Cause[] = [...(voting.accepted?.causes ?? [])]\n  let plan = voting.accepted?.plan ?? committed.plan',
-    to: '  const loggedChanges: Cause[] = []\n  let plan = committed.plan',
+    from: '  const loggedChanges: PlanChange[] = [...(voting.accepted?.causes ?? [])]\n  let plan = voting.accepted?.plan ?? committed.plan',
+    to: '  const loggedChanges: PlanChange[] = []\n  let plan = committed.plan',
   },
   {
     name: 'replication: a new leader reuses a log index that it signed',
@@ -258,8 +258,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'addresses: the first new member gets an address that is in use',
     file: 'plan/genesis.ts',
-    from: 'nextAddress: firstAddressNumber + members.length',
-    to: 'nextAddress: firstAddressNumber + members.length - 1',
+    from: 'nextAddress: FIRST_ADDRESS_NUMBER + members.length',
+    to: 'nextAddress: FIRST_ADDRESS_NUMBER + members.length - 1',
   },
   {
     name: 'names: duplicate node names are not made unique',
@@ -302,8 +302,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'locks: one permit is enough',
     file: 'locks/permits.ts',
-    from: "voteOutcome(simpleConfig(plan.voters), lockState.asking.signers) !== 'won'",
-    to: 'lockState.asking.signers.size === 0',
+    from: "voteOutcome(simpleConfig(plan.voters), lockState.permitRound.signers) !== 'won'",
+    to: 'lockState.permitRound.signers.size === 0',
   },
   {
     name: 'distribution: a dead holder keeps its lock',
@@ -332,7 +332,7 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'locks: an invalid lock result hides a valid one',
     file: 'locks/lock-result.ts',
-    from: '    .find((result) => isValidResult(crypto, plan, result))\n',
+    from: '    .find((result) => isValidLockResult(crypto, plan, result))\n',
     to: '    .at(0)\n',
   },
   {
@@ -361,8 +361,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'recall: a disk restored from an old copy is never detected',
     file: 'consensus/stale-disk-check.ts',
-    from: '  if (isOldCopy(state)) return\n',
-    to: '  if (isOldCopy(state) || forgotten.length > 0) return\n',
+    from: '  if (hasStaleDisk(state)) return\n',
+    to: '  if (hasStaleDisk(state) || forgotten.length > 0) return\n',
   },
   {
     name: 'recall: unreachable voters block the check forever',
@@ -387,7 +387,7 @@ export const mutants: readonly Mutant[] = [
     from: 'if (patch.base === planHashOf(step.crypto, localPlan.plan)) {',
     to: 'if (patch.baseIndex <= localPlan.index) {',
     also: {
-      from: 'if (!verifyCertifiedPlan(crypto, root, committed)) {',
+      from: 'if (!verifyCommittedPlan(crypto, root, committed)) {',
       to: 'if (false) {',
     },
   },
@@ -418,14 +418,14 @@ export const mutants: readonly Mutant[] = [
     name: 'gossip: sequence numbers are not reserved',
     schedule: 'gossip-a-restarted-node-reuses-sequence-numbers',
     file: 'gossip/gossip.ts',
-    from: '  if (gossip.seq > state.durable.seq) persist(step, { seq: gossip.seq + RECORD_SEQ_BLOCK })\n',
+    from: '  if (gossip.seq > state.durable.seq) persist(step, { seq: gossip.seq + RECORD_SEQ_BLOCK_SIZE })\n',
     to: '',
   },
   {
     name: 'gossip: a restarted node reuses sequence numbers',
     file: 'node.ts',
-    from: 'gossip: startGossip(now, durable.seq)',
-    to: 'gossip: startGossip(now, 0)',
+    from: 'gossip: initialGossipState(now, durable.seq)',
+    to: 'gossip: initialGossipState(now, 0)',
   },
   {
     name: 'persistence: effects do not wait for the disk write',

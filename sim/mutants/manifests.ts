@@ -22,7 +22,7 @@ export const manifestMutants: readonly Mutant[] = [
     name: 'manifests: a new version is applied before an unreachable server’s lease expires',
     schedule: 'manifests-a-new-version-skips-the-handover-delay',
     file: 'datastore/manifest-lease.ts',
-    from: 'renewedAt - manifest.at >= MANIFEST_HANDOVER_MS',
+    from: 'renewedAt - manifest.at >= MANIFEST_HANDOVER_DELAY_MS',
     to: 'renewedAt >= manifest.at',
   },
   {

@@ -5,8 +5,8 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'commands: a full window never drains',
     file: 'plan/changes/commands.ts',
-    from: '  if (commands.length < COMMANDS_MAX) return 0\n',
-    to: '  if (commands.length <= COMMANDS_MAX) return 0\n',
+    from: '  if (commands.length < RECENT_COMMANDS_MAX) return 0\n',
+    to: '  if (commands.length <= RECENT_COMMANDS_MAX) return 0\n',
   },
   {
     name: 'membership: a lock is broken after the datastore removed the member',
@@ -49,8 +49,8 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'membership: a server is removed without a quorum check',
     file: 'membership/server-replacement.ts',
-    from: '  const raftShortfall = isLeader(state) ? lackOfVoters(state, plan, id, now) : null\n',
-    to: '  const raftShortfall = lackOfVoters(state, plan, id, now)\n  if (now >= 0) return null\n',
+    from: '  const raftShortfall = isLeader(state) ? quorumShortfallWithoutVoter(state, plan, id, now) : null\n',
+    to: '  const raftShortfall = quorumShortfallWithoutVoter(state, plan, id, now)\n  if (now >= 0) return null\n',
     also: {
       file: 'consensus/replication.ts',
       from: 'losesQuorum(step, plan, nextPlan)',
@@ -66,8 +66,8 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'membership: a new leader counts on voters that did not elect it',
     file: 'consensus/roles.ts',
-    from: 'for (const id of replication.votes.keys()) replication.acked.set(id, now)',
-    to: 'for (const id of state.durable.certified.plan.voters) replication.acked.set(id, now)',
+    from: 'for (const id of replication.votes.keys()) replication.ackedAt.set(id, now)',
+    to: 'for (const id of state.durable.certified.plan.voters) replication.ackedAt.set(id, now)',
     also: {
       file: 'membership/server-replacement.ts',
       from: '(voter) => isAlive(state, voter, now))',
@@ -108,7 +108,7 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'membership: a new server joins before the dead server is removed',
     file: 'rollouts/priorities.ts',
-    from: '  serversChange,\n',
+    from: '  describeNextServerChange,\n',
     to: '',
   },
   {

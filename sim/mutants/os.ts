@@ -13,7 +13,7 @@ export const osMutants: readonly Mutant[] = [
     seedKind: 'slots',
     name: 'os: an image is kept although its serving checks fail',
     file: 'os/os-phase.ts',
-    from: ' && hasPassedServingCheck(state)',
+    from: ' &&\n  hasPassedServingCheck(state)',
     to: '',
   },
   {
@@ -34,7 +34,7 @@ export const osMutants: readonly Mutant[] = [
     seedKind: 'slots',
     name: 'os: a server reboots without a permit',
     file: 'os/os-rollout-step.ts',
-    from: '  return state.acts.permitted === lock.attempt\n',
+    from: '  return state.locks.permittedLockId === lock.attempt\n',
     to: '  return true\n',
   },
   {
@@ -85,8 +85,8 @@ export const osMutants: readonly Mutant[] = [
     to: '  if (id !== node) return true\n',
     also: {
       file: 'locks/reboot-preview.ts',
-      from: 'export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {\n',
-      to: 'export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {\n  if (view.now >= 0) return null\n',
+      from: 'export function quorumShortfallIfDown(view: StateAt, plan: Plan, node: NodeId): QuorumShortfall | null {\n',
+      to: 'export function quorumShortfallIfDown(view: StateAt, plan: Plan, node: NodeId): QuorumShortfall | null {\n  if (view.now >= 0) return null\n',
     },
   },
   {
@@ -97,8 +97,8 @@ export const osMutants: readonly Mutant[] = [
     to: '  if (node === id) return true\n',
     also: {
       file: 'locks/reboot-preview.ts',
-      from: 'export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {\n',
-      to: 'export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {\n  if (view.now >= 0) return null\n',
+      from: 'export function quorumShortfallIfDown(view: StateAt, plan: Plan, node: NodeId): QuorumShortfall | null {\n',
+      to: 'export function quorumShortfallIfDown(view: StateAt, plan: Plan, node: NodeId): QuorumShortfall | null {\n  if (view.now >= 0) return null\n',
     },
   },
   {
@@ -107,7 +107,7 @@ export const osMutants: readonly Mutant[] = [
     file: 'locks/permits.ts',
     from: 'declined?.era === generationId && declined.attempt === lockId',
     to: 'declined?.era === generationId && declined.attempt < 0 && lockId > 0',
-    also: { file: 'rollouts/decline.ts', from: '    lockState.asking = null\n', to: '' },
+    also: { file: 'rollouts/decline.ts', from: '    lockState.permitRound = null\n', to: '' },
   },
   {
     seedKind: 'slots',
@@ -121,7 +121,7 @@ export const osMutants: readonly Mutant[] = [
     seedKind: 'slots',
     name: 'os: the maintenance window is checked only when a step begins',
     file: 'os/os-phase.ts',
-    from: '  return goesDown?.attempt !== stepId || now - goesDown.at >= REBOOT_PERMIT_MS\n',
+    from: '  return goesDown?.attempt !== stepId || now - goesDown.at >= REBOOT_PERMIT_TTL_MS\n',
     to: '  return now < (goesDown?.at ?? 0)\n',
   },
   {
@@ -145,8 +145,8 @@ export const osMutants: readonly Mutant[] = [
     to: "  const number = state.durable.certified?.plan.os?.number\n  if (now - startedAt >= 20_000 && number !== undefined) propose(step, { kind: 'os-moved', node: id, number })\n  if (now - startedAt < stepTimeoutMs) return false\n",
     also: {
       file: 'plan/changes/os.ts',
-      from: '  return buildNextPlan(storeRollout(plan, completed(plan, rollout, node)), node)\n',
-      to: '  return buildNextPlan({ act: plan.act?.node === node ? null : plan.act, ...storeRollout(plan, completed(plan, rollout, node)) }, node)\n',
+      from: '  return buildNextPlan(storeRollout(plan, withStepCompleted(plan, rollout, node)), node)\n',
+      to: '  return buildNextPlan({ act: plan.act?.node === node ? null : plan.act, ...storeRollout(plan, withStepCompleted(plan, rollout, node)) }, node)\n',
     },
   },
   {
@@ -172,14 +172,14 @@ export const osMutants: readonly Mutant[] = [
     seedKind: 'slots',
     name: 'os: an image counts as confirmed during its trial boot',
     file: 'rollouts/os-rollout.ts',
-    from: '  return bootsWantedImage(os, report) && report.trial === null && report.healthy\n',
-    to: '  return bootsWantedImage(os, report)\n',
+    from: '  return bootsDesiredImage(os, report) && report.trial === null && report.healthy\n',
+    to: '  return bootsDesiredImage(os, report)\n',
   },
   {
     seedKind: 'slots',
     name: 'os: a fallback does not halt the rollout',
     file: 'plan/changes/rollout.ts',
-    from: '  return halted({ ...withoutRolloutStep(rollout, node), failed }, node, reason)\n',
+    from: '  return haltedRollout({ ...withoutRolloutStep(rollout, node), failed }, node, reason)\n',
     to: '  return { ...withoutRolloutStep(rollout, node), failed }\n',
   },
   {

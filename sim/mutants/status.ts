@@ -32,8 +32,8 @@ export const statusMutants: readonly Mutant[] = [
   {
     name: 'status: a missing leader is not reported',
     file: 'status/problems.ts',
-    from: 'now - leaderlessSince >= LEADERLESS_MS\n',
-    to: 'now - leaderlessSince >= LEADERLESS_MS * 1e6\n',
+    from: 'now - leaderlessSince >= LEADERLESS_GRACE_MS\n',
+    to: 'now - leaderlessSince >= LEADERLESS_GRACE_MS * 1e6\n',
   },
   {
     name: 'status: a missing leader is reported without a cause',
@@ -66,7 +66,7 @@ export const statusMutants: readonly Mutant[] = [
     name: 'status: an unreachable node never times out',
     schedule: 'address-an-unreachable-holder-keeps-the-address',
     file: 'consensus/heartbeats.ts',
-    from: 'return now - lastSeenAt < peerTimeoutMs(state, id) ||',
+    from: 'return (\n    now - lastSeenAt < peerTimeoutMs(state, id) ||',
     to: 'return lastSeenAt >= 0 ||',
   },
 ]

@@ -25,7 +25,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     rule: 18,
     faults: ['bucket'],
     file: `${CORE}/jobs.ts`,
-    from: 'elapsed.sinceJob >= COPY_RETRY_MS',
+    from: 'elapsed.sinceJob >= COPY_RETRY_DELAY_MS',
     to: 'false',
   },
   {
@@ -169,7 +169,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     rule: 25,
     faults: ['delete', 'damage'],
     file: `${CORE}/record.ts`,
-    from: 'damaged === undefined || copies.some(isSound)',
+    from: 'damaged === undefined || copies.some(isHealthyCopy)',
     to: 'true',
   },
   {

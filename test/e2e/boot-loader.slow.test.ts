@@ -8,9 +8,9 @@ const ROOT = join(import.meta.dirname, '../..')
 
 const WORK = `
 import { execFileSync } from 'node:child_process'
-import { slotDisk } from '${ROOT}/src/host/os/engines/kairos/slot-disk.ts'
+import { createSlotDisk } from '${ROOT}/src/host/os/engines/kairos/slot-disk.ts'
 const [image, mountPoint] = process.argv.slice(1)
-const disk = slotDisk({ mountPoint, oemPoint: '/nowhere', recoveryPoint: '/nowhere' })
+const disk = createSlotDisk({ mountPoint, oemPoint: '/nowhere', recoveryPoint: '/nowhere' })
 const seen = (name) => execFileSync('debugfs', ['-R', 'cat ' + name, image], { stdio: ['ignore', 'pipe', 'ignore'] }).toString()
 const all = []
 for (const text of ['first', 'second']) {

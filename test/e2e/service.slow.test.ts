@@ -42,12 +42,12 @@ function limitsOf(unit: string): string[] {
 
 const WORK = `
 import { readFileSync, writeFileSync } from 'node:fs'
-import { slotDisk } from '${ROOT}/src/host/os/engines/kairos/slot-disk.ts'
+import { createSlotDisk } from '${ROOT}/src/host/os/engines/kairos/slot-disk.ts'
 const [mountPoint] = process.argv.slice(1)
 const mount = () => readFileSync('/proc/self/mounts', 'utf8').split('\\n').find((line) => line.includes(mountPoint))
 const isReadOnly = () => / ro[, ]/.test(mount())
 const before = isReadOnly()
-await slotDisk({ mountPoint, oemPoint: '/oem', recoveryPoint: '/nowhere' }).writable(async () => writeFileSync(mountPoint + '/file', 'written'))
+await createSlotDisk({ mountPoint, oemPoint: '/oem', recoveryPoint: '/nowhere' }).writable(async () => writeFileSync(mountPoint + '/file', 'written'))
 console.log(JSON.stringify({ before, after: isReadOnly(), text: readFileSync(mountPoint + '/file', 'utf8') }))
 `
 

@@ -21,13 +21,13 @@ async function runIsolated(body: string): Promise<unknown> {
 
 it('without /proc, the daemon can still name itself, log and report its load', async () => {
   const body = `
-    const { nameProcess } = await load('daemon/service-manager.ts')
-    const { sinkTo } = await load('base/log/log.ts')
-    const { machineHealth } = await load('observe/health/machine.ts')
+    const { setProcessName } = await load('daemon/service-manager.ts')
+    const { createLogSink } = await load('base/log/log.ts')
+    const { measureMachineHealth } = await load('observe/health/machine.ts')
     sh('mount -t tmpfs -o ro none /proc')
-    nameProcess()
-    sinkTo(fs.openSync(directory + '/log', 'a'))('line')
-    return { log: fs.readFileSync(directory + '/log', 'utf8'), health: await machineHealth(directory, null) }`
+    setProcessName()
+    createLogSink(fs.openSync(directory + '/log', 'a'))('line')
+    return { log: fs.readFileSync(directory + '/log', 'utf8'), health: await measureMachineHealth(directory, null) }`
   expect(await runIsolated(body)).toMatchObject({
     log: 'line',
     health: { load: expect.any(Number), disks: [] },
@@ -70,10 +70,10 @@ describe('the clean-up before a reset', () => {
   const HOSTS = '127.0.0.1 localhost\n10.86.0.2 rack-2.shop.muster # muster0\n'
   const cleanUpAfter = (fault: string): Promise<unknown> =>
     runIsolated(`
-      const { stopLeftRunning } = await load('observe/leftover-services.ts')
+      const { stopLeftoverServices } = await load('observe/leftover-services.ts')
       fs.writeFileSync('/etc/hosts', ${JSON.stringify(HOSTS)})
       ${fault}
-      const stopped = await stopLeftRunning({ stateDirectory: directory, interfaceName: 'muster0' })
+      const stopped = await stopLeftoverServices({ stateDirectory: directory, interfaceName: 'muster0' })
       return { stopped, hosts: fs.readFileSync('/etc/hosts', 'utf8') }`)
 
   it('removes the machines’ names although wg is missing', async () => {

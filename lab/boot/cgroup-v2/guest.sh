@@ -24,10 +24,10 @@ rm /run/modprobe.d/demo.conf
 
 modprobe --remove wireguard && node --input-type=module --eval "
   const checks = await import('./src/host/observe/preflight/kernel-module.ts')
-  const { lacksKernelModule } = await import('./src/host/base/system/kernel-modules.ts')
+  const { isKernelModuleMissing } = await import('./src/host/base/system/kernel-modules.ts')
   console.log('module checks:', JSON.stringify({
-    lacksWireguard: await checks.lacksKernelWireguard(),
-    lacksZfs: lacksKernelModule('zfs'),
+    lacksWireguard: await checks.isKernelWireguardMissing(),
+    lacksZfs: isKernelModuleMissing('zfs'),
     problems: await checks.kubernetesModuleProblems('/'),
   }))"
 

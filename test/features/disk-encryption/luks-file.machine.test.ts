@@ -13,7 +13,7 @@ vi.mock(import('../../../src/host/os/encrypted-layout/paths.ts'), async (origina
   const real = await original()
   return {
     ...real,
-    diskPlaces: () => real.diskPlaces(machine.root),
+    encryptedDiskPaths: () => real.encryptedDiskPaths(machine.root),
     isEncrypted: () => real.isEncrypted(machine.root),
   }
 })

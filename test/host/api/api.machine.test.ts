@@ -352,9 +352,9 @@ describe('the client of the daemon’s local API', () => {
     await start()
     chmodSync(directory, 0o755)
     const script = `
-      import { connectTo } from '${join(process.cwd(), 'src/host/api/client.ts')}'
+      import { connectToDaemon } from '${join(process.cwd(), 'src/host/api/client.ts')}'
       process.setuid(65534)
-      await connectTo('${socketPath}').status().catch((error) => console.log(error.code))
+      await connectToDaemon('${socketPath}').status().catch((error) => console.log(error.code))
     `
     const child = spawn(process.execPath, ['--input-type=module', '--eval', script], {
       stdio: ['ignore', 'pipe', 'inherit'],

@@ -19,14 +19,14 @@ async function startSleeper(prefix: string) {
 it.each([
   ['SIGTERM', 'exits on SIGTERM', '', 600_000],
   ['SIGKILL', 'still runs after the grace period', 'trap "" TERM;', 50],
-])('endProcess uses %s for a process that %s', async (signal, _, prefix, graceMs) => {
+])('terminateProcess uses %s for a process that %s', async (signal, _, prefix, graceMs) => {
   const { pid, exit } = await startSleeper(prefix)
   await terminateProcess(pid, () => startTimeOf(pid) !== null, graceMs)
   expect(startTimeOf(pid)).toBeNull()
   expect(await exit).toEqual([null, signal])
 })
 
-it('endProcess returns after its time limit if the process seems to survive SIGKILL', async () => {
+it('terminateProcess returns after its time limit if the process seems to survive SIGKILL', async () => {
   const { pid, exit } = await startSleeper('trap "" TERM;')
   await terminateProcess(pid, () => true, 0, 50)
   expect(await exit).toEqual([null, 'SIGKILL'])

@@ -6,8 +6,8 @@ import { afterEach, beforeEach, expect, it } from 'vitest'
 
 /** A script that re-executes itself. The second process prints its arguments. */
 const SCRIPT = `import { execFileSync } from 'node:child_process'
-import { ownCommandLine } from ${JSON.stringify(resolve('src/host/base/self-command-line.ts'))}
-const [program, ...words] = ownCommandLine()
+import { selfCommandLine } from ${JSON.stringify(resolve('src/host/base/self-command-line.ts'))}
+const [program, ...words] = selfCommandLine()
 const given = process.argv.slice(2)
 process.stdout.write(
   given[0] === 'once more' ? given.join('|') : execFileSync(program, [...words, 'once more', 'a b', ''], { env: {} }),
@@ -20,7 +20,7 @@ beforeEach(() => {
 })
 afterEach(() => rmSync(join(script, '..'), { recursive: true }))
 
-it('ownCommandLine returns a command that restarts the current program, even if the program was started through ld-linux', () => {
+it('selfCommandLine returns a command that restarts the current program, even if the program was started through ld-linux', () => {
   const linked = execFileSync('ldd', [process.execPath], { encoding: 'utf8' })
   const loader = /\/\S*\/ld-linux\S*/.exec(linked)?.[0] ?? ''
   for (const start of [[process.execPath], [loader, process.execPath]]) {

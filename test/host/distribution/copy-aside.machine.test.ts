@@ -9,8 +9,8 @@ it('if the disk is too full for a safety copy of the datastore, muster leaves no
   const module = join(import.meta.dirname, '../../../src/host/distribution/data-directory.ts')
   const work = `
     import { readdirSync } from 'node:fs'
-    import { copyAside } from '${module}'
-    const said = await copyAside(process.argv[1] + '/etcd', 'before').catch((error) => error.message)
+    import { makeSafetyCopy } from '${module}'
+    const said = await makeSafetyCopy(process.argv[1] + '/etcd', 'before').catch((error) => error.message)
     console.log(JSON.stringify({ said, left: readdirSync(process.argv[1]) }))`
   const script =
     'mount -t tmpfs -o size=8m none "$1" && mkdir "$1/etcd" && head -c 5m /dev/zero > "$1/etcd/db" && exec "$2" --input-type=module -e "$3" "$1"'

@@ -15,8 +15,15 @@ const SOON = { timeout: 120_000, interval: 20 }
  * covers the timeouts with a fake clock.
  */
 function disableOriginFallback(): void {
-  const timeouts: Record<'CONTENT_SETTLE_MS' | 'DOWNLOAD_STAGGER_MS' | 'CONTENT_STALL_MS', number> = timing
-  for (const name of ['CONTENT_SETTLE_MS', 'DOWNLOAD_STAGGER_MS', 'CONTENT_STALL_MS'] as const) {
+  const timeouts: Record<
+    'CONTENT_PEER_OFFER_TIMEOUT_MS' | 'DOWNLOAD_STAGGER_DELAY_MS' | 'CONTENT_STALL_TIMEOUT_MS',
+    number
+  > = timing
+  for (const name of [
+    'CONTENT_PEER_OFFER_TIMEOUT_MS',
+    'DOWNLOAD_STAGGER_DELAY_MS',
+    'CONTENT_STALL_TIMEOUT_MS',
+  ] as const) {
     const spy = vi.spyOn(timeouts, name, 'get').mockReturnValue(3_600_000)
     onTestFinished(() => spy.mockRestore())
   }

@@ -36,7 +36,7 @@ export function declaredDisks(root: string): KnownDisk[] {
   const mountUnitDisks = globSync(join(root, 'etc/systemd/system/*.{wants,requires}/*.mount')).map(
     (unit) => ({
       point: /^\s*Where\s*=(.*)/m.exec(readTextOrEmpty(unit))?.[1]?.trim() ?? '',
-      removal: 'disable its mount unit',
+      removalHint: 'disable its mount unit',
     }),
   )
   return [...fstabDisks, ...mountUnitDisks]

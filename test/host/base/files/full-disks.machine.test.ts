@@ -126,7 +126,7 @@ it('the daemon keeps logging if its oversized log cannot be rotated because the 
     const descriptor = fs.openSync(path, 'a')
     fs.ftruncateSync(descriptor, 9 * 2 ** 20)
     execFileSync('mount', ['--bind', '-o', 'ro', directory, directory])
-    tested.sinkTo(descriptor)('line')
+    tested.createLogSink(descriptor)('line')
     return fs.statSync(path).size`
   expect(await runWith({}, 'base/log/log.ts', body)).toBe(9 * 2 ** 20 + 'line'.length)
 })

@@ -23,7 +23,7 @@ import { CLIENT_PORT, EtcdLab, PEER_PORT } from './etcd-lab.ts'
 
 vi.mock('../../../../src/host/distribution/timing.ts', async (original) => ({
   ...(await original<object>()),
-  REQUEST_MS: 2_000,
+  DATASTORE_REQUEST_TIMEOUT_MS: 2_000,
 }))
 
 const directory = useSharedDirectory()

@@ -8,9 +8,9 @@ vi.mock('../../../../src/host/distribution/timing.ts', async (original) => ({
   TIMEOUT_MS: 500,
   NO_LEADER_GRACE_MS: 4_000,
   EVICT_AFTER_MS: 2_000,
-  END_GRACE_MS: 2_000,
-  POLL_HEALTHY_MS: 1_000,
-  POLL_BLOCKED_MS: 500,
+  ETCD_STOP_GRACE_MS: 2_000,
+  HEALTHY_POLL_INTERVAL_MS: 1_000,
+  BLOCKED_POLL_INTERVAL_MS: 500,
 }))
 
 describe('etcd members', formationContract)

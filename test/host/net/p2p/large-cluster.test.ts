@@ -8,8 +8,8 @@ describe('in a large cluster,', () => {
   it('a machine with enough connections dials only explicitly requested peers and peers behind a relay', () => {
     const absent = Array.from({ length: 5 }, (_, id) => ({
       id,
-      written: null,
-      wantedUntil: id === 4 ? 2 : 0,
+      configuredAs: null,
+      requestedUntil: id === 4 ? 2 : 0,
       failure: null,
     }))
     const chosen = (room: number, relayedRoom = 8): number[] =>
@@ -32,8 +32,8 @@ describe('in a large cluster,', () => {
     const failure = { kind: 'unreachable', text: 'no answer' } as const
     const wanted = [failure, failure, null].map((each, id) => ({
       id,
-      written: null,
-      wantedUntil: 2,
+      configuredAs: null,
+      requestedUntil: 2,
       failure: each,
     }))
     const chosen = choosePeers(wanted, { freeSlots: 0, freeUpgradeSlots: 0, isRelayed: () => false, now: 1 })

@@ -20,7 +20,7 @@ it('a long-lived session between a machine and a rendezvous does not leak memory
   vi.resetModules()
   vi.doMock('../../../../src/host/net/rendezvous/protocol.ts', async (original) => ({
     ...(await original<object>()),
-    ROOM_KEEPALIVE_MS: 1,
+    SESSION_KEEPALIVE_INTERVAL_MS: 1,
   }))
   const shortTimeouts = await import('../../../../src/host/net/rendezvous/relay-group-client.ts')
   vi.doUnmock('../../../../src/host/net/rendezvous/protocol.ts')

@@ -23,10 +23,10 @@ function relaysOver(
 }
 
 const first = { relay: 'first', rttMs: 180 }
-const near = { relay: 'near', ms: 20 }
+const near = { relay: 'near', rttMs: 20 }
 
 it('a relayed connection switches to another relay once that relay has consistently had the lowest latency', () => {
-  const middle = { relay: 'middle', ms: 60 }
+  const middle = { relay: 'middle', rttMs: 60 }
   expect(relaysOver(2, () => [first, near])).toEqual(['first'])
   expect(relaysOver(100, () => [first, middle, near])).toEqual(['first', 'near'])
   expect(relaysOver(100, (poll) => (poll % 2 === 0 ? [first, near] : [first]))).toEqual(['first'])
@@ -49,7 +49,7 @@ it('relay selection does not flap when round-trip times jitter or differ only sl
 })
 
 it('a relayed connection switches to a relay with higher latency if its current relay cannot forward UDP', () => {
-  const far = { relay: 'far', ms: 300 }
+  const far = { relay: 'far', rttMs: 300 }
   expect(
     relaysOver(
       100,

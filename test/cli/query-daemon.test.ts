@@ -13,7 +13,7 @@ const failWith =
   () =>
     Promise.reject(new DaemonApiError(code, message, ''))
 
-describe('askDaemon', () => {
+describe('queryDaemon', () => {
   it('reports a route that the daemon lacks as too old', async () => {
     const routes = connectToDaemon(lab().socket).routes({
       next: get('/v1/next', 'read', { answer: ROUTES.history.answer }),
