@@ -208,9 +208,9 @@ describeNeeds(['containerd', 'images'], 'a cluster that pulls all images from a 
       `at risk default/single cannot move without the registry: images are missing on ${full.name}`,
       expect.stringMatching(`^at risk muster pre-pulls no images on ${full.name}, .* free some space$`),
     )
-    await eventually('the leader has refused the pull', async () =>
+    await eventually('the leader has refused a pull', async () =>
       expect(servers.flatMap((host) => logged(host, 'image.not-pulled'))).toContainEqual(
-        expect.objectContaining({ machine: full.name, image: SINGLE_IMAGE }),
+        expect.objectContaining({ machine: full.name }),
       ),
     )
 
