@@ -66,7 +66,7 @@ export const statusMutants: readonly Mutant[] = [
     name: 'status: an unreachable node never times out',
     schedule: 'address-an-unreachable-holder-keeps-the-address',
     file: 'consensus/heartbeats.ts',
-    from: 'return (\n    now - lastSeenAt < peerTimeoutMs(state, id) ||',
-    to: 'return lastSeenAt >= 0 ||',
+    from: 'now - lastSeenAt < peerTimeoutMs(state, id) ||',
+    to: 'lastSeenAt >= 0 ||',
   },
 ]
