@@ -2,8 +2,8 @@ import { cpSync, mkdirSync, renameSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { createLog } from '../../../src/host/base/log/log.ts'
-import { openContext } from '../../../src/host/daemon/context.ts'
-import { type DaemonExit, runUntilEnded, stopsServices } from '../../../src/host/daemon/ending.ts'
+import { openDaemonContext } from '../../../src/host/daemon/context.ts'
+import { type DaemonExit, runUntilExit, stopsServices } from '../../../src/host/daemon/exit.ts'
 import { createMetrics } from '../../../src/host/observe/metrics/metrics.ts'
 import { rejoinToken } from '../../../src/host/state/rejoin.ts'
 import { read, TOKEN } from '../../config/config-files.ts'
@@ -19,7 +19,7 @@ async function open(stateDirectory: string, end: (exit: DaemonExit) => void = ()
   const file = putFile(join(root, 'muster.yaml'), `#cloud-config\nmuster: {token: ${TOKEN}}\n`, 0o600)
   const config = read([file], { env: { MUSTER_STATE: stateDirectory }, root })
   vi.mocked(rejoinToken).mockResolvedValue(null)
-  const context = await openContext({ config, version: '1.0.0', log, metrics: createMetrics(), end })
+  const context = await openDaemonContext({ config, version: '1.0.0', log, metrics: createMetrics(), end })
   onTestFinished(() => context.opened.disposeAsync())
   return context
 }
@@ -34,7 +34,7 @@ it('the daemon keeps running while its state directory is empty, and restarts wi
   const context = await open(state, exit.resolve)
   const checks = vi.spyOn(context.store, 'holdsOtherState')
   const stop = vi.fn(() => context.opened.disposeAsync())
-  const exitCode = runUntilEnded(Promise.resolve({ stop }), exit.promise, log, () => undefined)
+  const exitCode = runUntilExit(Promise.resolve({ stop }), exit.promise, log, () => undefined)
 
   renameSync(state, join(root, 'hidden'))
   mkdirSync(state)

@@ -26,8 +26,8 @@ function polledMembers(source: NodeId | null): NodeId[] {
   const ignore = (): undefined => undefined
   const options = {
     network: () => network,
-    pace: new ByteRateLimit(null),
-    known: null,
+    rateLimit: new ByteRateLimit(null),
+    localBlocks: null,
     log: ignore,
     count: ignore,
   }

@@ -343,7 +343,7 @@ describe('a machine that serves a file', () => {
     using timers = vi.spyOn(globalThis, 'setTimeout')
     const conversation = await openStream()
     await conversation.send({ file: artefact.sha256, from: null, others: 0 })
-    await conversation.receive(answerSchema)
+    await conversation.receive(fileInfoSchema)
     const expire = await eventually(() => defined(timers.mock.calls.findLast(([, ms]) => ms === 30_000))[0])
     expect(conversation.stream.status).toBe('open')
 
@@ -379,14 +379,14 @@ it('a download settles for a busy peer after it has waited 15 seconds for an idl
   const follower = await nodes.startMember()
   await serveFiles(follower.network.streams, {
     protocol: FILE_PROTOCOL,
-    pace: new ByteRateLimit(null),
+    rateLimit: new ByteRateLimit(null),
     fileStatus: async () => ({
       wants: true,
       asks: ++polls % 2 === 0,
       follows: true,
       failed: false,
       wrong: null,
-      given: null,
+      servedFile: null,
     }),
     mayHave: () => true,
     onBreach: () => undefined,

@@ -1,21 +1,21 @@
 /** Runs in namespaces of its own. Creates what an earlier daemon leaves behind, removes it, and prints the result. */
 import { execSync } from 'node:child_process'
 import { join } from 'node:path'
-import type { MeshOrder } from '../../../src/core/plan/orders.ts'
+import type { MeshSpec } from '../../../src/core/plan/specs.ts'
 import { freeMeshRange } from '../../../src/host/net/mesh/range-conflict.ts'
-import { makeInterface } from '../../../src/host/net/mesh/wireguard-interface.ts'
-import { keptFile } from '../../../src/host/net/shared-address/kept-address.ts'
-import { stopLeftRunning } from '../../../src/host/observe/left-running.ts'
+import { ensureWireguardInterface } from '../../../src/host/net/mesh/wireguard-interface.ts'
+import { openAddressRecord } from '../../../src/host/net/shared-address/address-record.ts'
+import { stopLeftoverServices } from '../../../src/host/observe/leftover-services.ts'
 
 const [scenario, stateDirectory = ''] = process.argv.slice(2)
 const shell = (script: string): string => execSync(`set -e; ${script}`, { encoding: 'utf8' }).trim()
 
 async function renameMeshInterface(): Promise<string[]> {
-  await makeInterface('old0', null, () => undefined)
+  await ensureWireguardInterface('old0', null, () => undefined)
   shell(
     'wg genkey | wg set old0 private-key /dev/stdin; ip address add 10.86.0.1/16 dev old0; ip link set old0 up',
   )
-  const order: MeshOrder = {
+  const order: MeshSpec = {
     mode: 'wireguard',
     address: '10.86.0.1',
     cidr: '10.86.0.0/16',
@@ -29,8 +29,8 @@ async function renameMeshInterface(): Promise<string[]> {
 
 async function reset(): Promise<string[]> {
   shell('ip address add 192.0.2.10/32 dev eth0')
-  await keptFile(stateDirectory).note({ address: '192.0.2.10', card: 'eth0' })
-  return await stopLeftRunning({
+  await openAddressRecord(stateDirectory).note({ address: '192.0.2.10', card: 'eth0' })
+  return await stopLeftoverServices({
     stateDirectory,
     socketPath: join(stateDirectory, 'api.sock'),
     interfaceName: 'old0',

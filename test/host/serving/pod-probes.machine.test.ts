@@ -92,7 +92,7 @@ it('the egress check fails if only the machine reaches the router', async () => 
     pid = String(pod.pid)`
 
   expect(await probe({}, isolatedPod)).toMatchObject({
-    egress: failed(
+    egress: failedOutcome(
       'a new pod cannot reach the router 192.0.2.1 over TCP, although its machine can (ENETUNREACH)',
     ),
   })

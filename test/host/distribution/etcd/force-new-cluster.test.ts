@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { freePort } from '../../../../lab/machines/free-port.ts'
 import { digest } from '../../../../src/core/base/ids.ts'
-import type { DistributionOrder } from '../../../../src/core/plan/orders.ts'
+import type { DistributionSpec } from '../../../../src/core/plan/specs.ts'
 import { forceNewClusterFailed } from '../../../../src/host/distribution/datastore-problems.ts'
 import {
   dataDirectory,
@@ -99,7 +99,7 @@ it.each([
     `[ "$1" = --version ] && echo 'etcd Version: 3.5.0' && exit; echo '${output}' >&2; exit 1`,
   )
   const self = member('ada', '127.0.0.1')
-  const spec: Extract<DistributionOrder, { kind: 'etcd' }> = {
+  const spec: Extract<DistributionSpec, { kind: 'etcd' }> = {
     ...order,
     kind: 'etcd',
     action: 'reset',

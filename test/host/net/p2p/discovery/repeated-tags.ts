@@ -3,13 +3,13 @@ import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createLibp2p } from 'libp2p'
 import { createMdnsDiscovery } from '../../../../../src/host/net/p2p/discovery/mdns.ts'
-import { publicParts } from '../../../../../src/host/net/rendezvous/public-node.ts'
+import { publicNodeDefaults } from '../../../../../src/host/net/rendezvous/public-node.ts'
 
 const never = (): boolean => false
 const countSockets = (): number => readFileSync('/proc/net/udp', 'utf8').match(/:14E9 /g)?.length ?? 0
 
 const node = await createLibp2p({
-  ...publicParts(),
+  ...publicNodeDefaults(),
   services: { mdns: createMdnsDiscovery('_a._udp.local', [], never) },
 })
 const { mdns } = node.services

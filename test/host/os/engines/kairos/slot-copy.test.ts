@@ -3,7 +3,7 @@ import files from 'node:fs/promises'
 import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { slotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
+import { createSlotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
 import { putFile, useEmptyDirectory } from '../../../../directories.ts'
 
 const root = useEmptyDirectory()
@@ -31,7 +31,7 @@ it.each<[string, () => void, object]>([
     vi.restoreAllMocks()
     syncBuiltinESMExports()
   })
-  const disk = slotDisk({ mountPoint: root, oemPoint: root, recoveryPoint: root })
+  const disk = createSlotDisk({ mountPoint: root, oemPoint: root, recoveryPoint: root })
 
   await expect(disk.copy(source, target)).rejects.toMatchObject(error)
 

@@ -105,7 +105,7 @@ describe('the partition with the OS images', () => {
   it('is written only after the OEM partition, which a killed daemon has left frozen, is unfrozen too', async () => {
     execFileSync('mount', ['-o', 'loop', image, point])
     execFileSync('fsfreeze', ['--freeze', point])
-    const withOem = slotDisk({
+    const withOem = createSlotDisk({
       mountPoint: join(directory, 'other'),
       oemPoint: point,
       recoveryPoint: join(directory, 'recovery'),
