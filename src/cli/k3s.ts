@@ -85,8 +85,9 @@ async function upgrade(
 
   const [firstArg = ''] = args
   const request = { kind, client, settings, status: await client.status(), options, context }
-  if (args.length === 1 && parseK3sVersion(firstArg) !== null)
+  if (args.length === 1 && parseK3sVersion(firstArg) !== null) {
     return await upgradeToRelease(firstArg, request)
+  }
 
   if (RELEASE_LIKE_PATTERN.test(firstArg) && !existsSync(firstArg)) {
     throw incompleteReleaseError(kind, firstArg)

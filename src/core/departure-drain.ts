@@ -98,8 +98,9 @@ export function previewDeparture(step: Step, request: DepartureCommand): Departu
 
   const obstacle = removalErrorNow(step, plan, command, target)
   if (obstacle !== null) return previewOfRefusal(obstacle)
-  if (isRefusal(nextPlan))
+  if (isRefusal(nextPlan)) {
     return previewOfRefusal(refusedAnswer(nextPlan.refused, nextPlan.hint, nextPlan.later))
+  }
 
   // An agent that takes over the departing machine's name loses its own Node too.
   const isRenamed = (member: NodeId): boolean =>

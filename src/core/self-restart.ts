@@ -32,8 +32,9 @@ export function tickSelfRestart(step: Step): void {
   state.guardedCommand.restart = null
   const { attempt: lockId } = plan.act
   if (localLock(state) === null || !isRestartLock(plan)) return
-  if (state.guardedCommand.pendingStart !== null || guardedCommandDecision(state, plan, lockId) !== null)
+  if (state.guardedCommand.pendingStart !== null || guardedCommandDecision(state, plan, lockId) !== null) {
     return
+  }
 
   // No process has this identity, so the command ends at once, and only the server's health keeps the lock.
   const { request } = SELF_RESTART_REQUEST

@@ -53,8 +53,9 @@ export async function* pollDaemon<T>(
     if (
       failure &&
       (PERMANENT_ERROR_CODES.has(failure.code) || consecutiveInternalErrors > INTERNAL_ERRORS_MAX)
-    )
+    ) {
       throw failure
+    }
 
     yield reply
     await sleep(intervalMs, undefined, { signal: until }).catch(() => undefined)

@@ -49,8 +49,9 @@ export async function waitForStage(
     if (
       lastStatus.restore === undefined &&
       pendingAddressCondition(lastStatus, reachedPolls * POLL_INTERVAL_MS) === null
-    )
+    ) {
       return lastStatus
+    }
     reachedPolls += 1
   }
   throw notReachedError(stage, timeoutMs, lastStatus, failure, io.now())

@@ -217,8 +217,9 @@ class TopSession {
 
     const { terminal } = this.#screenSize()
     try {
-      for await (const line of this.#client.logs(query, stopSignal))
+      for await (const line of this.#client.logs(query, stopSignal)) {
         appendLine(formatLogLine(line, true, terminal))
+      }
       appendLine(terminal.faint('the machine no longer answers; press l twice to ask again'))
     } catch (error) {
       const hint = error instanceof DaemonApiError ? `; ${error.hint}` : ''

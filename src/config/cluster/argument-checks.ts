@@ -156,8 +156,9 @@ export function flagValue(
 ): { readonly value: string; readonly index: number } | null {
   let lastOccurrence: { readonly value: string; readonly index: number } | null = null
   for (const [index, argument] of args.entries()) {
-    if (argument === `--${flag}`) lastOccurrence = { value: args[index + 1] ?? '', index }
-    else if (argument.startsWith(`--${flag}=`)) {
+    if (argument === `--${flag}`) {
+      lastOccurrence = { value: args[index + 1] ?? '', index }
+    } else if (argument.startsWith(`--${flag}=`)) {
       lastOccurrence = { value: argument.slice(flag.length + 3), index }
     }
   }

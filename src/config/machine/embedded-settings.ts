@@ -152,8 +152,9 @@ export function embeddedNetworkError(
     otherMembers.length === 0 ||
     otherMembers.some(({ alive }) => alive) ||
     !readUpgradeState(root).isPending
-  )
+  ) {
     return null
+  }
 
   const currentNetwork = readMachineFile(join(root, OEM_CLOUD_CONFIG_PATH), []).config.network
   const newNetwork = readMachineFile(join(root, IMAGE_SETTINGS_PATH), []).config.network

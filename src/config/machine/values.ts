@@ -98,8 +98,9 @@ export function zodIssueToConfigIssues(
   document: ConfigDocument,
 ): ConfigIssue[] {
   const path = [...parentPath, ...issue.path]
-  if (issue.code === 'invalid_key')
+  if (issue.code === 'invalid_key') {
     return issue.issues.flatMap((inner) => zodIssueToConfigIssues(inner, path, document))
+  }
 
   const hint: unknown = issue.code === 'custom' ? issue.params?.hint : undefined
   const defaultHint = `${manualPath('docs/cloud-config.md')} has an example`

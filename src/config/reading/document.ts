@@ -73,8 +73,9 @@ export class ConfigDocument {
       return null
     }
 
-    if (source.brokenLine !== null)
+    if (source.brokenLine !== null) {
       return refuse(source.brokenLine, ...describeEncodingError(source.brokenLine))
+    }
 
     const text = removePasteArtifacts(source.text)
     const lines = new LineCounter()
@@ -275,8 +276,9 @@ export function findDuplicateKeys(
   depth: number,
 ): PropertyKey[][] {
   if (depth === 0) return []
-  if (isSeq(node))
+  if (isSeq(node)) {
     return node.items.flatMap((item, index) => findDuplicateKeys(item, [...path, index], depth - 1))
+  }
   if (!isMap(node)) return []
 
   const seenNames = new Set<string>()

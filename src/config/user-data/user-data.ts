@@ -60,8 +60,9 @@ export function makeUserData(path: string, packageSource: PackageSource): UserDa
   if (muster === null || (!hasCloudConfigHeader(input.text) && muster.map === input.document.contents)) {
     checkMusterBlock(source)
   }
-  if (muster === null)
+  if (muster === null) {
     refuseUserData(input, 0, null, 'there is no `muster:` block in this file', 'add that block')
+  }
 
   checkOtherKeys(input, muster)
   const block = extractEntry(input, muster).text

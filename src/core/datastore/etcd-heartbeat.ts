@@ -22,8 +22,9 @@ export function adaptEtcdHeartbeat(step: Step, plan: Plan): string | null {
     return null
   }
 
-  if (state.heartbeatChange?.heartbeatMs !== heartbeatMs)
+  if (state.heartbeatChange?.heartbeatMs !== heartbeatMs) {
     state.heartbeatChange = { heartbeatMs, problemSince: now }
+  }
   if (now - state.heartbeatChange.problemSince < changeDelayMs(plan, heartbeatMs > currentMs)) return null
 
   const heartbeatChange = { kind: 'pace', heartbeatMs } as const

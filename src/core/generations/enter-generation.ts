@@ -106,8 +106,9 @@ export function handleGenerationShare(
 
 function entersUnattended(state: NodeState, { generation, proof }: NextGeneration): boolean {
   const { durable, blocked, replication } = state
-  if (durable.consent !== null || (blocked !== null && !BLOCKS_CLEARED_BY_RECOVERY.has(blocked.code)))
+  if (durable.consent !== null || (blocked !== null && !BLOCKS_CLEARED_BY_RECOVERY.has(blocked.code))) {
     return false
+  }
 
   const { base } = generation.start
   const hasLeader = replication.leader !== null && !isChainFull(base)

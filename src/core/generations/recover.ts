@@ -113,8 +113,9 @@ function localAnswer(state: NodeState, { plan, term, index }: CommittedPlan): Sc
 export function handleScanAnswer(step: Step, from: NodeId, message: MessageOf<'survey.word'>): void {
   const { state } = step
   const committed = committedOf(state)
-  if (committed === null || message.era !== committed.plan.era || state.recover.pendingScans.length === 0)
+  if (committed === null || message.era !== committed.plan.era || state.recover.pendingScans.length === 0) {
     return
+  }
 
   const { kind: _, era: generationId, ...reply } = message
   state.recover.answers.set(from, reply)
@@ -549,8 +550,9 @@ function applyRecovery(
     ...proposed,
     confirmations: [localConfirmation],
   })
-  if (generationProofOf(crypto, id, confirmed) === 'confirmed')
+  if (generationProofOf(crypto, id, confirmed) === 'confirmed') {
     return beginGeneration(step, confirmed, target.root)
+  }
 
   confirmRecovery(step, confirmed)
   const names = survivors

@@ -185,8 +185,9 @@ function requestRecords(step: Step, peer: NodeId, buckets: number[] | null, pull
   if (
     gossip.records.size >= GOSSIP_SAMPLING_MIN_NODES &&
     step.now - gossip.recordsRequestedAt < RECORD_REQUEST_INTERVAL_MS
-  )
+  ) {
     return
+  }
   gossip.recordsRequestedAt = step.now
   send(step, peer, { kind: 'inventory', seqs: inventoryOf(step.state, buckets), parts: buckets, pull })
 }
@@ -247,8 +248,9 @@ export function handleRecords(step: Step, from: NodeId, message: MessageOf<'reco
       const newerRecord = gossip.records.get(record.id)?.signed
       const isOlderSession =
         record.session !== storedRecord.session && record.id === from && newerRecord !== undefined
-      if (isOlderSession && verifyRecord(step.crypto, signed))
+      if (isOlderSession && verifyRecord(step.crypto, signed)) {
         recordSupersededSession(step, signed, newerRecord)
+      }
       continue
     }
 
@@ -357,8 +359,13 @@ function checkForClone(step: Step, id: NodeId): void {
   const { gossip, links } = state
   // A peer that seems to have restarted may really be a second machine with a copy of its disk. To limit traffic, each
   // node decides at random whether to check for that, so that only a few nodes do.
-  if (state.genesisId === null || !links.has(id) || jitter(state, links.size / GOSSIP_SAMPLING_MIN_NODES) > 0)
+  if (
+    state.genesisId === null ||
+    !links.has(id) ||
+    jitter(state, links.size / GOSSIP_SAMPLING_MIN_NODES) > 0
+  ) {
     return
+  }
 
   const wasRecentlyQueried =
     step.now - (gossip.restartSeenAt.get(id) ?? -RECORD_REQUEST_INTERVAL_MS) < RECORD_REQUEST_INTERVAL_MS
@@ -405,8 +412,9 @@ export function tickGossip(step: Step): void {
 
   const isBootstrapping = state.genesisId === null
   const { restartSeenAt } = gossip
-  for (const [id, seenAt] of restartSeenAt)
+  for (const [id, seenAt] of restartSeenAt) {
     if (now - seenAt >= RESTARTED_PEER_CHECK_WINDOW_MS) restartSeenAt.delete(id)
+  }
   const formedIntervalMs =
     restartSeenAt.size > 0 || gossip.buckets !== null ? FORMED_GOSSIP_INTERVAL_MS : IDLE_GOSSIP_INTERVAL_MS
   const intervalMs = isBootstrapping ? BOOTSTRAP_GOSSIP_INTERVAL_MS : formedIntervalMs

@@ -196,8 +196,9 @@ export function tickGuardedCommand(step: Step): void {
     commandState.healthySince = null
   } else {
     commandState.healthySince ??= now
-    if (now - commandState.healthySince >= OS_HEALTHY_AFTER_MS && !awaitsChecks(state))
+    if (now - commandState.healthySince >= OS_HEALTHY_AFTER_MS && !awaitsChecks(state)) {
       signResult(step, plan, decision)
+    }
   }
 }
 
@@ -383,8 +384,9 @@ export function guardedCommandDeadlines(state: NodeState): Deadline[] {
   const { pendingStart, lastUse, healthySince } = state.guardedCommand
   const plan = planOf(state)
   const lock = localLock(state)
-  if (lock?.kind !== 'run' || plan === null || state.blocked !== null || isCheckingForStaleDisk(state))
+  if (lock?.kind !== 'run' || plan === null || state.blocked !== null || isCheckingForStaleDisk(state)) {
     return []
+  }
   if (state.locks.result !== null) return []
 
   if (pendingStart !== null) return [{ at: pendingStart.until, why: 'permits for a command' }]

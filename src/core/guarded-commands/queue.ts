@@ -74,11 +74,13 @@ function startError(
 
   const error = guardedCommandError(plan, { node, origin: node, acceptDowntime })
   if (error !== null) return error
-  if (describeNextServerChange(step, plan) !== null)
+  if (describeNextServerChange(step, plan) !== null) {
     return temporaryCommandError('a lost server is being replaced')
+  }
   // The node may not become healthy before the restore, and would then keep the lock that the restore needs.
-  if (isRestoreDue(plan))
+  if (isRestoreDue(plan)) {
     return temporaryCommandError('a rollback is about to restore the datastore from a snapshot')
+  }
 
   if (!isServer(plan, node)) return null
   if (settings.distribution !== 'none' && !datastore.members.includes(node)) {

@@ -34,8 +34,9 @@ import type { LastingCondition } from './state.ts'
 export function tickIsolated({ state, now }: Step): void {
   const { os, replication } = state
   const plan = planOf(state)
-  if (os.selfRollbackAt !== null && now - os.selfRollbackAt >= OS_ROLLOUT_STEP_TIMEOUT_MS)
+  if (os.selfRollbackAt !== null && now - os.selfRollbackAt >= OS_ROLLOUT_STEP_TIMEOUT_MS) {
     os.selfRollbackAt = null
+  }
 
   const isOnTrial = plan !== null && os.facts?.trial != null
   // During the trial boot of a new OS image, track how long this node has been without a leader. A long time suggests

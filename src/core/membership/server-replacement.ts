@@ -216,8 +216,9 @@ function nextDropped(state: NodeState, plan: Plan, now: Millis): NextChange | nu
   const [firstEntry] = state.membership.droppedSince
   if (firstEntry === undefined) return null
   const [node, since] = firstEntry
-  if (now - since < 2 * STATUS_RESEND_INTERVAL_MS || !plan.datastore.members.includes(node))
+  if (now - since < 2 * STATUS_RESEND_INTERVAL_MS || !plan.datastore.members.includes(node)) {
     return { kind: 'wait' }
+  }
   return { kind: 'datastore-left', node, attempt: plan.acts }
 }
 
@@ -510,8 +511,9 @@ function shouldCancel(
   now: Millis,
 ): boolean {
   const { unsafeSince } = removal
-  if (lock.why === 'revoked' || unsafeSince === null || now - unsafeSince < UNSAFE_REMOVAL_TIMEOUT_MS)
+  if (lock.why === 'revoked' || unsafeSince === null || now - unsafeSince < UNSAFE_REMOVAL_TIMEOUT_MS) {
     return false
+  }
   if (!isAlive(state, lock.node, now)) return false
   return !plan.datastore.members.includes(lock.node) || isServing(state, plan, lock.node)
 }

@@ -31,7 +31,8 @@ export function machineHealthError(state: NodeState, plan: Plan): string {
   }
 
   if (isCutOffFromAgents(state)) return 'it reaches no other machine'
-  if (!isDistributionInDesiredState(state))
+  if (!isDistributionInDesiredState(state)) {
     return state.distribution.problems[0]?.message ?? 'the distribution is not ready'
+  }
   return state.os.facts?.failedCheck ?? servingFailure(state) ?? 'it was not healthy for long enough'
 }

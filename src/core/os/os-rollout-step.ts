@@ -64,8 +64,9 @@ export function buildOsSpec(step: Step): OsSpec | null {
   const plan = planOf(state)
   const { facts: observed } = state.os
   if (observed === null) return null
-  if (plan === null || plan.os === null || !mayConfigureHost(state))
+  if (plan === null || plan.os === null || !mayConfigureHost(state)) {
     return buildOsSpecWithoutRollout(step, observed)
+  }
 
   const { number, isBack, policy } = plan.os
   const target = isBack ? null : plan.os.target

@@ -395,8 +395,9 @@ export function provenVoters(
   let voters: readonly NodeId[] = initialPlan.plan.voters
   for (const change of chain) {
     const electorate = { outgoing: voters, incoming: change.voters }
-    if (!hasQuorumSignatures(crypto, id, electorate, change, change.plan, change.base, change.signatures))
+    if (!hasQuorumSignatures(crypto, id, electorate, change, change.plan, change.base, change.signatures)) {
       return null
+    }
     voters = change.voters
   }
   return voters

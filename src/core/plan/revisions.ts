@@ -109,8 +109,9 @@ export function revisionsOfServers(plan: Plan): Revision[] {
 /** Returns an error if a running settings rollout now has too few servers to restart one without downtime. */
 export function rolloutDowntimeError(plan: Plan): string | null {
   const rollout = settingsUnderWay(plan)
-  if (rollout?.state !== 'running' || rollout.acceptDowntime || serversToUpdate(plan).length === 0)
+  if (rollout?.state !== 'running' || rollout.acceptDowntime || serversToUpdate(plan).length === 0) {
     return null
+  }
   return restartError(plan)
 }
 

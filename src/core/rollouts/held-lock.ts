@@ -135,8 +135,14 @@ function signOutcome(step: Step, plan: Plan, lock: SelfExecutedLock, kind: LockO
 
 export function heldLockDeadlines(state: NodeState, now: Millis): Deadline[] {
   const lock = localLock(state)
-  if (lock === null || state.blocked !== null || isCheckingForStaleDisk(state) || isObsoleteJoin(state, lock))
+  if (
+    lock === null ||
+    state.blocked !== null ||
+    isCheckingForStaleDisk(state) ||
+    isObsoleteJoin(state, lock)
+  ) {
     return []
+  }
 
   const plan = planOf(state)
   if (

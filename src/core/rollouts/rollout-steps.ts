@@ -63,8 +63,9 @@ export function rolloutWaitReason(
 
   if (hasUncountedVoter(view, plan)) return 'waits for another server to join the datastore'
   const shortfall = strategy.rollout.acceptDowntime ? null : quorumShortfallIfDown(view, plan, id)
-  if (shortfall !== null)
+  if (shortfall !== null) {
     return `waits for ${shortfall.unhealthyNames.join(', ') || 'more servers'} to be healthy`
+  }
 
   const mustLeaderWait =
     id === view.state.replication.leader && strategy.servers.some((other) => other !== id)

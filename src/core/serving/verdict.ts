@@ -99,8 +99,9 @@ export const compareWithBaseline = (
     const after = outcomes[check]
 
     if (after.state === 'passed') return after
-    if (before.state === 'failed')
+    if (before.state === 'failed') {
       return skippedOutcome(`failed before the change too${causeOf(check, before)}`)
+    }
     if (before.state === 'skipped') return before
     if (after.state === 'skipped') return after
     if (before.state === 'passed') return failedOutcome(after.reason)

@@ -88,10 +88,12 @@ export function tickAddress(step: Step): void {
   if (isDistributionReady(state)) leaseState.lastHealthyAt = now
   expireLease(step)
 
-  if (leaseState.heldUntil !== null && !mayHoldAddress(state))
+  if (leaseState.heldUntil !== null && !mayHoldAddress(state)) {
     dropAddress(step, 'this machine cannot hold it')
-  if (leaseState.dropping !== null && (leaseState.observed?.done ?? 0) >= leaseState.dropping)
+  }
+  if (leaseState.dropping !== null && (leaseState.observed?.done ?? 0) >= leaseState.dropping) {
     releaseLease(step)
+  }
   if (now >= nextRequestAt(state, now)) requestLease(step)
 
   emitAddressSpec(step, address)

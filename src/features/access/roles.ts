@@ -42,8 +42,9 @@ export async function ensureRoleBinding(api: ApiRequester, role: RemoteCaller): 
   )
 
   const binding = existingBinding ?? buildBinding(name, CLUSTER_ROLES[role])
-  if (existingBinding === null)
+  if (existingBinding === null) {
     await nullOnStatus(409, api.request('POST', `${RBAC_API_PATH}/clusterrolebindings`, binding))
+  }
   if (binding.roleRef.name === READER_ROLE && binding.subjects.some((subject) => subject.name === name)) {
     await grantView(api, name)
   }

@@ -102,8 +102,9 @@ export async function resolveServiceAddresses(
           : containerPorts.find((containerPort) => containerPort.name === targetPort)?.containerPort
       return podPort === undefined ? [] : { host: status.podIP, port: podPort }
     })
-  if (addresses.length === 0)
+  if (addresses.length === 0) {
     throw serviceError(`has no ready pod for port ${port}`, 'check its pods with kubectl')
+  }
   return addresses
 }
 

@@ -97,8 +97,9 @@ export class ClusterObjects {
     }
 
     try {
-      if (isNew) await this.#api.request('POST', `${paths.list}?dryRun=All`, object.value)
-      else {
+      if (isNew) {
+        await this.#api.request('POST', `${paths.list}?dryRun=All`, object.value)
+      } else {
         await this.#api.request(
           'PATCH',
           `${paths.object}?dryRun=All`,

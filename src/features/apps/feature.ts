@@ -73,8 +73,9 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
   })
 
   const withApi = async <T>(use: (api: ApiRequester) => Promise<T>): Promise<T> => {
-    if (context.status().self.role !== 'server' || context.settings().k3s === null)
+    if (context.status().self.role !== 'server' || context.settings().k3s === null) {
       throw noKubernetesApiError()
+    }
     return await withLocalApi(context, use).catch(rethrowForClient)
   }
 

@@ -106,8 +106,9 @@ async function recordPartialApply(
     spec.checksum === '' &&
     keptKinds.size === listedKinds.length &&
     listedKinds.every((kind) => keptKinds.has(kind))
-  )
+  ) {
     return
+  }
   const annotations = { [KINDS_ANNOTATION]: [...keptKinds].join(';') }
   await api.request('PATCH', `${ADDONS_PATH}/${owner}`, {
     metadata: { resourceVersion: metadata.resourceVersion, annotations },

@@ -274,8 +274,9 @@ export class ManifestTracker {
   }
 
   async #triggerApply(app: TrackedApp, { kind, api }: CheckingServer): Promise<void> {
-    if (kind === 'k3s')
+    if (kind === 'k3s') {
       await clearAddonChecksum(api, this.#options.locationOf(kind, app.name).owner, app.sha256)
+    }
     await this.#touch(app, kind)
     app.isWantedAgain = false
     resetTimeouts(app)

@@ -59,8 +59,9 @@ function referencesOf({ group, kind, namespace, value }: DefinedObject): AppObje
 
   addReference('Namespace', namespace)
   if (kind === 'HelmChart') addReference('Namespace', valueAtPath(value, 'spec', 'targetNamespace'))
-  if (kind === 'PersistentVolumeClaim')
+  if (kind === 'PersistentVolumeClaim') {
     addReference('PersistentVolume', valueAtPath(value, 'spec', 'volumeName'))
+  }
   for (const plural of pluralsOf(kind)) {
     addReference('CustomResourceDefinition', `${plural}.${group}`, 'apiextensions.k8s.io')
   }

@@ -192,8 +192,9 @@ export async function checkBackup(path: string, backupLabel = path): Promise<Che
     const actualHash = await hashFile('sha256', file, { bytes: size - CHECKSUM_BYTES })
     const expectedChecksum = await readBytesAt(file, size - CHECKSUM_BYTES, CHECKSUM_BYTES)
 
-    if (!actualHash.digest().equals(expectedChecksum))
+    if (!actualHash.digest().equals(expectedChecksum)) {
       throw damagedBackupError(backupLabel, 'its checksum is wrong')
+    }
     return { id, about: header, bytes: size }
   } finally {
     await file.close()

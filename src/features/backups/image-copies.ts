@@ -87,8 +87,9 @@ export class ImageCopies {
     }
 
     const referencedImages = backups.flatMap(({ about }) => about.images ?? [])
-    for (const { about } of stored)
+    for (const { about } of stored) {
       if (!referencedImages.includes(about.name)) await folder.remove(about.name)
+    }
   }
 
   /**

@@ -67,8 +67,9 @@ export async function openForRestore(
     const { k3s } = cluster.setup.settings
     const setup = opened.settings?.setup ?? null
     const otherSettings = opened.settings?.other ?? {}
-    if (kind === 'etcd' || k3s === null)
+    if (kind === 'etcd' || k3s === null) {
       return { ...checked, setup, other: otherSettings, lostImages: [], takeover: null }
+    }
 
     if (options.settings.isDrill) await refuseKubeVip(setup)
     // If the cluster's settings are restored too, ignore the backup's k3s arguments here. A warning that they differ
@@ -142,7 +143,8 @@ export async function deleteStaleUnpacked({ directory, clock }: BackupOptions): 
   const unpackRoot = join(directory, 'open')
   for (const id of await readdir(unpackRoot).catch(() => [])) {
     const { mtimeMs } = await stat(join(unpackRoot, id))
-    if (clock.now() - mtimeMs > UNPACKED_TTL_MS)
+    if (clock.now() - mtimeMs > UNPACKED_TTL_MS) {
       await rm(join(unpackRoot, id), { recursive: true, force: true })
+    }
   }
 }

@@ -43,10 +43,11 @@ export async function prepareRestore(
   }
 
   const { manifests = backupManifests, ...baseCommand } = command
-  if (!isSigned)
+  if (!isSigned) {
     return isSameManifestSet(manifests, currentManifests)
       ? baseCommand
       : { ...baseCommand, manifests: [...manifests] }
+  }
   if (command.manifests !== undefined || isSameManifestSet(backupManifests, currentManifests)) return command
   return refusedAnswer(
     'cannot restore: the signed command does not list the backup’s manifests, probably because an older muster sent it. The cluster would keep its current manifests, and applying them would delete restored objects',

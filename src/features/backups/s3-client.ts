@@ -177,6 +177,7 @@ function addBodyMiddleware(client: S3Client): void {
 }
 
 function* slicesOf(bytes: Uint8Array): Generator<Uint8Array> {
-  for (let offset = 0; offset < bytes.length; offset += SLICE_BYTES)
+  for (let offset = 0; offset < bytes.length; offset += SLICE_BYTES) {
     yield bytes.subarray(offset, offset + SLICE_BYTES)
+  }
 }

@@ -375,8 +375,9 @@ async function* downloadObject(bucket: BucketClient, key: string): AsyncGenerato
         offset > ARTEFACT_BYTES_MAX ||
         resumes === RESUMES_MAX ||
         isRefusal(error)
-      )
+      ) {
         throw error
+      }
     }
   }
 }

@@ -85,10 +85,12 @@ export class ScheduledBackups {
       await this.#localSummaries(cluster),
       this.#state?.failure ?? null,
     )
-    if (schedule === null || !cluster.isReady || this.#clock.monotonic() - this.#failedAt < RETRY_DELAY_MS)
+    if (schedule === null || !cluster.isReady || this.#clock.monotonic() - this.#failedAt < RETRY_DELAY_MS) {
       return
-    if (dueSince(schedule, summaries, this.#clock.now()) !== null)
+    }
+    if (dueSince(schedule, summaries, this.#clock.now()) !== null) {
       await this.#saveInLocalWindow(cluster, schedule)
+    }
   }
 
   recordSaved(cluster: BackupCluster, backups: readonly ListedBackup[]): void {

@@ -33,8 +33,9 @@ export async function readBundle(path: string, reader: BundleReader): Promise<Bu
   const verifiedPaths = new Set<string>()
   for await (const { name, size: length, chunks } of readEntries(path)) {
     if (manifest === null) {
-      if (name !== BUNDLE_MANIFEST_FILE)
+      if (name !== BUNDLE_MANIFEST_FILE) {
         throw notABundleError(path, `it does not start with ${BUNDLE_MANIFEST_FILE}`)
+      }
       manifest = await readManifest(path, chunks)
       const bytes = filesOf(manifest).reduce((sum, file) => sum + file.size, 0)
       // Detect a truncated bundle now, instead of after minutes of reading.

@@ -237,8 +237,9 @@ ${sharedAddress === undefined ? '' : html`<p><small>The cluster’s shared addre
 }
 
 function renderAppHealth(apps: Apps | null, showsNames: boolean): Html {
-  if (apps === null)
+  if (apps === null) {
     return html`<p class="warn">App health is unknown, because no server has reported it.</p>`
+  }
   return showsNames ? renderAppDetails(apps) : renderAppCounts(apps)
 }
 

@@ -119,8 +119,9 @@ export class Binder {
     if (deletesClearKey) slotsToDelete.push(clearKeySlot)
     await this.#luks.removeSlots(slotsToDelete)
 
-    for (const { keeper: unlockServer } of obsolete)
+    for (const { keeper: unlockServer } of obsolete) {
       log('info', 'disk.unbound', { keeper: unlockServer.name })
+    }
     if (addsClearKey || deletesClearKey) log('info', 'disk.protection', { isOn: deletesClearKey })
   }
 

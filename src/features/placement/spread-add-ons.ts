@@ -176,8 +176,9 @@ export async function spreadIngress(api: ApiRequester, nodes: Nodes): Promise<Sc
   if (
     storedConfig !== null &&
     storedConfig.metadata.annotations[WRITTEN_ANNOTATION] !== digestOf(storedConfig.spec.valuesContent)
-  )
+  ) {
     return []
+  }
 
   if (chart === null || !isK3sAddOn(chart)) {
     // k3s' bundled Traefik chart is disabled, or the user has replaced it. Delete the HelmChartConfig that muster

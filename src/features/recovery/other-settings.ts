@@ -60,8 +60,9 @@ function restoreRevocations(
 ): Command | UnrestoredItem | null {
   const revoke = revokedKeys.filter((key) => !plan.revokedKeys?.includes(key))
   if (revoke.length === 0) return null
-  if (supportsField(plan, 'plan.revokedKeys'))
+  if (supportsField(plan, 'plan.revokedKeys')) {
     return { verb: 'config', settings: {}, acceptDowntime: false, revoke }
+  }
   return {
     what: 'the list of revoked keys',
     why: 'the format level is too low; run `muster level raise`, and apply the fleet folder again',

@@ -155,8 +155,9 @@ export class Registration {
     for (let isFirst = true; messages.take(1, clock.monotonic()); isFirst = false) {
       const message = await readMessage(socket, answerSchema, HEARTBEAT_TIMEOUT_MS)
       if (message.kind === 'limit') throw new RelayLimitError(message.limit)
-      if (isFirst)
+      if (isFirst) {
         this.#context.log('info', 'remote.registered', { rendezvous: formatHostPort(this.#address) })
+      }
       this.#failure = null
       if (message.kind === 'incoming') void this.#accept(message.ticket, message.key)
     }
@@ -177,8 +178,9 @@ export class Registration {
     if (
       this.#activeDials >= CONCURRENT_DIALS_MAX ||
       !this.#dialRates.take(rateLimitKey, this.#context.clock.monotonic())
-    )
+    ) {
       return
+    }
 
     this.#activeDials += 1
     const request = { kind: 'accept', ticket } as const

@@ -292,8 +292,9 @@ async function ensureDefinition(api: KubernetesApi, clock: Clock): Promise<void>
   const { metadata } = stored
   if (
     Number(metadata.annotations[CRD_REVISION_ANNOTATION] ?? 0) >= Number(annotations[CRD_REVISION_ANNOTATION])
-  )
+  ) {
     return
+  }
   const { resourceVersion } = metadata
   await api.request('PUT', path, { ...ROLLOUT_CRD, metadata: { ...ROLLOUT_CRD.metadata, resourceVersion } })
 }

@@ -43,8 +43,9 @@ export function diskUsageHandler(clock: Clock, signal: AbortSignal): PeerCallHan
     if (diskUsed <= 1 - FREE_SPACE_RESERVES.backup) return []
 
     const cached = cache.find((usage) => usage.path === path)
-    if (cached && Math.abs(cached.diskUsed - diskUsed) < 0.01 && at - cached.at < CACHE_TTL_MS)
+    if (cached && Math.abs(cached.diskUsed - diskUsed) < 0.01 && at - cached.at < CACHE_TTL_MS) {
       return [cached]
+    }
     const bytes = await sizeOf(path, 'allocated', { signal, isUrgent: false })
     return [{ path, diskUsed, at, share: Math.min(diskUsed, bytes / (blocks * bsize)) }]
   }

@@ -159,8 +159,9 @@ export async function restoreSnapshot(
   )
 
   const largeFileFilter = [target, '-type', 'f', '-size', '+1M']
-  if (restoresSparse || (await runTool('find', [...largeFileFilter, '-print', '-quit'], jobOptions)) === '')
+  if (restoresSparse || (await runTool('find', [...largeFileFilter, '-print', '-quit'], jobOptions)) === '') {
     return
+  }
   const [{ bytes = 0, diskBytes = 0 } = {}] = await listSnapshots(repository, jobOptions, [id])
   if (diskBytes < bytes) {
     await runTool(

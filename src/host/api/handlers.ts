@@ -48,8 +48,9 @@ export function openRoutes(
 ): Routes {
   const routes = createRouter(onFailure, ...guards)
   const { status, history, metrics } = ROUTES
-  for (const route of bindRoutes({ status, history, metrics }, createPublicHandlers(view)))
+  for (const route of bindRoutes({ status, history, metrics }, createPublicHandlers(view))) {
     serveRoute(routes, route)
+  }
   return routes
 }
 

@@ -99,13 +99,15 @@ export function serveRoute(routes: Routes, route: BoundRoute, caller: RemoteCall
 
   routes.on(method, path, async (context) => {
     const request = schema.safeParse(await readRequestInput(context, route))
-    if (!request.success)
+    if (!request.success) {
       return errorResponse(400, (isPost ? invalidBodyError : invalidQueryError)(request.error))
+    }
     if (caller !== null && isMissingSignature(caller, route, request.data)) {
       return errorResponse(403, UNSIGNED_COMMAND)
     }
-    if (route.isTunnel && !isTunnelRequest(context.env.incoming))
+    if (route.isTunnel && !isTunnelRequest(context.env.incoming)) {
       return errorResponse(426, UPGRADE_REQUIRED_ERROR)
+    }
 
     const reply = (await route.handle(
       request.data as never,

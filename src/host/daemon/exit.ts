@@ -63,8 +63,9 @@ export async function closeWithTimeout(
     await Promise.race([close(), timeout.promise])
     return true
   } catch (error) {
-    for (const cause of flattenErrors(error))
+    for (const cause of flattenErrors(error)) {
       log.write('error', 'daemon.not-closed', { message: stackOf(cause) })
+    }
     return false
   } finally {
     clearTimeout(timer)

@@ -159,8 +159,9 @@ export class SelfDrain {
     const { drainTimeoutMs, kubernetes } = this.#options
     const { abortController, waiting, begunAt } = departure
     if (kubernetes().ready) departure.readyAt = now
-    if (now - departure.readyAt >= UNREADY_TIMEOUT_MS)
+    if (now - departure.readyAt >= UNREADY_TIMEOUT_MS) {
       abortController.abort(new Error('Kubernetes is not ready on it'))
+    }
 
     // The drain's own limits apply to each pod. This one also ends a drain whose pods keep returning to the machine.
     const limitMs =

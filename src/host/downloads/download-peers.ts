@@ -99,8 +99,9 @@ export class DownloadPeers {
 
     const polledPeers =
       duePeers.length <= POLLED_PEERS_MAX ? duePeers : shuffled(duePeers).slice(0, POLLED_PEERS_MAX)
-    if (source !== null && duePeers.includes(source) && !polledPeers.includes(source))
+    if (source !== null && duePeers.includes(source) && !polledPeers.includes(source)) {
       polledPeers.push(source)
+    }
     for (const id of polledPeers) void this.#pollPeer(id)
   }
 
@@ -242,8 +243,9 @@ export class DownloadPeers {
     const peer = this.#stateOf(id)
     const { answer: previousAnswer } = peer
     const startedOriginDownload = answer.asks && previousAnswer?.asks !== true
-    if (startedOriginDownload || previousAnswer === null || answer.bytes > previousAnswer.bytes)
+    if (startedOriginDownload || previousAnswer === null || answer.bytes > previousAnswer.bytes) {
       peer.lastProgressAt = performance.now()
+    }
 
     Object.assign(peer, { answer, isOlderRelease: false })
   }

@@ -184,8 +184,9 @@ export class Download {
       await this.#copyLocalFile(url)
     } else {
       const choice = this.#chooseSource()
-      if (choice.kind !== 'none')
+      if (choice.kind !== 'none') {
         return (await this.#transferFrom(partialFile, choice)) && (await this.#verify(partialFile))
+      }
       if (clock() - this.#idleSince > IDLE_SOURCE_TIMEOUT_MS) this.#waitsForIdleSource = false
       await new Promise<void>((resolve) => {
         this.#wake = resolve

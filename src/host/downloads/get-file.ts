@@ -108,10 +108,12 @@ export class FlowWindow {
   /** Records received bytes, and returns how many further bytes to allow the sender, or 0 if no update is due. */
   recordReceived(bytes: number, now: number): number {
     this.#receivedBytes += bytes
-    if (this.#receivedBytes > this.#allowedBytes)
+    if (this.#receivedBytes > this.#allowedBytes) {
       throw new ProtocolViolation('the peer exceeded the flow control window')
-    if (this.#measurement !== null && this.#receivedBytes > this.#measurement.byte)
+    }
+    if (this.#measurement !== null && this.#receivedBytes > this.#measurement.byte) {
       this.#resizeWindow(this.#measurement, now)
+    }
 
     const remainingCredit = this.#allowedBytes - this.#receivedBytes
     if (remainingCredit > this.#windowBytes / 2) return 0

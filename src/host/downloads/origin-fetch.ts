@@ -37,8 +37,9 @@ export async function* fetchFromOrigin(
       for await (const chunk of chunks) {
         signal.throwIfAborted()
         offset += chunk.length
-        if (offset > (artefact.size ?? ARTEFACT_BYTES_MAX))
+        if (offset > (artefact.size ?? ARTEFACT_BYTES_MAX)) {
           throw sizeMismatch(artefact, redactedUrl(url), offset)
+        }
         yield chunk
       }
       return

@@ -77,8 +77,9 @@ export async function openOrigin(
     }
     if (statusCode === 206) {
       const range = /^bytes (\d+)-\d+\/(\d+|\*)$/.exec(headers['content-range'] ?? '')
-      if (Number(range?.[1]) === offset)
+      if (Number(range?.[1]) === offset) {
         return { size: parseSize(range?.[2], 0), chunks: readBody(response, 0) }
+      }
     }
 
     response.destroy()

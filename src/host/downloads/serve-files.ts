@@ -131,8 +131,9 @@ async function sendFile(
       const message = await conversation.receive(receiverMessageSchema)
       if ('lacks' in message) missingBitmap = message.lacks
       else creditBytes += message.more
-      if (creditBytes > ARTEFACT_BYTES_MAX)
+      if (creditBytes > ARTEFACT_BYTES_MAX) {
         throw new ProtocolViolation('the flow control window is too large')
+      }
       wake()
     }
   }

@@ -92,8 +92,9 @@ export async function stopLeftoverServices(paths: DaemonPaths): Promise<string[]
   }
 
   // After a reboot the interface is gone, but its /etc/hosts entries remain. Ignore errors: the file may be read-only.
-  if (isMusterInterface || dump === null)
+  if (isMusterInterface || dump === null) {
     await writeHostNames(HOSTS_FILE, interfaceName, []).catch(() => undefined)
+  }
   return stopped
 }
 

@@ -54,7 +54,8 @@ export async function queryDrainHolds(
   if (holds !== null) return { state: 'known', value: holds }
 
   // @until 17: servers with muster 0.6.0 lack this RPC, so waiting would only delay the upgrade that adds it.
-  if (outdatedServers > 0 && outdatedServers === liveServers(status().nodes, {}).length)
+  if (outdatedServers > 0 && outdatedServers === liveServers(status().nodes, {}).length) {
     return { state: 'known', value: [] }
+  }
   return { state: 'unknown', reason: 'no server has answered' }
 }

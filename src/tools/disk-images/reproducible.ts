@@ -62,6 +62,7 @@ export function restoreUuid(head: Buffer): void {
     fixedUuid.equals(
       head.subarray(SUPERBLOCK_OFFSETS.hashSeed, SUPERBLOCK_OFFSETS.hashSeed + fixedUuid.length),
     )
-  )
+  ) {
     fixedUuid.copy(head, SUPERBLOCK_OFFSETS.uuid)
+  }
 }

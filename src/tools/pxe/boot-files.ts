@@ -56,8 +56,9 @@ export async function writeBootLoaders(
     early: earlyConfig,
     modules: `tftp ${driver} ${installerModules(arch)}`,
   })
-  if (hasBios)
+  if (hasBios) {
     await makeGrub(inTftpRoot(BOOT_FILES.bios), `${BIOS_PLATFORM}-pxe`, bootLoaders, grubWith('pxe'))
+  }
   await makeGrub(inTftpRoot(BOOT_FILES.unsigned), uefi, bootLoaders, grubWith('efinet'))
   if (signed === null) {
     await copyFile(inTftpRoot(BOOT_FILES.unsigned), inTftpRoot(BOOT_FILES.uefi))

@@ -64,8 +64,9 @@ export async function addDrivers(systemImage: string, root: string, kernel: stri
   for (const path of selectedModules) {
     for (const name of declaredFirmware(
       await readFile(join(targetDirectory, withoutCompressionSuffix(path))),
-    ))
+    )) {
       firmware.add(name)
+    }
   }
   await addFirmware(systemImage, root, firmware)
 

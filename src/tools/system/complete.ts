@@ -52,8 +52,9 @@ async function completeKubernetes(
   options: CompleteOptions,
 ): Promise<boolean> {
   const { kubernetes, arch, signal } = options
-  if (kubernetes === null || (await hasDesiredKubernetes(root, arch, kubernetes.cluster, signal)))
+  if (kubernetes === null || (await hasDesiredKubernetes(root, arch, kubernetes.cluster, signal))) {
     return false
+  }
   if (!isFinal) return await addKubernetes(root, kubernetes, options)
 
   const { distribution } = kubernetes.cluster

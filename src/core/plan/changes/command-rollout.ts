@@ -184,8 +184,9 @@ function rolloutAfterResult(plan: Plan, result: GuardedCommandResult): Pick<Plan
   const rollout = rolloutOf(plan, 'command')
   if (activeCommand === undefined || rollout?.holder !== result.node) return {}
 
-  if (result.fault !== undefined)
+  if (result.fault !== undefined) {
     return storeRollout(plan, withStepFailed(plan, rollout, result, result.fault))
+  }
   return result.began
     ? storeRollout(plan, withStepCompleted(plan, rollout, result.node))
     : { errand: { ...activeCommand, attempt: null } }

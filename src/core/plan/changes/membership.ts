@@ -255,8 +255,9 @@ export function takeOverName(plan: Plan, node: NodeId, buildNextPlan: NextPlanBu
   const predecessor =
     plan.departed.findLast(({ successor }) => successor === node) ??
     plan.departed.findLast((departure) => member !== undefined && collidedWithNameOf(member, departure))
-  if (member?.role !== 'agent' || predecessor === undefined || countsTowardsQuorum(plan, predecessor.id))
+  if (member?.role !== 'agent' || predecessor === undefined || countsTowardsQuorum(plan, predecessor.id)) {
     return null
+  }
   if (plan.members.some(({ name }) => name === predecessor.name)) return null
 
   const departed = plan.departed.map((departure) =>

@@ -80,8 +80,9 @@ function targetKind(
 
   const unfinished = DEFERRABLE_KINDS.filter((kind) => rolloutOf(plan, kind) !== null)
   const [firstKind = plan.os === null ? 'settings' : 'image'] = unfinished
-  if (!supportsField(plan, 'cause.defer') || (command === 'abort' && firstKind === 'command'))
+  if (!supportsField(plan, 'cause.defer') || (command === 'abort' && firstKind === 'command')) {
     return firstKind
+  }
 
   // Several rollouts can be unfinished. Prefer one that is not deferred, and that the command can change.
   const deferred = unfinished.filter((kind) => isDeferred(plan, kind))

@@ -97,10 +97,13 @@ async function showEvents(options: EventsOptions, context: Context): Promise<voi
     if (follow) printEvent(event)
   }
 
-  if (all) await collectEventsOfAllMachines(client, follow === true, interruptSignal, collectEvent, context)
-  else
-    for await (const event of streamClusterEvents(client, node, follow === true, interruptSignal))
+  if (all) {
+    await collectEventsOfAllMachines(client, follow === true, interruptSignal, collectEvent, context)
+  } else {
+    for await (const event of streamClusterEvents(client, node, follow === true, interruptSignal)) {
       collectEvent(event)
+    }
+  }
   if (follow) return
 
   const sortedEvents = [...eventsById.values()].sort((a, b) => (a.at < b.at ? -1 : 1))

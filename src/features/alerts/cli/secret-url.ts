@@ -45,8 +45,9 @@ export async function readSecretUrl(
   file: string | undefined,
   context: Context,
 ): Promise<string> {
-  if (file !== undefined)
+  if (file !== undefined) {
     return stripAssignmentAndQuotes(await readSecretLine(file, `the ${name}’s URL`, context))
+  }
 
   const { variable } = URL_SOURCES[name]
   const url = context.io.env[variable]?.trim()
@@ -62,8 +63,9 @@ export async function readSecretUrl(
 export async function readSecretLine(file: string, description: string, context: Context): Promise<string> {
   const { label, text, wasEncrypted } = await readSecretFile(file, description, context)
   const line = extractSecret(text)
-  if (line === null)
+  if (line === null) {
     throw new UsageError(`${label} has several lines`, `keep only ${description} in the file`)
+  }
   // SOPS encrypts values that have a name, such as `key: …`.
   return wasEncrypted && /^[\w-]+(: |=[^=])/.test(line) ? stripAssignmentAndQuotes(line) : line
 }

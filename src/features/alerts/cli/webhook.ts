@@ -93,8 +93,9 @@ export const readWebhook = async (input: WebhookInput, context: Context): Promis
 /** Moves the user name and password of an ntfy URL into `?auth=`, which is the Authorization header in base64url. */
 function withNtfyAuth(pastedUrl: string, format: EventFormat | undefined): string {
   const url = URL.parse(pastedUrl)
-  if (url === null || url.password === '' || (format ?? inferWebhookFormat(pastedUrl, false)) !== 'ntfy')
+  if (url === null || url.password === '' || (format ?? inferWebhookFormat(pastedUrl, false)) !== 'ntfy') {
     return pastedUrl
+  }
 
   const login = Buffer.from(`${percentDecoded(url.username)}:${percentDecoded(url.password)}`)
   url.searchParams.set('auth', Buffer.from(`Basic ${login.toString('base64')}`).toString('base64url'))

@@ -156,8 +156,9 @@ async function podProgress(api: ApiRequester, job: Job, isDeploying: boolean): P
   for (const pod of pods) {
     if (pod.isPending) {
       const reason = pod.sandboxError ?? pod.containerError?.reason ?? pod.failure
-      if (reason)
+      if (reason) {
         return { kind: 'pending', reason: `the Helm job cannot start${formatPodLocation(pods)}: ${reason}` }
+      }
       continue
     }
 

@@ -73,8 +73,9 @@ function differentAppReason(
 
   if (dropped.length === 0) return null
   if (common.length === 0) return 'has no objects in common with this manifest'
-  if (sharesOnlyGenericObjects(changes))
+  if (sharesOnlyGenericObjects(changes)) {
     return `has only ${formatAppObjects(common)} in common with this manifest`
+  }
   if (replacesData(changes)) {
     return `has ${formatAppObjects(dropped.filter(isDistinctive))}, which this manifest lacks`
   }

@@ -176,8 +176,9 @@ function updateEffect(
   app: AppReport | undefined,
   unchangedApps: readonly AppReport[],
 ): ManifestEffect {
-  if (oldObjects === null)
+  if (oldObjects === null) {
     return { warnings: [unknownDeletionsWarning(name)], atRisk: wholeAppPlaceholder(name) }
+  }
   if (newObjects === null) {
     const warning = `Objects that are no longer in the manifest ${name} will be deleted, with their volumes.`
     return { warnings: [warning], atRisk: [...oldObjects] }

@@ -45,8 +45,9 @@ export async function waitForNamespaces(
     )
     return null
   }
-  for (const namespace of remaining)
+  for (const namespace of remaining) {
     context.printNote(warningLines(namespace).map(sanitizeIndentedLine).join('\n'))
+  }
   return remaining.map(({ name }) => name)
 }
 

@@ -183,8 +183,9 @@ export class AppImages {
       names.every((name) =>
         storedImages.some((storedImage) => storedImage.name === name && storedImage.archive === sha256),
       )
-    )
+    ) {
       return true
+    }
 
     try {
       await containerd.import(path, archive)

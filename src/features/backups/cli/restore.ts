@@ -142,8 +142,9 @@ export function backupVersionWarning(
     backupVersion === null ||
     runningVersion === null ||
     minorVersionStepError(backupVersion, runningVersion) === null
-  )
+  ) {
     return null
+  }
   const isNewer = (parseK3sVersion(backupVersion)?.minor ?? 0) > (parseK3sVersion(runningVersion)?.minor ?? 0)
   const fix = isNewer
     ? 'upgrade this cluster to that version first'

@@ -72,8 +72,9 @@ const isArchSpecificDownload = ({ arch, source }: BundledFile): boolean => arch 
 function upgradeArgs(images: readonly BundledFile[]): string[] {
   const [first, ...remaining] = images
   if (first === undefined) return []
-  if (remaining.length > 0)
+  if (remaining.length > 0) {
     return images.map(({ arch, source, sha256 }) => `${arch}=${source}@sha256:${sha256}`)
+  }
   const { name, architectures = [] } = first
   return [`bundle:${name}`, ...(architectures.length > 0 ? ['--arch', ...architectures] : [])]
 }

@@ -202,8 +202,9 @@ function partsToBundle(
     )
   }
 
-  if (allParts.length > 0)
+  if (allParts.length > 0) {
     return { parts: allParts, remarks: [...configured.remarks, ...charts.remarks, ...muster.remarks] }
+  }
   throw new UsageError(
     'there is nothing to put into a bundle: the configuration lists no downloads, and --os was not specified',
     `add --k3s, or set version, download and images in the distribution section; see ${manualPath('config/offline.yaml')} for an example`,

@@ -151,8 +151,9 @@ class ClusterPageHandlers {
     )
 
     const status = await this.#client.status()
-    if (isIncomplete)
+    if (isIncomplete) {
       return smallPage(action.title, base, renderEntryForm(action, formValues, path, status.nodes))
+    }
 
     const prepared = await action.prepare(formValues, options, context)
     return smallPage(action.title, base, this.#renderConfirmation(form, prepared, status))

@@ -90,8 +90,13 @@ async function check(
 ): Promise<void> {
   const result = await checkDisk(localDiskPaths(), io.stopSignal())
   const { isProtected, recoveryKey, keepers: unlockServers } = result
-  if (!isProtected || unlockServers.length === 0 || unlockServers.some(({ fault: error }) => error !== null))
+  if (
+    !isProtected ||
+    unlockServers.length === 0 ||
+    unlockServers.some(({ fault: error }) => error !== null)
+  ) {
     end(EXIT.failed)
+  }
   if (json) return printJson(result)
 
   print(

@@ -278,8 +278,9 @@ class FleetRun {
   #report(sites: readonly SiteReport[], changed: boolean, exitCode: number): void {
     const { denied } = this.#runner
     const result = { ok: denied.length === 0, changed, sites, unplaced: this.#contextsWithoutWave }
-    if (!this.#options.json)
+    if (!this.#options.json) {
       this.#context.print(resultLines(sites, changed).map(sanitizeIndentedLine).join('\n'))
+    }
 
     if (denied.length > 0) {
       throw new CliError(

@@ -73,8 +73,9 @@ async function shutDown(options: Options, context: Context): Promise<void> {
   const { why: reason } = readReasonAndKey(options, context)
   if (options.yes !== true) requireTerminalOrYes(context.io)
   const client = context.connect(options)
-  if (options.yes !== true)
+  if (options.yes !== true) {
     await confirm(confirmationText(await client.status(), options.timeout), context.io)
+  }
 
   const printed = new Set<string>()
   let lastProgress: ShutdownProgress | null = null
@@ -101,9 +102,11 @@ async function shutDown(options: Options, context: Context): Promise<void> {
   }
 
   const staying = stayingLines(lastProgress)
-  if (options.json) context.printJson({ ok: staying.length === 0, ...lastProgress })
-  else
+  if (options.json) {
+    context.printJson({ ok: staying.length === 0, ...lastProgress })
+  } else {
     context.print([...staying, ...unreachableLines(lastProgress), POWER_ON_HINT].map(sanitizeText).join('\n'))
+  }
   if (staying.length > 0) context.setExitCode(1)
 }
 

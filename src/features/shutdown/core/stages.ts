@@ -141,8 +141,9 @@ export function advanceShutdown(record: ShutdownRecord, view: ShutdownView, now:
         : advanceWith({ stage: 'agents', remarks: { ...remarks, apps: appsOutcome } })
     }
     case 'agents':
-      if (remainingMs > 0 && view.peers.some((peer) => peer.role !== 'server' && isAwaited(peer)))
+      if (remainingMs > 0 && view.peers.some((peer) => peer.role !== 'server' && isAwaited(peer))) {
         return record
+      }
       if (!view.hasDatastore || endOfStage(record, 'backup') - now >= BACKUP_MIN_DURATION_MS) {
         return advanceWith({ stage: 'backup' })
       }

@@ -89,12 +89,15 @@ export class VolumeOperation {
     const ended = new AbortController()
     const renewals = this.#renewLease(ended.signal)
     try {
-      if (job === 'undo')
+      if (job === 'undo') {
         return await this.#rollBack(initial.isCancelled ? CANCELLED_REASON : INTERRUPTED_REASON)
+      }
       if (job === 'carry out' && !(await this.#prepare())) return
-      if (initial.kind === 'save')
+      if (initial.kind === 'save') {
         await this.#recordOutcome(true, { message: `${this.#volume.claim} is saved`, hint: '' })
-      else await this.#finish()
+      } else {
+        await this.#finish()
+      }
     } finally {
       ended.abort()
       await renewals
@@ -186,8 +189,9 @@ export class VolumeOperation {
 
     await this.#clearTarget({ bytes: record?.backup?.diskBytes ?? 0 }, signal)
     try {
-      for (let pass = 0; pass < PRECOPY_PASSES_MAX; pass++)
+      for (let pass = 0; pass < PRECOPY_PASSES_MAX; pass++) {
         if ((await send(false)) < PRECOPY_TARGET_DURATION_MS) break
+      }
     } catch (error) {
       signal.throwIfAborted()
       this.#caveat = `; the data could not be copied while the app ran: ${errorOf(error).message}`

@@ -27,8 +27,9 @@ export async function runJob(
     case 'back up':
       if (policy.method === null) return
       return await backUpVolume(server, volume, policy.method, jobContext).catch(async (error: unknown) => {
-        if (!(error instanceof NoSpaceError) || (await reassignBackupServer(server, volume)) === null)
+        if (!(error instanceof NoSpaceError) || (await reassignBackupServer(server, volume)) === null) {
           throw error
+        }
       })
     case 'copy':
       await copyOffSite(server, volume, record?.copies ?? [], jobContext)
@@ -66,8 +67,9 @@ async function retireOldCopies(
     const backupCopyPath = isInUse
       ? null
       : await server.call(requireAliveMachine(server, machine), 'retire', { path }, signal)
-    if (backupCopyPath !== null)
+    if (backupCopyPath !== null) {
       server.log('info', 'volume.moved-aside', { claim, machine, aside: backupCopyPath })
+    }
     await changeRecord(server, volume, ({ left: formerMachines }) => ({
       left: formerMachines.filter((name) => name !== machine),
     }))

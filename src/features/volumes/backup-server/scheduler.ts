@@ -146,8 +146,9 @@ export class Scheduler {
     for (const volume of deleted.toSorted((a, b) => this.#sinceJob(b) - this.#sinceJob(a))) {
       // A recreated claim shares its repository with the deleted claim.
       const hasRequest = volumes.some(({ claim, record }) => claim === volume.claim && record?.order)
-      if (hasRequest || this.#running.has(volume.claim) || this.#sinceJob(volume) < COPY_RETRY_DELAY_MS)
+      if (hasRequest || this.#running.has(volume.claim) || this.#sinceJob(volume) < COPY_RETRY_DELAY_MS) {
         continue
+      }
       this.#start('copy deleted', volume, (server, signal) =>
         copyOffSite(server, volume, volume.record.copies, {
           signal,
@@ -169,8 +170,9 @@ export class Scheduler {
     run: (server: BackupServer, signal: AbortSignal) => Promise<unknown>,
   ): void {
     const { withServer, wake, log, clock } = this.#options
-    if ([...this.#running.values()].filter((other) => other.job === job).length === CONCURRENCY_LIMITS[job])
+    if ([...this.#running.values()].filter((other) => other.job === job).length === CONCURRENCY_LIMITS[job]) {
       return
+    }
 
     const { claim } = volume
     const abortController = new AbortController()

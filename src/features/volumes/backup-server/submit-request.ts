@@ -248,8 +248,9 @@ function requireData(kind: 'save' | 'move', volume: LocalVolume, view: ClusterVi
   }
 
   const absenceReason = machineUnavailableReason(volume, view)
-  if (absenceReason !== null)
+  if (absenceReason !== null) {
     throw new VolumeError(`${errorPrefix}: ${absenceReason.message}`, absenceReason.hint)
+  }
   if (kind === 'save' && volume.policy.method === null) {
     throw new VolumeError(
       `${errorPrefix}: backups are disabled, because the claim has the annotation ${BACKUP_ANNOTATION}: none`,
@@ -368,8 +369,9 @@ async function chooseBackupToRestore(
     const earlier = deleted
       .filter((deletedVolume) => deletedVolume.claim === claim)
       .map((deletedVolume) => deletedVolume.record)
-    for (const volumeRecord of [record, ...earlier])
+    for (const volumeRecord of [record, ...earlier]) {
       warnings.push(...missingBackupWarning(volumeRecord, listed.backups))
+    }
     if (hasShrunk(backup)) {
       warnings.push('this backup is almost empty compared with the volume’s earlier backups')
     }

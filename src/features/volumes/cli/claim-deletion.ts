@@ -172,14 +172,16 @@ export async function untilClaimsDeleted(
     polls += 1
     const remaining = reply.value.claims.filter(({ claim }) => claims.includes(claim))
     const blockingPod = remaining.find((state) => state.pod !== undefined)?.pod
-    if (blockingPod !== undefined && blockingPod !== pod)
+    if (blockingPod !== undefined && blockingPod !== pod) {
       context.printNote(`Waiting for the pod ${blockingPod} to end.`)
+    }
     pod = blockingPod
 
     const failed = remaining.find(({ error }) => error !== null)
     if (failed?.error) throw new CliError('MUSTER_E_NOT_REACHED', failed.error, heldClaimHint(failed.claim))
-    if (remaining.some(({ isDeleted, isInUse }) => polls <= CASCADE_POLLS || (isDeleted && !isInUse)))
+    if (remaining.some(({ isDeleted, isInUse }) => polls <= CASCADE_POLLS || (isDeleted && !isInUse))) {
       continue
+    }
 
     for (const { claim } of remaining.filter(({ isInUse }) => isInUse)) {
       context.printNote(`A pod still uses ${claim}. When that pod ends, the claim is backed up and deleted.`)

@@ -59,8 +59,9 @@ export async function followRequest(
     if (
       request.progress === displayed.text ||
       (isSameStep && lastSeenAt - displayed.at < PROGRESS_INTERVAL_MS)
-    )
+    ) {
       continue
+    }
     displayed = { text: request.progress, at: lastSeenAt }
     printNote(`${claim}: ${request.progress}`)
   }

@@ -30,8 +30,9 @@ const LISTED_VOLUMES_MAX = 16
 
 /** Names the server that stored the last backup. Null if there is none, or if an operator has removed that server. */
 function backupServerName({ cluster, copies: [serverCopy] }: VolumeRecord, view: ClusterView): string | null {
-  if (serverCopy === undefined || cluster !== view.cluster || view.removed.includes(serverCopy.place))
+  if (serverCopy === undefined || cluster !== view.cluster || view.removed.includes(serverCopy.place)) {
     return null
+  }
   return serverCopy.place
 }
 

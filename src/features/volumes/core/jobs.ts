@@ -47,8 +47,9 @@ export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed
 
   // Use the absolute difference, so that a future timestamp from a wrong clock cannot postpone the job indefinitely.
   const sinceLastAttemptMs = Math.abs(view.now - (record?.triedAt ?? Number.NEGATIVE_INFINITY))
-  if (awaitsRecovery(volume, view))
+  if (awaitsRecovery(volume, view)) {
     return view.isLeader && sinceLastAttemptMs >= RECOVERY_RETRY_DELAY_MS ? 'recover' : null
+  }
 
   const isResponsible = backupServerOf(volume, view)?.id === view.self
   const locations = locationsWithNewestBackup(record)
@@ -58,11 +59,13 @@ export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed
   if (isResponsible && view.everyMs && policy.method !== null && isAlive(view, machine)) {
     const hasBackupServer = view.machines.some(({ id, isServer }) => isServer && id === record?.keeper)
     const isHealthy = hasBackupServer && record?.fault === null && (!needsCopy || source?.alive)
-    if (sinceLastAttemptMs >= (isHealthy ? view.everyMs : Math.min(view.everyMs, RETRY_DELAY_MS)))
+    if (sinceLastAttemptMs >= (isHealthy ? view.everyMs : Math.min(view.everyMs, RETRY_DELAY_MS))) {
       return 'back up'
+    }
     const isOtherMachine = machineNamed(view, machine)?.id !== view.self
-    if (isBackupOnOwnMachine(volume) && isOtherMachine && sinceLastAttemptMs >= RELOCATE_DELAY_MS)
+    if (isBackupOnOwnMachine(volume) && isOtherMachine && sinceLastAttemptMs >= RELOCATE_DELAY_MS) {
       return 'back up'
+    }
   }
 
   if (needsCopy && source?.id === view.self && elapsed.sinceJob >= COPY_RETRY_DELAY_MS) return 'copy'

@@ -114,8 +114,9 @@ export class Mirror {
         '',
       )
     }
-    if (!this.#usesReflinks)
+    if (!this.#usesReflinks) {
       await requireFreeSpace(this.path, diskBytesOf(volumeTree) - diskBytesOf(mirrorTree), 'backup')
+    }
 
     const previousStamps = this.#upToDateStamps
     this.#upToDateStamps = new Map()

@@ -318,8 +318,9 @@ async function prepareIncoming(
   )
 
   await removeTree(workPathOf(path, 'incoming'))
-  if (!(await hasFreeSpace(workPathOf(path), requiredBytes, 'restore')))
+  if (!(await hasFreeSpace(workPathOf(path), requiredBytes, 'restore'))) {
     await removeTree(workPathOf(path, 'mirror'))
+  }
   await requireFreeSpace(workPathOf(path), requiredBytes, 'restore').catch((error: unknown) => {
     throw requiredBytes > diskBytes ? new NoSpaceError(errorText(error), SPARSE_HINT) : error
   })

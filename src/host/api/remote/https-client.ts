@@ -132,8 +132,9 @@ export function createHttpsTransport(cluster: ClusterAccess): DaemonTransport {
       lastRefusal?.destroy()
       remaining = remaining.filter((other) => other !== address)
       const isNotReady = request.route.method === 'GET' && response.statusCode === STATUS_NOT_READY
-      if ((response.statusCode !== STATUS_UNKNOWN_KEY && !isNotReady) || remaining.length === 0)
+      if ((response.statusCode !== STATUS_UNKNOWN_KEY && !isNotReady) || remaining.length === 0) {
         return response
+      }
       lastRefusal = response
     }
   }
@@ -270,8 +271,9 @@ async function connectWithRetry(
     try {
       return await connectTls(cluster, await cluster.credentials, address, criteria, cancelSignal)
     } catch (error) {
-      if (attemptsLeft <= 1 || !(error instanceof AddressError && error.unexpectedPeer === 'another'))
+      if (attemptsLeft <= 1 || !(error instanceof AddressError && error.unexpectedPeer === 'another')) {
         throw error
+      }
     }
   }
 }

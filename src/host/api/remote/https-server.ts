@@ -277,8 +277,9 @@ class TcpListeners {
  * includes `address` or its wildcard address, because no extra listener is needed then.
  */
 function sharesInterfaceWith(listenAddresses: readonly string[], address: string): boolean {
-  if (listenAddresses.includes(address) || listenAddresses.includes(isIPv6(address) ? '::' : '0.0.0.0'))
+  if (listenAddresses.includes(address) || listenAddresses.includes(isIPv6(address) ? '::' : '0.0.0.0')) {
     return false
+  }
   return Object.values(networkInterfaces()).some((addresses = []) => {
     const interfaceAddresses = addresses.map((entry) => entry.address)
     return (

@@ -216,7 +216,8 @@ const destroyAfter = (socket: Socket, timeoutMs: number): NodeJS.Timeout =>
  */
 function socketCloseError({ errored }: Socket): Error {
   if (errored === null) return new Error('ended the connection')
-  if (errored.message.includes(`alert number ${RATE_ALERT}`))
+  if (errored.message.includes(`alert number ${RATE_ALERT}`)) {
     return new RelayLimitError('--max-connection-rate')
+  }
   return 'code' in errored ? new Error(describeSocketError(errored as NodeJS.ErrnoException)) : errored
 }

@@ -153,8 +153,9 @@ class K0sDistro implements Distro {
   }
 
   reset(spec: KubernetesSpec, _context: StartContext, resetContext: ResetContext): Promise<void> {
-    if (spec.backup !== undefined)
+    if (spec.backup !== undefined) {
       return restoreBackup(spec, spec.backup, this.paths, SEARCH_PATH, resetContext)
+    }
     return forceNewK0sCluster(spec, this.paths, k0sEnvironment(spec, SEARCH_PATH), resetContext)
   }
 

@@ -28,7 +28,9 @@ export async function writeKubeVip(
   for (const mode of ['manifest', 'static-pod'] as const) {
     if (kubevip?.mode === mode) {
       await writeIfChanged(files[mode], renderManifest(kubevip, kubeconfig, lanInterface))
-    } else await removeManagedFile(files[mode], (text) => text.includes(K3S_CONFIG_HEADER))
+    } else {
+      await removeManagedFile(files[mode], (text) => text.includes(K3S_CONFIG_HEADER))
+    }
   }
 }
 

@@ -200,8 +200,9 @@ async function* watch(
     const [incoming] = (await once(outgoing, 'response')) as [IncomingMessage]
     if (incoming.statusCode !== 200) return
     outgoing.setTimeout(idleMs)
-    for await (const line of pipe(incoming, limitResponseSize, textLines))
+    for await (const line of pipe(incoming, limitResponseSize, textLines)) {
       yield parseResponse(watchEventSchema, line)
+    }
   } catch {
     // Ignore a failed watch. The caller then lists the objects again, and that request reports any lasting error.
   } finally {

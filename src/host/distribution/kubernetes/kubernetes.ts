@@ -833,8 +833,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     const { snapshot, settings } = spec
     if (snapshot === null || settings.external || program === null) return
     // Skip the backup during a token rotation, because a k3s backup from that time could not be restored.
-    if (spec.renews && readSnapshotName(this.#paths.state) !== snapshot)
+    if (spec.renews && readSnapshotName(this.#paths.state) !== snapshot) {
       await this.#options.backUp?.(snapshot)
+    }
     await this.#distro.ensureSnapshot(snapshot, program, SEARCH_PATH)
   }
 }

@@ -144,8 +144,9 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
 
     // There is no desired state yet. Leftover etcd data on disk prevents this machine from forming a cluster, so poll
     // more often in that case, to notice quickly when an operator removes the data.
-    if (spec === null)
+    if (spec === null) {
       return this.#backend.readData().isPresent ? BLOCKED_POLL_INTERVAL_MS : STOPPED_POLL_INTERVAL_MS
+    }
 
     const backendSpec = this.#isForBackend(spec) ? spec : null
     const isPrepared = backendSpec === null || this.#backend.prepare(backendSpec)

@@ -121,8 +121,9 @@ export class BlockIndex {
   /** Returns the bucket that holds this checksum, or else the next empty bucket (linear probing). */
   #findBucket(checksum: number): number {
     let bucket = checksum % BUCKET_COUNT
-    while (this.#locations[bucket] !== 0 && this.#checksums[bucket] !== checksum)
+    while (this.#locations[bucket] !== 0 && this.#checksums[bucket] !== checksum) {
       bucket = (bucket + 1) % BUCKET_COUNT
+    }
     return bucket
   }
 }

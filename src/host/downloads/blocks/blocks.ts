@@ -39,8 +39,9 @@ export const splitIntoBlocks = (chunk: Uint8Array): Uint8Array[] =>
 
 export async function computeBlockIds(chunk: Uint8Array): Promise<Buffer> {
   const ids: Buffer[] = []
-  for (const block of splitIntoBlocks(chunk))
+  for (const block of splitIntoBlocks(chunk)) {
     if (ids.push(blockIdOf(block)) % BLOCKS_PER_STEP === 0) await breathe()
+  }
   return Buffer.concat(ids)
 }
 

@@ -195,8 +195,9 @@ function lastHandshake(
 ): Handshake {
   const stampS = observed?.handshakeS ?? null
   if (stampS === null) return { handshakeTimestampS: stampS, handshakeAt: 0 }
-  if (previous !== null && previous.handshakeTimestampS === stampS)
+  if (previous !== null && previous.handshakeTimestampS === stampS) {
     return { handshakeTimestampS: stampS, handshakeAt: previous.handshakeAt }
+  }
 
   // A WireGuard handshake that is new since the last poll cannot be older than that poll. Cap its age accordingly,
   // because its timestamp comes from the wall clock, which can jump.
@@ -244,8 +245,12 @@ function nextCandidate(
 
   const untried = candidates.find((candidate) => !previous.triedEndpoints.includes(candidate))
   const isShortTrial = untried !== undefined && hasReceivedNothing(observed) && !previous.isHandshakeRestarted
-  if (now - previous.triedAt < (isShortTrial ? ENDPOINT_SHORT_TRIAL_DURATION_MS : ENDPOINT_TRIAL_DURATION_MS))
+  if (
+    now - previous.triedAt <
+    (isShortTrial ? ENDPOINT_SHORT_TRIAL_DURATION_MS : ENDPOINT_TRIAL_DURATION_MS)
+  ) {
     return null
+  }
 
   const candidateToTry =
     untried ?? candidates[(candidates.indexOf(previous.tried ?? '') + 1) % candidates.length] ?? bestCandidate

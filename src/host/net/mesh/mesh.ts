@@ -373,8 +373,9 @@ class MeshReconciler implements Mesh {
 
     const endpoints = this.#paths.all.flatMap(({ peer }) => peer.candidates)
     const commands = linkCommands(this.#interfaceName, link, spec, endpoints, networkScan)
-    if (commands !== '')
+    if (commands !== '') {
       this.#checkResult('ip', await runNetworkTool('ip', ['-batch', '-'], { text: commands }))
+    }
 
     await this.#kernelRoutes.reconcile(spec, true)
     // TCP tunnels deliver the peers' datagrams to WireGuard's local UDP port. Allow tunnels only now that WireGuard has

@@ -186,11 +186,13 @@ export class PeerPath {
     this.#mtu.observeRoute(route, observed?.sentBytes ?? 0)
     this.preferred.observe(kind === 'direct' ? route.endpoint : null, candidates, lans, now)
 
-    if (this.preferred.betterEndpoints.length > 0 && now >= this.#nextProbeAt)
+    if (this.preferred.betterEndpoints.length > 0 && now >= this.#nextProbeAt) {
       void this.#probeBetterEndpoints(now)
+    }
     if (becameUnresponsive(previousHealth, health)) this.#shared.network?.suspect(this.peer.id)
-    if (this.#shared.network !== null)
+    if (this.#shared.network !== null) {
       this.#updateTunnel(health, isTunnelEndpoint(observed?.endpoint ?? ''), now)
+    }
   }
 
   recordRoute(route: DatagramRoute): void {
@@ -242,8 +244,9 @@ export class PeerPath {
     this.#session = session
     // A restarted peer may have given up a network on purpose.
     if (previousSession !== session) this.preferred = new PreferredPath()
-    if (isUp && previousSession !== session)
+    if (isUp && previousSession !== session) {
       isUdpRefused(this.peer.address, DISCARD_PORT).catch(() => undefined)
+    }
   }
 
   accept(stream: Parameters<PeerTunnel['accept']>[0], network: TunnelNetwork): void {

@@ -47,8 +47,9 @@ export function parsePodRoutes(table: string, interfaceName: string, cidr: strin
     const range = parseHexAddress(destination)
     const via = parseHexAddress(gateway)
     if (prefixLength === null || range === null || via === null || !via.match(meshRange)) continue
-    if (prefixLength >= meshRange[1] ? range.match(meshRange) : meshRange[0].match([range, prefixLength]))
+    if (prefixLength >= meshRange[1] ? range.match(meshRange) : meshRange[0].match([range, prefixLength])) {
       continue
+    }
 
     const rangeCidr = `${range.toString()}/${prefixLength}`
     // WireGuard allows a pod range in the allowed IPs of only one peer. If several routes lead to the same range, take

@@ -28,8 +28,9 @@ export async function freeMeshRange(
   if (conflict === undefined) return scan
 
   const { device } = conflict.use
-  if (device === undefined || !(await isManagedInterface(device, localPublicKey)))
+  if (device === undefined || !(await isManagedInterface(device, localPublicKey))) {
     throw rangeOverlapError(conflict)
+  }
   await removeInterface(device)
   // The interface stays if its wireguard-go is not visible to muster, for example in another PID namespace.
   if (linkNamed(await scanNetwork(), device) !== null) throw rangeOverlapError(conflict)

@@ -27,8 +27,9 @@ export class Roaming {
     if (hasMoved) this.#onAddressChange()
 
     const connectedNow = new Set(connected)
-    if (hasMoved || this.#connected.some((peer) => !connectedNow.has(peer)))
+    if (hasMoved || this.#connected.some((peer) => !connectedNow.has(peer))) {
       this.#isNotificationPending = true
+    }
     this.#addresses = addresses
     this.#connected = connected
 

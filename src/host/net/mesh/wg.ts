@@ -126,16 +126,19 @@ function peerArguments(desired: PeerSpec, actual: WireguardPeer | undefined): st
 
   const args: string[] = []
   const allowedIps = [`${desired.address}/32`, ...desired.podRanges]
-  if (actual === undefined || !haveSameItems(allowedIps, actual.allowedIps))
+  if (actual === undefined || !haveSameItems(allowedIps, actual.allowedIps)) {
     args.push('allowed-ips', allowedIps.join())
-  if (desired.endpoint !== null && desired.endpoint !== actual?.endpoint)
+  }
+  if (desired.endpoint !== null && desired.endpoint !== actual?.endpoint) {
     args.push('endpoint', desired.endpoint)
+  }
 
   // Enable keepalives only after the endpoint is set, because enabling them triggers a handshake. Without an endpoint
   // that handshake is lost, and WireGuard waits five seconds before it retries.
   const hasEndpoint = desired.endpoint !== null || (actual?.endpoint ?? null) !== null
-  if (hasEndpoint && actual?.keepaliveS !== KEEPALIVE_INTERVAL_S)
+  if (hasEndpoint && actual?.keepaliveS !== KEEPALIVE_INTERVAL_S) {
     args.push('persistent-keepalive', `${KEEPALIVE_INTERVAL_S}`)
+  }
   return args.length === 0 ? [] : ['peer', desired.publicKey, ...args]
 }
 

@@ -29,8 +29,9 @@ export const tcpWithProxyFallback =
       listenFilter: (addresses) => directTransport.listenFilter(addresses),
       dialFilter: (addresses) => directTransport.dialFilter(addresses),
       dial(address, options) {
-        if (!rendezvous.some((server) => multiaddr(server).equals(address)))
+        if (!rendezvous.some((server) => multiaddr(server).equals(address))) {
           return directTransport.dial(address, options)
+        }
 
         const { host, port = 0 } = getNetConfig(address)
         return connectWithProxyFallback({

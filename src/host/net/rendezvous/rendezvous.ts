@@ -245,8 +245,9 @@ class RendezvousDiscovery implements Rendezvous {
   }
 
   #logFailure(error: unknown): void {
-    if (!this.#stopping.signal.aborted)
+    if (!this.#stopping.signal.aborted) {
       this.#options.log('warn', 'rendezvous.failed', { message: String(error) })
+    }
   }
 }
 

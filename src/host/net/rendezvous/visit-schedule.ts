@@ -55,8 +55,9 @@ export class VisitSchedule {
 
     const isMissingForLong =
       this.#peerMissingSince !== null && now - this.#peerMissingSince >= PEER_LOST_AFTER_MS
-    if (!this.#mustRepublish && (hasMoved || isMissingForLong))
+    if (!this.#mustRepublish && (hasMoved || isMissingForLong)) {
       this.#mustRepublish = this.#earlyVisitLimit.take(1, now)
+    }
   }
 
   hasCluster(now: number): boolean {

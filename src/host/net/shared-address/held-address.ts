@@ -110,8 +110,9 @@ export class HeldAddress {
   }
 
   async #announceIfAssigned(): Promise<void> {
-    if (this.#assigned !== null && this.isAssigned)
+    if (this.#assigned !== null && this.isAssigned) {
       await announceAddress(this.#assigned.address, this.#assigned.card)
+    }
   }
 
   async remove(): Promise<void> {

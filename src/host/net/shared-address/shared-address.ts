@@ -118,8 +118,9 @@ class AddressController implements SharedAddress {
   async #initialize(): Promise<Controller> {
     const leftover = this.#heldAddress.assigned
     // An earlier daemon run may have left a virtual IP on the interface. Remove it if the plan no longer specifies it.
-    if (leftover !== null && leftover.address !== this.#options.expected)
+    if (leftover !== null && leftover.address !== this.#options.expected) {
       await this.#remove().catch(() => undefined)
+    }
     return { isCoalesced: true, reconcile: () => this.#reconcileOnce().then(() => CHECK_INTERVAL_MS) }
   }
 

@@ -93,8 +93,9 @@ async function measureLogRate(directory: string): Promise<number> {
 
   const rates = uncompressed.map(async (path) => {
     const file = await stat(path).catch(() => null)
-    if (file === null || file.size < LOG_BYTES_MIN || Date.now() - file.mtimeMs > LOG_RECENT_WINDOW_MS)
+    if (file === null || file.size < LOG_BYTES_MIN || Date.now() - file.mtimeMs > LOG_RECENT_WINDOW_MS) {
       return 0
+    }
     const seconds = (file.mtimeMs - file.birthtimeMs) / 1_000
     return seconds < 1 ? 0 : file.size / seconds
   })

@@ -220,8 +220,9 @@ function containerErrorOf({
 
 function podError(status: Pod['status']): string | null {
   const unschedulable = conditionOf(status.conditions, 'PodScheduled', 'False')
-  if (unschedulable !== undefined)
+  if (unschedulable !== undefined) {
     return `no machine can run it: ${unschedulable.message ?? 'no reason given'}`
+  }
 
   const containers = [...status.initContainerStatuses, ...status.containerStatuses]
   const [stuckReason] = containers.flatMap((container) => waitingReason(container) ?? [])

@@ -24,8 +24,9 @@ export class Redactor {
   /** Replaces the known secrets in the text, then calls `byShape` to redact anything else that looks like a secret. */
   redact(text: string, byShape = redactSecrets): string {
     let redacted = text
-    for (const secret of this.#secrets)
+    for (const secret of this.#secrets) {
       if (redacted.includes(secret)) redacted = redacted.replaceAll(secret, REDACTED)
+    }
     return byShape(redacted)
   }
 

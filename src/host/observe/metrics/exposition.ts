@@ -11,8 +11,9 @@ export function renderMetrics(
   const registry = new Registry()
   const addSafely = (name: string, add: () => void): void => guarded(onBug, `metrics.${name}`, add, undefined)
 
-  for (const [name, allSeries] of counters)
+  for (const [name, allSeries] of counters) {
     addSafely('counters', () => exposeCounter(registry, name, [...allSeries.values()]))
+  }
   addSafely('process', () => exposeProcess(registry))
   if (state !== null) {
     for (const [name, add] of Object.entries(STATE_METRICS)) addSafely(name, () => add(registry, state))

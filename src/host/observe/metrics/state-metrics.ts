@@ -52,8 +52,9 @@ function exposeCluster(registry: Registry, { version, status }: StateMetrics): v
   addGauge(registry, 'muster_has_leader', 'Whether this node knows a leader', Number(cluster.leader !== null))
   addGauge(registry, 'muster_expect', 'Machines expected at bootstrap', cluster.expect)
   addGauge(registry, 'muster_term', 'Term of the leader', cluster.term)
-  if (cluster.planIndex !== null)
+  if (cluster.planIndex !== null) {
     addGauge(registry, 'muster_plan_index', 'Index of the plan', cluster.planIndex)
+  }
 
   const stateGauge = labelledGauge(
     'muster_cluster_state',
@@ -133,8 +134,9 @@ function exposeRollouts(
   for (const displayedRollout of [rollout, siblingRollout, ...otherRollouts].toReversed()) {
     if (displayedRollout === null) continue
     const kind = rolloutKind(displayedRollout)
-    for (const name of ROLLOUT_STATES)
+    for (const name of ROLLOUT_STATES) {
       stateGauge.set({ kind, state: name }, Number(displayedRollout.state === name))
+    }
     for (const name of MACHINE_STATES) {
       machineCounts.set(
         { kind, state: name },

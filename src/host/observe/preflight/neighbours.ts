@@ -50,8 +50,9 @@ export class Neighbours {
   resetPeer(peer: string): void {
     for (const path of NEIGHBOUR_PATHS) this.#failures.delete(`${peer} ${path}`)
     const neighbour = this.#neighbours.get(peer)
-    if (neighbour !== undefined)
+    if (neighbour !== undefined) {
       this.#neighbours.set(peer, { ...neighbour, report: { ...neighbour.report, lost: [] } })
+    }
   }
 
   hasSuspectedProblem(peer: string): boolean {
@@ -71,8 +72,9 @@ export class Neighbours {
   }
 
   problems(now: number, port: number, interfaceName: string): HostProblem[] {
-    for (const [peer, { lastSeenAt }] of this.#neighbours)
+    for (const [peer, { lastSeenAt }] of this.#neighbours) {
       if (now - lastSeenAt > NEIGHBOUR_TTL_MS) this.#neighbours.delete(peer)
+    }
     const sortedNeighbours = [...this.#neighbours].sort(([, a], [, b]) =>
       a.report.name < b.report.name ? -1 : 1,
     )

@@ -46,8 +46,9 @@ export async function* supportFiles(
   yield* splitIntoChunks('events.json', toRedactedJson(sources.events))
   yield* splitIntoChunks('paths.json', toRedactedJson(sources.paths()))
   yield* splitIntoChunks('checks.json', toRedactedJson(await sources.checks()))
-  for (const [name, text] of Object.entries(sources.settings()))
+  for (const [name, text] of Object.entries(sources.settings())) {
     yield* splitIntoChunks(name, redactor.redact(text))
+  }
 
   for (const logName of ['muster', 'program'] as const) {
     const query: JournalQuery = { of: logName, ageMs: null, lines: LOG_LINES_PER_FILE, follow: false }
@@ -63,8 +64,9 @@ export async function* supportFiles(
 }
 
 function* splitIntoChunks(file: string, text: string): Generator<SupportFileChunk> {
-  for (let offset = 0; offset < text.length; offset += CHUNK_LENGTH_MAX)
+  for (let offset = 0; offset < text.length; offset += CHUNK_LENGTH_MAX) {
     yield { file, text: text.slice(offset, offset + CHUNK_LENGTH_MAX) }
+  }
 }
 
 function formatLogLine({ at, source, level, text, fields }: LogLine): string {

@@ -210,8 +210,9 @@ export class FlatcarTool implements SlotTool {
       booted === null ||
       spare === undefined ||
       (await this.#updateEngineOperation()) !== STATUS_NEEDS_REBOOT
-    )
+    ) {
       return
+    }
     await refusePendingChange(this.#shell, {
       slot: spare.label,
       noun: 'updated partition',

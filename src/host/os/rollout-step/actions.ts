@@ -162,8 +162,9 @@ export class RolloutStepActions {
     if (
       stagedRolloutOf(status, recordedImage, stageArms) === rolloutNumber ||
       isImageOf(target, status.booted.digest)
-    )
+    ) {
       return
+    }
 
     const image = (stageArms ? null : findImageInSlots(status, target)) ?? (await fetch(target))
     if (image.path !== null) this.#options.carried?.admit(image.path)

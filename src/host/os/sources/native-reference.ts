@@ -44,8 +44,9 @@ export const nativeReference = (source: string): string | null =>
 
 export function checkNativeReference(kind: SlotKind, ref: string): string {
   const nativeForm = NATIVE_FORMS[kind]
-  if (nativeForm !== undefined && ref.length <= REFERENCE_LENGTH_MAX && nativeForm.pattern.test(ref))
+  if (nativeForm !== undefined && ref.length <= REFERENCE_LENGTH_MAX && nativeForm.pattern.test(ref)) {
     return ref
+  }
   throw new SlotError(
     'MUSTER_E_SLOT_SOURCE',
     nativeForm === undefined

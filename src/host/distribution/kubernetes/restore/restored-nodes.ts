@@ -98,15 +98,17 @@ export class RestoredNodes {
 
 async function annotateAll(api: KubernetesApi): Promise<void> {
   const nodes = await api.nodes()
-  for (const node of nodes)
+  for (const node of nodes) {
     if (!(RESTORED_ANNOTATION in node.annotations)) await setAnnotation(node, 'unchecked', api)
+  }
 
   const uncordon = {
     metadata: { annotations: { [CORDONED_ANNOTATION]: null } },
     spec: { unschedulable: null },
   }
-  for (const { name, annotations } of nodes)
+  for (const { name, annotations } of nodes) {
     if (CORDONED_ANNOTATION in annotations) await api.patchNode(name, uncordon)
+  }
 }
 
 /**

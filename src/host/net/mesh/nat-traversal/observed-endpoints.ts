@@ -82,15 +82,17 @@ class LatestByObserver {
     const outdatedReports = [...this.#reports].filter(
       ([, report]) => report.address === former && report.reportedAt < now,
     )
-    if (isConfirmed || outdatedReports.length === 1)
+    if (isConfirmed || outdatedReports.length === 1) {
       for (const [observer] of outdatedReports) this.#reports.delete(observer)
+    }
 
     setBounded(this.#reports, peer, { address, reportedAt: now, previousAddress: former }, OBSERVERS_MAX)
   }
 
   all(now: number): string[] {
-    for (const [peer, { reportedAt: at }] of this.#reports)
+    for (const [peer, { reportedAt: at }] of this.#reports) {
       if (now - at > OBSERVATION_TTL_MS) this.#reports.delete(peer)
+    }
     return [...this.#reports.values()].map(({ address }) => address)
   }
 }

@@ -56,8 +56,9 @@ export class Observers {
     for (const collection of [this.#lastQueryNumbers, this.#reportingPeers]) {
       for (const peer of collection.keys()) if (!peers.includes(peer)) collection.delete(peer)
     }
-    for (const peer of this.#directQueryCounts.keys())
+    for (const peer of this.#directQueryCounts.keys()) {
       if (!directPeers.has(peer)) this.#directQueryCounts.delete(peer)
+    }
 
     const unreportedCount = peers.length - this.#reportingPeers.size
     const isDue =

@@ -147,8 +147,9 @@ function forwardDatagrams(
     const now = performance.now()
     const kind = pingKind(datagram)
     if (kind === null && !isWireguardMessage(datagram)) return
-    if (kind === 'ping')
+    if (kind === 'ping') {
       relay.recordClientAddress(readRelayTicket(datagram), { address, port, socket: socketKey }, now)
+    }
 
     const destination = relay.routeDatagram({ address, port }, datagram.length, now)
     if (destination === null) onStray?.(datagram, { address, port }, now)

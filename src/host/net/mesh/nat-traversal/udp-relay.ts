@@ -58,8 +58,9 @@ export class UdpRelay {
     const { budget: allowance, clientsPerOwnerMax: perOwner, isBlocked } = this.#options
     if (isBlocked(owner) || isBlocked(peer)) return null
 
-    for (const [key, client] of this.#clients)
+    for (const [key, client] of this.#clients) {
       if (now - client.lastSeenAt > CLIENT_TIMEOUT_MS) this.#removeClient(key, client)
+    }
     const key = clientKey(owner, peer)
     const existingClient = this.#clients.get(key)
     if (existingClient !== undefined) this.#removeClient(key, existingClient)

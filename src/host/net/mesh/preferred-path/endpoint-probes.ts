@@ -55,8 +55,9 @@ export class EndpointProbes {
 
   /** Returns the probe keys of other members that this machine's WireGuard must answer. */
   acceptedKeys(now: number): string[] {
-    for (const [owner, { at }] of this.#acceptedKeys)
+    for (const [owner, { at }] of this.#acceptedKeys) {
       if (now - at > PROBE_KEY_TTL_MS) this.#acceptedKeys.delete(owner)
+    }
     return [...this.#acceptedKeys.values()].map(({ key }) => formatWireguardKey(Buffer.from(key, 'hex')))
   }
 
@@ -99,8 +100,9 @@ export class EndpointProbes {
       if (
         (await answersHandshake(this.#keys, peer, endpoint)) &&
         (await sendProbeRequest(endpoint))?.isReachedBack
-      )
+      ) {
         return endpoint
+      }
     }
     return null
   }

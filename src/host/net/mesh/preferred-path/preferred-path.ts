@@ -97,8 +97,9 @@ export class PreferredPath {
       const betterThanCurrent = isFallback
         ? betterEndpoints(currentEndpoint, best.candidates, best.lans)
         : this.betterEndpoints
-      if (betterThanCurrent.includes(best.used) || hasLostInterface(currentEndpoint, best.lans, lans))
+      if (betterThanCurrent.includes(best.used) || hasLostInterface(currentEndpoint, best.lans, lans)) {
         return true
+      }
     }
 
     if (isOnLan(currentEndpoint)) this.#best = { used: currentEndpoint, candidates, lans }

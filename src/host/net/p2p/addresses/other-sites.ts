@@ -37,8 +37,9 @@ export class RemoteServerDetector {
     const servers = nodes.filter(({ id, role }) => role === 'server' && id !== self.id)
     const verdicts = servers.flatMap(({ id }) => {
       const server = nodeId(id)
-      if (network.routeTo(server) !== null)
+      if (network.routeTo(server) !== null) {
         this.#isRemoteByServer.set(server, isAtAnotherSite(network, server))
+      }
       return this.#isRemoteByServer.get(server) ?? unseenServerVerdict
     })
 

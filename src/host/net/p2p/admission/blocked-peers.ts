@@ -8,8 +8,9 @@ export class BlockedPeers {
   #revoked: ReadonlySet<string> = new Set()
 
   add(peer: string, now: number): void {
-    for (const [blockedPeer, until] of this.#blockedUntil)
+    for (const [blockedPeer, until] of this.#blockedUntil) {
       if (until <= now) this.#blockedUntil.delete(blockedPeer)
+    }
     this.#blockedUntil.set(peer, now + BLOCK_DURATION_MS)
   }
 

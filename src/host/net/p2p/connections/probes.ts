@@ -46,8 +46,9 @@ export class ConnectionProbes {
   }
 
   extendDeadlines(extensionMs: number): void {
-    for (const [connection, deadline] of this.#deadlines)
+    for (const [connection, deadline] of this.#deadlines) {
       this.#deadlines.set(connection, deadline + extensionMs)
+    }
   }
 
   /** Returns the connections whose probe has timed out since the last call. */

@@ -32,8 +32,9 @@ const { sendWindowUpdate: originalSendWindowUpdate } = YamuxStream.prototype
 export function createYamux(): ReturnType<typeof yamux> {
   YamuxStream.prototype.sendWindowUpdate = function (this: YamuxStream): void {
     const { state, recvWindow, recvWindowCapacity } = this as unknown as StreamWindow
-    if (UNBATCHED_STATES.has(state) || recvWindowCapacity < recvWindow / 2)
+    if (UNBATCHED_STATES.has(state) || recvWindowCapacity < recvWindow / 2) {
       originalSendWindowUpdate.call(this)
+    }
   }
 
   // yamux keepalives are off because liveness.ts detects dead connections.

@@ -106,13 +106,16 @@ export class PeerStore {
     for (const address of addresses) {
       const existing = target.addresses.get(address.toString())
       isNew ||= existing === undefined
-      if (existing === undefined)
+      if (existing === undefined) {
         target.addresses.set(address.toString(), { address, failedAt: 0, announcedAt })
-      else existing.announcedAt = announcedAt
+      } else {
+        existing.announcedAt = announcedAt
+      }
     }
 
-    for (const oldAddress of addressesByRecency(target).slice(ADDRESSES_MAX))
+    for (const oldAddress of addressesByRecency(target).slice(ADDRESSES_MAX)) {
       target.addresses.delete(oldAddress)
+    }
     return { target, isNew }
   }
 

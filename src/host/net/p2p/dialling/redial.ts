@@ -259,8 +259,9 @@ class Redialler implements Redial {
     // This machine had no connections until now, so a network outage has probably just ended. Redial all other peers
     // soon instead of waiting for their backoff.
     for (const target of this.#peerStore.all()) {
-      if (!this.#peerStore.isConnected(target))
+      if (!this.#peerStore.isConnected(target)) {
         this.#dialNoLaterThan(target, now + Math.random() * BACKOFF_MIN_MS)
+      }
     }
   }
 

@@ -56,8 +56,9 @@ export function startCloneDetector(node: Pick<Libp2p, 'dial' | 'getMultiaddrs'>)
           localAddresses.has(key) ||
           suspects.has(key) ||
           suspects.size >= SUSPECTS_MAX
-        )
+        ) {
           continue
+        }
         suspects.set(key, { address: bareAddress, failedProbes: 0 })
         void probe(key)
       }

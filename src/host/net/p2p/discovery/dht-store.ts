@@ -30,8 +30,9 @@ export class DhtStore extends BoundedStore {
     if (
       keyText.startsWith(PROVIDERS_PREFIX) ||
       (keyText.startsWith(RECORDS_PREFIX) && !isMusterRecord(keyText))
-    )
+    ) {
       return false
+    }
     const isTooLarge = keyText.startsWith(PEERS_PREFIX) && value.length > PEER_BYTES_MAX
     return !isTooLarge || this.#peers.isPinned(keyText)
   }

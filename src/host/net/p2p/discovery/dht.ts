@@ -61,8 +61,9 @@ export function musterDht(
         callbacks.count('network.dht.refused')
         // Throttle the warning about an invalid DHT record, so that forged records cannot flood the log. The limit
         // applies per validation error, because libp2p does not tell us who sent the record.
-        if (throttle.mayLog(reason, performance.now()))
+        if (throttle.mayLog(reason, performance.now())) {
           callbacks.log('warn', 'network.dht.refused', { why: reason })
+        }
         throw new Error(reason)
       },
     },

@@ -317,8 +317,9 @@ class MdnsQuerier implements MdnsDiscovery {
       mdns.removeListener('response', handleResponse)
       mdns.on('response', (packet, from) => {
         if (from.address !== querier && packet.answers.some(({ name }) => name === tag)) isAnswered = true
-        if (!packet.answers.some(({ data }) => this.#listener.isConnected(peerIdInRecord(data))))
+        if (!packet.answers.some(({ data }) => this.#listener.isConnected(peerIdInRecord(data)))) {
           handleResponse(packet, from)
+        }
       })
     }
 

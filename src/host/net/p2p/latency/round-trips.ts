@@ -77,8 +77,9 @@ function addSample(state: RttState, startedAt: number, now: number): void {
   const shortest = Math.min(...state.samples)
   // Ignore small changes in the round-trip time. Otherwise jitter would keep changing the reported value, and with it
   // the status output and the timeouts for this peer.
-  if (state.reportedMs === null || differsSignificantly(shortest, state.reportedMs))
+  if (state.reportedMs === null || differsSignificantly(shortest, state.reportedMs)) {
     state.reportedMs = shortest
+  }
 
   const isSettled = state.samples.length === SAMPLES_MAX && !differsSignificantly(sample, state.reportedMs)
   state.nextPingAt = now + (isSettled ? STABLE_PING_INTERVAL_MS : INITIAL_PING_INTERVAL_MS)

@@ -27,8 +27,9 @@ export class RelayComparison {
     isOverTcp: boolean,
     now: number,
   ): string | null {
-    for (const [avoidedRelay, until] of this.#avoidedUntil)
+    for (const [avoidedRelay, until] of this.#avoidedUntil) {
       if (until <= now) this.#avoidedUntil.delete(avoidedRelay)
+    }
     const isUdpFailing = isOverTcp && this.#avoidedUntil.size < UDP_SWITCHES_MAX
 
     const isBetter = (route: RelayRoute): boolean =>
@@ -41,8 +42,9 @@ export class RelayComparison {
       .filter((route) => route.relay !== relay && !this.#avoidedUntil.has(route.relay) && isBetter(route))
       .toSorted((a, b) => a.rttMs - b.rttMs)
     this.#betterSince = bestRoute === undefined ? null : (this.#betterSince ?? now)
-    if (bestRoute === undefined || this.#betterSince === null || now - this.#betterSince < SWITCH_AFTER_MS)
+    if (bestRoute === undefined || this.#betterSince === null || now - this.#betterSince < SWITCH_AFTER_MS) {
       return null
+    }
 
     this.#betterSince = null
     if (isOverTcp) this.#avoidedUntil.set(relay, now + AVOID_DURATION_MS)

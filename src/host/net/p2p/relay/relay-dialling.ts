@@ -92,8 +92,9 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
   const dialDuePeers = (): void => {
     const now = performance.now()
     const connected = connections.peers()
-    for (const [peer, attemptAt] of nextAttemptAt)
+    for (const [peer, attemptAt] of nextAttemptAt) {
       if (attemptAt + BACKOFF_MAX_MS < now) nextAttemptAt.delete(peer)
+    }
     if (connected.length === 0 && !relay.hasRendezvous) return
 
     const relayedCount = connected.filter((peer) => connections.directConnectionTo(peer) === null).length

@@ -144,9 +144,11 @@ class MessageTransport implements Messages {
       stream.abort(reason)
       if (!(reason instanceof FrameError)) return
 
-      if (reason.kind === 'oversized')
+      if (reason.kind === 'oversized') {
         this.#warn('network.frame.oversized', peer, { limit: MESSAGE_BYTES_MAX })
-      else this.#warn('network.frame.malformed', peer)
+      } else {
+        this.#warn('network.frame.malformed', peer)
+      }
       this.#options.blockPeer(peer, reason)
     }
   }
@@ -276,8 +278,9 @@ class MessageTransport implements Messages {
     }
 
     for (const [peer, { messages, bytes }] of this.#rateLimits) {
-      if (!this.#connections.has(peer) && messages.isFull(now) && bytes.isFull(now))
+      if (!this.#connections.has(peer) && messages.isFull(now) && bytes.isFull(now)) {
         this.#rateLimits.delete(peer)
+      }
     }
   }
 

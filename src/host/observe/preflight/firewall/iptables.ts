@@ -40,8 +40,9 @@ function parseRule(line: string, tableText: string): ChainRule {
 
   // kube-router accepts the packets of pods that its own chains have marked.
   if (line.includes('--mark 0x20000/0x20000')) return { conditions, action: 'continue' }
-  if (MANAGED_CHAINS.test(target) && tableText.includes(`\n-A ${target} `))
+  if (MANAGED_CHAINS.test(target) && tableText.includes(`\n-A ${target} `)) {
     return { conditions, action: 'accept' }
+  }
   // A target such as LOG acts like an empty chain.
   return { conditions, action: ACTIONS[target] ?? { chain: target, isGoto: jump === 'g' } }
 }
