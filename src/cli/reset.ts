@@ -182,8 +182,10 @@ async function resetOffline(paths: DaemonPaths, { yes }: ResetOptions, { io }: C
   }
 
   const stoppedProcesses: string[] = []
+
   const stopLeftoverProcesses = async (): Promise<void> =>
     void stoppedProcesses.push(...(await stopLeftoverServices(paths)))
+
   const { aside: backupDirectory, moved } = await resetDirectory(
     directory,
     io.now(),

@@ -52,6 +52,7 @@ function diffValues(key: string, real: ValuePair, redacted: ValuePair): SettingC
     from: childValue(from, name),
     to: childValue(to, name),
   })
+
   const names = new Set([...Object.keys(real.from ?? {}), ...Object.keys(real.to ?? {})])
   return [...names].flatMap((name) =>
     diffValues(key === '' ? name : `${key}.${name}`, childPair(real, name), childPair(redacted, name)),

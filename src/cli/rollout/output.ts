@@ -96,6 +96,7 @@ async function fetchOutput(name: string, client: DaemonClient): Promise<MachineO
 function formatOutput(machine: MachineOutput, { terminal }: Context): string[] {
   const heading = (text: string): string =>
     `${terminal.strong(sanitizeText(machine.name))}: ${sanitizeText(text)}`
+
   if (!('lines' in machine)) {
     return [heading(machine.error ? `${machine.error.message}; ${machine.error.hint}` : 'has run no command')]
   }

@@ -205,8 +205,10 @@ function convertEdgevpnToken(
   // Different Kairos network IDs, such as `Shop_1` and `shop-1`, can normalise to the same network name. Include the
   // original ID when deriving the token's secret, so that such networks still form separate clusters.
   const extraMaterial = networkId === null || network === networkId ? [] : [networkId]
+
   const deriveToken = ({ material }: EdgevpnToken): Token =>
     tokenFromEdgeVpn([...material, ...extraMaterial], null, network)
+
   const truncatedTokens = [rawText.split('\n')[0]?.trim() ?? '', tokenAsWritten(rawText)]
     .flatMap((part) => readEdgevpnToken(part) ?? [])
     .filter(({ material }) => !isDeepStrictEqual(material, edgevpnToken.material))

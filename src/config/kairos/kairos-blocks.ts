@@ -107,8 +107,10 @@ export function readKairosBlocks(
   }
 
   raiseExpectToMasterCount(draft, providedValues)
+
   const locationOf = (key: string): ConfigLocation =>
     providedValues.get(key)?.location ?? { file: null, line: null, key }
+
   return {
     draft,
     warnings,

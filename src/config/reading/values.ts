@@ -99,8 +99,10 @@ export const stringMap = (description: string, nameError: (name: string) => stri
 /** Builds the schema for a duration. `zeroKeyword` is an optional keyword that means 0s, such as `never`. */
 export function duration(maxMs: number, maxText: string, zeroKeyword?: string) {
   const description = `a duration such as 10s, 2m or 1h30m${zeroKeyword === undefined ? '' : `, or ${zeroKeyword}`}`
+
   const parseMs = (value: string): number | null =>
     value.toLowerCase() === zeroKeyword ? 0 : parseDurationMs(value)
+
   return checkedString(description, (value) => {
     const ms = parseMs(value)
     if (ms === null) return `must be ${description}, not ${describeValue(value)}`

@@ -292,6 +292,7 @@ export function checkQuorum(step: Step): void {
   // A voter that has not responded yet gets the full timeout, measured from the start of this leadership.
   const isUnreachable = (id: NodeId): boolean =>
     now - (acked.get(id) ?? leadership.since) >= CHECK_QUORUM_TIMEOUT_MS
+
   const unreachable = votersOf(state).filter((id) => id !== state.id && isUnreachable(id))
   if (voteOutcome(jointConfigOf(state), new Set([state.id]), new Set(unreachable)) === 'lost') {
     stepDown(step, 'no majority answers')

@@ -401,6 +401,7 @@ function recoverError(
   // A server that has just started (`recalling`) will be able to vote within seconds, so count it towards the quorum.
   const canVote = ({ blocked: blockedCode }: ScanAnswer): boolean =>
     blockedCode === null || blockedCode === 'recalling'
+
   const ableVoters = new Set([...replies].filter(([, reply]) => canVote(reply)).map(([id]) => id))
   // After signing a change of the voters, this server also needs a majority of the new voters.
   if (voteOutcome(jointConfigOf(state), ableVoters) !== 'won') return null

@@ -41,8 +41,10 @@ export function chooseHeartbeatInterval(
   currentIntervalMs: number,
 ): number {
   const intervals = allowedHeartbeatIntervals(kind)
+
   const intervalCovering = (roundTripMs: number): number =>
     intervals.find((interval) => interval >= roundTripMs) ?? intervals.at(-1) ?? currentIntervalMs
+
   return Math.max(
     intervalCovering(longestRoundTripMs),
     Math.min(currentIntervalMs, intervalCovering(2 * longestRoundTripMs)),

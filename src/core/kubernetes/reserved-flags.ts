@@ -26,8 +26,10 @@ export function parseFlags(args: readonly string[], letters: Readonly<Record<str
 }
 
 const JOIN_REASON = 'muster decides which server initialises the cluster, and who joins it'
+
 const tokenReason = (distribution: string): string =>
   `muster makes the tokens of ${distribution}, and keeps them secret`
+
 const configReason = (distribution: string): string => `muster writes the configuration of ${distribution}`
 const PLAN_REASON = 'muster sets it from the cluster’s plan'
 const RESET_REASON = 'only an operator may reset a datastore'

@@ -255,8 +255,10 @@ export function describeNextServerChange({ state, now }: Step, plan: Plan): stri
 // --- failed servers and their replacements ---------------------------------------------------------------
 
 const serversOf = (plan: Plan): Member[] => plan.members.filter(({ role }) => role === 'server')
+
 const desiredServerCount = (plan: Plan): number =>
   targetServerCount(plan.settings.servers, plan.members.length)
+
 const hasTooManyServers = (plan: Plan): boolean => serversOf(plan).length > desiredServerCount(plan)
 
 /** Whether to promote an agent to server. An odd number of servers grows only if two agents can be promoted. */

@@ -298,6 +298,7 @@ function countAnswer(step: Step, from: NodeId, answer: MessageOf<'address.answer
 /** Returns the latest time such that a majority has granted requests that were sent at or after that time. */
 function latestMajorityGrant(state: NodeState): Millis | undefined {
   const { granted } = state.address
+
   const grantorsSince = (time: Millis): NodeId[] =>
     [...granted].filter(([, sentAt]) => sentAt >= time).map(([id]) => id)
 

@@ -77,6 +77,7 @@ async function grantView(api: ApiRequester, group: string): Promise<void> {
 
   const listNamedObjects = (path: string, fieldSelector: string) =>
     listObjects(api, path, namedObjectSchema, { fieldSelector })
+
   const boundNamespaces = (
     await listNamedObjects(`${RBAC_API_PATH}/rolebindings`, `metadata.name=${group}`)
   ).map(({ metadata }) => metadata.namespace)

@@ -51,6 +51,7 @@ const EVENT_TITLES: Readonly<Record<EventDocument['event'], string>> = {
   'app.up': 'app up',
   test: 'test',
 }
+
 const formatTitle = ({ cluster, event }: EventDocument): string =>
   `${cluster.network}: ${EVENT_TITLES[event]}`
 

@@ -148,6 +148,7 @@ export class ManifestTracker {
   track(manifests: readonly PlannedManifest[]): boolean {
     const isRemoved = ({ name }: PlannedManifest): boolean =>
       !manifests.some((manifest) => manifest.name === name)
+
     this.#removed = [
       ...this.#removed,
       ...this.#tracked.filter(({ verdict }) => verdict.state === 'applied'),

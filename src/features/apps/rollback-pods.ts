@@ -35,6 +35,7 @@ export async function replaceStuckPods(
 ): Promise<string[]> {
   const readStatefulSet = () =>
     readObject(api, namespacedObjectPath('/apis/apps/v1', 'statefulsets', owner), statefulSetSchema)
+
   let statefulSet = await readStatefulSet()
   for (
     let polls = 0;

@@ -86,6 +86,7 @@ export function renderDashboard(
   const { cluster, self } = status
   const actions = privateActions ?? NO_ACTIONS
   const showsNames = privateActions !== null
+
   const section = (id: string, render: () => Html): Html =>
     guarded(onBug, `page.${id}`, render, renderFailedSection(id))
 

@@ -54,8 +54,10 @@ export function serveSetting<Value>(
     request: z.object({}),
     item: effectiveSettingSchema,
   })
+
   const summaryOf = (value: Value | null): SettingSummary | null =>
     value === null ? null : served.summaryOf(value)
+
   const servers = () => context.peerClient().filter(({ role }) => role === 'server')
 
   const serverError = (): Explanation | null => {

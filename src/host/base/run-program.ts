@@ -142,8 +142,10 @@ function redirectStdio(stdio: NonNullable<RunProgramOptions['stdio']>) {
   const [stdin, stdout, stderr] = typeof stdio === 'string' ? [stdio, stdio, stdio] : stdio
   // The program inherits the file descriptors, and the caller closes the files.
   const keepOpen = { autoClose: false }
+
   const writeTo = (target: Redirection) =>
     typeof target === 'string' ? target : target.createWriteStream(keepOpen)
+
   return {
     stdin: typeof stdin === 'string' ? stdin : stdin.createReadStream(keepOpen),
     stdout: writeTo(stdout),

@@ -163,8 +163,10 @@ function computePartitionSizes(imageBytes: number, { slotBytes, oemFiles }: Make
   }
 
   const slotMib = (slotBytes ?? imageBytes * SLOT_GROWTH_FACTOR) / MIB
+
   const mibForImages = (count: number): number =>
     Math.ceil(count * slotMib * PARTITION_OVERHEAD.factor + PARTITION_OVERHEAD.mebibytes)
+
   const oemFileBytes = [...oemFiles.values()].reduce((sum, text) => sum + Buffer.byteLength(text), 0)
   const oem = OEM_MIB + Math.ceil((oemFileBytes * PARTITION_OVERHEAD.factor) / MIB)
 

@@ -52,10 +52,12 @@ export async function writeBootLoaders(
   await copyFile(initrd, inTftpRoot('initrd'))
 
   const earlyConfig = `set root=(tftp,${network.nic.address})\nconfigfile /grub.cfg\n`
+
   const grubWith = (driver: string) => ({
     early: earlyConfig,
     modules: `tftp ${driver} ${installerModules(arch)}`,
   })
+
   if (hasBios) {
     await makeGrub(inTftpRoot(BOOT_FILES.bios), `${BIOS_PLATFORM}-pxe`, bootLoaders, grubWith('pxe'))
   }

@@ -42,6 +42,7 @@ export async function addDrivers(systemImage: string, root: string, kernel: stri
 
   const readIndex = (name: string): Promise<string> =>
     readFile(join(targetDirectory, name), 'utf8').catch(() => '')
+
   const dependenciesByModule = parseModuleDependencies(
     await readIndex('modules.dep'),
     await readIndex('modules.softdep'),

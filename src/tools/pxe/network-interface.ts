@@ -27,6 +27,7 @@ export function chooseInterface(name: string | null): BootInterface {
 
   const hasSysfsEntry = (nic: BootInterface, entry: string): boolean =>
     existsSync(`/sys/class/net/${nic.name}/${entry}`)
+
   // Prefer physical interfaces to virtual ones such as container bridges, and prefer Ethernet to Wi-Fi.
   const physicalNics = allNics.filter((nic) => hasSysfsEntry(nic, 'device'))
   const wiredNics = physicalNics.filter((nic) => !hasSysfsEntry(nic, 'wireless'))

@@ -79,8 +79,10 @@ function healthFromPods(workload: Workload, index: WorkloadIndex, wallMs: number
   const [topReason] = reasons.sort(
     (a, b) => CAUSES_BY_PRIORITY.indexOf(a.cause) - CAUSES_BY_PRIORITY.indexOf(b.cause),
   )
+
   const hasCause = (...causes: PodReason['cause'][]): boolean =>
     reasons.some(({ cause }) => causes.includes(cause))
+
   const reason =
     topReason?.text ?? (pods.length === 0 ? 'it has no pods yet' : 'not all of its pods exist yet')
   const isNew = wallMs - workload.createdAt < APP_START_GRACE_MS

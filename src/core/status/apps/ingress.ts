@@ -55,8 +55,10 @@ export function ingressGroupsOf(index: WorkloadIndex): IngressGroup[] {
     // and if that is unset too, accept any controller.
     const controllerNames =
       matchingClasses.length > 0 ? matchingClasses.map(({ controller }) => controller) : [name]
+
     const matchesClass = (classPattern: RegExp): boolean =>
       controllerNames.some((controllerName) => controllerName === '' || classPattern.test(controllerName))
+
     const backends = classIngresses.flatMap(({ namespace, routes }) =>
       routes.flatMap(({ service }) => servicesByName.get(fullName({ namespace, name: service })) ?? []),
     )

@@ -37,6 +37,7 @@ export const oomKillsOf = ({ workingNodes, snapshot }: WorkloadIndex): string[] 
     .flatMap(({ name, renewedAt }) => {
       const isRecent = (killedAt: number): boolean =>
         renewedAt !== null && renewedAt - killedAt < OOM_KILL_WINDOW_MS
+
       const killedPods = (snapshot.placement?.pods ?? []).filter(
         (pod) => pod.machine === name && pod.oomKills.some(isRecent),
       )

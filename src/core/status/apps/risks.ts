@@ -56,6 +56,7 @@ export function risksOf(index: WorkloadIndex): string[] {
 
   const countShared = (points: readonly SinglePointOfFailure[]): number =>
     points.filter(({ isShared }) => isShared).length
+
   const machines = [...groupBy(singlePoints, ({ machine }) => [machine])].sort(
     ([a, pointsOfA], [b, pointsOfB]) =>
       countShared(pointsOfB) - countShared(pointsOfA) ||

@@ -18,6 +18,7 @@ export function unreachableAppWarnings(
 ): string[] {
   const isPastGrace = ({ createdAt }: { readonly createdAt: number }): boolean =>
     wallMs - createdAt >= INSTALL_GRACE_MS
+
   const groupsWithoutController = ingressGroupsOf(index).filter(
     ({ controllers, isKnown, ingresses }) =>
       controllers.length === 0 && isKnown && ingresses.some(isPastGrace),

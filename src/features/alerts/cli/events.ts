@@ -87,8 +87,10 @@ async function showEvents(options: EventsOptions, context: Context): Promise<voi
 
   const client = context.connect(options)
   const interruptSignal = io.stopSignal()
+
   const printEvent = (event: ClusterEvent): void =>
     print(json ? jsonText(event, 0) : formatEvent(event, terminal))
+
   const eventsById = new Map<string, ClusterEvent>()
 
   const collectEvent = (event: ClusterEvent): void => {

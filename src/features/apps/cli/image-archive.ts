@@ -33,6 +33,7 @@ const configSchema = z.object({ architecture: z.string(), os: z.string() })
 export async function openArchive(name: string): Promise<OpenedArchive> {
   const archiveError = (reason: string, hint = SAVE_HINT): UsageError =>
     new UsageError(`${name} ${reason}`, hint)
+
   const { read, images } = await readArchiveContent(name).catch((error: unknown) => {
     throw archiveError(
       errorCode(error) === 'ENOENT' ? 'does not exist' : `is not an image archive: ${errorText(error)}`,

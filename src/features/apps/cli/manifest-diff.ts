@@ -56,6 +56,7 @@ export function discardedValuesLines(
 export function diffManifests(before: string, after: string, hidden: HiddenValues): string[] {
   const objectsIn = (text: string) =>
     new Map(definitionsIn(text).map((definition) => [objectKey(definition), definition]))
+
   const oldObjects = objectsIn(before)
   const newObjects = objectsIn(after)
 

@@ -20,15 +20,20 @@ const TRIAL_DURATION_MS = 5 * 60_000
 const PROVEN_AFTER_MS = 60 * 60_000
 
 const isSteady = ({ outcome }: VersionOutcome): boolean => outcome === 'steady' || outcome === 'applied'
+
 /** Releases up to 0.6.0 record no time, and a version that they found steady may have run for weeks. */
 const readyMsOf = (version: VersionOutcome): number =>
   version.readyMs ?? (isSteady(version) ? PROVEN_AFTER_MS : 0)
+
 const isFinal = (version: VersionOutcome): boolean => readyMsOf(version) >= TRIAL_DURATION_MS
 
 export const isProven = (version: VersionOutcome): boolean => readyMsOf(version) >= PROVEN_AFTER_MS
+
 export const hasWorked = (version: VersionOutcome): boolean =>
   version.outcome === 'ready' || isSteady(version)
+
 export const wasReady = (version: VersionOutcome): boolean => hasWorked(version) || readyMsOf(version) > 0
+
 export const hasFailed = ({ outcome }: VersionOutcome): boolean =>
   outcome === 'refused' || outcome === 'not-ready'
 

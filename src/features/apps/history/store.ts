@@ -42,6 +42,7 @@ const chunkSchema = z.object({ data: section({ part: text }) })
 
 const secretPrefixOf = (app: string, { number, sha256 }: AppVersion): string =>
   `muster-app-version.${sha256Hex(`${app} ${number} ${sha256}`).slice(0, 32)}`
+
 const manifestsIn = ({ apps }: History): Map<string, { app: string; sha256: string }> =>
   new Map(
     apps.flatMap(({ name, versions }) =>

@@ -236,8 +236,10 @@ export class AppImages {
     if (unwantedImages.length === 0) return true
 
     const usedNames = await containerd.imagesInUse()
+
     const aliases = ({ digest }: StoredImage) =>
       storedImages.filter((storedImage) => storedImage.digest === digest)
+
     const removableImages = unwantedImages.filter((image) =>
       aliases(image).every(({ name }) => !usedNames.has(name)),
     )

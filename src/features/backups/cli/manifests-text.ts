@@ -12,6 +12,7 @@ export function manifestsText(
 ): string[] {
   const findCurrent = ({ name }: Manifest): Manifest | undefined =>
     currentManifests.find((manifest) => manifest.name === name)
+
   const changed = manifests.filter(
     (manifest) => ![undefined, manifest.sha256].includes(findCurrent(manifest)?.sha256),
   )

@@ -27,6 +27,7 @@ export function recoveryCandidates<T extends Backup>(
 ): T[] {
   const foreignBackups = backups.filter(({ about }) => about.cluster !== localClusterId)
   const clusters = Map.groupBy(foreignBackups, ({ about }) => about.cluster)
+
   const hasNoSuccessor = ({ id }: T): boolean =>
     !foreignBackups.some(({ about }) => about.restoredFrom === id)
 

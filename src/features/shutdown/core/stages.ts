@@ -121,6 +121,7 @@ export function advanceShutdown(record: ShutdownRecord, view: ShutdownView, now:
 
   const advanceWith = (changes: Partial<ShutdownRecord>) =>
     advanceShutdown({ ...record, ...changes }, view, now)
+
   const remainingMs = endOfStage(record, stage) - now
 
   const advanceWhenAll = (

@@ -133,8 +133,10 @@ export async function copyOffSite(
     }
 
     const targetRepository = await store.findOrCreate(key, claim, limitedJob, sourceRepository)
+
     const copy = (signal: AbortSignal) =>
       tools.copySnapshots(sourceRepository, targetRepository, [], { ...job, signal })
+
     if (store.kind === 'bucket') {
       await copy(signal)
     } else {

@@ -35,6 +35,7 @@ export function withDeadline<T>(
 ): Promise<T> {
   const timeoutError = () =>
     new VolumeError(`the volume operation timed out after ${exactDurationText(timeoutMs)}`, TIMEOUT_HINT)
+
   return withWatchdog(signal, (ended) => clock.sleep(timeoutMs, ended).then(timeoutError), task)
 }
 

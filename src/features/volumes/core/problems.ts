@@ -54,6 +54,7 @@ type AddWarning = (code: HostProblem['code'], message: string, hint: string) => 
 
 const annotateCommand = (claim: string): string =>
   `kubectl annotate --overwrite pvc -n ${claim.replace('/', ' ')}`
+
 const saveCommand = (claim: string): string => `\`muster volume save ${claim}\``
 
 export function problemsOfVolume(volume: LocalVolume, view: ClusterView): HostProblem[] {

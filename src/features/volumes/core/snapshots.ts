@@ -88,6 +88,7 @@ export function chooseSnapshot<T extends Snapshot>(
 
   const isMisdated = (snapshot: T): boolean =>
     snapshot.serial === undefined && snapshot.at > now + CLOCK_SKEW_MAX_MS
+
   const preferences = [
     (snapshot: T) => snapshot.at === at || snapshot.cluster === cluster,
     (snapshot: T) => snapshot.at === at || !hasShrunk(snapshot),
@@ -122,8 +123,10 @@ export function alternativesTo(
   }
 
   const isLater = (snapshot: Snapshot): boolean => serialOf(snapshot) > serialOf(chosen)
+
   const isMuchNewer = (snapshot: Snapshot): boolean =>
     isLater(snapshot) && snapshot.at - chosen.at > MUCH_NEWER_MS
+
   const isSameCluster = (snapshot: Snapshot): boolean => snapshot.cluster === chosen.cluster
   const isLarger = ({ bytes }: Snapshot): boolean => hasShrunk({ bytes: chosen.bytes, baseline: bytes })
 

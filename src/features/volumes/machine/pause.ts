@@ -25,6 +25,7 @@ const CGROUP_V2_FREEZER = {
   state: 'cgroup.events',
   frozen: 'frozen 1',
 }
+
 const freezerOf = (pod: string) =>
   existsSync(join(pod, CGROUP_V1_FREEZER.control)) ? CGROUP_V1_FREEZER : CGROUP_V2_FREEZER
 

@@ -73,6 +73,7 @@ export function buildObservedState<Spec extends MemberSpec>(
 
   const readinessProblems = () =>
     spec === null ? [] : backend.readinessProblems(spec, observed, passProblems)
+
   return [state, [...passProblems, ...guarded(onBug, 'status.problems.readiness', readinessProblems, [])]]
 }
 

@@ -132,6 +132,7 @@ export function peerProblems(
 ): HostProblem[] {
   const hasLasted = ({ since }: FailingAddress, durationMs: number): boolean =>
     now - since.getTime() >= durationMs
+
   const refused = failing.filter(
     (address) => address.failure.kind === 'refused' && hasLasted(address, REFUSED_GRACE_MS),
   )

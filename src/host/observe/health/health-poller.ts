@@ -154,6 +154,7 @@ class HealthCache {
 
     const reportedAt = ({ id }: StatusNode): number =>
       this.#machineReports.get(id)?.atMs ?? Number.NEGATIVE_INFINITY
+
     const oldestFirst = admitted
       .filter(({ alive }) => alive)
       .sort((a, b) => (reportedAt(a) < reportedAt(b) ? -1 : 1))
@@ -183,8 +184,10 @@ class HealthCache {
   #buildHealth(): ClusterHealth {
     const now = performance.now()
     const batchCount = Math.max(1, Math.ceil(this.#machineReports.size / MACHINES_PER_POLL_MAX))
+
     const valueIfFresh = <T>({ value, atMs }: Timestamped<T>): T | null =>
       now - atMs < batchCount * REPORT_TTL_MS ? value : null
+
     const reports = [...this.#machineReports].flatMap(([id, report]) => {
       const value = valueIfFresh(report)
       return value === null ? [] : [{ id, ...value }]

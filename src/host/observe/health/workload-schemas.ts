@@ -178,6 +178,7 @@ const ownerKeyOf = (namespace: string, { kind, name }: ReturnType<typeof formerC
 function containerStartOf(status: Pod['status']): Pick<AppPod, 'container' | 'startedAt' | 'startupMs'> {
   const startOf = (container?: ContainerStatus): number =>
     Date.parse(container?.state.running?.startedAt ?? '')
+
   const running = status.containerStatuses.find(({ state }) => state.running)
   const sidecars = status.initContainerStatuses.filter(({ state }) => state.running)
   const readyAt = Date.parse(conditionOf(status.conditions, 'ContainersReady')?.lastTransitionTime ?? '')

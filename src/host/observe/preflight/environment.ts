@@ -160,6 +160,7 @@ function checkWatchdog(root: string): CheckResult[] {
   const watchdogs = globSync(join(root, 'sys/class/watchdog/watchdog*')).map((directory) => {
     const readAttribute = (name: string): string | null =>
       readTextOrNull(join(directory, name))?.trim() ?? null
+
     // Some kernels do not expose a watchdog's name and state in sysfs. Assume that such a watchdog is active.
     return { name: readAttribute('identity') ?? 'unknown', isOn: readAttribute('state') !== 'inactive' }
   })

@@ -145,6 +145,7 @@ function partitionAt(point: string): Partition | null {
 
   const readSectorsAsBytes = (directory: string, name: string): number =>
     readNumber(directory, name) * SYSFS_SECTOR_BYTES
+
   const start = readSectorsAsBytes(sysfsPath, 'start')
   const bytes = readSectorsAsBytes(sysfsPath, 'size')
 

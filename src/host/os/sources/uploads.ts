@@ -254,6 +254,7 @@ export class Uploads {
   async #ensureFreeSpace(upload: Upload, neededBytes: number): Promise<void> {
     const measureFreeBytes = (): Promise<number> =>
       (this.#options.freeBytes ?? freeBytes)(this.#partialStore.directory)
+
     if (neededBytes <= 0 || (await measureFreeBytes()) >= neededBytes + DISK_RESERVE_BYTES) return
 
     await this.#saveUploads([upload])

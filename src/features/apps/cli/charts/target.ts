@@ -59,6 +59,7 @@ export async function chartTarget(
     let reason = chart.download ? 'only the servers have its archive' : 'helm is not on the PATH'
     try {
       const flags = templateFlags(release, (await client.status()).distribution.version, kinds)
+
       const render = (renderFlags: readonly string[]) =>
         renderChart(name, release.namespace, chart, renderFlags, context)
 

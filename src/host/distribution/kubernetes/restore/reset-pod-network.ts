@@ -27,6 +27,7 @@ export async function resetPodNetwork(state: PodNetworkState): Promise<void> {
   // Ignore failed cleanup commands, because each machine has only some of the interfaces, programs and iptables chains.
   const run = (binary: string, ...args: string[]) =>
     runProgram(binary, args, { timeoutMs: COMMAND_TIMEOUT_MS })
+
   for (const name of interfaces) await run('ip', 'link', 'delete', name)
   for (const selector of routes) await run('ip', 'route', 'flush', ...selector)
 

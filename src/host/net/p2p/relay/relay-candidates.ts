@@ -38,6 +38,7 @@ export function rankRelays<R extends { readonly isDialled: boolean; readonly ms:
 ): R[] {
   const latencyBucket = ({ ms }: R): number =>
     ms === null ? Number.MAX_VALUE : Math.floor(ms / LATENCY_BUCKET_MS)
+
   const ranked = relays.toSorted(
     (a, b) => Number(b.isDialled) - Number(a.isDialled) || latencyBucket(a) - latencyBucket(b),
   )
