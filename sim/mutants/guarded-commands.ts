@@ -29,8 +29,8 @@ export const guardedCommandMutants: readonly Mutant[] = [
     from: '    !hasCommandEnded(state, decision) ||\n    !isHealthyAgain(state, plan) ||\n    (isRolloutStep && verdictFor(state, lockId) === null)\n',
     to: '    !hasCommandEnded(state, decision)\n',
     also: {
-      from: '    if (now - commandState.healthySince >= OS_HEALTHY_AFTER_MS && !awaitsChecks(state))\n      signResult(step, plan, decision)\n',
-      to: '    signResult(step, plan, decision)\n',
+      from: 'if (now - commandState.healthySince >= OS_HEALTHY_AFTER_MS && !awaitsChecks(state)) {',
+      to: 'if (true) {',
     },
   },
   {

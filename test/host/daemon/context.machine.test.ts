@@ -20,7 +20,7 @@ async function open(stateDirectory: string, end: (exit: DaemonExit) => void = ()
   const config = read([file], { env: { MUSTER_STATE: stateDirectory }, root })
   vi.mocked(rejoinToken).mockResolvedValue(null)
   const context = await openDaemonContext({ config, version: '1.0.0', log, metrics: createMetrics(), end })
-  onTestFinished(() => context.opened.disposeAsync())
+  onTestFinished(() => context.cleanup.disposeAsync())
   return context
 }
 
@@ -29,11 +29,11 @@ it('the daemon keeps running while its state directory is empty, and restarts wi
 }, async () => {
   const state = join(root, 'state')
   const other = await open(join(root, 'other'))
-  await other.opened.disposeAsync()
+  await other.cleanup.disposeAsync()
   const exit = Promise.withResolvers<DaemonExit>()
   const context = await open(state, exit.resolve)
   const checks = vi.spyOn(context.store, 'holdsOtherState')
-  const stop = vi.fn(() => context.opened.disposeAsync())
+  const stop = vi.fn(() => context.cleanup.disposeAsync())
   const exitCode = runUntilExit(Promise.resolve({ stop }), exit.promise, log, () => undefined)
 
   renameSync(state, join(root, 'hidden'))

@@ -388,8 +388,8 @@ it('a download settles for a busy peer after it has waited 15 seconds for an idl
       wrong: null,
       servedFile: null,
     }),
-    mayHave: () => true,
-    onBreach: () => undefined,
+    mayDownload: () => true,
+    onProtocolViolation: () => undefined,
   })
   const node = await startNode(3)
   const startedAt = performance.now()

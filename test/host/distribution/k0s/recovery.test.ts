@@ -72,7 +72,12 @@ it('a recovery from quorum loss repeats a health check of etcd that hangs or fai
     .spyOn(globalThis, 'fetch')
     .mockImplementation((_, options) => realFetch(`http://127.0.0.1:${port}`, options))
 
-  await forceNewK0sCluster(order, paths, { PATH: SEARCH_PATH }, { ...reconcilerFor(order), install: async () => 'k0s' })
+  await forceNewK0sCluster(
+    order,
+    paths,
+    { PATH: SEARCH_PATH },
+    { ...reconcilerFor(order), install: async () => 'k0s' },
+  )
 
   expect([checks, readData(paths).marker?.epoch]).toEqual([3, 2])
 })

@@ -66,7 +66,9 @@ describe('the fingerprint of the zypper repositories', () => {
     const root = testDirectory()
     putFile(join(root, 'var/cache/zypp/raw/oss/repodata/repomd.xml'), 'index')
     putFile(join(root, 'bin/zypper'), `#!/bin/sh\necho '${repositories}'; exit ${exitCode}\n`, 0o755)
-    const tool = await SnapperTool.start(systemShell({ env: { PATH: join(root, 'bin') }, markerDirectory: root, root }))
+    const tool = await SnapperTool.start(
+      systemShell({ env: { PATH: join(root, 'bin') }, markerDirectory: root, root }),
+    )
     return await tool.origin(by('dup', 'v2'))
   }
 

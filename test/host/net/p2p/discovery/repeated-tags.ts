@@ -13,7 +13,13 @@ const node = await createLibp2p({
   services: { mdns: createMdnsDiscovery('_a._udp.local', [], never) },
 })
 const { mdns } = node.services
-await mdns.begin({ onPeer: never, peers: () => 0, isConnected: never, members: () => 0, isForming: never })
+await mdns.begin({
+  onPeer: never,
+  peerCount: () => 0,
+  isConnected: never,
+  memberCount: () => 0,
+  isForming: never,
+})
 for (const tag of ['_b._udp.local', '_a._udp.local', '_b._udp.local']) {
   await mdns.retag(tag)
   while (countSockets() < 2) await sleep(20)
