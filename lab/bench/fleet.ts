@@ -83,7 +83,7 @@ async function measure(count: number, { program, runs }: Bench): Promise<Figure[
     const token = makeToken(randomBytes(32), 1, site.network, null)
     const at = { host: HOST, port: await delayedLink(port, index + 1, cleanup) }
     const registration = new Registration(at, await createTlsCredentials(site.key), {
-      ...{ self: site.id, view: site.view(), peerClient: () => [], clock: SYSTEM_CLOCK },
+      ...{ self: site.id, view: site.view(), members: () => [], clock: SYSTEM_CLOCK },
       token: new TokenHistory(token, deriveKeys(token).networkId, folder),
       log: (_, event) => void (event === 'remote.registered' && registered.add(site)),
     })

@@ -39,7 +39,7 @@ export function startDaemon(machine: Machine): void {
         paths: DISK_PATHS,
         self: machine.id as NodeId,
         plan: () => machine.plan as Plan,
-        peerClient: () => machine.plan.members.map(member),
+        members: () => machine.plan.members.map(member),
         tang() {
           if (machine.faults.has('broken-config')) return null
           return machine.usesTang ? [{ id: TANG, name: TANG }] : []

@@ -62,8 +62,8 @@ const ORIGIN_SEPARATOR = ' from repositories '
 
 export const versionWithOrigin = (
   version: string,
-  { repositories, contentFingerprint: offer }: ImageOrigin,
-): string => `${version}${ORIGIN_SEPARATOR}${repositories} ${offer}`
+  { repositories, contentFingerprint }: ImageOrigin,
+): string => `${version}${ORIGIN_SEPARATOR}${repositories} ${contentFingerprint}`
 
 /**
  * Parses the suffix of a machine's reported OS version, which identifies the image's source and content. Returns null
@@ -73,10 +73,10 @@ export function parseImageOrigin({ version }: OsRelease, reportedVersion: string
   const prefix = `${version ?? ''}${ORIGIN_SEPARATOR}`
   if (reportedVersion?.startsWith(prefix) !== true) return null
 
-  const [repositories, offer] = reportedVersion.slice(prefix.length).split(' ')
-  return repositories === undefined || offer === undefined
+  const [repositories, contentFingerprint] = reportedVersion.slice(prefix.length).split(' ')
+  return repositories === undefined || contentFingerprint === undefined
     ? null
-    : { repositories, contentFingerprint: offer }
+    : { repositories, contentFingerprint }
 }
 
 /**

@@ -13,7 +13,7 @@ import { ensureRoleBinding, kubernetesGroupOf } from './roles.ts'
 import { connectToFirst, resolveMachineAddress, resolveServiceAddresses, TargetError } from './targets.ts'
 
 interface AccessContext
-  extends Pick<FeatureContext, 'self' | 'peerClient' | 'distribution' | 'kubeconfig' | 'clock' | 'log'> {
+  extends Pick<FeatureContext, 'self' | 'members' | 'distribution' | 'kubeconfig' | 'clock' | 'log'> {
   readonly datastore: Pick<FeatureContext['datastore'], 'kubeconfig'>
   readonly config: { readonly k3s: { readonly dataDirectory: string | null } }
 }
@@ -73,7 +73,7 @@ export function accessFeature(context: AccessContext): Feature {
 
       // Never connect through 127.0.0.1, because k3s answers some requests from that address without authentication.
       const servers = context
-        .peerClient()
+        .members()
         .filter(({ role, alive }) => role === 'server' && alive)
         .toSorted((a, b) => Number(b.id === context.self) - Number(a.id === context.self))
         .map(({ address }) => ({ host: address, port }))
@@ -83,7 +83,7 @@ export function accessFeature(context: AccessContext): Feature {
       context.log('info', 'access.forward', { key: id, by, target: formatForwardTarget(target) })
       const addresses =
         'machine' in target
-          ? [resolveMachineAddress(context.peerClient(), target.machine, target.port)]
+          ? [resolveMachineAddress(context.members(), target.machine, target.port)]
           : await withLocalApi(context, (api) => resolveServiceAddresses(api, target))
       return connectToFirst(formatForwardTarget(target), addresses)
     }),

@@ -123,7 +123,7 @@ export class ClusterWebhook {
   }
 
   async #updateFetchedCopy(signal: AbortSignal): Promise<void> {
-    const { driver, self, ask, peerClient: members } = this.#context
+    const { driver, self, ask, members } = this.#context
     const plan = driver.plan()
     if (plan === null) return
 

@@ -25,7 +25,7 @@ export const DELIVERED_CALL = peerCall({
 
 /** Asks other members whether they delivered an event. Failed calls are ignored, which at worst causes a duplicate. */
 export async function deliveredByOthers(
-  { ask, self, peerClient: members, status }: FeatureContext,
+  { ask, self, members, status }: FeatureContext,
   ids: readonly string[],
   signal: AbortSignal,
 ): Promise<ReadonlySet<string>> {

@@ -19,7 +19,7 @@ import {
 } from './core/outages.ts'
 
 export interface OutageWatchOptions
-  extends Pick<FeatureContext, 'status' | 'peerClient' | 'ask' | 'clock' | 'onBug'> {
+  extends Pick<FeatureContext, 'status' | 'members' | 'ask' | 'clock' | 'onBug'> {
   /** The outages that were recorded before this daemon started. */
   readonly stored: readonly Outage[]
   /** True during a shutdown and the following start, when apps are expected to be down. */
@@ -90,7 +90,7 @@ class OutageTracker {
 
   /** Updates the list of outages, and returns the delay before the next update in milliseconds. */
   async reconcile(signal: AbortSignal): Promise<number> {
-    const { peerClient: members, pollMs = POLL_INTERVAL_MS } = this.#options
+    const { members, pollMs = POLL_INTERVAL_MS } = this.#options
     const status = this.#options.status()
     const { self, cluster } = status
     if (self.role !== 'server') this.#state = initialOutageState([])
@@ -106,7 +106,7 @@ class OutageTracker {
   }
 
   async #pollAsLeader(signal: AbortSignal): Promise<void> {
-    const { status, peerClient: members, ask, clock } = this.#options
+    const { status, members, ask, clock } = this.#options
     const { self, cluster } = status()
     if (this.#ledTerm !== cluster.term) {
       // A new leader fetches the app outages that other servers know, because it may have been down when they began.

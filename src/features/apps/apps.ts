@@ -341,7 +341,7 @@ class AppMonitor {
   }
 
   #otherServers(): string[] {
-    const { peerClient: members, status, self } = this.#options
+    const { members, status, self } = this.#options
     return liveServers(members(), { first: status().cluster.leader, except: self })
   }
 

@@ -18,7 +18,7 @@ const MONITORED_MACHINES_MAX = 32
 
 /** Asks the reachable members which images they have imported. A member's report is null if it does not respond. */
 export function collectImageReports({
-  peerClient: members,
+  members,
   ask,
 }: FeatureContext): Promise<{ name: string; report: ImageReport | null }[]> {
   const reports = members()

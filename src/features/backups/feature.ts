@@ -53,7 +53,7 @@ export function backupsFeature(
     beforeRollout: backups.beforeChange,
     newestBackup: backups.newest,
     async aroundCommand(command, { operator }, send) {
-      const self = context.peerClient().find(({ id }) => id === context.self)
+      const self = context.members().find(({ id }) => id === context.self)
       const manifests = manifestsOf(context.settings().k3s)
       const prepared = await prepareRestore(
         command,
@@ -73,7 +73,7 @@ export function backupsFeature(
 const hasDatastore = (kind: string): kind is BackupCluster['kind'] => ['etcd', 'k3s', 'k0s'].includes(kind)
 
 function clusterOf(context: FeatureContext): BackupCluster | null {
-  const { driver, peerClient: members, settings } = context
+  const { driver, members, settings } = context
   const plan = driver.plan()
   const { self, cluster, distribution, act: lock } = driver.status()
   const kubernetes = settings().k3s ?? null

@@ -19,7 +19,7 @@ const RESPONSE_TIMEOUT_MS = 5_000
 export async function checkDeparture(
   leaving: readonly string[],
   localDisk: DiskState,
-  { self, driver, peerClient: members, send }: FeatureContext,
+  { self, driver, members, send }: FeatureContext,
 ): Promise<string[]> {
   const plan = driver.plan()
   if (plan === null) return []

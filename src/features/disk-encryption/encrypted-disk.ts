@@ -39,7 +39,7 @@ const REBOOT_TEST_TIMEOUT_MS = 60_000
 
 export interface EncryptedDiskOptions
   extends Pick<BinderOptions, 'paths' | 'tang'>,
-    Pick<FeatureContext, 'self' | 'peerClient' | 'send' | 'clock' | 'log'> {
+    Pick<FeatureContext, 'self' | 'members' | 'send' | 'clock' | 'log'> {
   plan(): Plan | null
 }
 
@@ -147,7 +147,7 @@ export class EncryptedDisk {
    * members may always leave.
    */
   async departureVeto(id: string): Promise<Veto | null> {
-    const { self, plan, peerClient: members } = this.#options
+    const { self, plan, members } = this.#options
     const otherMembers = await this.#queryDisks(this.#clusterView().otherMembers, true)
     const allDisks = [
       { id: self, name: this.#self()?.name ?? hostname(), ...this.#state(true) },
@@ -208,11 +208,11 @@ export class EncryptedDisk {
   }
 
   #self(): ClusterMember | undefined {
-    return this.#options.peerClient().find(({ id }) => id === this.#options.self)
+    return this.#options.members().find(({ id }) => id === this.#options.self)
   }
 
   #clusterView(): Omit<ClusterView, 'tang'> {
-    const { self, plan, peerClient: members } = this.#options
+    const { self, plan, members } = this.#options
     const otherMembers = (this.#self() ? members() : [])
       .filter(({ id }) => id !== self)
       .map(({ id, name, role, alive, rttMs = Number.MAX_SAFE_INTEGER }) => {

@@ -38,7 +38,7 @@ export function factoryResetFeature(context: FeatureContext): Feature {
 
   return {
     ...reset,
-    routes: factoryResetRoutes(context.peerClient, resetCaller(context)),
+    routes: factoryResetRoutes(context.members, resetCaller(context)),
     peerCalls: resetHandlers(context, reset.prepare),
   }
 }

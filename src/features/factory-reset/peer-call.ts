@@ -40,7 +40,7 @@ const RESET_CALL: DedicatedCall<z.infer<typeof requestSchema>, ResetResponse> = 
 const LEGACY_RESET_CALL = peerCall({ about: 'factory-reset', request: requestSchema, item: methodSchema })
 
 export function resetHandlers(
-  { self, peerClient: members, log }: Pick<FeatureContext, 'self' | 'peerClient' | 'log'>,
+  { self, members, log }: Pick<FeatureContext, 'self' | 'members' | 'log'>,
   prepare: FactoryReset['prepare'],
 ): PeerCallHandler[] {
   const handleReset = async (mark: string | null, from: NodeId): Promise<ResetResponse> => {

@@ -35,7 +35,7 @@ export const longhornFeature = (context: FeatureContext): Feature => ({
     // List the machines whose Longhorn replicas count. An unreachable machine may be removed without a replica check,
     // because its replicas cannot be copied anyway. Erasing a machine is always checked.
     const usableMembers = context
-      .peerClient()
+      .members()
       .filter(({ id, alive }) => (id === node ? alive || kind === 'erase' : alive && id !== leavingNode))
     const machine = usableMembers.find(({ id }) => id === node)?.name
     if (machine === undefined) return null

@@ -44,7 +44,7 @@ export function startSpreadingAddOns(context: FeatureContext): ControllerLoop {
     if (context.status().restore !== undefined) return POLL_INTERVAL_MS
 
     await withLocalApi(context, async (api) => {
-      const memberNames = new Set(context.peerClient().map(({ name }) => name))
+      const memberNames = new Set(context.members().map(({ name }) => name))
       const nodes = (await api.nodes()).filter(({ name }) => memberNames.has(name))
       for (const spread of failoverAfterMs ? [spreadDns, spreadIngress] : []) {
         for (const fields of await spread(api, nodes)) context.log('info', 'add-on.spread', fields)
@@ -57,7 +57,7 @@ export function startSpreadingAddOns(context: FeatureContext): ControllerLoop {
 
       // Consider the add-ons up to date only once every member has a Kubernetes Node. A new member's Node appears with
       // a delay, and can change the number of replicas that the add-ons need.
-      if (nodes.length >= context.peerClient().length) {
+      if (nodes.length >= context.members().length) {
         lastPass = {
           index,
           until:

@@ -24,7 +24,7 @@ const POLL_INTERVAL_MS = { idle: 30_000, spreading: 3_000 } as const
 const IDLE_TIME_FACTOR = 5
 
 export function startSpreadingApps(context: FeatureContext, isEnabled: () => boolean): ControllerLoop {
-  const { status, peerClient: members, clock, log } = context
+  const { status, members, clock, log } = context
   let state = NOT_SPREADING
   let triedPulls: TriedPulls = new Map()
   let isPulling = false

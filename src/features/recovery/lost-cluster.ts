@@ -77,9 +77,7 @@ export function newestOfLostCluster(
 ): ListedBackup {
   const chooseByNameHint =
     'choose a backup from `muster snapshot list`, and run `muster snapshot recover BACKUP`'
-  const unlisted = unreachable.find(
-    ({ name }) => !context.peerClient().some((member) => member.name === name),
-  )
+  const unlisted = unreachable.find(({ name }) => !context.members().some((member) => member.name === name))
   if (unlisted !== undefined) {
     throw new BackupError(
       `cannot list the backups in ${unlisted.name}: ${unlisted.why}`,

@@ -159,7 +159,7 @@ function extraKeyWarnings(desired: ClusterSetup['settings'], savedSetup: Cluster
  * Throws unless all machines agree on `backups.drill`, which makes off-site backups read-only in a cluster that tests
  * disaster recovery. One machine without that setting would write to the production cluster's backups.
  */
-async function requireUniformDrill({ peerClient: members, ask, config }: FeatureContext): Promise<void> {
+async function requireUniformDrill({ members, ask, config }: FeatureContext): Promise<void> {
   const allMembers = members()
   const answers = await Promise.all(allMembers.map(({ id }) => itemFrom(ask, id, DRILL_CALL, {})))
   const differing = allMembers
@@ -188,7 +188,7 @@ async function obstaclesTo(
     address:
       address !== undefined && differing.includes('address') ? await addressObstacle(context, address) : null,
     maxNodes:
-      maxNodes < context.peerClient().length
+      maxNodes < context.members().length
         ? 'this cluster already has more machines than the backup’s limit allows'
         : null,
     'k3s.images': isImageMissing ? 'one of the image archives could not be restored' : null,

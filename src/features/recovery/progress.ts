@@ -46,7 +46,7 @@ export async function recoveryProgress(
   }
 
   const machineChecks = context
-    .peerClient()
+    .members()
     .map(async ({ id, name, alive, stage }): Promise<UnrestoredItem[]> => {
       const what = `the machine ${name}`
       if (!alive || stage !== 'ready') return [{ what, why: alive ? 'it is not ready' : 'it is unreachable' }]
@@ -69,7 +69,7 @@ async function awaitedApps(context: FeatureContext): Promise<UnrestoredItem[]> {
     // Do not trust pod readiness while the restored datastore still lists a destroyed machine's Node as Ready, because
     // the pods on that Node also still appear ready.
     const lostNodes = (await withLocalApi(context, (api) => api.nodes())).flatMap(({ name, ready }) =>
-      ready && !context.peerClient().some((member) => member.name === name) ? name : [],
+      ready && !context.members().some((member) => member.name === name) ? name : [],
     )
     if (lostNodes.length > 0) throw new Error(`Kubernetes still lists ${joinNames(lostNodes)} as ready`)
 

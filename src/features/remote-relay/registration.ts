@@ -34,7 +34,7 @@ const DIALS_PER_SECOND = 32
 const DIALS_BURST = 256
 const CONCURRENT_DIALS_MAX = 128
 
-type Context = Pick<FeatureContext, 'self' | 'view' | 'token' | 'peerClient' | 'clock' | 'log'>
+type Context = Pick<FeatureContext, 'self' | 'view' | 'token' | 'members' | 'clock' | 'log'>
 
 export class Registration {
   readonly #address: RendezvousAddress
@@ -80,7 +80,7 @@ export class Registration {
 
   /** Servers register at the rendezvous. So do machines that have no cluster yet, so that they do not seem offline. */
   #shouldRegister(): boolean {
-    const members = this.#context.peerClient()
+    const members = this.#context.members()
     return (
       members.length === 0 || members.some(({ id, role }) => id === this.#context.self && role === 'server')
     )

@@ -44,7 +44,7 @@ const UNKNOWN: EffectiveSetting = { source: 'unknown', value: null }
 const refused = ({ message, hint }: Explanation) => ({ ok: false as const, message, hint })
 
 export function serveSetting<Value>(
-  context: Pick<FeatureContext, 'ask' | 'peerClient' | 'self'>,
+  context: Pick<FeatureContext, 'ask' | 'members' | 'self'>,
   served: ServedSetting<Value>,
 ): Required<Pick<Feature, 'routes' | 'peerCalls'>> {
   const { setting } = served
@@ -58,7 +58,7 @@ export function serveSetting<Value>(
   const summaryOf = (value: Value | null): SettingSummary | null =>
     value === null ? null : served.summaryOf(value)
 
-  const servers = () => context.peerClient().filter(({ role }) => role === 'server')
+  const servers = () => context.members().filter(({ role }) => role === 'server')
 
   const serverError = (): Explanation | null => {
     if (servers().length === 0) {
@@ -76,7 +76,7 @@ export function serveSetting<Value>(
 
   const queryMachines = (): Promise<(EffectiveSetting & { name: string })[]> =>
     Promise.all(
-      (served.isForAgents ? context.peerClient() : servers()).map(async (member) => {
+      (served.isForAgents ? context.members() : servers()).map(async (member) => {
         const answer = member.alive ? await itemFrom(context.ask, member.id, inEffectCall, {}) : null
         return { name: member.name, ...(answer ?? UNKNOWN) }
       }),

@@ -13,7 +13,7 @@ import type { KubernetesApi } from '../../host/distribution/kubernetes/api.ts'
 import type { ShutdownReport } from './core/stages.ts'
 import type { PowerSwitch } from './power-off.ts'
 
-export interface ShutdownMachine extends Pick<FeatureContext, 'status' | 'peerClient' | 'clock' | 'log'> {
+export interface ShutdownMachine extends Pick<FeatureContext, 'status' | 'members' | 'clock' | 'log'> {
   readonly id: NodeId
   plan(): Plan | null
   uptime(): Uptime

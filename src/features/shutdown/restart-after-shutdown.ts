@@ -35,7 +35,7 @@ export class RestartAfterShutdown {
    * @param ending is aborted if a new shutdown begins
    */
   async startAppsIfDue(ending: AbortSignal): Promise<void> {
-    const { status, peerClient: members, withApi, uptime, log } = this.#machine
+    const { status, members, withApi, uptime, log } = this.#machine
     if (!hasKubernetes(status()) || !isServing(status())) {
       this.#cordonedSince = null
       return

@@ -44,7 +44,7 @@ export const isServing = (status: StatusDocument): boolean =>
   status.self.role === 'server' && status.self.stage === 'ready' && status.distribution.healthy
 
 export const otherMembers = (machine: ShutdownMachine): ClusterMember[] =>
-  machine.peerClient().filter(({ id }) => id !== machine.id)
+  machine.members().filter(({ id }) => id !== machine.id)
 
 export class ShutdownSequence {
   readonly #machine: ShutdownMachine

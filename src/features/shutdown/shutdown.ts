@@ -196,7 +196,7 @@ export class Shutdown {
   }
 
   async #reconcile(woken: AbortSignal): Promise<number> {
-    const { status, peerClient: members, uptime } = this.#machine
+    const { status, members, uptime } = this.#machine
     this.#expireRecord()
     const record = this.#record
     if (record?.phase === 'going') {

@@ -116,7 +116,7 @@ const VOLUME_CALL: DedicatedCall<z.infer<typeof requestSchema>, z.infer<typeof r
 
 /** The error for a call that got no response, so the machine may or may not have executed the request. */
 export class NoResponseError extends VolumeError {
-  override readonly name = 'Unanswered'
+  override readonly name = 'NoResponseError'
 
   constructor(machine: string) {
     super(`${machine} does not answer`, 'run `muster status` to check whether the machine is reachable')

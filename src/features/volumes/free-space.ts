@@ -14,7 +14,7 @@ export type Purpose = keyof typeof FREE_SPACE_RESERVES
 const POLL_INTERVAL_MS = 200
 
 export class NoSpaceError extends VolumeError {
-  override readonly name = 'NoRoom'
+  override readonly name = 'NoSpaceError'
 }
 
 /** Throws NoSpaceError if writing `bytes` would leave less than the required minimum of free disk space or inodes. */

@@ -60,7 +60,7 @@ import { VolumeMachine } from './machine/volume-machine.ts'
 
 export interface VolumesOptions
   extends LocalControlPlane,
-    Pick<FeatureContext, 'ask' | 'clock' | 'peerClient' | 'send'> {
+    Pick<FeatureContext, 'ask' | 'clock' | 'members' | 'send'> {
   readonly self: string
   readonly stateDirectory: string
   readonly settings: Pick<BackupSettings, 'folder'>
@@ -278,7 +278,7 @@ export class Volumes {
       cluster: cluster.id ?? '',
       self: self.id,
       isLeader: cluster.leader === self.id,
-      machines: this.#options.peerClient().map(({ id, name, address, role, alive, stage }) => ({
+      machines: this.#options.members().map(({ id, name, address, role, alive, stage }) => ({
         id,
         name,
         address,
@@ -287,7 +287,7 @@ export class Volumes {
         isServer: role === 'server',
         isTainted: role === 'server' && taintRules.some((rule) => matchesRule(rule, name, role)),
       })),
-      removed: removedMachines(this.#options.departed(), this.#options.peerClient()),
+      removed: removedMachines(this.#options.departed(), this.#options.members()),
       external: this.#options.datastore.isDrill() ? [] : external,
       placesWithApp: (volume) => this.#apps.destinationsWithApp(volume)?.filter(isInUse) ?? null,
       everyMs: this.#options.everyMs(),

@@ -63,7 +63,7 @@ export interface FeatureContext extends LocalControlPlane, PeerClient {
   /** Returns the cluster settings from the plan, or from the local configuration if this machine has no plan yet. */
   settings(): ClusterSettings
   /** Returns the cluster's members, including this machine. The list is empty until this machine has a plan. */
-  peerClient(): readonly ClusterMember[]
+  members(): readonly ClusterMember[]
   /** Returns this machine's TLS private key and self-signed certificate for the remote API. */
   credentials(): Promise<KeyCredentials>
   withoutSecrets(text: string): string

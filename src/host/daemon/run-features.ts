@@ -28,7 +28,7 @@ export function runFeatures(
     datastore: parts.distribution,
     view,
     clock: SYSTEM_CLOCK,
-    peerClient: parts.driver.clusterMembers,
+    members: parts.driver.clusterMembers,
     ask,
     send,
     onBug: daemon.bugs.note,

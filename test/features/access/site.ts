@@ -48,7 +48,7 @@ export async function startSite(kind: 'k3s' | 'k0s' = 'k3s') {
   const log = vi.fn<WriteLog>()
   const { routes = [] } = accessFeature({
     self: node(0).id as NodeId,
-    peerClient: () => membersIn({ nodes }),
+    members: () => membersIn({ nodes }),
     distribution: () => ({ kind, index: 1 }),
     kubeconfig: adminKubeconfig,
     datastore: { kubeconfig: adminKubeconfig },

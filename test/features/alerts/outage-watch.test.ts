@@ -50,7 +50,7 @@ class Servers {
       stored: delivery.storedOutages,
       onBug: rethrow,
       pollMs: 5,
-      peerClient: () => membersIn(ready),
+      members: () => membersIn(ready),
       clock: { ...SYSTEM_CLOCK, now: () => Date.UTC(2026, 0, 2) + 10_000 * this.polls },
       ask: async (id, { about }) => {
         if (about === 'apps') this.polls += 1

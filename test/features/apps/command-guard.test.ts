@@ -162,7 +162,10 @@ it.for<[string, () => Promise<ReadonlySet<string> | null>, number]>([
   ['is ignored if Kubernetes is unreachable', () => Promise.reject(new Error('connection refused')), 0],
   ['is passed on if nothing needs the image', async () => new Set<string>(), 1],
 ])('an older client’s request to delete an uploaded image %s', async ([, needed, deletions]) => {
-  const guard = guardAppCommands({ context: { log: () => undefined }, history: { needed } } as never)
+  const guard = guardAppCommands({
+    context: { log: () => undefined },
+    history: { neededArchiveChecksums: needed },
+  } as never)
   const send = vi.fn(async () => acceptedAnswer('done'))
   const by = { who: 'test', why: null, operator: null }
   const answer = await guard({ verb: 'archives', app: 'cafe', add: null, drop: ['upload'] }, by, send)

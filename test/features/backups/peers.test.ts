@@ -89,7 +89,7 @@ function copyingServer() {
     log: () => undefined,
     cluster: () => ({ id: GENESIS, self, servers: [self] }),
   }
-  const places = { local, work, jobs: new SerialQueue(), peersOf: () => [server, third] }
+  const places = { local, workDirectory: work, jobs: new SerialQueue(), peersOf: () => [server, third] }
   const copies = new PeerCopies(options as never, places as never, {} as never, new AbortController().signal)
   return { local, third, work, copies }
 }

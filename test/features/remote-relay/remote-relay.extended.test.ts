@@ -115,7 +115,7 @@ async function setUp(limits: Partial<Limits> = {}) {
         self: member.id,
         view: member.daemon,
         token,
-        peerClient: () => [],
+        members: () => [],
         // This clock runs 1,000 times faster, which shortens the backoff and the grace period.
         clock: {
           now: Date.now,

@@ -70,7 +70,7 @@ function startDaemon(machine: Machine): void {
   machine.daemon = new Shutdown(
     {
       status: () => statusOf(machine),
-      peerClient: () => membersIn(statusOf(machine)),
+      members: () => membersIn(statusOf(machine)),
       uptime,
       clock: SYSTEM_CLOCK,
       id: idOf(machine.index),

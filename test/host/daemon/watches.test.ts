@@ -22,7 +22,7 @@ it('a periodic check that throws is shown as a bug, and runs again in its next r
   const driver = { status: () => ({ ...readyStatus(), nodes: [node(0)] }), clusterMembers }
   const config = { optionalFiles: { isEmpty: true }, listen: [], stateDirectory: '/', etcd: [] }
   const core = { driver, settings: () => ({ ...CLUSTER, distribution: 'none' }) }
-  startWatches({ config, core, opened, bugs, problems: [] } as unknown as DaemonContext)
+  startWatches({ config, core, cleanup: opened, bugs, problemSources: [] } as unknown as DaemonContext)
 
   await vi.advanceTimersByTimeAsync(20_000)
   expect(clusterMembers).toHaveBeenCalledTimes(2)

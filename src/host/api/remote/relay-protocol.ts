@@ -39,7 +39,7 @@ const RATE_ALERT = 60
 export const RATE_ALERT_RECORD = Uint8Array.of(21, 3, 3, 0, 2, 2, RATE_ALERT)
 
 export class RelayLimitError extends Error {
-  override readonly name = 'LimitError'
+  override readonly name = 'RelayLimitError'
   readonly limit: string
 
   constructor(limit: string) {

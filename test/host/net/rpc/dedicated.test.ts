@@ -65,7 +65,7 @@ async function machine({ id, network }: TestPeer, role: 'server' | 'agent', hasP
       received.push({ order, from })
       return REPORT
     }),
-    ...resetHandlers({ self: id, peerClient: plan, log }, async (mark) => {
+    ...resetHandlers({ self: id, members: plan, log }, async (mark) => {
       if (resetError !== null) throw resetError
       received.push({ mark, at: role })
       return 'muster'

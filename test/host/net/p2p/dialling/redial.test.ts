@@ -20,7 +20,7 @@ function startFailing(error: string) {
   const node = { peerId: 'self', dial, getMultiaddrs: () => [] } as unknown as Libp2p
   const connections = {
     peers: () => [],
-    direct: () => null,
+    directConnectionTo: () => null,
     watch: () => undefined,
   } as unknown as Connections
   const targets = new PeerStore('self', never, never)
