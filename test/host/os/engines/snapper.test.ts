@@ -75,7 +75,7 @@ describe('the fingerprint of the zypper repositories', () => {
   it('is known if each remote repository has a cached index', async () => {
     expect(await originWith(repository('oss') + repository('dvd', 'dvd:/'))).toEqual({
       repositories: expect.any(String),
-      offer: expect.any(String),
+      contentFingerprint: expect.any(String),
     })
   })
 
