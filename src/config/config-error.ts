@@ -22,6 +22,7 @@ export interface ConfigIssue extends ConfigLocation {
 export class ConfigError extends Error {
   override readonly name = 'ConfigError'
   readonly code = 'MUSTER_E_CONFIG'
+  /** All errors that were found in the configuration. */
   readonly faults: readonly ConfigIssue[]
   readonly hint: string
 

@@ -150,6 +150,7 @@ export type Event =
   | {
       readonly kind: 'recover'
       readonly request: string
+      /** The ID of the cluster generation. */
       readonly era: Digest
       readonly operator: ClusterGeneration['operator']
     }

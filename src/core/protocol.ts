@@ -455,6 +455,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('command'),
     era: digestSchema,
+    /** The command that the operator requested. */
     ordered: commandRequestSchema,
     basis: basisSchema.optional(),
   }),
@@ -489,7 +490,9 @@ export const messageSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('permit.ask'),
     era: digestSchema,
+    /** The kind of disruption lock. */
     act: selfExecutedLockKindSchema,
+    /** The ID of the disruption lock. */
     attempt: countSchema,
     nonce: z.string().min(1).max(64),
   }),

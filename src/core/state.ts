@@ -103,6 +103,7 @@ export const durableSchema = z.strictObject({
   /** Records whether the last `muster run` command was started (`began`) or permanently cancelled. */
   errand: z
     .strictObject({
+      /** The ID of the cluster generation. */
       era: digestSchema,
       attempt: countSchema,
       began: z.boolean(),
@@ -222,6 +223,7 @@ export interface NodeState extends StateOfGeneration {
   /** When each peer last sent a message of any kind. */
   readonly lastSeen: Map<NodeId, Millis>
   gossip: GossipState
+  /** The state of the protocol that bootstraps a new cluster. */
   founding: BootstrapState
   /** The format level that each initial member of the cluster supports, as stored on disk (consensus/level.ts). */
   bootstrapLevels: ReadonlyMap<NodeId, number>
@@ -276,6 +278,7 @@ export interface NodeState extends StateOfGeneration {
 
 export interface PendingCommand {
   readonly request: string
+  /** The command that the operator requested. */
   readonly ordered: CommandRequest
   readonly basis: Basis | undefined
   readonly until: Millis

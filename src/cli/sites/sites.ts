@@ -76,15 +76,18 @@ export function addSites(program: Command, context: Context): void {
 
 export interface SiteSummary {
   readonly name: string
+  /** Whether the cluster is reachable. */
   readonly answers: boolean
   readonly network: string | null
   readonly state: StatusDocument['cluster']['state'] | null
+  /** The number of reachable members, out of `machines`. */
   readonly alive: number | null
   readonly machines: number | null
   readonly rollout: string | null
   readonly problem: SiteProblem | null
   readonly problems: number
   readonly seenAt: string | null
+  /** The error that kept the cluster from being queried. */
   readonly fault: string | null
   /** The error code for `fault`, if it has one. */
   readonly errorCode?: string | undefined
@@ -204,7 +207,7 @@ function summarizeStatus(
   const { cluster, nodes, rollout, beside } = status
   const members = nodes.filter(({ role }) => role !== 'pending')
   const problems = siteProblems(name, status, health)
-  const apps = health && groupAppsByOwner(health)?.people
+  const apps = health && groupAppsByOwner(health)?.userApps
 
   const rollouts = [rollout, beside].filter((candidate) => candidate !== null)
   const activeRollout = rollouts.find((candidate) => !['done', 'aborted'].includes(candidate.state))

@@ -103,6 +103,7 @@ export function distributionKeys() {
     external_db: checkedString('the URL of a datastore', externalDbError),
     external_db_file: text('a path'),
     kubevip: section(kubevip),
+    /** Node labels and taints for the machines that match each rule. */
     rules: z.array(rule, expecting('a list of rules')).max(64, 'has more than 64 items'),
     hooks: section(sections.hooks),
   }

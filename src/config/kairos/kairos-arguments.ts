@@ -46,7 +46,9 @@ export const kairosArgumentsEntry = (
     if (args === null) return 'has an unclosed quote'
     if (args.some((arg) => containsToken(arg))) return 'contains a network token'
 
-    const datastore = splitReservedFlags(args).mine.find(({ name }) => name === 'datastore-endpoint')?.value
+    const datastore = splitReservedFlags(args).reservedFlags.find(
+      ({ name }) => name === 'datastore-endpoint',
+    )?.value
     return (
       args.map(argumentError).find((error) => error !== null) ??
       (datastore ? externalDbError(datastore) : null)
@@ -54,7 +56,7 @@ export const kairosArgumentsEntry = (
   },
   apply: (value, { k3s }, warn) => {
     const args = Array.isArray(value) ? (splitArguments(value) ?? []) : []
-    const { kept: userArgs, mine: reservedFlags } = splitReservedFlags(args)
+    const { userArgs, reservedFlags } = splitReservedFlags(args)
     const target = selectRole(k3s)
     if (target === null || args.length === 0) return
 
@@ -74,8 +76,8 @@ interface ReservedFlag {
  * are usually placeholders copied from the example in the Kairos documentation.
  */
 function splitReservedFlags(args: readonly string[]): {
-  readonly kept: string[]
-  readonly mine: ReservedFlag[]
+  readonly userArgs: string[]
+  readonly reservedFlags: ReservedFlag[]
 } {
   const userArgs: string[] = []
   const reservedFlags: ReservedFlag[] = []
@@ -94,7 +96,7 @@ function splitReservedFlags(args: readonly string[]): {
     // The next word is the flag's value.
     if (flag.value !== null && !arg.includes('=')) index++
   }
-  return { kept: userArgs, mine: reservedFlags }
+  return { userArgs, reservedFlags }
 }
 
 /** Maps flannel backends to muster's setting. WireGuard becomes vxlan, because the mesh is already encrypted. */

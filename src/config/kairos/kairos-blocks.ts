@@ -51,7 +51,7 @@ export function readKairosBlocks(
 
   const errorCountBefore = errors.length
   const providedValues = new Map<string, LocatedValue>()
-  const unknownKeys: { readonly place: ConfigLocation; readonly meant: string | undefined }[] = []
+  const unknownKeys: { readonly location: ConfigLocation; readonly meant: string | undefined }[] = []
   let hasP2p = false
   // Read only cloud-config files, because Kairos blocks in other files have already been reported as errors.
   for (const document of documents.filter(({ isCloudConfig }) => isCloudConfig)) {
@@ -63,7 +63,7 @@ export function readKairosBlocks(
         providedValues,
         errors,
         (location, name, { hint, meant }) => {
-          unknownKeys.push({ place: location, meant })
+          unknownKeys.push({ location, meant })
           warn(location, 'config.ignored', `${name} is not a Kairos key and is ignored`, hint)
         },
       )
@@ -123,7 +123,7 @@ export function readKairosBlocks(
       errors
         .slice(errorCountBefore)
         .some((error) => error.key !== null && `${key}.`.startsWith(`${error.key}.`)),
-    misspellingOf: (key) => unknownKeys.find(({ meant }) => meant === key)?.place ?? null,
+    misspellingOf: (key) => unknownKeys.find(({ meant }) => meant === key)?.location ?? null,
   }
 }
 

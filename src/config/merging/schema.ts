@@ -170,6 +170,7 @@ function buildKeys() {
     discovery: section(discovery),
     events: section(events),
     os: section(os),
+    /** The only machines that may bootstrap the cluster. */
     founders: z
       .array(checkedString('a node ID', founderError).transform(nodeId), expecting('a list of node IDs'))
       .min(1, 'is empty, so no machine could form the cluster')

@@ -14,6 +14,7 @@ import {
 } from '../plan/plan.ts'
 
 export const leaderRecordSchema = z.strictObject({
+  /** The ID of the cluster generation. */
   era: digestSchema,
   term: termSchema,
   leader: nodeIdSchema,

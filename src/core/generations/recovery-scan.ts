@@ -9,6 +9,7 @@ const nodeSchema = z.object({
   id: z.string(),
   name: z.string(),
   role: z.enum(['server', 'agent']),
+  /** Whether the node responded to the scan. */
   answers: z.boolean(),
   plan: positionSchema.nullable(),
   /** The code of the problem that stops the node from voting, or null if there is none. */

@@ -88,6 +88,7 @@ export const kubernetesSettingsSchema = z
     /** Whether the datastore is external. Its URL is secret, and stays in each machine's configuration. */
     external: z.boolean(),
     kubevip: kubevipSchema.nullable(),
+    /** Node labels and taints for the machines that match each rule. */
     rules: z.array(ruleSchema).max(64),
     /** etcd's heartbeat interval, which the leader sets if the default is too short (etcd-heartbeat.ts). */
     etcdHeartbeatMs: countSchema.optional(),

@@ -28,8 +28,10 @@ import { serverSecretsSchema } from './sealed-settings.ts'
 
 /** A server's signed statement that it has completed the datastore operation for which it holds the lock. */
 export const lockOutcomeSchema = z.strictObject({
+  /** The kind of disruption lock. */
   act: selfExecutedLockKindSchema.exclude(['reboot', 'run']),
   node: nodeIdSchema,
+  /** The ID of the disruption lock. */
   attempt: countSchema,
   epoch: countSchema,
   clusterId: z.string().min(1).max(64),
@@ -40,8 +42,10 @@ export type LockOutcome = z.infer<typeof lockOutcomeSchema>
 
 /** A machine's signed statement that it has postponed its rollout step, and will not restart for now. */
 export const declineSchema = z.strictObject({
+  /** The kind of disruption lock. */
   act: selfExecutedLockKindSchema.extract(['upgrade', 'reboot']),
   node: nodeIdSchema,
+  /** The ID of the disruption lock. */
   attempt: countSchema,
   signature: signatureSchema,
 })
@@ -85,6 +89,7 @@ const changeSchemas = [
   z.strictObject({ kind: z.literal('rename'), node: nodeIdSchema }),
   z.strictObject({
     kind: z.literal('command'),
+    /** The command that the operator requested. */
     ordered: commandRequestSchema,
     targets: z.array(nodeIdSchema).max(2),
     /** The signed self-descriptions (gossip records) of the nodes that the command names, if they are not members. */

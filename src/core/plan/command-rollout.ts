@@ -81,6 +81,7 @@ export const withQueue = (active: CommandRollout, queued: readonly CommandRollou
 export interface GuardedCommandSpec {
   /** The ID of the disruption lock. */
   readonly attempt: number
+  /** The executable and its arguments. */
   readonly words: readonly string[]
   readonly reboots: boolean
   readonly drains: boolean

@@ -16,6 +16,7 @@ export const planPatchSchema = z.object({
   /** The plan fields that are sent in full instead of as a diff: all except the members and the history. */
   rest: planSchema.omit({ members: true, history: true }),
   members: z.array(memberSchema).max(4_096),
+  /** The IDs of the members that were removed since the base plan. */
   gone: z.array(nodeIdSchema).max(4_096),
   history: z.array(historySchema).max(HISTORY_MAX),
 })

@@ -40,6 +40,7 @@ export type ServingEvent =
 
 export interface ServingState {
   readonly isEnabled: boolean
+  /** The spec of the current serving check, or null if there is none. */
   order: ServingSpec | null
   /** The ID of the upgrade or other change for which this machine has finished its pre-change checks. */
   baseline: string | null

@@ -44,6 +44,7 @@ export const shutdownRequestMessageSchema = z.object({
   until: z.number(),
   timeoutMs: timeoutSchema,
   stage: stageSchema,
+  /** The warnings to show to the operator. */
   remarks: warningsSchema,
 })
 export type ShutdownRequestMessage = Inferred<typeof shutdownRequestMessageSchema>

@@ -101,6 +101,7 @@ export const DATA_AT_RISK_PATTERN =
   /^(?:volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\.|backup\.(?:too-old|not-copied))/
 
 export interface ClusterEventUpdate {
+  /** The cluster state for which events have now been recorded. */
   readonly told: DeliveredEvents
   readonly events: readonly ClusterEvent[]
   /** The IDs of outage alerts that proved false: the cluster was healthy, and only this machine was disconnected. */
@@ -418,6 +419,7 @@ function rolloutDoneEvent({ kind, target, command }: StatusRollout, id: string, 
 /** A lasting state that raises an alert when it begins, and another event when it ends. */
 interface Condition {
   readonly key: string
+  /** The message of the event that reports the end of the condition. */
   readonly about: string
   readonly since: string
   /** Whether the condition has lasted long enough to be reported. */

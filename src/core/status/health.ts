@@ -219,12 +219,12 @@ export const isAppDown = ({ ready, wanted: desired, isUnreachable }: AppHealth):
 export const isSystemApp = ({ namespace }: Pick<AppHealth, 'namespace'>): boolean =>
   namespace === 'kube-system'
 
-/** Separates the users' apps (`people`) from those in kube-system. */
+/** Separates the users' apps from those in kube-system. */
 export function groupAppsByOwner({
   apps,
-}: Pick<ClusterHealth, 'apps'>): Record<'people' | 'kubernetes', AppHealth[]> | null {
+}: Pick<ClusterHealth, 'apps'>): Record<'userApps' | 'systemApps', AppHealth[]> | null {
   if (apps === null) return null
-  return { people: apps.filter((app) => !isSystemApp(app)), kubernetes: apps.filter(isSystemApp) }
+  return { userApps: apps.filter((app) => !isSystemApp(app)), systemApps: apps.filter(isSystemApp) }
 }
 
 export interface HealthVerdict {
@@ -254,17 +254,17 @@ export function summarizeHealth(
 
   const apps = health && groupAppsByOwner(health)
   const unreachable = unreachableText(status)
-  const degradedApps = apps?.people.filter((app) => !isAppUp(app)) ?? []
+  const degradedApps = apps?.userApps.filter((app) => !isAppUp(app)) ?? []
   if (apps !== null && degradedApps.length > 0) {
     const isAnyAppDown = degradedApps.some(isAppDown)
-    const count = `${degradedApps.length} of ${apps.people.length} apps ${degradedApps.length === 1 ? 'is' : 'are'}`
+    const count = `${degradedApps.length} of ${apps.userApps.length} apps ${degradedApps.length === 1 ? 'is' : 'are'}`
     const names = mayNameApps ? `: ${joinNames(degradedApps.map(({ name }) => name))}` : ''
     const text = `${count} not ${isAnyAppDown ? 'up' : 'fully up'}${names}.${unreachable === null ? '' : ` ${unreachable}.`}`
     return { tone: isAnyAppDown ? 'bad' : 'warn', text }
   }
 
-  const hasUserApps = apps !== null && apps.people.length > 0
-  const error = unreachable ?? clusterErrorText(status) ?? kubernetesError(apps?.kubernetes ?? [])
+  const hasUserApps = apps !== null && apps.userApps.length > 0
+  const error = unreachable ?? clusterErrorText(status) ?? kubernetesError(apps?.systemApps ?? [])
   if (error !== null) {
     // Do not capitalise a sentence that starts with a machine name.
     const standaloneError = error === unreachable ? error : capitalise(error)

@@ -20,6 +20,7 @@ const ENTRIES_MAX = 256
 
 const entrySchema = z.object({
   number: z.number().int().min(1),
+  /** The event to deliver. */
   notice: clusterEventSchema,
   /**
    * Which machine sent the event to the webhook, or null while the event is queued. `nobody` means that the event was

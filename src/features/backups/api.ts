@@ -46,6 +46,7 @@ export const backupSchema = z.object({
   revision: z.number().nullable(),
   keys: z.number().nullable(),
   scheduled: z.boolean(),
+  /** The locations that have a copy of the backup. */
   places: z.array(z.object({ name: z.string(), verifiedAt: z.string().nullable() })),
 })
 export type BackupDocument = Inferred<typeof backupSchema>
@@ -70,6 +71,7 @@ export const takeoverSchema = z.object({
   manifests: manifestListSchema,
   isKnown: z.boolean(),
   present: manifestListSchema,
+  /** Warnings about differences between the backup's settings and the cluster's. */
   remarks: z.array(z.string()),
 })
 export type TakeoverDocument = Inferred<typeof takeoverSchema>

@@ -80,6 +80,7 @@ export interface CheckedBackup {
    * The backup's ID: the SHA-256 of its header. The header has a random salt, and is authenticated with the content.
    */
   readonly id: Digest
+  /** The backup's header. */
   readonly about: BackupHeader
   /** The size of the backup file, including its header. */
   readonly bytes: number

@@ -7,13 +7,16 @@ import type { UnreadableBackup } from './core/unreadable.ts'
 import type { BackupSource, StoredBackup } from './destination.ts'
 
 export interface ListedBackup extends Omit<CheckedBackup, 'about'> {
+  /** The backup's header. */
   readonly about: CheckedBackup['about']
+  /** The locations that have a copy of the backup. */
   readonly places: readonly { readonly name: string; readonly verifiedAt: number | null }[]
 }
 
 export interface BackupListing {
   /** The backups, newest first. */
   readonly backups: readonly ListedBackup[]
+  /** The locations that could not be listed. */
   readonly silent: readonly { readonly name: string; readonly why: string; readonly isForbidden?: boolean }[]
   /** The backup files whose header cannot be read, and of which no location has a readable copy. */
   readonly unreadable: readonly UnreadableBackup[]

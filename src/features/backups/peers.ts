@@ -32,6 +32,7 @@ const BUSY_RETRY_DELAY_MS = 1_000
 
 const storedBackupSchema = z.object({
   id: digestSchema,
+  /** The backup's header. */
   about: backupHeaderSchema,
   bytes: z.number().int().min(0),
   verifiedAt: z.number().int().nullable(),

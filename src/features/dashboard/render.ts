@@ -275,15 +275,15 @@ type Apps = NonNullable<ReturnType<typeof groupAppsByOwner>>
 
 /** Shows only the number of apps, because the unauthenticated dashboard must not reveal their names. */
 const renderAppCounts = ({
-  people: userApps,
-  kubernetes: systemApps,
+  userApps,
+  systemApps,
 }: Apps): Html => html`<p>${formatUpCount(userApps)} apps and ${formatUpCount(systemApps)} Kubernetes components are up.</p>
 <p><small>Run <code>muster dashboard</code> to see app names, links and volume backups.</small></p>`
 
 const formatUpCount = (apps: readonly AppHealth[]): string =>
   `${apps.filter(isAppUp).length} of ${apps.length}`
 
-function renderAppDetails({ people: userApps, kubernetes: systemApps }: Apps): Html {
+function renderAppDetails({ userApps, systemApps }: Apps): Html {
   const areAllUp = systemApps.every(isAppUp)
   return html`${userApps.length === 0 ? html`<p>No apps are deployed yet.</p>` : renderAppList(userApps)}
 ${systemApps.length === 0 ? '' : html`<details id="apps-kubernetes"${areAllUp ? '' : html` open`}><summary>Kubernetes components: ${formatUpCount(systemApps)} up</summary>${renderAppList(systemApps)}</details>`}`

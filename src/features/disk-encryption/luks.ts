@@ -37,6 +37,7 @@ const tokenSchema = z.discriminatedUnion('type', [
   z.object({ type: z.literal('muster-clear'), passphrase: z.string() }),
   z.object({
     type: z.literal('muster-binding'),
+    /** The unlock server: the cluster member or Tang server that can unlock this key slot. */
     keeper: z.object({ id: z.string(), name: z.string(), thumbprint: z.string().optional() }),
     owner: z.string(),
     key: z.string(),

@@ -40,6 +40,7 @@ const CALLS = {
     asks: pathRequestSchema.extend({
       repository: repositorySchema,
       method: methodSchema,
+      /** The metadata to store with the restic snapshot. */
       about: snapshotSchema.pick({
         at: true,
         machine: true,
@@ -62,6 +63,7 @@ const CALLS = {
     asks: pathRequestSchema.extend({
       repository: repositorySchema,
       snapshot: snapshotIdSchema,
+      /** The ID of the restore request. */
       order: z.uuid(),
     }),
     gives: z.null(),

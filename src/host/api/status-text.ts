@@ -32,7 +32,7 @@ export function statusFigures(
   showsNames = false,
 ): (readonly [label: string, fact: string])[] {
   const members = nodes.filter(({ role }) => role !== 'pending')
-  const apps = (health && groupAppsByOwner(health)?.people) ?? []
+  const apps = (health && groupAppsByOwner(health)?.userApps) ?? []
   // Show no backup time if there are no etcd members. The datastore is then external, and muster does not back it up.
   const backup = distribution.members.length === 0 ? null : (health?.backup ?? null)
   const saved = health?.remarks?.saved

@@ -24,6 +24,7 @@ export const imageReportSchema = z.object({
   architecture: z.string().max(32),
   /** The checksums of the container image archives that this machine has imported into containerd or does not need. */
   ready: z.array(z.string().max(64)),
+  /** The import error of each archive that failed, by checksum. */
   faults: z.record(z.string().max(64), z.string().max(REASON_LENGTH_MAX)),
   isDiskLow: z.boolean().optional(),
 })

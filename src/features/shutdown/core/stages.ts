@@ -183,6 +183,7 @@ function backupSkipReason(view: ShutdownView, remainingMs: number): string | nul
 /** The progress that `muster shutdown` displays. */
 export const shutdownProgressSchema = z.object({
   stage: stageSchema,
+  /** The warnings to show to the operator. */
   remarks: warningsSchema,
   /** All machines, starting with the reporting server. For a machine that stays powered on, `why` gives the reason. */
   machines: z.array(

@@ -40,6 +40,7 @@ const listedSchema = z.object({
   /** The error of the volume's last automatic restore. Null while that restore is running or waiting for a machine. */
   restoreError: reasonSchema.nullish(),
   problems: z.array(reasonSchema.extend({ message: z.string() })),
+  /** The operator's request that is in progress. */
   order: z.object({ id: z.string(), progress: z.string() }).nullable(),
   outcome: outcomeSchema.nullable(),
 })

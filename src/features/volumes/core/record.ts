@@ -57,6 +57,7 @@ export const savedSchema = z.object({
 export type SaveResult = Inferred<typeof savedSchema>
 
 const copySchema = z.object({
+  /** The name of the backup location. */
   place: z.string(),
   /** The error that kept the newest backup from reaching this backup location. */
   fault: reasonSchema.nullable(),
@@ -106,9 +107,11 @@ export const recordSchema = z.object({
   /** The time of the last usable backup that reached each off-site location, by location name. */
   copiedAt: z.record(z.string(), z.number()).optional(),
   triedAt: z.number().nullable().default(null),
+  /** The error of the last backup, if it failed. */
   fault: reasonSchema.nullable().default(null),
   /** The ID of the cluster in which the volume's automatic restore after disaster recovery last failed. */
   restoreFailedIn: z.string().optional(),
+  /** The operator's request that is in progress. */
   order: operationSchema.nullable().default(null),
   /** Changing this value cancels the volume's running scheduled backup. */
   cancellation: z.string().optional(),
