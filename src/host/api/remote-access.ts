@@ -23,7 +23,7 @@ interface Permission {
 export type RemoteCaller = 'operator' | 'reader'
 
 const definePermission = (
-  what: string,
+  description: string,
   [server, agent, operator, reader, page, token]: readonly [
     AccessLevel,
     AccessLevel,
@@ -32,7 +32,7 @@ const definePermission = (
     AccessLevel,
     AccessLevel,
   ],
-): Permission => ({ what, server, agent, operator, reader, page, token })
+): Permission => ({ what: description, server, agent, operator, reader, page, token })
 
 /**
  * The API permission table. The six values in each row apply to local users on a server, local users on an agent,

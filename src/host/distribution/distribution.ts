@@ -82,8 +82,8 @@ class SwitchingDistribution implements Distribution {
 
   constructor(options: DistributionOptions) {
     this.#options = options
-    const { expected = 'etcd', kubernetes } = options
-    this.#kind = isKubernetes(expected) && kubernetes !== undefined ? expected : 'etcd'
+    const { expected: expectedKind = 'etcd', kubernetes } = options
+    this.#kind = isKubernetes(expectedKind) && kubernetes !== undefined ? expectedKind : 'etcd'
     this.#reconciler = this.#startReconciler(this.#kind)
 
     this.#leftoverFiles = new SharedFiles(kubernetes?.content ?? null, options.count)
@@ -195,11 +195,11 @@ class SwitchingDistribution implements Distribution {
   }
 
   #startReconciler(kind: BackendKind): Distribution {
-    const { kubernetes, onFacts, log, count, onBug } = this.#options
+    const { kubernetes, onFacts: onObservedState, log, count, onBug } = this.#options
     const runDirectory = resolve(this.#options.runDirectory)
     const callbacks = {
       onFacts: (observed: ObservedDistributionState) => {
-        if (this.#kind === kind && this.#pendingSwitch === null) onFacts(observed)
+        if (this.#kind === kind && this.#pendingSwitch === null) onObservedState(observed)
       },
       log,
       count,

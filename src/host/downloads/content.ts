@@ -145,8 +145,8 @@ class ContentService implements Content {
     ensureOptions.signal?.throwIfAborted()
     if ((await this.#openStored(sha256)) !== null) return this.#store.path(sha256)
 
-    const { similar = [], signal = this.#stopping.signal } = ensureOptions
-    const localBlocks = similar.length === 0 ? null : await BlockIndex.of(similar, signal)
+    const { similar: similarFiles = [], signal = this.#stopping.signal } = ensureOptions
+    const localBlocks = similarFiles.length === 0 ? null : await BlockIndex.of(similarFiles, signal)
     this.#stopping.signal.throwIfAborted()
 
     for (;;) {

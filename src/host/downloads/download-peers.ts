@@ -84,15 +84,10 @@ export class DownloadPeers {
     }
 
     const duePeers = [...connectedMembers].filter((id) => {
-      const {
-        isPollPending: isAsked,
-        lastPolledAt: askedAt,
-        bannedUntil,
-        isOlderRelease: isOlder,
-      } = this.#stateOf(id)
+      const { isPollPending: isAsked, lastPolledAt: askedAt, bannedUntil, isOlderRelease } = this.#stateOf(id)
       return (
         !isAsked &&
-        askedAt + (isOlder ? OLD_RELEASE_POLL_INTERVAL_MS : intervalMs) <= now &&
+        askedAt + (isOlderRelease ? OLD_RELEASE_POLL_INTERVAL_MS : intervalMs) <= now &&
         bannedUntil <= now
       )
     })
@@ -115,10 +110,10 @@ export class DownloadPeers {
         .map((member) => [member.id, member]),
     )
 
-    return [...this.#peerStates].flatMap(([id, { answer, ...peer }]): FilePeer[] => {
+    return [...this.#peerStates].flatMap(([id, { answer: fileInfo, ...peer }]): FilePeer[] => {
       const member = members.get(id)
-      if (answer === null || member === undefined || peer.bannedUntil > now) return []
-      const { bytes, isWhole, wants, asks, follows, failed, followers } = answer
+      if (fileInfo === null || member === undefined || peer.bannedUntil > now) return []
+      const { bytes, isWhole, wants, asks, follows, failed, followers } = fileInfo
       return [
         {
           id,
@@ -147,8 +142,8 @@ export class DownloadPeers {
     const now = performance.now()
 
     const accountedFor = aliveMembers.filter(({ id }) => {
-      const { answer, isOlderRelease: isOlder, bannedUntil } = this.#stateOf(id)
-      return answer !== null || isOlder || bannedUntil > now
+      const { answer: fileInfo, isOlderRelease, bannedUntil } = this.#stateOf(id)
+      return fileInfo !== null || isOlderRelease || bannedUntil > now
     })
     return accountedFor.length >= Math.min(aliveMembers.length, POLLED_PEERS_MAX)
   }
@@ -164,8 +159,8 @@ export class DownloadPeers {
   }
 
   wrongFileReports(): WrongFileReport[] {
-    return [...this.#peerStates].flatMap(([id, { answer }]) =>
-      answer === null || answer.wrong === null ? [] : [{ id, found: answer.wrong }],
+    return [...this.#peerStates].flatMap(([id, { answer: fileInfo }]) =>
+      fileInfo === null || fileInfo.wrong === null ? [] : [{ id, found: fileInfo.wrong }],
     )
   }
 
@@ -239,15 +234,15 @@ export class DownloadPeers {
     }
   }
 
-  #recordStatus(id: NodeId, answer: FileInfo): void {
+  #recordStatus(id: NodeId, fileInfo: FileInfo): void {
     const peer = this.#stateOf(id)
     const { answer: previousAnswer } = peer
-    const startedOriginDownload = answer.asks && previousAnswer?.asks !== true
-    if (startedOriginDownload || previousAnswer === null || answer.bytes > previousAnswer.bytes) {
+    const startedOriginDownload = fileInfo.asks && previousAnswer?.asks !== true
+    if (startedOriginDownload || previousAnswer === null || fileInfo.bytes > previousAnswer.bytes) {
       peer.lastProgressAt = performance.now()
     }
 
-    Object.assign(peer, { answer, isOlderRelease: false })
+    Object.assign(peer, { answer: fileInfo, isOlderRelease: false })
   }
 
   #request(id: NodeId, offset: number | null, others: number, signal: AbortSignal): Promise<FileResponse> {
@@ -259,11 +254,11 @@ export class DownloadPeers {
       protocol: FILE_PROTOCOL,
       timeoutMs: offset === null ? STATUS_TIMEOUT_MS : TRANSFER_START_TIMEOUT_MS,
     }
-    const { rateLimit: pace, localBlocks: known } = this.#options
+    const { rateLimit, localBlocks } = this.#options
 
     const spend = (bytes: number): Promise<void> => {
       this.#sentBytes += bytes
-      return pace.spend(bytes)
+      return rateLimit.spend(bytes)
     }
 
     return getFile(
@@ -272,7 +267,7 @@ export class DownloadPeers {
       { file: this.#sha256, from: offset, others },
       { spend },
       signal,
-      known,
+      localBlocks,
     )
   }
 }

@@ -339,13 +339,17 @@ export class Download {
     const transfer = this.#transfer
     const partialFile = this.#partialFile
     if (transfer === null || transfer.source === 'origin' || partialFile === null) return
-    const { source, throughputWindow: trial } = transfer
-    if (clock() - trial.since < THROUGHPUT_WINDOW_MS) return
+    const { source, throughputWindow } = transfer
+    if (clock() - throughputWindow.since < THROUGHPUT_WINDOW_MS) return
 
-    const availableBytes = (this.#usablePeers().find(({ id }) => id === source)?.bytes ?? 0) - trial.from
+    const availableBytes =
+      (this.#usablePeers().find(({ id }) => id === source)?.bytes ?? 0) - throughputWindow.from
     // Measure progress as the bytes written to disk or the bytes received, whichever is more. A delta transfer writes
     // only complete batches of blocks, so on a slow link the written bytes alone would make it look stalled.
-    const progressBytes = Math.max(partialFile.bytes - trial.from, this.#peers.sentBytes - trial.sent)
+    const progressBytes = Math.max(
+      partialFile.bytes - throughputWindow.from,
+      this.#peers.sentBytes - throughputWindow.sent,
+    )
 
     if (progressBytes < Math.min(STALLED_BYTES, availableBytes)) {
       this.#peers.recordFailure(source, new Error('it sends nothing'))

@@ -101,7 +101,9 @@ export class OriginRecord {
   #newReports(): WrongFileReport[] {
     const { url, sha256 } = this.#artefact
     if (url === null || url.startsWith('file:')) return []
-    return this.#reports().filter(({ id, found }) => found !== sha256 && !this.#countedReporters.has(id))
+    return this.#reports().filter(
+      ({ id, found: actualSha256 }) => actualSha256 !== sha256 && !this.#countedReporters.has(id),
+    )
   }
 
   #backOff(now: number, multiplier: number, minDelayMs: number): void {

@@ -355,7 +355,7 @@ class RunningOsUpdater implements OsUpdater {
   }
 
   #offerOptions(signal: AbortSignal): OfferOptions {
-    const { directory, env, os, content, bundled } = this.#options
+    const { directory, env, os, content, bundled: findBundledImage } = this.#options
     const { conversions, layerCache } = this.#storage
 
     return {
@@ -367,7 +367,7 @@ class RunningOsUpdater implements OsUpdater {
       conversions,
       layerCache,
       signal,
-      ...(bundled === undefined ? {} : { bundled }),
+      ...(findBundledImage === undefined ? {} : { bundled: findBundledImage }),
       uploaded: async (sha256) => (await this.#storage.uploads()).finishedFile(sha256, signal),
       keys: signingKeysOf(os),
       ...(COMMIT_BASED_KINDS.has(this.#slotKind) ? { pin: (ref) => pinBranch(this.#shell, ref) } : {}),

@@ -48,13 +48,13 @@ const PERSISTENT_MOUNT = '/usr/local/'
  */
 export async function checkSystemRequirements(
   image: string,
-  { binary, blocks, otherKeys, machineErrors, files }: SystemRequirements,
+  { binary, blocks: cloudConfig, otherKeys, machineErrors, files }: SystemRequirements,
   arch: string = process.arch,
 ): Promise<readonly string[]> {
   const isKairos = await hasFile(image, '/etc/kairos-release')
   await checkBootable(image, isKairos)
 
-  if (isKairos) await refuseOtherProvider(image, blocks)
+  if (isKairos) await refuseOtherProvider(image, cloudConfig)
   const warnings = binary === null ? [] : await requireKubernetesBinary(image, binary, arch)
   for (const path of files) {
     if ((await hasFile(image, path)) && !path.startsWith(PERSISTENT_MOUNT)) continue
@@ -131,7 +131,7 @@ async function otherKeyWarnings(
 }
 
 /** Rejects an image in which another Kairos provider acts on the cloud-config, because muster would not start. */
-async function refuseOtherProvider(image: string, blocks: CloudConfig): Promise<void> {
+async function refuseOtherProvider(image: string, cloudConfig: CloudConfig): Promise<void> {
   const visibleDirectories = PROVIDER_DIRECTORIES.filter(
     (directory) => !`/${directory}/`.startsWith(PERSISTENT_MOUNT),
   )
@@ -141,7 +141,7 @@ async function refuseOtherProvider(image: string, blocks: CloudConfig): Promise<
     ),
   )
 
-  const provider = providerFor(blocks, paths.flat())
+  const provider = providerFor(cloudConfig, paths.flat())
   if (provider === null) return
   const { message, hint } = otherProviderProblem(provider)
   throw unusableImage(message, hint)

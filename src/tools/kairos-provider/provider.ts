@@ -169,19 +169,24 @@ async function resolveConfigUrl(
 }
 
 async function startSystemd(machine: ProviderMachine): Promise<PluginResponse> {
-  const { root, muster } = machine
+  const { root, muster: musterPath } = machine
   const unit = UNIT_DIRECTORIES.map((directory) => join(root, directory, UNIT_NAME)).find((path) =>
     existsSync(path),
   )
   const binary = unit === undefined ? null : execStartBinary(await readFile(unit, 'utf8'))
 
   if (unit === undefined) {
-    await installFile(machine, RUNTIME_UNIT_PATH, unitText(muster), 0o644)
+    await installFile(machine, RUNTIME_UNIT_PATH, unitText(musterPath), 0o644)
   }
   // Override ExecStart in muster.service if it points to a missing binary. This happens if the OS image installs muster
   // in /usr/local, because Kairos mounts its data partition over that directory.
   else if (binary !== null && !binaryExists(root, binary)) {
-    await installFile(machine, RUNTIME_DROP_IN_PATH, `[Service]\nExecStart=\nExecStart=${muster} up\n`, 0o644)
+    await installFile(
+      machine,
+      RUNTIME_DROP_IN_PATH,
+      `[Service]\nExecStart=\nExecStart=${musterPath} up\n`,
+      0o644,
+    )
   }
 
   if (unit === undefined || existsSync(join(root, RUNTIME_DROP_IN_PATH))) {
@@ -192,11 +197,11 @@ async function startSystemd(machine: ProviderMachine): Promise<PluginResponse> {
 }
 
 async function startOpenRc(machine: ProviderMachine): Promise<PluginResponse> {
-  const { root, muster } = machine
+  const { root, muster: musterPath } = machine
   const service = 'etc/init.d/muster'
   const installedScript = await readTextOrNull(join(root, service))
   const shippedScript = await readTextOrNull(
-    join(root, dirname(dirname(muster)), 'share/muster/muster.initd'),
+    join(root, dirname(dirname(musterPath)), 'share/muster/muster.initd'),
   )
   if (installedScript === null && shippedScript === null) {
     throw new Error(
@@ -219,7 +224,7 @@ async function startOpenRc(machine: ProviderMachine): Promise<PluginResponse> {
   )?.[1]
   const binary = command?.startsWith('/') === false ? 'muster' : command
   if (binary !== undefined && !binaryExists(root, binary) && !existsSync(join(root, OPENRC_SETTINGS_PATH))) {
-    await installFile(machine, OPENRC_SETTINGS_PATH, `MUSTER_COMMAND=${muster}\n`, 0o644)
+    await installFile(machine, OPENRC_SETTINGS_PATH, `MUSTER_COMMAND=${musterPath}\n`, 0o644)
   }
 
   await runOrThrow(machine, 'rc-service', ['muster', 'start'])
@@ -235,7 +240,7 @@ const binaryExists = (root: string, binary: string): boolean =>
     : SERVICE_PATH.some((directory) => existsSync(join(root, directory, binary)))
 
 /** Generates a systemd unit for images that do not include muster.service. */
-const unitText = (muster: string): string =>
+const unitText = (musterPath: string): string =>
   `[Unit]
 Description=muster: one cluster from one network token
 After=local-fs.target network.target cos-setup-boot.service
@@ -244,7 +249,7 @@ StartLimitIntervalSec=0
 
 [Service]
 Type=exec
-ExecStart=${muster} up
+ExecStart=${musterPath} up
 EnvironmentFile=-/etc/default/muster
 Restart=on-failure
 RestartPreventExitStatus=2

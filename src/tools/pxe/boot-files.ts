@@ -107,7 +107,7 @@ interface GrubConfigOptions {
 /** Writes the GRUB configuration to the TFTP root. The boot loaders must have been written first. */
 export async function writeGrubConfig(
   tftpRoot: string,
-  { image, nic, url, wipe, mark, consoles }: GrubConfigOptions,
+  { image, nic, url, wipe, mark: volumeId, consoles }: GrubConfigOptions,
 ): Promise<void> {
   const media = `(tftp,${nic.address})`
   await writeFile(join(tftpRoot, 'machines.cfg'), '# Machines that skip the installer.\n')
@@ -116,7 +116,7 @@ export async function writeGrubConfig(
   const config = [
     `set media="${media}"`,
     `set image=${image.state}`,
-    `set mark=${mark}`,
+    `set mark=${volumeId}`,
     `set consoles="${consoles}"`,
     `set arguments="muster.server=${url} muster.card=$net_default_mac"`,
     `set wipes=${wipe.length > 0 ? 'yes' : ''}`,

@@ -39,7 +39,7 @@ interface DnsmasqOptions {
   onBootEvent(event: BootEvent): void
 }
 
-export function startDnsmasq({ onBootEvent: onSeen, ...options }: DnsmasqOptions): Dnsmasq {
+export function startDnsmasq({ onBootEvent, ...options }: DnsmasqOptions): Dnsmasq {
   const lastLines: string[] = []
   const child = streamProgram(
     'setpriv',
@@ -57,7 +57,7 @@ export function startDnsmasq({ onBootEvent: onSeen, ...options }: DnsmasqOptions
     lastLines.push(line)
     if (lastLines.length > 3) lastLines.shift()
     const event = parseLine(line)
-    if (event !== null) onSeen(event)
+    if (event !== null) onBootEvent(event)
   })
 
   let isStopping = false
@@ -87,7 +87,7 @@ export function dnsmasqArguments({
   nic: { name, address, netmask },
   isDhcp,
   files,
-  reserved,
+  reserved: reservedAddress,
   leases,
   directory,
 }: Omit<DnsmasqOptions, 'onBootEvent'>): string[] {
@@ -113,7 +113,7 @@ export function dnsmasqArguments({
     // its lease file prevents it from handing out the same addresses. dnsmasq also pings an address before leasing it,
     // but skips that check after six pings in 30 s.
     ...[`--dhcp-range=${first},${last},${netmask},infinite`, '--dhcp-authoritative'],
-    ...(reserved === null ? [] : [`--dhcp-host=${UNUSED_MAC},${reserved}`]),
+    ...(reservedAddress === null ? [] : [`--dhcp-host=${UNUSED_MAC},${reservedAddress}`]),
     ...[...files].flatMap(([clientType, file]) => [
       `--dhcp-match=set:kind${clientType},option:client-arch,${clientType}`,
       `--dhcp-boot=tag:kind${clientType},${file}`,

@@ -20,6 +20,7 @@ const BOOT_ID = /^[\da-f-]{36}$/
 const CHUNK_MIB_MAX = 64
 
 export interface InstallerReport {
+  /** The MAC address of the interface from which the machine booted. */
   readonly card: string
   readonly address: string
   readonly state: string

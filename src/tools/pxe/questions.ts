@@ -8,6 +8,7 @@
 import { isDeepStrictEqual } from 'node:util'
 
 export interface Question {
+  /** The MAC address of the interface from which the machine booted. */
   readonly card: string
   readonly address: string
   /** The machine's random boot ID, which changes at each boot. */

@@ -90,7 +90,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
 
   options.onStep('reading the disk')
   const { offer, cluster, installer } = await prepareInstaller(image, directory, nic, options)
-  const { mark, consoles } = installer
+  const { mark: volumeId, consoles } = installer
   const { token = null, address = null } = cluster ?? {}
   const warning = address === null ? null : sharedAddressWarning(address, nic)
   if (warning !== null) options.onStep(warning)
@@ -112,7 +112,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
     answerTo: (question) => questions.answerTo(question, performance.now()),
   })
   cleanup.defer(() => server.stop())
-  await writeGrubConfig(tftpRoot, { image, nic, url: server.url, wipe, mark, consoles })
+  await writeGrubConfig(tftpRoot, { image, nic, url: server.url, wipe, mark: volumeId, consoles })
 
   const dnsmasq = startDnsmasq({
     nic,

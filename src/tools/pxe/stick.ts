@@ -124,13 +124,13 @@ async function writeStick(
 
 const buildGrubConfig = (
   { state }: DiskImage,
-  { mark, consoles }: Installer,
+  { mark: volumeId, consoles }: Installer,
   wipe: readonly string[],
 ): string =>
   [
     'set media="($root)/muster"',
     `set image=${state}`,
-    `set mark=${mark}`,
+    `set mark=${volumeId}`,
     `set consoles="${consoles}"`,
     `set arguments="muster.wipe=${wipe.join(',')}"`,
     `set wipes=${wipe.length > 0 ? 'yes' : ''}`,

@@ -192,7 +192,7 @@ class RelayGroups {
 
   /** Relays a member's stream to the member of the same group that it names, if the limits allow that. */
   async relay(stream: Stream, connection: Connection): Promise<void> {
-    const { quotas, refuse } = this.#policy
+    const { quotas, refuse: reportLimit } = this.#policy
 
     await relayStream(stream, (seat): RelayTarget | 'absent' | `full ${string}` => {
       const now = performance.now()
@@ -204,7 +204,7 @@ class RelayGroups {
       const limit = this.#requestLimits.take(from.client, now)
         ? quotas.exceededLimit(quotaNames)
         : 'maxRelayRate'
-      if (limit !== null) return `full ${refuse(limit)}`
+      if (limit !== null) return `full ${reportLimit(limit)}`
 
       const quota = quotas.acquire(quotaNames, now)
       this.#relayedStreams.set(stream, { pair: pairKey(from, to), quota })

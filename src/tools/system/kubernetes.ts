@@ -38,7 +38,7 @@ interface DownloadContext {
  */
 export async function fetchKubernetesBinary(
   arch: DebianArchitecture,
-  { cluster, releases, origin, folder }: KubernetesSource,
+  { cluster, releases, origin, folder: binaryDirectory }: KubernetesSource,
   { work: workDirectory, signal, onStep, onBytes }: DownloadContext,
 ): Promise<string | null> {
   const { distribution: kind } = cluster
@@ -58,7 +58,7 @@ export async function fetchKubernetesBinary(
 
   const { sha256, url } = artefact
   const file = kind === 'k3s' ? K3S_FILES[arch] : kind
-  const localPath = join(folder, file)
+  const localPath = join(binaryDirectory, file)
   const localSha256 = (await stat(localPath).catch(() => null))?.isFile() ? await sha256Of(localPath) : null
   if (localSha256 === sha256) {
     onStep(`taking ${name} from ${localPath}`)

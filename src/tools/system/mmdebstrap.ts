@@ -101,7 +101,7 @@ function buildEnvironment({
   proxies,
   packages,
   isVirtual,
-  added,
+  added: overlayDirectory,
   files,
 }: DebianOptions): Record<string, string> {
   // apt reads only lower-case proxy variables and, like Go, ignores ALL_PROXY.
@@ -115,7 +115,7 @@ function buildEnvironment({
     // For cross-builds, emulate an ARM CPU without pointer authentication. QEMU's default CPU has that feature, and
     // emulating it makes Debian 13's programs several times slower.
     ...(process.arch !== 'arm64' && { QEMU_CPU: 'cortex-a72' }),
-    ADDED: added,
+    ADDED: overlayDirectory,
     OWN: files ?? '',
     FILES: files === null ? '' : '/tmp/files',
     PACKAGES: packages.join(' '),

@@ -82,7 +82,7 @@ interface BoundMember {
 }
 
 export function createHttpsTransport(cluster: ClusterAccess): DaemonTransport {
-  let bound: BoundMember | null = null
+  let boundMember: BoundMember | null = null
   /** Whether reads may go to any server, because the usual member has stopped answering, for example to reboot. */
   let hasFailedOver = false
   const withConnectionSlot = limitConcurrency(CONNECTING_MAX)
@@ -126,7 +126,7 @@ export function createHttpsTransport(cluster: ClusterAccess): DaemonTransport {
         signal,
       )
       if (request.route.isFirstStep && response.statusCode !== STATUS_UNKNOWN_KEY) {
-        bound = { id, address: formatMemberAddress(address) }
+        boundMember = { id, address: formatMemberAddress(address) }
       }
 
       lastRefusal?.destroy()
@@ -144,12 +144,13 @@ export function createHttpsTransport(cluster: ClusterAccess): DaemonTransport {
       const usualAddresses = cluster.addresses()
       const fallbackAddresses = cluster.fallbackAddresses?.() ?? usualAddresses
       const mayFailOver =
-        request.route.method === 'GET' && (bound !== null || fallbackAddresses.length > usualAddresses.length)
+        request.route.method === 'GET' &&
+        (boundMember !== null || fallbackAddresses.length > usualAddresses.length)
       if (request.route.isFirstStep) hasFailedOver = false
 
       if (mayFailOver && hasFailedOver) return await send(request, null, fallbackAddresses, signal)
       try {
-        return await send(request, bound, usualAddresses, signal)
+        return await send(request, boundMember, usualAddresses, signal)
       } catch (error) {
         if (!mayFailOver || error instanceof DaemonApiError) throw error
         hasFailedOver = true
@@ -282,7 +283,7 @@ async function connectTls(
   { isMember, outbound = {} }: ClusterAccess,
   credentials: KeyCredentials,
   address: MemberAddress,
-  { bound, rejectionReason: whyNot }: MemberCriteria,
+  { bound: boundMember, rejectionReason }: MemberCriteria,
   cancelSignal: AbortSignal,
 ): Promise<ReachedMember> {
   const { host, port, relayTo } = address
@@ -335,10 +336,10 @@ async function connectTls(
           address.isReported ? null : 'stranger',
         )
       }
-      if (bound !== null && id !== bound.id) {
+      if (boundMember !== null && id !== boundMember.id) {
         return fail('is not the member that handled the previous request', 'another')
       }
-      const rejection = whyNot(id)
+      const rejection = rejectionReason(id)
       if (rejection !== null) return fail(rejection)
 
       clearTimeout(timer)
@@ -366,14 +367,14 @@ class AddressError extends Error {
 
 function unreachableError(
   { name }: ClusterAccess,
-  { bound }: MemberCriteria,
+  { bound: boundMember }: MemberCriteria,
   errors: readonly unknown[],
 ): Error {
   // If relaying through the rendezvous failed, report that error and ignore the direct attempts. Their errors can
   // mislead, because the cluster's private IPs may belong to unrelated machines on the user's LAN.
   const wasRelayed = errors.some((error) => error instanceof AddressError && error.isRelayed)
   if (!wasRelayed && errors.some((error) => error instanceof RelayError)) {
-    return relayFailure(bound === null ? name : `the server of ${name} that began this command`, errors)
+    return relayFailure(boundMember === null ? name : `the server of ${name} that began this command`, errors)
   }
 
   const errorMessages = errors
@@ -392,7 +393,9 @@ function unreachableError(
 
   const sharedAddressError = errors.find(
     (error) =>
-      error instanceof AddressError && error.unexpectedPeer === 'another' && error.address === bound?.address,
+      error instanceof AddressError &&
+      error.unexpectedPeer === 'another' &&
+      error.address === boundMember?.address,
   )
   if (sharedAddressError !== undefined) {
     return new NoDaemonError(

@@ -48,7 +48,8 @@ export function readMachineEnvironment(env: Variables, root = '/'): MachineEnvir
   const files = [serviceFile, loginFile]
 
   // A value that PAM or systemd copied from a file counts as that file's, so that a shell and the service agree.
-  const isInherited = (name: string): boolean => files.some(({ exact }) => exact.get(name) === env[name])
+  const isInherited = (name: string): boolean =>
+    files.some(({ exact: systemAssignments }) => systemAssignments.get(name) === env[name])
   const processVariables = Object.fromEntries(Object.entries(env).filter(([name]) => !isInherited(name)))
   const musterVariables = [...serviceFile.exact].filter(([name]) => name.startsWith('MUSTER_'))
 
@@ -76,10 +77,10 @@ function readEnvironmentFile(format: EnvironmentFileFormat, root: string): Envir
     return { ...file, warnings: [ignoredSettingWarning(message, 'run muster as root, or repair the file')] }
   }
 
-  const exact = format.parse(bytes.toString())
+  const systemAssignments = format.parse(bytes.toString())
   const settings = parseIntendedSettings(decodeText(bytes).text ?? bytes.toString('latin1'), format)
   for (const { name, value, line, flaw } of settings) {
-    const isAsWritten = exact.get(name)?.trim() === value
+    const isAsWritten = systemAssignments.get(name)?.trim() === value
     const effectiveFlaw = flaw ?? (isAsWritten ? null : misreadFlaw(name, format.reader))
     if (effectiveFlaw !== null) {
       file.warnings.push(
@@ -91,7 +92,7 @@ function readEnvironmentFile(format: EnvironmentFileFormat, root: string): Envir
     if (OUTBOUND_NAMES.includes(name)) file.outbound[name] = value
     file.locations.set(name, { file: path, line })
   }
-  return { ...file, exact }
+  return { ...file, exact: systemAssignments }
 }
 
 const ignoredSettingWarning = (message: string, hint: string): HostProblem => ({

@@ -29,8 +29,8 @@ export function noexecMountOf(path: string, root = '/'): Explanation | null {
 }
 
 export function declaredDisks(root: string): KnownDisk[] {
-  const fstabDisks = fstabMountPoints(readTextOrEmpty(join(root, 'etc/fstab'))).map((point) => ({
-    point,
+  const fstabDisks = fstabMountPoints(readTextOrEmpty(join(root, 'etc/fstab'))).map((mountPoint) => ({
+    point: mountPoint,
     removalHint: 'delete its line from /etc/fstab',
   }))
   const mountUnitDisks = globSync(join(root, 'etc/systemd/system/*.{wants,requires}/*.mount')).map(
@@ -51,10 +51,10 @@ export function unmountedDiskOf(
   root: string,
   disks: readonly KnownDisk[] = declaredDisks(root),
 ): KnownDisk | null {
-  const mountedPoints = new Set(readMounts(root).map(({ point }) => point))
+  const mountedPoints = new Set(readMounts(root).map(({ point: mountPoint }) => mountPoint))
 
-  const isUnmounted = ({ point }: KnownDisk): boolean =>
-    point.startsWith('/') && point !== '/' && !mountedPoints.has(point)
+  const isUnmounted = ({ point: mountPoint }: KnownDisk): boolean =>
+    mountPoint.startsWith('/') && mountPoint !== '/' && !mountedPoints.has(mountPoint)
 
   // Do not touch a mount point that is in use, because a hanging network share would block the process.
   const resolvedDisks = disks

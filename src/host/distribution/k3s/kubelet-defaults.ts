@@ -23,9 +23,9 @@ const KUBELET_DEFAULTS = {
  * k3s 1.32 and later read the file when they start. Its name sorts after k3s' defaults, and before k3s' copy of the
  * user's kubelet configuration. Kubelet flags override all files.
  */
-export async function writeKubeletDefaults({ agent, program }: K3sPaths): Promise<void> {
+export async function writeKubeletDefaults({ agent, program: binaryInfo }: K3sPaths): Promise<void> {
   await writeIfChanged(
     join(agent, 'etc/kubelet.conf.d/00-muster.conf'),
-    `${fileHeader(program)}\n${stringify(KUBELET_DEFAULTS)}`,
+    `${fileHeader(binaryInfo)}\n${stringify(KUBELET_DEFAULTS)}`,
   )
 }

@@ -156,7 +156,15 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   readonly #heartbeat: RestartHeartbeat
 
   constructor(options: KubernetesOptions, distro: Distro, reconciler: ReconcilerHandle) {
-    const { root, binary, content, serviceManager: chosenManager, ask, releases, count } = options
+    const {
+      root,
+      binary,
+      content,
+      serviceManager: chosenManager,
+      ask: requestBinary,
+      releases,
+      count,
+    } = options
     const { paths } = distro
 
     this.#options = options
@@ -190,7 +198,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
       store: content,
       checksums: this.#checksums,
       searchPath: SEARCH_PATH,
-      ask,
+      ask: requestBinary,
     }
     this.#supply =
       this.kind === 'k3s' && releases !== undefined && content !== null
@@ -278,15 +286,15 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   async reset(spec: KubernetesSpec): Promise<void> {
-    const program = this.#binaryFor(spec)
-    if (program === null) return
+    const installedBinary = this.#binaryFor(spec)
+    if (installedBinary === null) return
 
     await this.#reconciler.stopService('the datastore is reset to this one member')
     await this.#clearManifests()
 
-    const resetContext = { ...this.#reconciler, install: () => this.#repairAndInstall(spec, program) }
+    const resetContext = { ...this.#reconciler, install: () => this.#repairAndInstall(spec, installedBinary) }
     const machine = readMachineNetwork(spec.self.address, this.#options.memberAddresses?.())
-    await this.#distro.reset(spec, { machine, target: null, version: program.version }, resetContext)
+    await this.#distro.reset(spec, { machine, target: null, version: installedBinary.version }, resetContext)
   }
 
   // --- Startup ---
@@ -304,7 +312,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     const { role, revision, self } = spec
     await this.#stalePods.adopt(spec)
 
-    const program = this.#binaryFor(spec)
+    const binary = this.#binaryFor(spec)
     const isSubstitute = this.#replacementFor(spec.settings)?.substitute != null
     const machine = readMachineNetwork(
       self.address,
@@ -320,7 +328,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
       ready,
       performance.now(),
     )
-    const context: StartContext = { machine, target, version: program?.version ?? previousStart?.k3s ?? null }
+    const context: StartContext = { machine, target, version: binary?.version ?? previousStart?.k3s ?? null }
 
     for (const warning of await this.#distro.warnings(spec, context)) {
       this.#reconciler.loop.addProblem(warning)
@@ -338,7 +346,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     const started = { role, name: self.name, revision, digest: digestWith(spec.version), target }
     return {
       ...context,
-      program,
+      program: binary,
       isSubstitute,
       started,
       equivalentDigests: [null, context.version].map(digestWith),
@@ -346,12 +354,12 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   async restartReason(spec: KubernetesSpec, desired: DesiredBinaryStart): Promise<string | null> {
-    const { program, machine } = desired
+    const { program: binary, machine } = desired
     const previousStart = readLastStartWithCa(this.#paths.state)
     const now = performance.now()
     if (this.#reconciler.facts().ready) this.#readyAt = now
 
-    const reason = restartReason(spec, desired, program, {
+    const reason = restartReason(spec, desired, binary, {
       ...previousStart,
       hasLog: this.readData().hasLog,
       sinceReadyMs: now - this.#readyAt,
@@ -362,18 +370,18 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     if (reason === null) return null
 
     await this.#distro.check(spec, machine)
-    await checkCgroups(spec, previousStart.started, program, this.#distro)
+    await checkCgroups(spec, previousStart.started, binary, this.#distro)
     if (spec.role === 'server') await this.#distro.renewToken(spec)
     return reason
   }
 
   async start(spec: KubernetesSpec, desired: DesiredBinaryStart): Promise<Launch | null> {
-    const { machine, target, version, started, program } = desired
+    const { machine, target, version, started, program: installedBinary } = desired
     const { state } = this.#paths
     const { loop } = this.#reconciler
-    if (program === null) return null
+    if (installedBinary === null) return null
 
-    if ((await fileIdentity(program.path)) !== program.identity) {
+    if ((await fileIdentity(installedBinary.path)) !== installedBinary.identity) {
       this.#preparations.reset()
       return null
     }
@@ -389,7 +397,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     loop.throwIfSuperseded(spec)
     await this.#clearManifests()
     await this.#writeFiles(spec, desired)
-    const binary = await this.#repairAndInstall(spec, program)
+    const binary = await this.#repairAndInstall(spec, installedBinary)
     await this.#stalePods.clear(spec, () => this.#stopPods(spec, desired))
 
     const isJoiningWithoutData = spec.action === 'join' && !hasLog && target !== null
@@ -414,7 +422,13 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     const { outbound = {} } = this.#options
     const proxy = runtimeProxyDigest(outbound, spec)
     const substitute = desired.isSubstitute ? { isSubstitute: true as const } : {}
-    await recordStart(state, spec, { ...started, ...artefacts, ...substitute, proxy, k3s: program.version })
+    await recordStart(state, spec, {
+      ...started,
+      ...artefacts,
+      ...substitute,
+      proxy,
+      k3s: installedBinary.version,
+    })
     await this.#certificates.recordStart(spec)
     this.#resetProcessState()
 
@@ -574,17 +588,17 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     desired: DesiredBinaryStart,
     observed: ClusterObservation,
   ): Promise<boolean> {
-    const { program } = desired
+    const { program: binary } = desired
 
-    if (!this.#isEnabled && program !== null) {
+    if (!this.#isEnabled && binary !== null) {
       this.#reconciler.loop.throwIfSuperseded(spec)
-      await this.service.enable(await this.#nextLaunch(spec, desired, program))
+      await this.service.enable(await this.#nextLaunch(spec, desired, binary))
       this.#isEnabled = true
     }
 
     await this.#sharedFiles.offer(this.#distro.sharedFiles(spec))
     if (this.isReady(spec, observed)) await runHooks('after', this.#options.hooks, spec, this.#paths.state)
-    if (spec.role === 'server' && observed.apiReady) await this.#maintainCluster(spec, observed, program)
+    if (spec.role === 'server' && observed.apiReady) await this.#maintainCluster(spec, observed, binary)
     return spec.evict.length > 0 || spec.gone.length > 0
   }
 
@@ -655,9 +669,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   async save(spec: KubernetesSpec, directory: string): Promise<DatastoreSnapshot> {
-    const program = spec.settings.external ? null : this.#binaryFor(spec)
-    if (program === null) throw nothingToSave()
-    return this.#distro.save(spec, program, directory, SEARCH_PATH)
+    const installedBinary = spec.settings.external ? null : this.#binaryFor(spec)
+    if (installedBinary === null) throw nothingToSave()
+    return this.#distro.save(spec, installedBinary, directory, SEARCH_PATH)
   }
 
   async checkBackup(backup: OpenedBackup): Promise<void> {
@@ -670,19 +684,23 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   ): Promise<BinaryOffer | null> {
     if (spec?.role !== 'server' || spec.kind !== kind || arch !== hostArchitecture()) return null
 
-    const hasRequestedVersion = ({ program }: PreparedBinary): boolean =>
-      program !== null && (version === null || program.version === version)
+    const hasRequestedVersion = ({ program: binary }: PreparedBinary): boolean =>
+      binary !== null && (version === null || binary.version === version)
 
-    const program = this.#preparationsFor(spec).find(hasRequestedVersion)?.program ?? null
-    const sha256 = program && (await this.#checksums.sha256(program.path))
+    const installedBinary = this.#preparationsFor(spec).find(hasRequestedVersion)?.program ?? null
+    const sha256 = installedBinary && (await this.#checksums.sha256(installedBinary.path))
     // Do not offer a binary that was replaced after its version was checked.
-    if (program === null || sha256 === null || (await fileIdentity(program.path)) !== program.identity) {
+    if (
+      installedBinary === null ||
+      sha256 === null ||
+      (await fileIdentity(installedBinary.path)) !== installedBinary.identity
+    ) {
       return null
     }
 
     this.#offeredSha256 = sha256
-    await this.#sharedFiles.offer([{ sha256, path: program.path }])
-    return { version: program.version, sha256 }
+    await this.#sharedFiles.offer([{ sha256, path: installedBinary.path }])
+    return { version: installedBinary.version, sha256 }
   }
 
   async versionReport(request: VersionQuery): Promise<VersionReport> {
@@ -755,13 +773,13 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     ]
   }
 
-  async #repairAndInstall(spec: KubernetesSpec, program: InstalledBinary): Promise<string> {
-    const repairedPaths = await this.#distro.repair(program.version)
+  async #repairAndInstall(spec: KubernetesSpec, installedBinary: InstalledBinary): Promise<string> {
+    const repairedPaths = await this.#distro.repair(installedBinary.version)
     const discardedPaths = [...repairedPaths, ...(await removeBlankCniState(this.#options.root))]
     if (discardedPaths.length > 0) {
       this.#reconciler.logEvent('datastore.repaired', { torn: discardedPaths.join(' ') })
     }
-    return this.#install(spec, program)
+    return this.#install(spec, installedBinary)
   }
 
   async #stopPods(spec: KubernetesSpec, { machine }: StartContext): Promise<void> {
@@ -775,19 +793,23 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     this.#reconciler.logEvent('pods.stopped', { pods: stoppedPods, epoch: spec.epoch })
   }
 
-  #install(spec: KubernetesSpec, program: InstalledBinary): Promise<string> {
-    return activateBinary(program, this.#paths, new Set(this.#checksumsToKeep(spec)))
+  #install(spec: KubernetesSpec, installedBinary: InstalledBinary): Promise<string> {
+    return activateBinary(installedBinary, this.#paths, new Set(this.#checksumsToKeep(spec)))
   }
 
   /** Keeps the configuration files current while k3s or k0s runs, because the service manager may restart it. */
-  async #updateFiles(spec: KubernetesSpec, desired: DesiredStart, program: InstalledBinary): Promise<void> {
+  async #updateFiles(
+    spec: KubernetesSpec,
+    desired: DesiredStart,
+    installedBinary: InstalledBinary,
+  ): Promise<void> {
     await this.#writeFiles(spec, desired)
 
     const previousStart = readLastStart(this.#paths.state)
     if (
       previousStart === null ||
       previousStart.revision === spec.revision ||
-      previousStart.k3s !== program.version
+      previousStart.k3s !== installedBinary.version
     ) {
       return
     }
@@ -808,15 +830,19 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   /** Builds the command with which the service starts k3s or k0s after a reboot. It never creates a new cluster. */
-  async #nextLaunch(spec: KubernetesSpec, desired: DesiredStart, program: InstalledBinary): Promise<Launch> {
-    const binary = await this.#install(spec, program)
+  async #nextLaunch(
+    spec: KubernetesSpec,
+    desired: DesiredStart,
+    installedBinary: InstalledBinary,
+  ): Promise<Launch> {
+    const binary = await this.#install(spec, installedBinary)
     return { ...this.#distro.launch(spec, { ...desired, isNew: false }), binary, extra: [] }
   }
 
   async #maintainCluster(
     spec: KubernetesSpec,
     observed: ClusterObservation,
-    program: InstalledBinary | null,
+    installedBinary: InstalledBinary | null,
   ): Promise<void> {
     const { logEvent } = this.#reconciler
 
@@ -831,11 +857,11 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     for (const name of await this.#distro.syncLabels(spec, observed)) logEvent('node.marked', { name })
 
     const { snapshot, settings } = spec
-    if (snapshot === null || settings.external || program === null) return
+    if (snapshot === null || settings.external || installedBinary === null) return
     // Skip the backup during a token rotation, because a k3s backup from that time could not be restored.
     if (spec.renews && readSnapshotName(this.#paths.state) !== snapshot) {
       await this.#options.backUp?.(snapshot)
     }
-    await this.#distro.ensureSnapshot(snapshot, program, SEARCH_PATH)
+    await this.#distro.ensureSnapshot(snapshot, installedBinary, SEARCH_PATH)
   }
 }

@@ -59,23 +59,25 @@ export function readinessProblems(spec: KubernetesSpec, observations: Observatio
 
 function notReadyProblems(
   spec: KubernetesSpec,
-  { observed, isRunning, unreachable, told: reportedProblems, hasNode }: Observations,
+  { observed, isRunning, unreachable: unreachableServers, told: reportedProblems, hasNode }: Observations,
 ): HostProblem[] {
   const isMember = spec.role === 'server' && spec.action === 'run' && !spec.settings.external
   // If most other servers are unreachable, report a lost quorum, because k3s then crash-loops with unhelpful errors.
-  const isCutOff = isMember && unreachable.length > spec.members.length / 2
+  const isCutOff = isMember && unreachableServers.length > spec.members.length / 2
   if (isMember && !observed.hasQuorum && (isCutOff || observed.memberState === 'voter')) {
     const unhealthyMembers = observed.members.filter(
       (member) => !member.isHealthy && member.node !== spec.self.name,
     )
-    return [noQuorum(unhealthyMembers.length > 0 ? unhealthyMembers.map(({ node }) => node) : unreachable)]
+    return [
+      noQuorum(unhealthyMembers.length > 0 ? unhealthyMembers.map(({ node }) => node) : unreachableServers),
+    ]
   }
 
   const isExplained = reportedProblems.some(({ severity }) => severity !== 'info')
   if (!isRunning || isExplained || isReady(spec, observed, hasNode)) return []
 
   const { kind, role, members } = spec
-  if (role === 'agent' && members.length > 0 && unreachable.length === members.length) {
+  if (role === 'agent' && members.length > 0 && unreachableServers.length === members.length) {
     const addresses = members.map(({ address }) => address)
     const portRequirement = `agents must reach TCP port ${API_PORT} there`
     return [{ ...serverUnreachable(kind, addresses, portRequirement), severity: 'warning' }]

@@ -213,10 +213,10 @@ class ManagedService implements Service {
   }
 
   /** Writes the arguments for this start only, and then the `may-run` file that the unit waits for. */
-  async #permitStart({ extra }: Launch): Promise<void> {
+  async #permitStart({ extra: oneTimeArgs }: Launch): Promise<void> {
     await mkdir(this.#runDirectory, { recursive: true, mode: 0o700 })
 
-    const startVariables = { [startVariable(this.#binaryInfo)]: extra.join(' ') }
+    const startVariables = { [startVariable(this.#binaryInfo)]: oneTimeArgs.join(' ') }
     await writeDurably(startPath(this.#runDirectory), environmentText(this.#binaryInfo, startVariables))
     await writeDurably(permitPath(this.#runDirectory), '')
   }

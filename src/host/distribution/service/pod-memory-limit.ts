@@ -46,9 +46,9 @@ export interface MachineMemory {
  * pods already use more than the limit.
  */
 export function podMemoryLimit(machine: MachineMemory): number | null {
-  const { total, available, withheld, usedByPods, memoryMin } = machine
+  const { total, available, withheld: systemReserved, usedByPods, memoryMin } = machine
   const usedBySystem = total - available - usedByPods
-  const limit = total - Math.min(usedBySystem, memoryMin) - Math.min(withheld, memoryMin / 2)
+  const limit = total - Math.min(usedBySystem, memoryMin) - Math.min(systemReserved, memoryMin / 2)
   return limit > usedByPods ? Math.floor(limit) : null
 }
 

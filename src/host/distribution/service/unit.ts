@@ -21,10 +21,10 @@ export interface UnitSettings {
 }
 
 export const unitSettings = (
-  { program, run: runDirectory, log }: KubernetesPaths,
+  { program: binaryInfo, run: runDirectory, log }: KubernetesPaths,
   { role, binary, args }: Launch,
   environmentFile: string,
-): UnitSettings => ({ program, role, binary, args, environmentFile, run: runDirectory, log })
+): UnitSettings => ({ program: binaryInfo, role, binary, args, environmentFile, run: runDirectory, log })
 
 /** Returns the path of the flag file with which muster permits the systemd or OpenRC service to start k3s or k0s. */
 export const permitPath = (runDirectory: string): string => join(runDirectory, 'may-run')
@@ -42,9 +42,9 @@ export const systemdCommand = (settings: UnitSettings): string =>
  */
 const EXECUTABLE_DIRECTORIES = /^\/(?:usr|opt|s?bin)\//
 
-const execStart = ({ program, binary, args }: UnitSettings): string => {
+const execStart = ({ program: binaryInfo, binary, args }: UnitSettings): string => {
   const command = [...(EXECUTABLE_DIRECTORIES.test(binary) ? [] : ['/usr/bin/env']), binary, ...args]
-  return `ExecStart=${command.map(quoteSystemdArg).join(' ')} $${startVariable(program)}`
+  return `ExecStart=${command.map(quoteSystemdArg).join(' ')} $${startVariable(binaryInfo)}`
 }
 
 /**
@@ -61,26 +61,26 @@ const MUSTER_MEMORY_MIN_MIB = 384
  * kubelet's reservations, this does not reduce a Node's allocatable memory. The slice keeps its default CPU weight,
  * because backups and image transfers run in it, and a higher weight would let them starve the pods.
  */
-export function systemdSlice({ program, role }: UnitSettings, machineBytes: number): string {
+export function systemdSlice({ program: binaryInfo, role }: UnitSettings, machineBytes: number): string {
   const servicesMebibytes = MEMORY_MIN_MIB[role] + MUSTER_MEMORY_MIN_MIB
   const mebibytes = Math.min(servicesMebibytes, (machineBytes / 2 ** 20) * (2 / 3))
-  return `${fileHeader(program)}\n[Slice]\nMemoryMin=${Math.floor(mebibytes)}M\n`
+  return `${fileHeader(binaryInfo)}\n[Slice]\nMemoryMin=${Math.floor(mebibytes)}M\n`
 }
 
 /** The kubelet lowers only its own OOM score. `OOMScoreAdjust` also covers containerd; pods get their own scores. */
 export function systemdUnit(settings: UnitSettings): string {
-  const { program, role, environmentFile, run: runDirectory } = settings
+  const { program: binaryInfo, role, environmentFile, run: runDirectory } = settings
   const otherRole = role === 'server' ? 'agent' : 'server'
-  return `${fileHeader(program)}
+  return `${fileHeader(binaryInfo)}
 [Unit]
-Description=${program.description} (${role}), managed by muster
-Documentation=${program.documentation}
+Description=${binaryInfo.description} (${role}), managed by muster
+Documentation=${binaryInfo.documentation}
 Wants=network-online.target
 After=network-online.target muster.service
-Conflicts=${program.services[otherRole]}.service
+Conflicts=${binaryInfo.services[otherRole]}.service
 
 [Service]
-Type=${program.unitType[role]}
+Type=${binaryInfo.unitType[role]}
 EnvironmentFile=-${environmentFile}
 EnvironmentFile=-${startPath(runDirectory)}
 KillMode=process
@@ -105,15 +105,15 @@ WantedBy=multi-user.target
 }
 
 export function openrcScript(settings: UnitSettings): string {
-  const { program, role, binary, args, environmentFile, run: runDirectory, log } = settings
+  const { program: binaryInfo, role, binary, args, environmentFile, run: runDirectory, log } = settings
   return `#!/sbin/openrc-run
-${fileHeader(program)}
-description="${program.description} (${role}), managed by muster"
+${fileHeader(binaryInfo)}
+description="${binaryInfo.description} (${role}), managed by muster"
 supervisor=supervise-daemon
 command=${shellQuotedIfNeeded(binary)}
 output_log=${shellQuotedIfNeeded(log)}
 error_log=${shellQuotedIfNeeded(log)}
-pidfile="/run/${program.services[role]}.pid"
+pidfile="/run/${binaryInfo.services[role]}.pid"
 respawn_delay=5
 respawn_max=0
 openrc_path=$PATH
@@ -122,7 +122,7 @@ set -o allexport
 [ -r ${shellQuotedIfNeeded(startPath(runDirectory))} ] && . ${shellQuotedIfNeeded(startPath(runDirectory))}
 set +o allexport
 export PATH="$openrc_path:$PATH"
-command_args="${[...args].map(shellQuotedIfNeeded).map(escapeForDoubleQuotes).join(' ')} \${${startVariable(program)}}"
+command_args="${[...args].map(shellQuotedIfNeeded).map(escapeForDoubleQuotes).join(' ')} \${${startVariable(binaryInfo)}}"
 
 depend() {
     need net
@@ -137,8 +137,11 @@ start_pre() {
 }
 
 /** Formats an environment file. Both systemd and OpenRC accept double-quoted values with shell escapes. */
-export const environmentText = (program: BinaryInfo, environment: Readonly<Record<string, string>>): string =>
-  `${fileHeader(program)}\n${Object.entries(environment)
+export const environmentText = (
+  binaryInfo: BinaryInfo,
+  environment: Readonly<Record<string, string>>,
+): string =>
+  `${fileHeader(binaryInfo)}\n${Object.entries(environment)
     .map(([name, value]) => `${name}="${value.replace(/[\\"`$]/g, '\\$&').replace(/\n/g, ' ')}"\n`)
     .join('')}`
 

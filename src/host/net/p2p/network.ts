@@ -209,17 +209,17 @@ function createMdnsListener(
   { connections, dialling }: ConnectionServices,
   options: NetworkOptions,
 ): MdnsListener {
-  const { members: memberCount = () => 0, knownWhileForming = () => null } = options
+  const { members: memberCount = () => 0, knownWhileForming: bootstrapPeers = () => null } = options
   return {
     onPeer: (peer, addresses) => {
       dialling.recordAnnouncement(peer, addresses)
       // Two large groups that each have enough connections would otherwise never meet, and would form two clusters.
-      const isUnknown = knownWhileForming()?.has(nodeId(peer)) === false
+      const isUnknown = bootstrapPeers()?.has(nodeId(peer)) === false
       if (isUnknown && connections.peers().length >= TARGET_CONNECTIONS) dialling.want(peer)
     },
     peerCount: () => connections.peers().length,
     isConnected: (peer) => connections.directConnectionTo(peer) !== null,
-    memberCount: () => knownWhileForming()?.size ?? memberCount(),
-    isForming: () => knownWhileForming() !== null,
+    memberCount: () => bootstrapPeers()?.size ?? memberCount(),
+    isForming: () => bootstrapPeers() !== null,
   }
 }

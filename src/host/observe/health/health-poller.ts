@@ -62,6 +62,7 @@ const appHealthSchema = appSchema.extend({
   namespace: z.string().max(253),
   name: z.string().max(253),
   ready: z.number().int().min(0),
+  /** The desired number of replicas. */
   wanted: z.number().int().min(0),
   why: z.string().max(1_024).nullable(),
 })

@@ -46,10 +46,10 @@ export function monitoredMountPoints(mounts: readonly Mount[], directory: string
 
   for (const mount of mounts.toSorted(byDepth)) {
     const isDisk = mount.source.startsWith('/dev/') && (mount.root === '/' || mount.type === 'btrfs')
-    const { isReadOnly, source, point } = mount
+    const { isReadOnly, source, point: mountPoint } = mount
     // Skip read-only mounts, non-disk mounts that muster does not need, and mounts hidden by another mount.
-    if (isReadOnly || !(isDisk || neededMounts.has(mount)) || mountOf(mounts, point) !== mount) continue
-    if (!disks.has(source)) disks.set(source, point)
+    if (isReadOnly || !(isDisk || neededMounts.has(mount)) || mountOf(mounts, mountPoint) !== mount) continue
+    if (!disks.has(source)) disks.set(source, mountPoint)
   }
   return [...disks.values()].slice(0, DISKS_MAX)
 }

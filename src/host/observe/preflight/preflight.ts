@@ -150,12 +150,12 @@ class LocalChecks {
 
   /** Rechecks the IP ranges if the routes or name servers changed, as after a late DHCP lease. */
   async checkNewRoutes(): Promise<void> {
-    const { config, planned, memberAddresses, routes = networkFingerprint } = this.#options
+    const { config, planned: plannedSettings, memberAddresses, routes = networkFingerprint } = this.#options
     const currentRoutes = routes()
     if (currentRoutes === this.#checkedRoutes) return
     this.#checkedRoutes = currentRoutes
 
-    const cluster = planned()
+    const cluster = plannedSettings()
     if (cluster !== null) {
       const rangeCheck = formedClusterRangeProblems({ ...config, cluster }, memberAddresses())
       this.#rangeProblems = await rangeCheck.catch(() => this.#rangeProblems)

@@ -110,7 +110,9 @@ const conflictWarning = (conflict: RangeConflict, hint: string): HostProblem => 
 
 const worstOfEachRange = (conflicts: readonly RangeConflict[]): RangeConflict[] =>
   [...Map.groupBy(conflicts, ({ range }) => range.purpose).values()].flatMap(
-    (rangeConflicts) => rangeConflicts.find(({ cutsOff }) => cutsOff) ?? rangeConflicts.slice(0, 1),
+    (rangeConflicts) =>
+      rangeConflicts.find(({ cutsOff: breaksConnectivity }) => breaksConnectivity) ??
+      rangeConflicts.slice(0, 1),
   )
 
 /** The ranges that hints suggest. They differ by purpose, so that an operator can follow several hints at once. */

@@ -48,8 +48,8 @@ const recordedMountPoints = (file: string): string[] => readTextOrNull(file)?.ma
 const knownDisks = (config: DiskConfig, root: string): KnownDisk[] => [
   ...declaredDisks(root),
   ...recordFiles(config).flatMap((file) =>
-    recordedMountPoints(file).map((point) => ({
-      point,
+    recordedMountPoints(file).map((mountPoint) => ({
+      point: mountPoint,
       removalHint: `run \`rm ${shellQuotedIfNeeded(file)}\``,
     })),
   ),
@@ -101,15 +101,16 @@ export async function waitForDisks(config: DiskConfig, log: WriteLog): Promise<v
 /** Records the disks that nothing else declares, as when a script or an operator mounts them. */
 export async function rememberStateDisks(config: DiskConfig, log: WriteLog, root = '/'): Promise<void> {
   const mounts = readMounts(root)
-  const knownMountPoints = new Set(knownDisks(config, root).map(({ point }) => point))
+  const knownMountPoints = new Set(knownDisks(config, root).map(({ point: mountPoint }) => mountPoint))
   for (const path of dataPaths(config)) {
-    const point = mountOf(mounts, resolveSymlinks(path))?.point ?? '/'
-    const file = recordFiles(config).find((recordFile) => !isWithin(recordFile, point))
-    if (file === undefined || knownMountPoints.has(point) || ephemeralReason(path, root) !== null) continue
+    const mountPoint = mountOf(mounts, resolveSymlinks(path))?.point ?? '/'
+    const file = recordFiles(config).find((recordFile) => !isWithin(recordFile, mountPoint))
+    if (file === undefined || knownMountPoints.has(mountPoint) || ephemeralReason(path, root) !== null)
+      continue
 
-    knownMountPoints.add(point)
+    knownMountPoints.add(mountPoint)
     // The configuration may be read-only, as in a container.
-    await writeDurably(file, `${[...recordedMountPoints(file), point].join('\n')}\n`).catch(
+    await writeDurably(file, `${[...recordedMountPoints(file), mountPoint].join('\n')}\n`).catch(
       (error: unknown) => log('info', 'state.disk-not-recorded', { message: errorText(error) }),
     )
   }

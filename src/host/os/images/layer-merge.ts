@@ -37,10 +37,13 @@ export async function mergeLayer(layer: ExtractedLayer): Promise<void> {
   await mergeDirectory(layer, '/')
 }
 
-async function addHardLink(layer: ExtractedLayer, { path, target, namesakes }: HardLink): Promise<void> {
+async function addHardLink(
+  layer: ExtractedLayer,
+  { path, target, namesakes: sameNameFiles }: HardLink,
+): Promise<void> {
   const { upper, lower } = layer
   const directory = mergedDirectory(layer, dirname(toByteString(target)))
-  const targetInLayer = namesakes
+  const targetInLayer = sameNameFiles
     .map(toByteString)
     .findLast((namesake) => mergedDirectory(layer, dirname(namesake)) === directory)
   const file =

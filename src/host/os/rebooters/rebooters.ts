@@ -264,7 +264,9 @@ function buildProblem(
     clusterRebooters.length === 0 ? [] : formatCommands(clusterRebooters),
   ].flat()
   const affectedMachines = localRebooters.length === 0 ? 'the cluster’s machines' : 'this machine'
-  const descriptions = [...localRebooters, ...clusterRebooters].map(({ unit, does }) => `${unit} ${does}`)
+  const descriptions = [...localRebooters, ...clusterRebooters].map(
+    ({ unit, does: behaviour }) => `${unit} ${behaviour}`,
+  )
 
   return {
     code: 'os.others-reboot',

@@ -128,7 +128,7 @@ export interface StagedImageCheckOptions {
 /** Returns why muster could not start in the staged image. Null if it can, or if the image cannot be inspected. */
 export async function stagedImageError(
   engine: Pick<SlotEngine, 'stagedRoot'>,
-  { shell, point: mountPoint, level = FIRST_LEVEL, log }: StagedImageCheckOptions,
+  { shell, point: mountPoint, level: formatLevel = FIRST_LEVEL, log }: StagedImageCheckOptions,
 ): Promise<SlotError | null> {
   try {
     const root = (await engine.stagedRoot?.()) ?? null
@@ -140,13 +140,13 @@ export async function stagedImageError(
     const args = ['-m', 'sh', '-c', CHROOT_SCRIPT, root.path, mountPoint, CHECK_SCRIPT, tool]
     const imageFindings = parseFindings(
       await runOrThrow(shell, 'unshare', args, { timeoutMs: CHECK_TIMEOUT_MS }),
-      level,
+      formatLevel,
     )
     if (imageFindings.size === 0) return null
 
     const runningSystemFindings = parseFindings(
       await runOrThrow(shell, 'sh', ['-c', CHECK_SCRIPT, 'look', tool], { timeoutMs: CHECK_TIMEOUT_MS }),
-      level,
+      formatLevel,
     )
     const newFinding = [...imageFindings].find(([finding]) => !runningSystemFindings.has(finding))
     return newFinding === undefined ? null : imageError(...newFinding, tool)

@@ -63,13 +63,15 @@ export function isOutsideValidity(pem: string, now: number): boolean {
 /** Warns if the certificate at `path`, which a restart would renew, has expired or will expire soon. */
 export async function expiryWarnings(
   role: KubernetesSpec['role'],
-  { program }: Pick<KubernetesPaths, 'program'>,
+  { program: binaryInfo }: Pick<KubernetesPaths, 'program'>,
   path: string,
   now = Date.now(),
 ): Promise<HostProblem[]> {
   const expiresAt = expiryOf((await readIfExists(path)) ?? '')
   if (expiresAt === null || expiresAt - now > WARN_BEFORE_MS) return []
-  return [certificatesExpiring(program.kind, program.services[role], new Date(expiresAt), expiresAt <= now)]
+  return [
+    certificatesExpiring(binaryInfo.kind, binaryInfo.services[role], new Date(expiresAt), expiresAt <= now),
+  ]
 }
 
 export async function isExpired(path: string, now = Date.now()): Promise<boolean> {

@@ -60,14 +60,14 @@ export class CertificateRenewal {
   }
 
   async reconcile(now = Date.now()): Promise<void> {
-    const { manager, dataDirectoryOf: dataOf, log, run = runRestart } = this.#options
+    const { manager: serviceManager, dataDirectoryOf, log, run = runRestart } = this.#options
     const spec = this.#options.spec()
     // Certificate renewal restarts a systemd or OpenRC service, so skip it if muster runs k3s or k0s directly.
-    if (spec === null || manager === 'own') return
+    if (spec === null || serviceManager === 'own') return
     if ((spec.kind !== 'k3s' && spec.kind !== 'k0s') || spec.action !== 'run') return
 
     const { kind, role } = spec
-    const pem = await readCertificate(dataOf(kind), kind, role)
+    const pem = await readCertificate(dataDirectoryOf(kind), kind, role)
     if (pem === null || pem === this.#lastRenewedPem || isOutsideValidity(pem, now)) return
 
     const { validTo } = new X509Certificate(pem)
@@ -76,7 +76,7 @@ export class CertificateRenewal {
 
     const service = BINARIES[kind].services[role]
     const restartCommand =
-      manager === 'systemd' ? ['systemctl', 'restart', service] : ['rc-service', service, 'restart']
+      serviceManager === 'systemd' ? ['systemctl', 'restart', service] : ['rc-service', service, 'restart']
     log('info', 'certificates.ending', { service, validTo })
 
     const isRenewed = await run(

@@ -8,15 +8,17 @@ import { existingInstallation } from '../problems/kubernetes-problems.ts'
 import { type BinaryInfo, fileHeader } from '../program/binary-info.ts'
 
 export function findExistingCluster(
-  { program, data, server }: Pick<KubernetesPaths, 'program' | 'data' | 'server'>,
+  { program: binaryInfo, data, server }: Pick<KubernetesPaths, 'program' | 'data' | 'server'>,
   { isPresent, marker }: DataState,
   root: string,
 ): DatastoreError | null {
-  const services = Object.values(program.services).filter((name) => isUnmanagedService(program, name, root))
+  const services = Object.values(binaryInfo.services).filter((name) =>
+    isUnmanagedService(binaryInfo, name, root),
+  )
   const hasData = isPresent && marker === null
   // A k3s or k0s service without a data directory has never run, so it does not count as an existing installation.
   if (!hasData && (services.length === 0 || !existsSync(data))) return null
-  return existingInstallation(program.kind, services, hasData ? server : null)
+  return existingInstallation(binaryInfo.kind, services, hasData ? server : null)
 }
 
 /** The paths of the service file and of the symlink that enables the service, for systemd and for OpenRC. */
@@ -25,12 +27,12 @@ const SERVICE_PATHS = [
   ['etc/init.d/NAME', 'etc/runlevels/default/NAME'],
 ] as const
 
-const isUnmanagedService = (program: BinaryInfo, name: string, root: string): boolean =>
+const isUnmanagedService = (binaryInfo: BinaryInfo, name: string, root: string): boolean =>
   SERVICE_PATHS.some(([unitPath, enabledLink]) => {
     const resolvePath = (path: string): string => join(root, path.replace('NAME', name))
     if (lstatSync(resolvePath(enabledLink), { throwIfNoEntry: false }) === undefined) return false
     return (
       existsSync(resolvePath(unitPath)) &&
-      !readFileSync(resolvePath(unitPath), 'utf8').includes(fileHeader(program))
+      !readFileSync(resolvePath(unitPath), 'utf8').includes(fileHeader(binaryInfo))
     )
   })

@@ -155,18 +155,18 @@ export async function downloadFromServers(
   sources: BinarySources,
   { signal, onProblem }: FetchOptions,
 ): Promise<InstalledBinary | null> {
-  const { paths, store, ask } = sources
+  const { paths, store, ask: requestBinary } = sources
   const { kind, version } = request
   const directory = dirname(paths.binary)
 
-  const offer = ask === undefined || store === null ? null : await ask(request, signal)
+  const offer = requestBinary === undefined || store === null ? null : await requestBinary(request, signal)
   if (offer === null || store === null) return null
 
   const { sha256 } = offer
   const path = join(directory, downloadedName(kind, sha256))
   const artefact = { sha256, size: null, url: null, name: `${kind} ${offer.version}` }
   const repeatTimer = setInterval(
-    () => void ask?.(request, signal).catch(() => undefined),
+    () => void requestBinary?.(request, signal).catch(() => undefined),
     REPEAT_REQUEST_AFTER_MS,
   )
   let receivedBytes = 0

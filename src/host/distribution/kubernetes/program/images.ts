@@ -18,8 +18,8 @@ const COMPRESSION_MAGICS = [
   ['04224d18', '.tar.lz4'],
 ] as const
 
-export function imagePath({ images, program }: KubernetesPaths, name: string): string {
-  if (program.kind === 'k0s' || KNOWN_EXTENSION.test(name)) return join(images, name)
+export function imagePath({ images, program: binaryInfo }: KubernetesPaths, name: string): string {
+  if (binaryInfo.kind === 'k0s' || KNOWN_EXTENSION.test(name)) return join(images, name)
   const candidateNames = [
     withTarExtension(name),
     ...COMPRESSION_MAGICS.map(([, extension]) => `${name}${extension}`),

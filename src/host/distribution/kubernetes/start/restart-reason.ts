@@ -29,10 +29,18 @@ export function restartReason(
   spec: KubernetesSpec,
   { started: desired, target, equivalentDigests }: DesiredStart,
   binary: InstalledBinary | null,
-  { started, authority, hasLog, sinceReadyMs, isCutOff, hasStalePods, answers }: RunningState,
+  {
+    started: lastStart,
+    authority,
+    hasLog,
+    sinceReadyMs,
+    isCutOff,
+    hasStalePods,
+    answers: isReachable,
+  }: RunningState,
 ): string | null {
-  if (started !== null && started.role !== spec.role) return 'its role has changed'
-  if (spec.role === 'agent' && started?.name != null && started.name !== spec.self.name) {
+  if (lastStart !== null && lastStart.role !== spec.role) return 'its role has changed'
+  if (spec.role === 'agent' && lastStart?.name != null && lastStart.name !== spec.self.name) {
     return 'its name has changed'
   }
 
@@ -52,13 +60,13 @@ export function restartReason(
   if (spec.role === 'agent' && isCutOff) return 'its pod network is lost'
 
   // An agent that ran the servers' version in place of its own follows them as soon as they are upgraded.
-  const isSubstituteOutdated = started?.isSubstitute === true && started.k3s !== binary.version
+  const isSubstituteOutdated = lastStart?.isSubstitute === true && lastStart.k3s !== binary.version
   if (spec.role === 'agent' && isSubstituteOutdated) return 'the servers run another version now'
 
-  if (started?.revision === spec.revision) {
+  if (lastStart?.revision === spec.revision) {
     // Restart a node that stays unready if it should now join through a different, reachable server. A node that has
     // never joined only retries the server address that it was started with.
-    const hasBetterServer = target !== null && started.target !== target && answers(target)
+    const hasBetterServer = target !== null && lastStart.target !== target && isReachable(target)
     // A server with an external database never has an etcd log, although it has joined.
     const hasJoined = spec.settings.external ? spec.action === 'run' : hasLog
     const isStuck = (spec.role === 'agent' || !hasJoined) && sinceReadyMs >= SWITCH_SERVER_AFTER_MS
@@ -66,8 +74,8 @@ export function restartReason(
   }
 
   const isSame =
-    started !== null &&
-    [desired.digest, ...equivalentDigests].includes(started.digest) &&
-    started.k3s === binary.version
+    lastStart !== null &&
+    [desired.digest, ...equivalentDigests].includes(lastStart.digest) &&
+    lastStart.k3s === binary.version
   return isSame ? null : 'its settings have changed'
 }

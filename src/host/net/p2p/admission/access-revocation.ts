@@ -22,13 +22,15 @@ export interface AccessRevocation extends Pick<Network, 'setRevoked' | 'markToke
 }
 
 export function startAccessRevocation(
-  { keyring, blocked, formerToken, strangers, hasFormerToken }: Gatekeeper,
+  { keyring, blocked, formerToken, strangers: handshakeTracker, hasFormerToken }: Gatekeeper,
   swarm: Swarm,
   connections: Connections,
 ): AccessRevocation {
   const timers = new Set<NodeJS.Timeout>()
 
-  swarm.addEventListener('connection:open', ({ detail: connection }) => strangers.recordAdmitted(connection))
+  swarm.addEventListener('connection:open', ({ detail: connection }) =>
+    handshakeTracker.recordAdmitted(connection),
+  )
   swarm.addEventListener('connection:close', ({ detail: connection }) => {
     // A peer that rejects this machine's outdated token sends no error. Infer the rejection from a connection that
     // closes right after it opened.

@@ -38,7 +38,7 @@ export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
 
   const blocked = new BlockedPeers()
   const formerToken = new FormerTokenDetector()
-  const strangers = watchHandshakes(options, (connection, ip, error) => {
+  const handshakeTracker = watchHandshakes(options, (connection, ip, error) => {
     if (keyring.isSelfConnection(connection)) return
     if (isDialSelf(error)) options.onCloneDetected?.(ip)
     // A failed handshake suggests that our network token is outdated only if we used our newest token. We also dial
@@ -55,15 +55,15 @@ export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
     keyring,
     blocked,
     formerToken,
-    strangers,
+    strangers: handshakeTracker,
     isBlocked,
     hasFormerToken,
-    protector: strangers.watch(encryptWithToken(keyring)),
+    protector: handshakeTracker.watch(encryptWithToken(keyring)),
     isDenied: (peer, connection) => {
       const usesFormerToken = hasFormerToken(peer, connection)
       if (usesFormerToken) formerToken.recordRejected(remoteIp(connection), performance.now())
       if (!usesFormerToken && !isBlocked(peer)) return false
-      strangers.recordDenied(connection)
+      handshakeTracker.recordDenied(connection)
       return true
     },
   }

@@ -29,7 +29,7 @@ interface IdleConnectionsOptions {
 export function closeIdleConnections({
   self,
   connections,
-  targets,
+  targets: peerStore,
   leader,
 }: IdleConnectionsOptions): () => void {
   const closeExcessConnections = (): void => {
@@ -43,7 +43,7 @@ export function closeIdleConnections({
 
     const now = performance.now()
     const requestedPeers = new Set(
-      targets
+      peerStore
         .all()
         .flatMap(({ peer, configuredAs: written, requestedUntil: wantedUntil }) =>
           written !== null || wantedUntil > now ? [peer] : [],

@@ -107,12 +107,12 @@ class Redialler implements Redial {
     })
   }
 
-  readonly learn: Redial['learn'] = (peer, addresses, { answered = false } = {}) => {
+  readonly learn: Redial['learn'] = (peer, addresses, { answered: hasJustAnnounced = false } = {}) => {
     if (this.#isStopped) return
     const learnt = this.#peerStore.learn(peer, addresses)
-    if (learnt === null || !(learnt.isNew || answered)) return
+    if (learnt === null || !(learnt.isNew || hasJustAnnounced)) return
 
-    if (answered) learnt.target.failure = null
+    if (hasJustAnnounced) learnt.target.failure = null
     this.#dialNoLaterThan(learnt.target, performance.now() + this.#tieBreakMs(peer))
     this.#dialDuePeers()
   }

@@ -53,7 +53,7 @@ interface RelayDiallingOptions extends RelayNeighbours {
 }
 
 export function startRelayDialling(options: RelayDiallingOptions): RelayDialling {
-  const { self, connections, targets, relay, isBlocked, isHandshakingWith: isGreeting } = options
+  const { self, connections, targets: peerStore, relay, isBlocked, isHandshakingWith } = options
   const nextAttemptAt = new Map<string, number>()
   let activeDials = 0
 
@@ -67,7 +67,7 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
     activeDials -= 1
 
     const now = performance.now()
-    const absentCount = targets.all().filter((target) => !targets.isConnected(target)).length
+    const absentCount = peerStore.all().filter((target) => !peerStore.isConnected(target)).length
     nextAttemptAt.set(peer, now + relayBackoffMs(now - absentSince, absentCount) * (0.75 + Math.random() / 2))
   }
 
@@ -76,11 +76,11 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
     addresses.size > 0 && !dialling && failure === null
 
   const isHandshaking = ({ addresses }: StoredPeer): boolean =>
-    [...addresses.values()].some(({ address }) => isGreeting(ipOf(address) ?? ''))
+    [...addresses.values()].some(({ address }) => isHandshakingWith(ipOf(address) ?? ''))
 
   const isDue = (target: StoredPeer, now: number): target is StoredPeer & { readonly peer: string } => {
     const { peer, absentSince } = target
-    if (peer === null || targets.isConnected(target) || isBlocked(peer) || awaitsFirstDial(target)) {
+    if (peer === null || peerStore.isConnected(target) || isBlocked(peer) || awaitsFirstDial(target)) {
       return false
     }
 
@@ -100,7 +100,7 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
     const relayedCount = connected.filter((peer) => connections.directConnectionTo(peer) === null).length
     const freeSlots =
       Math.min(TARGET_RELAYED_CONNECTIONS - relayedCount, TARGET_CONNECTIONS - connected.length) - activeDials
-    const dueTargets = targets.all().filter((target) => isDue(target, now))
+    const dueTargets = peerStore.all().filter((target) => isDue(target, now))
     const requestedTargets = dueTargets.filter(({ requestedUntil: wantedUntil }) => wantedUntil > now)
     const otherTargets = dueTargets
       .filter(({ requestedUntil: wantedUntil }) => wantedUntil <= now)
@@ -115,7 +115,7 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
   }
 
   const isAnyDisconnected = (): boolean =>
-    targets.all().some((target) => target.peer !== null && !targets.isConnected(target))
+    peerStore.all().some((target) => target.peer !== null && !peerStore.isConnected(target))
 
   return startAdaptivePolling(
     () => {

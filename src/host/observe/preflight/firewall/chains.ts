@@ -49,7 +49,14 @@ const SAMPLE_PORTS = ['2380/tcp', '6443/tcp', '10250/tcp', '8472/udp']
 /** These chains implement Services and network policies, and are not part of the machine's firewall. */
 const KUBERNETES_CHAINS = /^(KUBE-|CNI-|CILIUM_|cali-)/
 
-function samplePackets({ direction, port, device = 'cni0', from, to, internal }: Traffic): Packet[] {
+function samplePackets({
+  direction,
+  port,
+  device = 'cni0',
+  from,
+  to,
+  internal: excludedRanges,
+}: Traffic): Packet[] {
   const isIncoming = direction === 'in' || (direction === 'routed' && from !== undefined)
   return (port === undefined ? SAMPLE_PORTS : [port]).map((portWithProtocol) => ({
     family: 'ipv4',
@@ -60,7 +67,7 @@ function samplePackets({ direction, port, device = 'cni0', from, to, internal }:
     output: isIncoming ? undefined : device,
     from,
     to: portWithProtocol === '5353/udp' ? '224.0.0.251' : to,
-    internal,
+    internal: excludedRanges,
   }))
 }
 
@@ -122,7 +129,7 @@ function mayTreatPodsDifferently({ action, conditions }: ChainRule): boolean {
 export function judgeChains(chains: readonly BaseChain[], traffic: Traffic, lanTraffic: Traffic): Verdict {
   const isPodTraffic = (traffic.port ?? traffic.device) === undefined
   const commands: string[] = []
-  const culprits: string[] = []
+  const blockingRules: string[] = []
   let isCertain = !isPodTraffic
   let isUnknown = false
 
@@ -139,7 +146,7 @@ export function judgeChains(chains: readonly BaseChain[], traffic: Traffic, lanT
 
       const index = Math.min(...outcomes.values())
       commands.push(fix(traffic, index))
-      culprits.push(describe(index))
+      blockingRules.push(describe(index))
       isCertain ||=
         !awaitsKubernetes &&
         !table
@@ -149,6 +156,6 @@ export function judgeChains(chains: readonly BaseChain[], traffic: Traffic, lanT
     }
   }
 
-  if (commands.length > 0) return { commands, isCertain, culprits }
+  if (commands.length > 0) return { commands, isCertain, culprits: blockingRules }
   return isUnknown ? 'unknown' : 'passes'
 }

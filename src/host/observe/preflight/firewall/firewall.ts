@@ -113,14 +113,14 @@ function* neededTraffic(
 function withLanAddresses(
   traffic: Traffic,
   lan: Lan | undefined,
-  internal: string[],
+  excludedRanges: string[],
   peers = lan?.cidr,
 ): Traffic {
   if (traffic.port === undefined || lan === undefined) return traffic
   const localAddress = lan.cidr.replace(/\/.*/, '')
   const addresses =
     traffic.direction === 'in' ? { from: peers, to: localAddress } : { from: localAddress, to: peers }
-  return { ...traffic, device: lan.interface, internal, ...addresses }
+  return { ...traffic, device: lan.interface, internal: excludedRanges, ...addresses }
 }
 
 /**

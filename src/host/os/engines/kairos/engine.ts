@@ -204,9 +204,9 @@ export class KairosEngine implements SlotEngine {
   }
 
   async #linkRunning({ slot }: BootedSlot): Promise<void> {
-    const { active, copy, passive } = this.#layout
-    await this.#disk.link(slot === 'active' ? active : passive, copy)
-    await this.#disk.move(copy, slot === 'active' ? passive : active)
+    const { active, copy: temporaryCopy, passive } = this.#layout
+    await this.#disk.link(slot === 'active' ? active : passive, temporaryCopy)
+    await this.#disk.move(temporaryCopy, slot === 'active' ? passive : active)
   }
 
   /**
@@ -496,10 +496,10 @@ export class KairosEngine implements SlotEngine {
 
   /** Copies the running image to the passive slot, so that a fallback boots the last working system. */
   async #copyRunning(uuid: string): Promise<void> {
-    const { active, copy, passive } = this.#layout
-    await this.#disk.copy(active, copy)
-    await this.#disk.seal(copy, { label: SLOT_LABELS.passive, uuid })
-    await this.#disk.move(copy, passive)
+    const { active, copy: temporaryCopy, passive } = this.#layout
+    await this.#disk.copy(active, temporaryCopy)
+    await this.#disk.seal(temporaryCopy, { label: SLOT_LABELS.passive, uuid })
+    await this.#disk.move(temporaryCopy, passive)
   }
 
   async #writeImage(image: PreparedImage): Promise<void> {
