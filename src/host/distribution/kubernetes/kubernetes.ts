@@ -312,7 +312,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     const { role, revision, self } = spec
     await this.#stalePods.adopt(spec)
 
-    const binary = this.#binaryFor(spec)
+    const installedBinary = this.#binaryFor(spec)
     const isSubstitute = this.#replacementFor(spec.settings)?.substitute != null
     const machine = readMachineNetwork(
       self.address,
@@ -328,7 +328,11 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
       ready,
       performance.now(),
     )
-    const context: StartContext = { machine, target, version: binary?.version ?? previousStart?.k3s ?? null }
+    const context: StartContext = {
+      machine,
+      target,
+      version: installedBinary?.version ?? previousStart?.k3s ?? null,
+    }
 
     for (const warning of await this.#distro.warnings(spec, context)) {
       this.#reconciler.loop.addProblem(warning)
@@ -346,7 +350,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     const started = { role, name: self.name, revision, digest: digestWith(spec.version), target }
     return {
       ...context,
-      program: binary,
+      program: installedBinary,
       isSubstitute,
       started,
       equivalentDigests: [null, context.version].map(digestWith),
@@ -354,12 +358,12 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   async restartReason(spec: KubernetesSpec, desired: DesiredBinaryStart): Promise<string | null> {
-    const { program: binary, machine } = desired
+    const { program: installedBinary, machine } = desired
     const previousStart = readLastStartWithCa(this.#paths.state)
     const now = performance.now()
     if (this.#reconciler.facts().ready) this.#readyAt = now
 
-    const reason = restartReason(spec, desired, binary, {
+    const reason = restartReason(spec, desired, installedBinary, {
       ...previousStart,
       hasLog: this.readData().hasLog,
       sinceReadyMs: now - this.#readyAt,
@@ -370,7 +374,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     if (reason === null) return null
 
     await this.#distro.check(spec, machine)
-    await checkCgroups(spec, previousStart.started, binary, this.#distro)
+    await checkCgroups(spec, previousStart.started, installedBinary, this.#distro)
     if (spec.role === 'server') await this.#distro.renewToken(spec)
     return reason
   }
@@ -588,17 +592,18 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     desired: DesiredBinaryStart,
     observed: ClusterObservation,
   ): Promise<boolean> {
-    const { program: binary } = desired
+    const { program: installedBinary } = desired
 
-    if (!this.#isEnabled && binary !== null) {
+    if (!this.#isEnabled && installedBinary !== null) {
       this.#reconciler.loop.throwIfSuperseded(spec)
-      await this.service.enable(await this.#nextLaunch(spec, desired, binary))
+      await this.service.enable(await this.#nextLaunch(spec, desired, installedBinary))
       this.#isEnabled = true
     }
 
     await this.#sharedFiles.offer(this.#distro.sharedFiles(spec))
     if (this.isReady(spec, observed)) await runHooks('after', this.#options.hooks, spec, this.#paths.state)
-    if (spec.role === 'server' && observed.apiReady) await this.#maintainCluster(spec, observed, binary)
+    if (spec.role === 'server' && observed.apiReady)
+      await this.#maintainCluster(spec, observed, installedBinary)
     return spec.evict.length > 0 || spec.gone.length > 0
   }
 
@@ -684,8 +689,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   ): Promise<BinaryOffer | null> {
     if (spec?.role !== 'server' || spec.kind !== kind || arch !== hostArchitecture()) return null
 
-    const hasRequestedVersion = ({ program: binary }: PreparedBinary): boolean =>
-      binary !== null && (version === null || binary.version === version)
+    const hasRequestedVersion = ({ program: installedBinary }: PreparedBinary): boolean =>
+      installedBinary !== null && (version === null || installedBinary.version === version)
 
     const installedBinary = this.#preparationsFor(spec).find(hasRequestedVersion)?.program ?? null
     const sha256 = installedBinary && (await this.#checksums.sha256(installedBinary.path))
