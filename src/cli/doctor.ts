@@ -123,9 +123,9 @@ function checkConfiguration(
 
 /** Reports configuration files that changed after the daemon started. The socket's mtime gives the start time. */
 function changedFilesCheck({ sources, socketPath }: NodeConfig): CheckResult[] {
-  const changedAt = (path: string): number => statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0
-  const startedAt = changedAt(socketPath)
-  const changedFiles = sources.filter((file) => startedAt > 0 && changedAt(file) > startedAt)
+  const readModifiedTime = (path: string): number => statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0
+  const startedAt = readModifiedTime(socketPath)
+  const changedFiles = sources.filter((file) => startedAt > 0 && readModifiedTime(file) > startedAt)
   if (changedFiles.length === 0) return []
 
   const problem: HostProblem = {

@@ -82,7 +82,7 @@ async function reset(options: ResetOptions, context: Context): Promise<void> {
 async function resetNode(options: ResetOptions, context: Context): Promise<string> {
   const { state, socket } = options
   if (state !== undefined) {
-    return resetOffline(daemonPathsFor(resolve(state), options, context), options, context)
+    return resetOffline(resolveDaemonPaths(resolve(state), options, context), options, context)
   }
 
   const client = context.connect(options)
@@ -115,7 +115,7 @@ function readLocalConfig({ config }: ResetOptions, { io }: Context): NodeConfig 
 }
 
 /** Returns the daemon's configured file paths, or the defaults if `directory` is not its configured state directory. */
-function daemonPathsFor(directory: string, { config }: ResetOptions, { io }: Context): DaemonPaths {
+function resolveDaemonPaths(directory: string, { config }: ResetOptions, { io }: Context): DaemonPaths {
   try {
     const configuredPaths = readConfig({ files: config ?? [], env: io.env, flags: {}, mayBeMember: true })
     if (configuredPaths.stateDirectory === directory) return configuredPaths

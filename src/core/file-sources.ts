@@ -110,7 +110,8 @@ export function chooseSource(view: SourceView): FileSource {
   const nearPeers = peersAhead.filter(({ isFar }) => !isFar)
   const hasFastNearPeer = nearPeers.some(({ isSlow }) => !isSlow)
   const bestPeer =
-    bestPeerOf(hasFastNearPeer ? nearPeers : peersAhead, view) ?? peersAhead.find(({ id }) => id === source)
+    selectBestPeer(hasFastNearPeer ? nearPeers : peersAhead, view) ??
+    peersAhead.find(({ id }) => id === source)
   const peersAtSameOffset = peers.filter((peer) => peer.wants && !peer.isWhole && peer.bytes === bytes)
 
   if (bestPeer !== undefined) {
@@ -164,7 +165,7 @@ function expectsIdleSource({ others: peers, bytes, size, now, isPatient }: Sourc
 }
 
 /** Picks the best member to download from, preferring the current source. Returns undefined if all are busy. */
-function bestPeerOf(
+function selectBestPeer(
   holders: readonly FilePeer[],
   { self, sha256, source }: SourceView,
 ): FilePeer | undefined {

@@ -47,7 +47,7 @@ export function listCompletionSubcommands(
 
 function optionCompletions(option: Option): CompletionOption[] {
   const placeholder = /[<[]([^>\].]+)/.exec(option.flags)?.[1]
-  const value = placeholder === undefined ? null : (option.argChoices ?? valueKindOf(placeholder))
+  const value = placeholder === undefined ? null : (option.argChoices ?? toValueKind(placeholder))
   return [option.long, option.short]
     .filter((word) => word !== undefined)
     .map((word) => ({ word, description: option.description, value }))
@@ -55,11 +55,11 @@ function optionCompletions(option: Option): CompletionOption[] {
 
 function argumentValue(argument: Argument, root: Command): CompletionValue {
   if (argument.name() === 'topic') return root.commands.map((command) => command.name())
-  return argument.argChoices ?? valueKindOf(argument.name())
+  return argument.argChoices ?? toValueKind(argument.name())
 }
 
 /** Infers the type of a value from its placeholder in the help, such as `<file>`. */
-function valueKindOf(placeholder: string): CompletionValue {
+function toValueKind(placeholder: string): CompletionValue {
   switch (placeholder) {
     case 'file':
     case 'path':

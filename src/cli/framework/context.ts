@@ -80,10 +80,11 @@ export function createContext(
   let localDaemonOptions: SocketOption | null = null
   const cluster = (): string | null => remoteCluster?.name ?? null
 
-  const socketPathOf = ({ socket }: SocketOption): string =>
+  const resolveSocketPath = ({ socket }: SocketOption): string =>
     socket ?? (readMachineEnvironment(io.env).service.MUSTER_SOCKET || DEFAULT_SOCKET)
 
-  const connect: Context['connect'] = (options) => remoteCluster?.client ?? connectTo(socketPathOf(options))
+  const connect: Context['connect'] = (options) =>
+    remoteCluster?.client ?? connectTo(resolveSocketPath(options))
   const printData = (text: string): void => void io.stdout.write(`${text}\n`)
 
   const localNetworkName = async (): Promise<string | undefined> => {
@@ -122,7 +123,7 @@ export function createContext(
       localDaemonOptions = options
     },
     connect,
-    connectForStatus: (options) => remoteCluster?.client ?? connectForStatus(socketPathOf(options)),
+    connectForStatus: (options) => remoteCluster?.client ?? connectForStatus(resolveSocketPath(options)),
     keyFor: ({ key }) => (key === undefined ? (remoteCluster?.key ?? null) : readOperatorKey(key)),
     cluster,
   }

@@ -24,7 +24,7 @@ const SPECIAL_EXIT_CODES: Partial<Record<CliErrorCode, number>> = {
 /** Converts an expected error to a failure. Returns null for an unexpected error, which indicates a bug. */
 export function failureOf(error: unknown): Failure | null {
   if (error instanceof CliError) {
-    return buildFailure(SPECIAL_EXIT_CODES[error.code] ?? exitCodeOf(error), error, error.data)
+    return buildFailure(SPECIAL_EXIT_CODES[error.code] ?? toExitCode(error), error, error.data)
   }
   if (error instanceof UsageError || error instanceof TokenError) return buildFailure(EXIT.usage, error)
 
@@ -43,10 +43,10 @@ export function failureOf(error: unknown): Failure | null {
   }
 
   if (!(error instanceof HintedError)) return null
-  return buildFailure(exitCodeOf(error), error)
+  return buildFailure(toExitCode(error), error)
 }
 
-const exitCodeOf = (error: Error): number =>
+const toExitCode = (error: Error): number =>
   [error, error.cause].some(isDaemonUnavailable) ? EXIT.noDaemon : EXIT.failed
 
 const buildFailure = (

@@ -55,7 +55,7 @@ interface ClusterOption {
 }
 
 /** Selects the command modules to load. Loading all of them takes almost a second on a slow CPU. */
-function loadersNeededFor(
+function selectCommandLoaders(
   argv: readonly string[],
   loaderTables: readonly CommandLoaders[],
 ): [string, CommandLoaders[string]][] {
@@ -99,7 +99,7 @@ export async function runCli(
     const { reportError } = await import('./report-error.ts')
     return reportError(
       misplacedOptionError(error, argv, program) ?? mistypedCommandError(error, program) ?? error,
-      helpCommandFor(argv, program),
+      findHelpCommand(argv, program),
       argv.includes('--json'),
       context,
     )
@@ -144,7 +144,7 @@ export async function buildProgram(
       getErrHasColors: () => false,
     })
 
-  for (const [name, load] of loadersNeededFor(argv, [
+  for (const [name, load] of selectCommandLoaders(argv, [
     loaders,
     ...context.features.map(({ commands }) => commands),
   ])) {
@@ -162,7 +162,7 @@ const DEFAULT_HELP_WIDTH = 100
  */
 const helpWidth = ({ columns }: Output): number => columns || DEFAULT_HELP_WIDTH
 
-function helpCommandFor(argv: readonly string[], program: Command): string {
+function findHelpCommand(argv: readonly string[], program: Command): string {
   const commandPath = ['muster']
   let group: Command | undefined = program
   for (const arg of stripLeadingClusterOptions(argv)) {

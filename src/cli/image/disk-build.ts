@@ -126,7 +126,7 @@ export class DiskBuild {
         for (const { message, hint } of checkManifests(manifestContents)) this.warn(`${message}; ${hint}`)
       },
       requirements: {
-        binary: requiredBinaryOf(config),
+        binary: findRequiredBinary(config),
         blocks,
         otherKeys: others,
         machineErrors: [...this.#disk.machineErrors, ...this.#disk.review.warnings].map(formatIssueLine),
@@ -231,7 +231,7 @@ function parseArchitecture(text: string): SystemArchitecture {
 }
 
 /** Returns the Kubernetes binary that the image must contain, or null if it is downloaded or not needed. */
-function requiredBinaryOf({ settings, k3s }: NodeConfig): { name: string; path: string | null } | null {
+function findRequiredBinary({ settings, k3s }: NodeConfig): { name: string; path: string | null } | null {
   const { distribution, k3s: kubernetes } = settings.cluster
   if (distribution !== 'k3s' && distribution !== 'k0s') return null
   return (kubernetes?.artefacts.length ?? 0) > 0 ? null : { name: distribution, path: k3s.bin }

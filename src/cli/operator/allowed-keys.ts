@@ -258,7 +258,7 @@ async function sendKeyChange(
       ...(reinstate && { reinstate }),
     },
     question,
-    { ...options, why: reason, basis: basisOf(before) },
+    { ...options, why: reason, basis: toBasis(before) },
     context,
   )
 }
@@ -274,7 +274,7 @@ async function fetchAuthorizedKeys(options: SocketOption, context: Context): Pro
   return { operators, readers }
 }
 
-const basisOf = (keys: AuthorizedKeys): Basis => ({ settings: { operators: formatAuthorizedKeys(keys) } })
+const toBasis = (keys: AuthorizedKeys): Basis => ({ settings: { operators: formatAuthorizedKeys(keys) } })
 
 async function printUnchanged(
   keys: AuthorizedKeys,
@@ -282,7 +282,7 @@ async function printUnchanged(
   options: CommandOptions,
   context: Context,
 ): Promise<void> {
-  await requireCurrent(basisOf(keys), options, context)
+  await requireCurrent(toBasis(keys), options, context)
   if (options.json) context.printJson({ ok: true, message })
   else context.print(message)
 }

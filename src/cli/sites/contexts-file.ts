@@ -152,14 +152,14 @@ interface ParsedFile {
 function toClusterContexts({ document, current, sites, invalidEntries }: ParsedFile): ClusterContexts {
   const entries = entriesOf(document)
   const contexts = [...sites].map(([name, site]) => {
-    const sharedIndex = sharedIndexIn(addressListOf(entries.get(name), document))
+    const sharedIndex = findSharedIndex(findAddressList(entries.get(name), document))
     const addresses = site.addresses.filter((_, index) => index !== sharedIndex)
     return [name, { ...site, addresses, shared: site.addresses[sharedIndex] ?? null }] as const
   })
   return { current, all: new Map(contexts), invalidEntries }
 }
 
-function addressListOf(entry: YAMLMap | undefined, document: Document): YAMLSeq | null {
+function findAddressList(entry: YAMLMap | undefined, document: Document): YAMLSeq | null {
   const addressesNode = entry?.get('addresses', true)
   const list = isAlias(addressesNode) ? addressesNode.resolve(document) : addressesNode
   return isSeq(list) ? list : null
@@ -169,13 +169,13 @@ function addressListOf(entry: YAMLMap | undefined, document: Document): YAMLSeq 
  * Returns the index of the cluster's virtual IP in an address list, or -1 if there is none. A list with only one
  * address also yields -1, because callers remove the item at this index and the list must not become empty.
  */
-const sharedIndexIn = (list: YAMLSeq | null): number =>
+const findSharedIndex = (list: YAMLSeq | null): number =>
   list === null || list.items.length < 2
     ? -1
     : list.items.findLastIndex((item) => isScalar(item) && item.comment?.trim() === SHARED_ADDRESS_COMMENT)
 
 function setShared(list: YAMLSeq | null, shared: string | null, document: Document): void {
-  const sharedIndex = sharedIndexIn(list)
+  const sharedIndex = findSharedIndex(list)
   if (list === null || (sharedIndex >= 0 && list.get(sharedIndex) === shared)) return
   if (sharedIndex >= 0) list.delete(sharedIndex)
   if (shared === null || list.items.length >= ADDRESSES_MAX) return
@@ -202,7 +202,7 @@ function parseContextsFile(path: string): ParsedFile {
     )
   }
 
-  const errorAt = (keyPath: readonly PropertyKey[], reason: string): UsageError => {
+  const buildKeyError = (keyPath: readonly PropertyKey[], reason: string): UsageError => {
     const line = lineOfKeyPath(document, lineCounter, keyPath)
     return unusableFileError(
       path,
@@ -211,11 +211,11 @@ function parseContextsFile(path: string): ParsedFile {
   }
 
   const file = fileSchema.safeParse(documentData(document, path))
-  if (!file.success) throw errorAt(...describeSchemaError(file.error, []))
+  if (!file.success) throw buildKeyError(...describeSchemaError(file.error, []))
 
   const invalidEntries = new Map<string, UsageError>()
   for (const keyPath of findDuplicateKeys(document.contents, [], DUPLICATE_CHECK_DEPTH)) {
-    const duplicateError = errorAt(keyPath, 'appears twice; keep one of the two')
+    const duplicateError = buildKeyError(keyPath, 'appears twice; keep one of the two')
     if (keyPath.length === 1) throw duplicateError
     invalidEntries.set(String(keyPath[1]), duplicateError)
   }
@@ -224,9 +224,9 @@ function parseContextsFile(path: string): ParsedFile {
   for (const [name, entry] of Object.entries(file.data.contexts ?? {})) {
     const site = siteSchema.safeParse(entry)
     if (!CONTEXT_NAME_PATTERN.test(name)) {
-      invalidEntries.set(name, errorAt(['contexts', name], NAME_RULE))
+      invalidEntries.set(name, buildKeyError(['contexts', name], NAME_RULE))
     } else if (!site.success) {
-      invalidEntries.set(name, errorAt(...describeSchemaError(site.error, ['contexts', name])))
+      invalidEntries.set(name, buildKeyError(...describeSchemaError(site.error, ['contexts', name])))
     } else if (!invalidEntries.has(name)) {
       sites.set(name, site.data)
     }
@@ -392,7 +392,7 @@ function applyChange(document: Document, { current, sites }: ContextsChange, isN
       if (item === undefined) entry.delete(key)
       else entry.set(key, document.createNode(item))
     }
-    if (shared !== undefined) setShared(addressListOf(entry, document), shared, document)
+    if (shared !== undefined) setShared(findAddressList(entry, document), shared, document)
     if (!existingEntries.has(name)) document.setIn(['contexts', name], entry)
   }
 

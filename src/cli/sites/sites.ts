@@ -181,7 +181,7 @@ export async function summarizeSites(
         summaries.push({
           ...unreachableSummary(name, site, errorMessage),
           errorCode: failureOf(error)?.code,
-          offlineMs: offlineMsOf(error),
+          offlineMs: readOfflineMs(error),
         })
       }
     }
@@ -239,7 +239,7 @@ function summarizeStatus(
 const distinct = (versions: readonly (string | null | undefined)[]): string[] =>
   [...new Set(versions.flatMap((version) => version ?? []))].sort()
 
-function offlineMsOf(error: unknown): number | undefined {
+function readOfflineMs(error: unknown): number | undefined {
   const answer = error instanceof Error && error.cause instanceof RelayError ? error.cause.answer : null
   return answer?.kind === 'offline' ? (answer.forMs ?? undefined) : undefined
 }

@@ -96,7 +96,7 @@ class TerminalScreen implements FullScreen {
   }
 
   readonly #onKeypress = (text: string | undefined, key: Key): void => {
-    const name = keyNameOf(text, key)
+    const name = toKeyName(text, key)
     if (name === 'ctrl-z') this.#suspend()
     else if (name !== null) this.#onKey(name)
   }
@@ -125,7 +125,7 @@ class TerminalScreen implements FullScreen {
   }
 }
 
-function keyNameOf(text: string | undefined, { name, ctrl, meta }: Key): string | null {
+function toKeyName(text: string | undefined, { name, ctrl, meta }: Key): string | null {
   if (ctrl) return name === undefined ? null : `ctrl-${name}`
   // Prefer the typed character to the key name, so that `G` and `g` differ.
   if (text !== undefined && !meta && /^[^\p{Cc}\p{Cf}]$/u.test(text)) return text

@@ -7,8 +7,8 @@ export function formatTable(header: readonly string[], rows: readonly (readonly 
   const isUsed = (column: number): boolean => rows.some((row) => (row[column] ?? '') !== '')
   const columns = [...header.keys()].filter(isUsed)
 
-  const cellsOf = (row: readonly string[]): string[] => columns.map((column) => row[column] ?? '')
-  const lines = [header, ...rows].map(cellsOf)
+  const toCells = (row: readonly string[]): string[] => columns.map((column) => row[column] ?? '')
+  const lines = [header, ...rows].map(toCells)
   const widths = columns.map((_, column) => Math.max(...lines.map((cells) => widthOf(cells[column] ?? ''))))
 
   return lines.map((cells) =>

@@ -260,13 +260,13 @@ function pageLines(data: TopData, state: TopState, size: ScreenSize): string[] {
       ? ''
       : `, ${firstIndex + 1} to ${Math.min(lines.length, firstIndex + pageRows)} of ${lines.length}`
   return [
-    terminal.strong(`${titleOf(data, state)}${rangeText}`),
+    terminal.strong(`${formatTitle(data, state)}${rangeText}`),
     '',
     ...lines.slice(firstIndex, firstIndex + pageRows),
   ]
 }
 
-function titleOf(data: TopData, state: TopState): string {
+function formatTitle(data: TopData, state: TopState): string {
   const name = selectedNodeOf(state, data.status.nodes)?.name ?? 'no machine'
   const titles: Readonly<Record<TopState['view'], string>> = {
     cluster: data.status.cluster.network,
@@ -321,7 +321,7 @@ function machineDetails(data: TopData, state: TopState, now: Date, terminal: Ter
     ['received', counters === undefined ? null : sizeText(counters.receivedBytes)],
     ['sent', counters === undefined ? null : sizeText(counters.sentBytes)],
     ['handshake', handshakeText(counters?.handshakeS ?? null, now)],
-    ...usageOf(data, node.id),
+    ...formatUsage(data, node.id),
     ['system', system.filter((word) => word !== null).join(', ')],
     ['datastore', member === undefined ? null : memberText(member)],
     ...[status.rollout, status.beside].map((rollout) => ['rollout', stepText(rollout, node.name)] as const),
@@ -336,7 +336,7 @@ function machineDetails(data: TopData, state: TopState, now: Date, terminal: Ter
   ]
 }
 
-function usageOf({ health }: TopData, id: string): [string, string][] {
+function formatUsage({ health }: TopData, id: string): [string, string][] {
   const machine = health?.machines.find((candidate) => candidate.id === id)
   if (machine === undefined) return []
   return [

@@ -99,7 +99,7 @@ export function checkKubernetesArguments(
   kind: KubernetesKind,
   { server, agent }: KubernetesSettings,
 ): void {
-  const locationsFor = (musterKey: string, kairosKey: string): ArgumentLocations => ({
+  const buildLocations = (musterKey: string, kairosKey: string): ArgumentLocations => ({
     argument: (index) =>
       muster.isSet(`${musterKey}.args`)
         ? muster.locationOf(`${musterKey}.args.${index}`)
@@ -111,8 +111,8 @@ export function checkKubernetesArguments(
   })
 
   const roles = [
-    [server, locationsFor('distribution', 'k3s')],
-    [agent, locationsFor('distribution.agent', 'k3s-agent')],
+    [server, buildLocations('distribution', 'k3s')],
+    [agent, buildLocations('distribution.agent', 'k3s-agent')],
   ] as const
   for (const [roleArgs, locations] of roles) {
     bootstrapErrors.push(...startArgumentErrors(kind, roleArgs, locations))
@@ -124,7 +124,7 @@ export function checkKubernetesArguments(
 }
 
 /** Converts a path in the stored settings to its configuration key: `server.env.X` to `distribution.env.X`. */
-function configKeyOf(path: readonly PropertyKey[]): string {
+function toConfigKey(path: readonly PropertyKey[]): string {
   const [firstSegment, ...otherSegments] = path.map(String)
   const keySegments = firstSegment === 'server' ? otherSegments : path.map(String)
   return ['distribution', ...(firstSegment === 'artefacts' ? ['download'] : keySegments)].join('.')
@@ -163,7 +163,7 @@ export function validateKubernetesSettings(
   if (parsed.success) return parsed.data
 
   const [issue] = parsed.error.issues
-  const key = configKeyOf(issue?.path ?? [])
+  const key = toConfigKey(issue?.path ?? [])
   const unit = issue?.code === 'too_big' && issue.origin === 'string' ? 'characters' : 'items'
   errors.push({
     ...muster.locationOf(key),

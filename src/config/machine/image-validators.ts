@@ -77,7 +77,7 @@ export async function validateWithImageTools(
     }
   }
 
-  const issueAt = (path: readonly PropertyKey[], message: string, hint: string): ConfigIssue => ({
+  const buildIssue = (path: readonly PropertyKey[], message: string, hint: string): ConfigIssue => ({
     ...document.locationOf(path),
     message,
     hint,
@@ -86,12 +86,12 @@ export async function validateWithImageTools(
   const netplanErrors = validatorOutput.netplan.flatMap((output, index) => {
     if (output === null) return []
     const { path, words: errorText } = parseNetplanError(output, netplans[index] ?? '', network)
-    return issueAt(path, `netplan: ${errorText}`, NETPLAN_HINT)
+    return buildIssue(path, `netplan: ${errorText}`, NETPLAN_HINT)
   })
 
   const accountIndexes = [rawValues.users].flat().flatMap((user, index) => (user === 'default' ? [] : index))
   const cloudInitErrors = validatorOutput.cloudInit.map(({ path, words: errorText }) =>
-    issueAt(
+    buildIssue(
       path.map((step, depth) =>
         depth === 1 && path[0] === 'users' ? (accountIndexes[Number(step)] ?? 0) : step,
       ),
@@ -102,7 +102,7 @@ export async function validateWithImageTools(
 
   const unknownKeyErrors = ignoredKeys
     .filter((key) => !validatorOutput.keys.includes(key))
-    .map((key) => issueAt([key], 'neither muster nor cloud-init knows this key', CLOUD_INIT_HINT))
+    .map((key) => buildIssue([key], 'neither muster nor cloud-init knows this key', CLOUD_INIT_HINT))
 
   // Validation does not run `bootcmd`. If `bootcmd` creates accounts, cloud-init may therefore wrongly report those
   // accounts as missing, so its errors are downgraded to warnings.

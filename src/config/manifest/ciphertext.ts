@@ -37,14 +37,14 @@ export function scalarsIn(document: unknown): string[] {
 
 /** Reports an encrypted value in a document of the YAML file `text`, which Kubernetes or Helm would use as it is. */
 export function ciphertextError(value: unknown, text: string, file: string): ManifestIssue | null {
-  const encryptionToolOf = (scalar: string): EncryptionTool | undefined => {
+  const detectEncryptionTool = (scalar: string): EncryptionTool | undefined => {
     // Without Ansible's tag, the value is a whole vault file, which the app may decrypt itself.
     if (scalar.startsWith('$ANSIBLE_VAULT;') && text.includes('!vault')) return ANSIBLE_VAULT
     return ENCRYPTED_VALUES.find(([pattern]) => pattern.test(scalar))?.[1]
   }
 
   const tool = [...scalarsIn(value), ...decodedData(value).map(String)]
-    .map(encryptionToolOf)
+    .map(detectEncryptionTool)
     .find((candidate) => candidate !== undefined)
   if (tool === undefined) return null
   return { message: `${file} has a value that is still encrypted with ${tool.name}`, hint: tool.hint }

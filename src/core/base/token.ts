@@ -93,10 +93,10 @@ export function encodeToken(token: Token): string {
     hexToBytes(`${token.pin ?? ''}${token.networkId ?? ''}`),
   )
 
-  return TOKEN_PREFIX + base58btc.baseEncode(concatBytes(body, checksumOf(body)))
+  return TOKEN_PREFIX + base58btc.baseEncode(concatBytes(body, computeChecksum(body)))
 }
 
-const checksumOf = (body: Uint8Array): Uint8Array =>
+const computeChecksum = (body: Uint8Array): Uint8Array =>
   sha256(concatBytes(utf8ToBytes(TOKEN_PREFIX), body)).slice(0, CHECKSUM_BYTES)
 
 export function parseToken(text: string): Token {
@@ -118,7 +118,7 @@ export function parseToken(text: string): Token {
 
   const bytes = decodeBase58(trimmed.slice(TOKEN_PREFIX.length))
   const body = bytes.subarray(0, Math.max(0, bytes.length - CHECKSUM_BYTES))
-  if (!sameBytes(bytes.subarray(body.length), checksumOf(body))) {
+  if (!sameBytes(bytes.subarray(body.length), computeChecksum(body))) {
     throw new TokenError(
       'checksum',
       'the token’s checksum is wrong: a character is missing or mistyped',

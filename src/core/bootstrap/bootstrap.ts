@@ -272,7 +272,7 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
   const { state } = step
   const { founding: persisted } = state.durable
 
-  const refusal = refusalFor(step, from, message.term, message.expect)
+  const refusal = findRefusal(step, from, message.term, message.expect)
   if (refusal !== null) {
     sendRefusal(step, from, message.term, refusal)
     return
@@ -313,7 +313,7 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
 const isMeasuringLatency = (state: NodeState, candidate: NodeId, now: Millis): boolean =>
   now < Math.min(latencyKnownAt(state), (state.links.get(candidate) ?? 0) + LATENCY_MEASUREMENT_TIMEOUT_MS)
 
-function refusalFor(step: Step, from: NodeId, requestedTerm: Term, expect: number): BootstrapRefusal | null {
+function findRefusal(step: Step, from: NodeId, requestedTerm: Term, expect: number): BootstrapRefusal | null {
   const { state, now } = step
   const { founders: allowedMembers } = state.settings
 
@@ -456,7 +456,7 @@ export function handlePropose(step: Step, from: NodeId, message: MessageOf<'prop
   const { proposal } = message
   const lastLayer = proposal.layers.at(-1)
 
-  const refusal = refusalFor(step, from, message.term, state.settings.expect)
+  const refusal = findRefusal(step, from, message.term, state.settings.expect)
   if (refusal !== null) {
     sendRefusal(step, from, message.term, refusal)
     return

@@ -17,21 +17,21 @@ export const isMeshUnreachable = (state: NodeState, id: NodeId, now: Millis): bo
   id !== state.id && pathTo(state.mesh, id) === 'none' && isAlive(state, id, now)
 
 export const pathTo = (observedMesh: ObservedMeshState, id: NodeId): PathKind =>
-  pathsOf(observedMesh).get(id)?.path ?? 'none'
+  indexMeshPaths(observedMesh).get(id)?.path ?? 'none'
 
 /** Returns the round-trip time to a mesh peer in milliseconds, or null if it has not been measured. */
 export const rttTo = (observedMesh: ObservedMeshState, id: NodeId): number | null =>
-  pathsOf(observedMesh).get(id)?.rttMs ?? null
+  indexMeshPaths(observedMesh).get(id)?.rttMs ?? null
 
 export const relayTo = (observedMesh: ObservedMeshState, id: NodeId): ObservedRelayState | null =>
-  pathsOf(observedMesh).get(id)?.relay ?? null
+  indexMeshPaths(observedMesh).get(id)?.relay ?? null
 
 type Path = ObservedMeshState['peers'][number]
 
 const pathCache = new WeakMap<ObservedMeshState, ReadonlyMap<NodeId, Path>>()
 
 /** Indexes a mesh report by peer. The result is cached, because reports are immutable. */
-function pathsOf(observedMesh: ObservedMeshState): ReadonlyMap<NodeId, Path> {
+function indexMeshPaths(observedMesh: ObservedMeshState): ReadonlyMap<NodeId, Path> {
   const cached = pathCache.get(observedMesh)
   if (cached !== undefined) return cached
 

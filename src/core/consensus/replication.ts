@@ -218,7 +218,7 @@ function offerEntry(step: Step, leadership: Leadership, committed: CommittedPlan
   const addsSecondVoter = mustNewVoterSignFirst(committed, entry)
   leadership.pending = {
     entry,
-    config: jointConfigFor(state, entry),
+    config: buildJointConfig(state, entry),
     signatures: addsSecondVoter ? new Map() : new Map([[state.id, acceptEntry(step, entry)]]),
     retryAt: now,
     withdrawAt: addsSecondVoter ? deadlineAfter(step, SECOND_VOTER_TIMEOUT_MS) : null,
@@ -292,10 +292,10 @@ function entryStatement(step: Step, entry: PlanEntry): Statement {
   const { state, crypto } = step
   const { era: generationId } = entry.plan
   const planHash = planHashOf(crypto, entry.plan)
-  return planStatement(crypto, generationId, jointConfigFor(state, entry), entry, planHash, entry.base)
+  return planStatement(crypto, generationId, buildJointConfig(state, entry), entry, planHash, entry.base)
 }
 
-const jointConfigFor = (state: NodeState, { plan }: PlanEntry): JointConfig => ({
+const buildJointConfig = (state: NodeState, { plan }: PlanEntry): JointConfig => ({
   outgoing: committedOf(state)?.plan.voters ?? [],
   incoming: plan.voters,
 })
@@ -481,7 +481,7 @@ export function handleCommit(step: Step, from: NodeId, message: MessageOf<'certi
   const isValid = hasQuorumSignatures(
     crypto,
     generationId,
-    jointConfigFor(state, accepted),
+    buildJointConfig(state, accepted),
     accepted,
     message.plan,
     accepted.base,

@@ -96,7 +96,7 @@ export function buildDistributionSpec(step: Step, mayRestart = false): Distribut
 
   const isServerRole = hasServerRole(plan, state.id)
   const manifests = member?.role === 'server' ? manifestsOf(newestRevision.settings) : []
-  const hostSettingsOf = ({ settings }: Revision) => withManifests(fromOldKubernetes(settings), manifests)
+  const buildHostSettings = ({ settings }: Revision) => withManifests(fromOldKubernetes(settings), manifests)
   const revisionToPrepare = settingsUnderWay(plan)?.state === 'halted' ? revision : newestRevision
   const checksNodes = isLeader(state) && action === 'run' && commonSpec.epoch > commonSpec.made
 
@@ -119,10 +119,10 @@ export function buildDistributionSpec(step: Step, mayRestart = false): Distribut
     otherAgentSecret,
     renews: !prefersOldSecret,
     ...(mayRestart && { mayRestart }),
-    settings: hostSettingsOf(revision),
+    settings: buildHostSettings(revision),
     revision: revision.revision,
     version: revision.settings.version,
-    prepare: { revision: revisionToPrepare.revision, settings: hostSettingsOf(revisionToPrepare) },
+    prepare: { revision: revisionToPrepare.revision, settings: buildHostSettings(revisionToPrepare) },
     snapshot: desiredSnapshot(state, plan),
     source: action === 'reset' ? snapshotBeingRestored(plan) : null,
     ...backupField,

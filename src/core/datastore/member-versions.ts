@@ -30,12 +30,12 @@ export function distributionVersionOf(state: NodeState, plan: Plan, id: NodeId):
 const liveServers = ({ state, now }: StateAt, plan: Plan): NodeId[] =>
   plan.datastore.members.filter((id) => isAlive(state, id, now))
 
-const versionsOf = (state: NodeState, plan: Plan, ids: readonly NodeId[]): string[] =>
+const listVersions = (state: NodeState, plan: Plan, ids: readonly NodeId[]): string[] =>
   ids.flatMap((id) => distributionVersionOf(state, plan, id) ?? [])
 
 /** Returns the versions of the reachable servers in the datastore, oldest first. */
 export const serverVersions = (view: StateAt, plan: Plan): string[] =>
-  sortedVersions(versionsOf(view.state, plan, liveServers(view, plan)))
+  sortedVersions(listVersions(view.state, plan, liveServers(view, plan)))
 
 /** Returns what limits the versions that this machine may start. */
 export function skewContext(view: StateAt): SkewContext {
@@ -48,11 +48,11 @@ export function skewContext(view: StateAt): SkewContext {
   if (plan.datastore.members.includes(state.id)) {
     // Only ready servers count, so that the servers never keep each other from starting after a power cut.
     const readyServers = otherServers.filter((id) => nodes.get(id)?.stage === 'ready')
-    return { place: 'member', serverVersions: versionsOf(state, plan, readyServers) }
+    return { place: 'member', serverVersions: listVersions(state, plan, readyServers) }
   }
 
   const role = isServer(plan, state.id) ? 'joining-server' : 'agent'
-  const versions = versionsOf(state, plan, otherServers)
+  const versions = listVersions(state, plan, otherServers)
   // @until 18: an older leader passes on only the version of one server.
   if (versions.length === 0 && datastore?.version != null) versions.push(datastore.version)
   return { place: role, serverVersions: versions }
@@ -64,7 +64,7 @@ export function alignmentCommand(view: StateAt, plan: Plan): string | null {
   if (newestServer === undefined) return null
 
   const liveMembers = plan.members.map(({ id }) => id).filter((id) => isAlive(view.state, id, view.now))
-  const liveVersions = sortedVersions(versionsOf(view.state, plan, liveMembers))
+  const liveVersions = sortedVersions(listVersions(view.state, plan, liveMembers))
   const target = liveVersions.findLast((version) => minorsAhead(version, newestServer) === 0) ?? newestServer
 
   const args = ['muster', plan.settings.distribution, 'upgrade', target]

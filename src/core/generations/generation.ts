@@ -98,7 +98,7 @@ export const maySurvive = (plan: Plan, id: NodeId): boolean => isServer(plan, id
 
 /** Computes a new cluster generation's ID and first state. Returns null if `start` contradicts the previous state. */
 export function generationRootOf(crypto: Crypto, start: GenerationStart): GenerationRoot | null {
-  const plan = firstPlanOf(start)
+  const plan = buildFirstPlan(start)
   if (plan === null) return null
 
   const { base } = start
@@ -115,7 +115,7 @@ export function generationRootOf(crypto: Crypto, start: GenerationStart): Genera
 }
 
 /** Builds the first plan after `muster recover`. The caller must still set `era`, the new cluster generation's ID. */
-function firstPlanOf({ base, survivors, sources, nextAddress, by, at }: GenerationStart): Plan | null {
+function buildFirstPlan({ base, survivors, sources, nextAddress, by, at }: GenerationStart): Plan | null {
   const previousPlan = base.plan
   const isSorted = survivors.every((id, i) => i === 0 || compareText(survivors[i - 1] ?? id, id) < 0)
   if (!isSorted || !survivors.every((id) => maySurvive(previousPlan, id))) return null

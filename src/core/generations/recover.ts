@@ -203,7 +203,7 @@ function existingProposal(state: NodeState): GenerationProposal | null {
   )
   const nextGeneration = candidates.find(({ proof }) => proof !== 'proposed') ?? candidates[0]
   if (nextGeneration === undefined) return null
-  return proposalOf(
+  return buildProposal(
     nextGeneration.id,
     nextGeneration.generation,
     nextGeneration.proof === 'proposed' ? 'confirm' : 'follow',
@@ -268,7 +268,7 @@ function proposeRecovery(
 
   const generation: ClusterGeneration = { start, operator: null, confirmations: [] }
   setBounded(state.recover.drafts, root.id, { generation, root, requiresNoLeader }, RECOVERY_DRAFTS_MAX)
-  return proposalOf(root.id, generation, 'new', uncommittedWarnings(plan, committed, replies))
+  return buildProposal(root.id, generation, 'new', uncommittedWarnings(plan, committed, replies))
 }
 
 /**
@@ -430,7 +430,7 @@ function uncommittedWarnings(
   return [`${names} signed a change that may already have been committed: it is lost`]
 }
 
-function proposalOf(
+function buildProposal(
   id: Digest,
   generation: ClusterGeneration,
   kind: GenerationProposal['kind'],

@@ -59,7 +59,7 @@ export function levelProblems(state: NodeState, now: Millis): HostProblem[] {
 export function releaseProblems(state: NodeState, now: Millis): HostProblem[] {
   const incompatibleRecords = presentRecords(state, now).filter(({ rules }) => !isCompatible(rules))
 
-  const problemOf = (isOlder: boolean, where: string): HostProblem[] => {
+  const buildVersionProblems = (isOlder: boolean, where: string): HostProblem[] => {
     const names = incompatibleRecords
       .filter(({ rules }) => rules < MAX_FORMAT_LEVEL === isOlder)
       .map(({ claim }) => claim.name)
@@ -74,5 +74,5 @@ export function releaseProblems(state: NodeState, now: Millis): HostProblem[] {
     ]
   }
 
-  return [...problemOf(true, 'there'), ...problemOf(false, 'here')]
+  return [...buildVersionProblems(true, 'there'), ...buildVersionProblems(false, 'here')]
 }

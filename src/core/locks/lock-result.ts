@@ -42,7 +42,7 @@ export function proposeLockRelease(step: Step, plan: Plan): boolean {
   // Skip invalid completion reports from the holder of the disruption lock. Otherwise the leader would try to commit
   // the same invalid report on every tick, and would never reach the code that times out the lock.
   const result = holders
-    .flatMap(({ node }) => lockResultsOf(state, node))
+    .flatMap(({ node }) => listLockResults(state, node))
     .find((result) => isValidLockResult(crypto, plan, result))
   if (result === undefined) return false
 
@@ -54,7 +54,7 @@ export function proposeLockRelease(step: Step, plan: Plan): boolean {
   return true
 }
 
-function lockResultsOf(state: NodeState, node: NodeId): LockResult[] {
+function listLockResults(state: NodeState, node: NodeId): LockResult[] {
   const { result } = state.locks
   if (node === state.id) return result === null ? [] : [result]
   const { outcome = null, decline = null, ran = null, os = null } = reportedStatusOf(state, node) ?? {}

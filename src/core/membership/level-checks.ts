@@ -24,7 +24,7 @@ export function olderMembersError(state: NodeState, plan: Plan, level: number): 
   if (olderMembers.length === 0) return null
 
   return refusedAnswer(
-    `muster on ${namesOf(olderMembers)} is too old for format level ${level}`,
+    `muster on ${formatNames(olderMembers)} is too old for format level ${level}`,
     'update muster there first',
   )
 }
@@ -44,7 +44,7 @@ export function raiseError({ state, now }: Step, plan: Plan, level: number): Com
   }
 
   return refusedAnswer(
-    `cannot raise the format level: the muster version on ${namesOf(unknownMembers)} is unknown`,
+    `cannot raise the format level: the muster version on ${formatNames(unknownMembers)} is unknown`,
     'bring each machine back online, or remove it with `muster node remove NAME`; see `muster status`',
     true,
   )
@@ -63,13 +63,13 @@ function stagedImageError(state: NodeState, { os, members }: Plan): CommandAnswe
   if (stagedMembers.length === 0) return null
 
   return refusedAnswer(
-    `cannot raise the format level: a new OS image waits to be booted on ${namesOf(stagedMembers)}`,
+    `cannot raise the format level: a new OS image waits to be booted on ${formatNames(stagedMembers)}`,
     'let that rollout finish, or end it with `muster rollout abort --os`',
     true,
   )
 }
 
-const namesOf = (members: readonly Member[]): string => joinNames(members.map(({ name }) => name).sort())
+const formatNames = (members: readonly Member[]): string => joinNames(members.map(({ name }) => name).sort())
 
 /** Rejects an OS rollback to an image whose muster release may be too old to read the machine's state. */
 export function olderSlotsError(state: NodeState, plan: Plan): CommandAnswer | null {
@@ -86,7 +86,7 @@ export function olderSlotsError(state: NodeState, plan: Plan): CommandAnswer | n
   if (olderMembers.length === 0) return null
 
   return refusedAnswer(
-    `cannot roll back: the previous image of ${namesOf(olderMembers)} is not known to support format level ${levelOf(plan)}, which a machine needs to stay in the cluster`,
+    `cannot roll back: the previous image of ${formatNames(olderMembers)} is not known to support format level ${levelOf(plan)}, which a machine needs to stay in the cluster`,
     'rebuild the previous image with the current muster release, and install it with `muster upgrade`; if one of these machines is unreachable, bring it back first',
   )
 }

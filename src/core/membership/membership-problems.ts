@@ -109,13 +109,14 @@ function delayedReplacementProblems(plan: Plan, names: string): HostProblem[] {
 }
 
 /** Returns the live agents that may be promoted to servers automatically. */
-const sparesOf = (state: NodeState, { members, settings }: Plan, now: Millis): Plan['members'] =>
+const listSpares = (state: NodeState, { members, settings }: Plan, now: Millis): Plan['members'] =>
   members.filter(
     ({ id, role, mayServe }) =>
       role === 'agent' && (mayServe || settings.promote === 'any') && isAlive(state, id, now),
   )
 
-const hasSpare = (state: NodeState, plan: Plan, now: Millis): boolean => sparesOf(state, plan, now).length > 0
+const hasSpare = (state: NodeState, plan: Plan, now: Millis): boolean =>
+  listSpares(state, plan, now).length > 0
 
 /** Reports a cluster with only one or two servers, which looks healthy but cannot tolerate a server failure. */
 function fewServersProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
@@ -127,7 +128,7 @@ function fewServersProblems(state: NodeState, plan: Plan, now: Millis): HostProb
   const { members, settings } = plan
   const isAlone =
     servers.length === 1 && members.length > 2 && targetServerCount(settings.servers, members.length) > 1
-  if (isAlone && sparesOf(state, plan, now).length < 2) {
+  if (isAlone && listSpares(state, plan, now).length < 2) {
     return [
       {
         code: 'servers.one',

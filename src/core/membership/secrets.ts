@@ -65,11 +65,11 @@ export function sealServerSecret(step: Step, plan: Plan, member: Member): Server
   if (secrets === null) return null
 
   const sealed = sealForMember(step, member, secrets)
-  const copies = sealedSettingsFor(step, plan, member)
+  const copies = sealSettingsForMember(step, plan, member)
   return Object.keys(copies).length === 0 ? sealed : { ...sealed, copies }
 }
 
-function sealedSettingsFor(step: Step, plan: Plan, member: Member): NonNullable<ServerSecrets['copies']> {
+function sealSettingsForMember(step: Step, plan: Plan, member: Member): NonNullable<ServerSecrets['copies']> {
   const { crypto, state } = step
   const localCopies = plan.secrets.find(({ node }) => node === state.id)?.copies
   const copies: ServerSecrets['copies'] = {}
@@ -138,7 +138,7 @@ export function agentSecretsOf(
 const NO_SECRETS = { current: null, former: null } as const
 
 /** Derives the secret of the rotated network token. Returns null if it is unknown or there was no rotation. */
-function networkSecretOf(step: Step, plan: Plan): Uint8Array | null {
+function unsealNetworkSecret(step: Step, plan: Plan): Uint8Array | null {
   const { current } = plan.agentGeneration === 0 ? NO_SECRETS : agentSecretsOf(step, plan)
   if (current === null) return null
   return hkdf(sha256, current, undefined, utf8ToBytes('muster network token'), SECRET_BYTES)
@@ -160,7 +160,7 @@ export function passNetworkSecret(step: Step): void {
   if (state.lastSpecs.network === rotationKey) return
 
   state.lastSpecs.network = rotationKey
-  const secret = isKnown ? networkSecretOf(step, plan) : null
+  const secret = isKnown ? unsealNetworkSecret(step, plan) : null
   const wrappedSecret = secret === null ? null : new Secret(secret)
   step.effects.push({ kind: 'network-secret', generation, genesis, secret: wrappedSecret })
 }

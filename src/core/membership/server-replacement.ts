@@ -178,7 +178,7 @@ function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | nul
   const dropped = nextDropped(state, plan, now)
   if (dropped !== null) return dropped
 
-  const successor = nameSuccessorOf(state, plan)
+  const successor = findNameSuccessor(state, plan)
   if (successor !== undefined) return { kind: 'rename', node: successor }
   if (hasReachedChangeLimit) return null
 
@@ -223,7 +223,7 @@ function nextDropped(state: NodeState, plan: Plan, now: Millis): NextChange | nu
 }
 
 /** Finds an agent to rename to a removed node's name: its designated replacement, or the same machine after a reset. */
-function nameSuccessorOf(state: NodeState, plan: Plan): NodeId | undefined {
+function findNameSuccessor(state: NodeState, plan: Plan): NodeId | undefined {
   for (const departed of plan.departed) {
     const successor = plan.members.find((member) => inheritsName(plan, member, departed))
     if (successor?.role !== 'agent') continue

@@ -201,11 +201,11 @@ function applyLockResult(plan: Plan, result: LockResult, buildNextPlan: NextPlan
 
 const historyAuthorField = (details: PlanChange['what']): Plan['history'][number]['by'] =>
   details.kind === 'command'
-    ? { who: authorOf(details.ordered), where: details.ordered.origin, why: details.ordered.why }
+    ? { who: formatAuthor(details.ordered), where: details.ordered.origin, why: details.ordered.why }
     : null
 
 /** Returns a command's author. For a signed command this is the key, because the user name can be forged. */
-const authorOf = ({ who: userName, operator }: CommandRequest): string =>
+const formatAuthor = ({ who: userName, operator }: CommandRequest): string =>
   operator === null ? userName : `operator …${operator.operator.slice(-8)}`
 
 /** Applies the changes in order. Returns null if any of them is invalid. */

@@ -81,18 +81,18 @@ export function imageArchitectureError(
   const names = namesByArchitecture(state, plan, membersWithSlots)
   const architectures = [...names.keys()].sort()
 
-  const imageFor = (architecture: string): Image | undefined =>
+  const findImage = (architecture: string): Image | undefined =>
     images.find(({ arch }) => arch === null || arch === architecture)
 
   const hint = `pass one image for each architecture, as in ${architectures.map((arch) => `${arch}=IMAGE`).join(' ')}. For a container image, pass --arch ${architectures.join(' ')}`
 
-  const missing = architectures.filter((architecture) => imageFor(architecture) === undefined)
+  const missing = architectures.filter((architecture) => findImage(architecture) === undefined)
   if (missing.length > 0) {
     return { message: `this upgrade has no image for ${describeArchitectures(names, missing)}`, hint }
   }
 
   const sharingOneImage = architectures.filter((architecture) => {
-    const image = imageFor(architecture)
+    const image = findImage(architecture)
     return image?.arch === null && isFile(image)
   })
   if (sharingOneImage.length < 2) return null

@@ -74,7 +74,7 @@ export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollo
     nextRole: servers.length > 0 ? 'servers' : 'agents',
     order: remainingNodes,
     servers,
-    waitReasonOf: (id) => waitReasonOf(view, plan, id, acceptDowntime),
+    waitReasonOf: (id) => findWaitReason(view, plan, id, acceptDowntime),
     inProgress: [],
     notReached: [],
     stepTimeoutMs: plan.errand?.timeoutMs ?? 0,
@@ -84,7 +84,7 @@ export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollo
   })
 }
 
-function waitReasonOf(view: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean): string | null {
+function findWaitReason(view: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean): string | null {
   if (!isAlive(view.state, id, view.now)) return 'is unreachable, and follows once it is back'
   if (!isNodeReady(view, plan, id)) return `is not ready: ${stageText(view, plan, id)}`
 

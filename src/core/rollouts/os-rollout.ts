@@ -103,7 +103,7 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
 
   const { isCanaryPassed, left: remainingNodes } = rollout
   const fallbackRank = (id: NodeId): number => Number(osReportOf(view, plan, id)?.fallback != null)
-  const waitReasonOf = waitReasonsFor(view, plan, os)
+  const waitReasonOf = createWaitReasonFinder(view, plan, os)
   // List the servers that must be upgraded before the agents. Skip powered-off servers, which would block the rollout.
   const servers = remainingNodes.filter((id) => isServer(plan, id) && isServerPending(view, plan, os, id))
 
@@ -160,7 +160,7 @@ function isCanaryPending(view: StateAt, plan: Plan, id: NodeId): boolean {
 const localTimeText = ({ localTime }: Pick<OsReport, 'localTime'>): string =>
   localTime === undefined ? '' : `; its local time is ${localTime}`
 
-function waitReasonsFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['waitReasonOf'] {
+function createWaitReasonFinder(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['waitReasonOf'] {
   const { number, isBack, policy } = os
   const snapshotServer = firstToRollBack(os)
   const tooFewServersError = downtimeError(plan, policy)

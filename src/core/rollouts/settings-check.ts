@@ -30,11 +30,11 @@ function kubeletError(plan: Plan, desired: KubernetesSettings): Explanation | nu
   if (!isKubernetes(distribution)) return null
 
   for (const role of ['server', 'agent'] as const) {
-    const refusedArgumentsOf = (settings: KubernetesSettings) =>
+    const listRefusedArguments = (settings: KubernetesSettings) =>
       refusedKubeletArguments(distribution, settings[role].args)
 
-    const existingRefusals = revisionsInUse(plan).flatMap(({ settings }) => refusedArgumentsOf(settings))
-    const newRefusal = refusedArgumentsOf(desired).find(({ message }) =>
+    const existingRefusals = revisionsInUse(plan).flatMap(({ settings }) => listRefusedArguments(settings))
+    const newRefusal = listRefusedArguments(desired).find(({ message }) =>
       existingRefusals.every((existing) => existing.message !== message),
     )
     if (newRefusal !== undefined) return { message: newRefusal.message, hint: newRefusal.hint }

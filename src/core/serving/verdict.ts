@@ -100,7 +100,7 @@ export const compareWithBaseline = (
 
     if (after.state === 'passed') return after
     if (before.state === 'failed') {
-      return skippedOutcome(`failed before the change too${causeOf(check, before)}`)
+      return skippedOutcome(`failed before the change too${formatCauseSuffix(check, before)}`)
     }
     if (before.state === 'skipped') return before
     if (after.state === 'skipped') return after
@@ -114,7 +114,7 @@ export const compareWithBaseline = (
 const CAUSE_LENGTH_MAX = 170
 
 /** Says why no test pod ran, for example because an admission policy refused it. Most other checks depend on that pod. */
-const causeOf = (check: ServingCheck, { reason }: CheckOutcome): string =>
+const formatCauseSuffix = (check: ServingCheck, { reason }: CheckOutcome): string =>
   check === 'pod' ? `: ${reason.slice(-CAUSE_LENGTH_MAX)}` : ''
 
 const PREREQUISITES = {

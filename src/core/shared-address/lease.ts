@@ -139,7 +139,7 @@ function isGoingDown(state: NodeState): boolean {
   }
 }
 
-function fitnessOf(state: NodeState, now: Millis): Fitness {
+function computeFitness(state: NodeState, now: Millis): Fitness {
   const { isLeaving, isDraining, lastHealthyAt, heldUntil } = state.address
   if (isLeaving || isDraining || isGoingDown(state)) return FITNESS_GOING_DOWN
   if (state.serving.entryPointFailure !== null || servingFailure(state) !== null) return FITNESS_UNHEALTHY
@@ -188,7 +188,7 @@ function nextRequestAt(state: NodeState, now: Millis): Millis {
   const leaseState = state.address
   if (leaseState.dropping !== null || !mayHoldAddress(state)) return NEVER
 
-  const fitness = fitnessOf(state, now)
+  const fitness = computeFitness(state, now)
   if (leaseState.heldUntil !== null) {
     return fitness === leaseState.requestedFitness
       ? millis(leaseState.requestedAt + ADDRESS_RENEW_INTERVAL_MS)
@@ -233,7 +233,7 @@ function requestLease(step: Step): void {
 
   leaseState.takenBy.clear()
   leaseState.requestedAt = now
-  leaseState.requestedFitness = fitnessOf(state, now)
+  leaseState.requestedFitness = computeFitness(state, now)
   leaseState.wallOffsetMs = state.wallOffsetMs
 
   const request: MessageOf<'address.ask'> = {
@@ -327,7 +327,7 @@ export function handleAddressRequest(step: Step, from: NodeId, message: MessageO
     answer: answerRequest(step, from, message),
   })
 
-  const isFitter = fitness > fitnessOf(state, now)
+  const isFitter = fitness > computeFitness(state, now)
   if (leaseState.heldUntil === null || !isFitter || !mayGrant(step, message)) return
   dropAddress(step, 'a fitter server wants it')
   // Let the other server take the virtual IP even if this one recovers at once. Conntrack records connections that

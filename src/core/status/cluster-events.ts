@@ -130,7 +130,7 @@ export function clusterEventsOf(
   const lastIndex = Math.max(0, ...history.map(({ index }) => index))
   let processedIndex = lastIndex
   if (!isFirstRun) {
-    processedIndex = reported.era === generation ? reported.index : resumeIndexOf(history, reported.index)
+    processedIndex = reported.era === generation ? reported.index : findResumeIndex(history, reported.index)
   }
   const openEvents = reported?.standing ?? []
   const historyEvents = history
@@ -293,7 +293,7 @@ const minuteOf = (since: string): string => since.slice(0, 16)
  * Returns the position in the cluster's history after which to look for new events. This is the last processed entry
  * (`index`), unless `muster recover` has rewound the history to an earlier entry.
  */
-const resumeIndexOf = (history: readonly HistoryEntry[], index: number): number =>
+const findResumeIndex = (history: readonly HistoryEntry[], index: number): number =>
   Math.min(index, history.findLast(({ cause }) => cause === 'recovered')?.index ?? index)
 
 /** Whether the cluster has a leader, and this node's copy of the cluster history includes that leader's election. */
@@ -449,7 +449,7 @@ function quorumConditions({ cluster, problems }: StatusDocument, wallMs: number)
       about: 'the cluster has a leader again',
       since: problem.since,
       isDue: hasLasted(problem.since, QUORUM_EVENT_DELAY_MS, wallMs),
-      clusterEvent: clusterEventOf(problem, 'quorum.lost', eventId, true),
+      clusterEvent: toClusterEvent(problem, 'quorum.lost', eventId, true),
     },
   ]
 }
@@ -475,12 +475,12 @@ function problemCondition(
   // the cluster generation (`era`), so until a cluster has formed, each machine reports separately.
   if (cluster.era !== null && CLUSTER_WIDE_PATTERN.test(code)) {
     const id = `${cluster.era}:${code}:${minuteOf(since)}`
-    const clusterEvent = clusterEventOf(problem, 'problem.appeared', id, true)
+    const clusterEvent = toClusterEvent(problem, 'problem.appeared', id, true)
     return { key: `cluster ${code}`, about: `${code} is over`, since, isDue, clusterEvent }
   }
 
   const details = { ...problem, message: `${self.name}: ${message}` }
-  const clusterEvent = clusterEventOf(details, 'problem.appeared', `${self.id}:${code}:${since}`, false)
+  const clusterEvent = toClusterEvent(details, 'problem.appeared', `${self.id}:${code}:${since}`, false)
   return { key: `problem ${code}`, about: `${self.name}: ${code} is over`, since, isDue, clusterEvent }
 }
 
@@ -508,8 +508,8 @@ function unreachableConditions(status: StatusDocument, wallMs: number): Conditio
       const details = noDaemonProblem ?? problem ?? { message: '', hint: '' }
       const clusterEvent =
         role === 'server'
-          ? clusterEventOf({ ...details, severity: 'error' }, 'server.lost', eventId, true)
-          : clusterEventOf(
+          ? toClusterEvent({ ...details, severity: 'error' }, 'server.lost', eventId, true)
+          : toClusterEvent(
               noDaemonProblem ?? agentWarning(details.message),
               'problem.appeared',
               eventId,
@@ -534,7 +534,7 @@ const agentWarning = (message: string): Pick<StatusProblem, 'message' | 'hint' |
   hint: 'nothing needs to be done if the machine was switched off on purpose; otherwise check its power and network',
 })
 
-const clusterEventOf = (
+const toClusterEvent = (
   { message, hint, severity }: Pick<StatusProblem, 'message' | 'hint' | 'severity'>,
   event: ClusterEvent['event'],
   id: string,

@@ -10,7 +10,7 @@ import type { Plan } from '../plan/plan.ts'
 export function configDifferenceProblems({ cluster, omittedKeys = [] }: Settings, plan: Plan): HostProblem[] {
   const planSettings = settingsOf(plan)
 
-  const configKeyOf = (setting: string): string | null => {
+  const toConfigKey = (setting: string): string | null => {
     const name = settingsWhere(() => true).find((candidate) => candidate === setting)
     return name === undefined || omittedKeys.includes(name) ? null : SETTINGS[name].keys[0]
   }
@@ -33,7 +33,7 @@ export function configDifferenceProblems({ cluster, omittedKeys = [] }: Settings
     })
 
   differences.push(
-    ...k3sDifferences(cluster.k3s, planSettings.k3s, (setting) => configKeyOf(`k3s.${setting}`)),
+    ...k3sDifferences(cluster.k3s, planSettings.k3s, (setting) => toConfigKey(`k3s.${setting}`)),
   )
   if (differences.length === 0) return []
 

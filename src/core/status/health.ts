@@ -276,7 +276,7 @@ export function summarizeHealth(
   }
 
   const summary = apps === null ? 'The cluster works' : 'Everything works'
-  const warning = pressureOf(status, health) ?? warningText(status)
+  const warning = describePressure(status, health) ?? warningText(status)
   return warning === null
     ? { tone: 'good', text: `${summary}.` }
     : { tone: 'warn', text: `${summary}, but ${warning}.` }
@@ -297,7 +297,7 @@ function kubernetesError(systemApps: readonly AppHealth[]): string | null {
   return downNames.length === 0 ? null : `part of Kubernetes itself is down: ${joinNames(downNames)}`
 }
 
-function pressureOf({ nodes }: StatusDocument, health: ClusterHealth | null): string | null {
+function describePressure({ nodes }: StatusDocument, health: ClusterHealth | null): string | null {
   for (const machine of health?.machines ?? []) {
     const name = nodes.find(({ id }) => id === machine.id)?.name
     const [pressure] = describeOverloads(machine)

@@ -70,7 +70,7 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
       id: state.id,
       name: member?.name ?? state.claim.name,
       stage: computePart('stage', () => displayedStage(state, state.id, stageOf(state, now)), 'blocked'),
-      ...unreadyOf(state, state.id),
+      ...buildUnreadyField(state, state.id),
       address: member?.address ?? null,
       role: member?.role ?? 'pending',
     },
@@ -97,8 +97,8 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
       kind,
       ...NO_DATASTORE,
     }),
-    act: computePart('act', () => lockOf(state, plan, now), null),
-    turns: computePart('turns', () => (plan === null ? [] : agentStepsOf(state, plan, now)), []),
+    act: computePart('act', () => buildLockStatus(state, plan, now), null),
+    turns: computePart('turns', () => (plan === null ? [] : buildAgentStepStatuses(state, plan, now)), []),
     ...computePart(
       'rollout',
       () => (plan === null ? NO_ROLLOUT : rolloutsOf({ state, now }, plan)),
@@ -239,17 +239,17 @@ function displayedStage(state: NodeState, id: NodeId, stage: NodeStage): NodeSta
   return isStopped ? 'distributing' : stage
 }
 
-function unreadyOf(state: NodeState, id: NodeId): Pick<StatusNode, 'unready'> {
+function buildUnreadyField(state: NodeState, id: NodeId): Pick<StatusNode, 'unready'> {
   const unready = id === state.id ? state.distribution.unready : state.heartbeats.view.nodes.get(id)?.unready
   return unready === undefined ? {} : { unready }
 }
 
-function lanAddressOf(state: NodeState, id: NodeId): Pick<StatusNode, 'lanAddress'> {
+function buildLanAddressField(state: NodeState, id: NodeId): Pick<StatusNode, 'lanAddress'> {
   const lanAddress = recordOf(state, id)?.claim.lanAddress
   return lanAddress == null ? {} : { lanAddress }
 }
 
-function kubernetesVersionOf(
+function buildKubernetesVersionField(
   state: NodeState,
   plan: Plan,
   id: NodeId,
@@ -263,14 +263,14 @@ function memberStatuses(state: NodeState, plan: Plan, now: Millis): StatusNode[]
     (member): StatusNode => ({
       ...member,
       stage: member.stage && displayedStage(state, member.id, member.stage),
-      ...unreadyOf(state, member.id),
-      ...lanAddressOf(state, member.id),
+      ...buildUnreadyField(state, member.id),
+      ...buildLanAddressField(state, member.id),
       ...(isInRecovery(state, member.id, now) ? { inRecovery: true } : {}),
       ...(servingReportOf(state, member.id) && { serving: servingReportOf(state, member.id) }),
       path: pathTo(state, plan, member.id, now),
       ...relayTo(state, plan, member.id),
-      ...versionOf(state, member.id),
-      ...kubernetesVersionOf(state, plan, member.id),
+      ...buildVersionFields(state, member.id),
+      ...buildKubernetesVersionField(state, plan, member.id),
       os: bootedOsOf(state, member.id),
     }),
   )
@@ -309,12 +309,12 @@ function pendingNode(state: NodeState, id: NodeId, now: Millis): StatusNode {
     alive: id === state.id || state.links.has(id),
     lastSeenMs: lastSeen(state, id, now),
     path: id === state.id ? 'self' : 'none',
-    ...versionOf(state, id),
+    ...buildVersionFields(state, id),
     os: NO_OS,
   }
 }
 
-function versionOf(state: NodeState, id: NodeId): Pick<StatusNode, 'version' | 'level'> {
+function buildVersionFields(state: NodeState, id: NodeId): Pick<StatusNode, 'version' | 'level'> {
   const record = id === state.id ? { version: state.version, rules: MAX_FORMAT_LEVEL } : recordOf(state, id)
   return record === undefined ? {} : { version: record.version, level: record.rules }
 }
@@ -366,7 +366,7 @@ function datastoreStatus(
   }
 }
 
-function lockOf(state: NodeState, plan: Plan | null, now: Millis): StatusDocument['act'] {
+function buildLockStatus(state: NodeState, plan: Plan | null, now: Millis): StatusDocument['act'] {
   const lock = plan?.act ?? null
   if (plan === null || lock === null) return null
 
@@ -381,7 +381,7 @@ function lockOf(state: NodeState, plan: Plan | null, now: Millis): StatusDocumen
   }
 }
 
-function agentStepsOf(state: NodeState, plan: Plan, now: Millis): StatusDocument['turns'] {
+function buildAgentStepStatuses(state: NodeState, plan: Plan, now: Millis): StatusDocument['turns'] {
   return (plan.os?.under ?? []).map(({ node, attempt: stepId }) => {
     const ageMs = rolloutStepAgeMs(state, plan, node, now)
     return { kind: 'reboot', node: nameOf(plan, node), attempt: stepId, ageMs, by: null }
@@ -491,7 +491,7 @@ export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
   }
   let version: string | null = null
 
-  const entryOf = (entry: Plan['history'][number]): HistoryEntry => {
+  const toHistoryEntry = (entry: Plan['history'][number]): HistoryEntry => {
     const { index, term, at, cause, node, by: author } = entry
     const by = author === null ? null : redactedAuthor(author)
     if (cause === 'configured' || cause === 'rotated') version = entry.version ?? null
@@ -517,7 +517,7 @@ export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
   const entries = fromOldPlan(plan).history.map((entry) => {
     const { index, term, cause, node } = entry
     const fallbackEntry = { index, term, cause, node, at: null, text: cause, by: null }
-    return guarded(onBug, 'history', () => entryOf(entry), fallbackEntry)
+    return guarded(onBug, 'history', () => toHistoryEntry(entry), fallbackEntry)
   })
   return [formedEntry, ...entries]
 }

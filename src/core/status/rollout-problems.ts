@@ -22,7 +22,7 @@ const PAUSED_CODES = { settings: 'rollout.paused', image: 'os.paused', command: 
 export const rolloutProblems = (view: StateAt, plan: Plan): HostProblem[] =>
   ROLLOUT_KINDS.flatMap((kind) => {
     const rollout = rolloutOf(plan, kind)
-    const remainingNodes = rollout === null ? [] : remainingNodesOf(view, rollout)
+    const remainingNodes = rollout === null ? [] : listRemainingNodes(view, rollout)
     if (rollout?.state === 'halted') return [haltedProblem(view, plan, rollout, remainingNodes.length)]
 
     const awaitedApps = isAppsWaitOverdue(view.state, kind, view.now)
@@ -38,7 +38,7 @@ export const rolloutProblems = (view: StateAt, plan: Plan): HostProblem[] =>
   })
 
 /** Returns the machines that the rollout has yet to update. An image rollout skips machines without A/B slots. */
-const remainingNodesOf = ({ state }: StateAt, { kind, left: remainingNodes }: Rollout): NodeId[] =>
+const listRemainingNodes = ({ state }: StateAt, { kind, left: remainingNodes }: Rollout): NodeId[] =>
   remainingNodes.filter((id) => kind !== 'image' || !isSlotless(state, id))
 
 function haltedProblem(
@@ -119,7 +119,7 @@ export function waitingForRollouts(
         : [{ key: `${kind}.turn`, text: `${formatNames(nodesInStep)} to be healthy with ${subject}` }]
 
     // List the machines that the rollout has yet to reach. `muster run --all` skips unreachable machines.
-    const remainingNodes = remainingNodesOf(view, rollout).filter(
+    const remainingNodes = listRemainingNodes(view, rollout).filter(
       (id) => !nodesInStep.includes(id) && (kind !== 'command' || isAlive(view.state, id, view.now)),
     )
     if (rollout.state !== 'running' || remainingNodes.length === 0) return stepWaits

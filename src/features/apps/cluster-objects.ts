@@ -128,7 +128,7 @@ export class ClusterObjects {
         if (!verbs?.includes('delete') || !verbs.includes('list') || GENERATED_SERVICE_KINDS.includes(kind)) {
           continue
         }
-        const path = `${pathOf(apiVersion)}/${name}`
+        const path = `${apiBasePath(apiVersion)}/${name}`
         const items = await listObjects(this.#api, path, storedObjectSchema, { labelSelector: label })
         const unowned = items.find(({ metadata }) => metadata.ownerReferences.length === 0)?.metadata
         if (unowned !== undefined) {
@@ -155,7 +155,7 @@ export class ClusterObjects {
     if (/^\.{0,2}$/.test(name)) return { reason: 'it has no name', omission: 'name' }
 
     const scope = resource.namespaced ? `/namespaces/${encodeURIComponent(effectiveNamespace ?? '')}` : ''
-    const listPath = `${pathOf(apiVersion)}${scope}/${resource.name}`
+    const listPath = `${apiBasePath(apiVersion)}${scope}/${resource.name}`
     return { list: listPath, object: `${listPath}/${encodeURIComponent(name)}` }
   }
 
@@ -163,7 +163,7 @@ export class ClusterObjects {
     if (!/^(v1|[a-z0-9][a-z0-9.-]*\/[a-z0-9]+)$/.test(apiVersion)) return Promise.resolve([])
     const cachedResources =
       this.#resources.get(apiVersion) ??
-      readObject(this.#api, pathOf(apiVersion), resourcesSchema).then((list) =>
+      readObject(this.#api, apiBasePath(apiVersion), resourcesSchema).then((list) =>
         (list?.resources ?? []).filter(({ name }) => !name.includes('/')),
       )
     this.#resources.set(apiVersion, cachedResources)
@@ -171,7 +171,7 @@ export class ClusterObjects {
   }
 }
 
-const pathOf = (apiVersion: string): string => (apiVersion === 'v1' ? '/api/v1' : `/apis/${apiVersion}`)
+const apiBasePath = (apiVersion: string): string => (apiVersion === 'v1' ? '/api/v1' : `/apis/${apiVersion}`)
 
 /** Builds a JSON merge patch that sets every field of `desired`, and removes those that exist only in `previous`. */
 function buildMergePatch(previous: unknown, desired: unknown): unknown {

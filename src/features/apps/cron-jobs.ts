@@ -52,7 +52,7 @@ export async function readCronJobRuns(api: ApiRequester): Promise<CronJobRuns[]>
     const newestFinishedJob = currentJobs.find(isFinished)
     return {
       cronJob: metadata,
-      failure: newestFinishedJob === undefined ? null : failureOf(newestFinishedJob),
+      failure: newestFinishedJob === undefined ? null : findJobFailure(newestFinishedJob),
       running: newestJob === undefined || isFinished(newestJob) ? null : newestJob.metadata,
     }
   })
@@ -65,7 +65,7 @@ const belongsTo = ({ metadata }: Job, cronJob: Metadata): boolean =>
 const isFinished = ({ status }: Job): boolean =>
   ['Complete', 'Failed'].some((type) => conditionOf(status.conditions, type, 'True') !== undefined)
 
-function failureOf({ metadata, status }: Job): string | null {
+function findJobFailure({ metadata, status }: Job): string | null {
   const failedCondition = conditionOf(status.conditions, 'Failed', 'True')
   return failedCondition === undefined
     ? null

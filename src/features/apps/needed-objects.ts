@@ -21,7 +21,7 @@ export function neededObjects(
   const definedKeys = new Set(desired.map(objectKey))
   const usersByKey = new Map<string, AppObject>()
   for (const user of desired) {
-    for (const reference of referencesOf(user)) usersByKey.set(objectKey(reference), user)
+    for (const reference of listReferences(user)) usersByKey.set(objectKey(reference), user)
   }
 
   // An operator or a chart may take over a Secret or ConfigMap, as when a SealedSecret replaces a Secret.
@@ -50,7 +50,7 @@ export function explainNeededObjects(app: string, needs: readonly NeededObject[]
 
 const GENERATED_KINDS = ['Secret', 'ConfigMap', 'ServiceAccount']
 
-function referencesOf({ group, kind, namespace, value }: DefinedObject): AppObject[] {
+function listReferences({ group, kind, namespace, value }: DefinedObject): AppObject[] {
   const references: AppObject[] = []
 
   const addReference = (targetKind: string, name: unknown, targetGroup = ''): void => {
@@ -62,7 +62,7 @@ function referencesOf({ group, kind, namespace, value }: DefinedObject): AppObje
   if (kind === 'PersistentVolumeClaim') {
     addReference('PersistentVolume', valueAtPath(value, 'spec', 'volumeName'))
   }
-  for (const plural of pluralsOf(kind)) {
+  for (const plural of listPlurals(kind)) {
     addReference('CustomResourceDefinition', `${plural}.${group}`, 'apiextensions.k8s.io')
   }
 
@@ -71,13 +71,13 @@ function referencesOf({ group, kind, namespace, value }: DefinedObject): AppObje
     const account = valueAtPath(spec, 'serviceAccountName')
     // Kubernetes recreates the account `default`.
     if (account !== 'default') addReference('ServiceAccount', account)
-    for (const [targetKind, name] of sourcesIn(spec)) addReference(targetKind, name)
+    for (const [targetKind, name] of listConfigSources(spec)) addReference(targetKind, name)
   }
   return references
 }
 
 /** Guesses the resource names of a kind. The dropped CustomResourceDefinition is known only by its name. */
-function pluralsOf(kind: string): string[] {
+function listPlurals(kind: string): string[] {
   const singular = kind.toLowerCase()
   return [singular, `${singular}s`, `${singular}es`, singular.replace(/y$/, 'ies')]
 }
@@ -99,7 +99,7 @@ const listAt = (value: unknown, ...path: string[]): unknown[] => {
 }
 
 /** Yields the kind and name of each object without which the pod cannot start. */
-function* sourcesIn(spec: unknown): Generator<[kind: string, name: unknown]> {
+function* listConfigSources(spec: unknown): Generator<[kind: string, name: unknown]> {
   const volumes = listAt(spec, 'volumes')
   const containers = [...listAt(spec, 'initContainers'), ...listAt(spec, 'containers')]
   const referrers = [

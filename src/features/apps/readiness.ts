@@ -59,7 +59,7 @@ const liveSchema = z.object({
 })
 type LiveObject = z.infer<typeof liveSchema> & { readonly kind: string; readonly key: string }
 
-const keyOf = (kind: string, { namespace, name }: Pick<AppObject, 'namespace' | 'name'>): string =>
+const toIndexKey = (kind: string, { namespace, name }: Pick<AppObject, 'namespace' | 'name'>): string =>
   indexKeyOf({ kind, namespace: namespace ?? 'default', name })
 
 /** Reads the cluster's state once for all apps. */
@@ -82,7 +82,7 @@ export async function readClusterForReadiness(
   // List the objects of each kind. HelmCharts get a small page size, because each can embed a whole chart archive.
   for (const [kind, path] of Object.entries(LIST_PATH_BY_KIND)) {
     for (const object of await listObjects(api, path, liveSchema, kind === 'HelmChart' ? { limit: 4 } : {})) {
-      objects.push({ ...object, kind, key: keyOf(kind, object.metadata) })
+      objects.push({ ...object, kind, key: toIndexKey(kind, object.metadata) })
     }
   }
   const events = await listObjects(api, '/api/v1/events', eventSchema, {
@@ -98,16 +98,16 @@ export async function readClusterForReadiness(
     undeployed: await undeployedCharts(api, objects),
     events: events.sort((a, b) => (a.lastTimestamp ?? 0) - (b.lastTimestamp ?? 0)),
     pods: Map.groupBy(pods, ({ owner }) => owner),
-    workloads: new Map(index.snapshot.workloads.map((app) => [keyOf(app.kind, app), app])),
-    health: new Map(evaluateApps(index, wallMs).map((app) => [keyOf(app.kind, app), app])),
+    workloads: new Map(index.snapshot.workloads.map((app) => [toIndexKey(app.kind, app), app])),
+    health: new Map(evaluateApps(index, wallMs).map((app) => [toIndexKey(app.kind, app), app])),
     endpoints: endpointsOf(index, cluster.address?.address),
   }
 }
 
 type ClusterState = Awaited<ReturnType<typeof readClusterForReadiness>>
 
-const helmJobOf = ({ namespace, name }: LiveObject['metadata']): string =>
-  keyOf('Job', { namespace, name: `helm-install-${name}` })
+const helmJobKey = ({ namespace, name }: LiveObject['metadata']): string =>
+  toIndexKey('Job', { namespace, name: `helm-install-${name}` })
 
 /**
  * Finds the user-written HelmChart objects whose release is not deployed. HelmCharts that muster generated are skipped,
@@ -122,7 +122,7 @@ async function undeployedCharts(api: ApiRequester, liveObjects: readonly LiveObj
       namespace: spec.targetNamespace || metadata.namespace,
     })
 
-    const job = liveObjects.find((object) => object.key === helmJobOf(metadata))
+    const job = liveObjects.find((object) => object.key === helmJobKey(metadata))
     // Check that the Helm release's newest revision came from the current install Job, by comparing the configuration
     // hash that k3s records on both. The check passes if the revision has no hash, as with older k3s versions.
     const isCurrent = job?.spec.template.metadata.annotations[CONFIG_HASH]?.includes(newest?.hash ?? '')
@@ -163,18 +163,18 @@ export function readinessOf(
   // Also check the PersistentVolumeClaims that the pods mount, because a StatefulSet's claims are not in the manifest.
   const mountedClaimKeys = new Set(
     pods.flatMap(({ namespace, claims }) =>
-      claims.map((name) => keyOf('PersistentVolumeClaim', { namespace, name })),
+      claims.map((name) => toIndexKey('PersistentVolumeClaim', { namespace, name })),
     ),
   )
   const mountedClaims = cluster.objects.filter(({ key }) => mountedClaimKeys.has(key))
 
   const checkedObjects = [...new Set([...appObjects, ...mountedClaims])]
-  const blockers = checkedObjects.flatMap((object) => blockerOf(object, cluster) ?? [])
+  const blockers = checkedObjects.flatMap((object) => findBlocker(object, cluster) ?? [])
   const missing = missingWorkloads(manifest, cluster)
 
   const sinceRestarts = pods
     .filter((pod) => pod.restarts > 0 && !pod.isTerminated)
-    .map((pod) => steadyMsOf(pod, cluster))
+    .map((pod) => computeSteadyMs(pod, cluster))
 
   return {
     isUnknown:
@@ -185,17 +185,17 @@ export function readinessOf(
     failingCronJobs: failingCronJobs(appObjects, cluster),
     steadyMs: Math.min(
       planAgeMs,
-      ...pods.filter((pod) => !pod.isTerminated).map((pod) => steadyMsOf(pod, cluster)),
+      ...pods.filter((pod) => !pod.isTerminated).map((pod) => computeSteadyMs(pod, cluster)),
     ),
     ...(sinceRestarts.length > 0 && { sinceRestartMs: Math.min(...sinceRestarts) }),
-    crashingRevision: crashingRevisionOf(pods, cluster),
+    crashingRevision: findCrashingRevision(pods, cluster),
     urls: [...new Set(appObjects.flatMap(({ key }) => cluster.endpoints.get(key) ?? []))],
     restarts: pods.reduce((sum, { restarts }) => sum + restarts, 0),
   }
 }
 
 /** Returns why an object is not ready, or null if it is. The error of one of its pods takes precedence. */
-function blockerOf(object: LiveObject, cluster: ClusterState): Blocker | null {
+function findBlocker(object: LiveObject, cluster: ClusterState): Blocker | null {
   const reason = notReadyReason(object, cluster)
   if (reason === null) return null
 
@@ -221,7 +221,7 @@ function missingWorkloads(manifest: readonly AppObject[], cluster: ClusterState)
       (object) =>
         object.group === 'apps' &&
         object.kind in LIST_PATH_BY_KIND &&
-        !cluster.health.has(keyOf(object.kind, object)),
+        !cluster.health.has(toIndexKey(object.kind, object)),
     )
     .map((object) => ({
       reason: `${formatAppObject(object)}: it does not exist`,
@@ -229,7 +229,7 @@ function missingWorkloads(manifest: readonly AppObject[], cluster: ClusterState)
     }))
 }
 
-function crashingRevisionOf(pods: readonly AppPod[], cluster: ClusterState): Readiness['crashingRevision'] {
+function findCrashingRevision(pods: readonly AppPod[], cluster: ClusterState): Readiness['crashingRevision'] {
   for (const pod of pods.filter(
     ({ owner, isTerminated: isOver }) => cluster.workloads.has(owner) && !isOver,
   )) {
@@ -246,28 +246,31 @@ function failingCronJobs(
   cluster: ClusterState,
 ): Readiness['failingCronJobs'] {
   return cluster.cronJobRuns.flatMap(({ cronJob, failure, running }) => {
-    if (!appObjects.some(({ key }) => key === keyOf('CronJob', cronJob))) return []
-    const pods = running === null ? [] : (cluster.pods.get(keyOf('Job', running)) ?? [])
+    if (!appObjects.some(({ key }) => key === toIndexKey('CronJob', cronJob))) return []
+    const pods = running === null ? [] : (cluster.pods.get(toIndexKey('Job', running)) ?? [])
     const reason = failure ?? pods.flatMap(podBlockers)[0]?.reason
     return reason === undefined ? [] : [{ name: fullName(cronJob), reason, isFinal: failure !== null }]
   })
 }
 
 /** Returns how long a pod has been ready without a restart. The kubelet's lease supplies the time by the same clock. */
-function steadyMsOf({ machine, isReady, changedAt, startedAt }: AppPod, { index }: ClusterState): number {
+function computeSteadyMs(
+  { machine, isReady, changedAt, startedAt }: AppPod,
+  { index }: ClusterState,
+): number {
   const now = index.nodes.get(machine ?? '')?.renewedAt ?? 0
   return isReady ? Math.max(0, now - Math.max(changedAt, startedAt ?? now)) : 0
 }
 
 /** Selects the objects of a manifest, and for each HelmChart in it the installation Job and the release's objects. */
 function selectAppObjects(manifest: readonly AppObject[], liveObjects: readonly LiveObject[]): LiveObject[] {
-  const keys = new Set(manifest.map((object) => keyOf(object.kind, object)))
+  const keys = new Set(manifest.map((object) => toIndexKey(object.kind, object)))
   const releases = new Set<string>()
   for (const { metadata, spec } of liveObjects.filter(
     ({ kind, key }) => kind === 'HelmChart' && keys.has(key),
   )) {
     const namespace = spec.targetNamespace || metadata.namespace
-    const job = helmJobOf(metadata)
+    const job = helmJobKey(metadata)
     releases.add(`${namespace}/${metadata.name}`)
     keys.add(job)
 

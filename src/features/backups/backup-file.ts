@@ -97,11 +97,11 @@ const sha256OfParts = (...parts: readonly (string | Uint8Array)[]): Buffer => {
   return hash.digest()
 }
 
-const keyCheckOf = (token: Token, salt: Uint8Array): string =>
+const computeKeyCheck = (token: Token, salt: Uint8Array): string =>
   sha256OfParts('muster backup lock', backupKey(token, salt).reveal()).toString('hex').slice(0, 16)
 
 export const isEncryptedWith = (token: Token, { salt, lock }: BackupHeader): boolean =>
-  keyCheckOf(token, Buffer.from(salt, 'base64')) === lock
+  computeKeyCheck(token, Buffer.from(salt, 'base64')) === lock
 
 export function parseHeader(
   bytes: Uint8Array,
@@ -133,7 +133,11 @@ export async function encryptBackup(
 ): Promise<void> {
   const isOldFormat = !supportsField({ level }, 'backup.settings')
   const salt = randomBytes(SALT_BYTES)
-  const header: BackupHeader = { ...fields, salt: salt.toString('base64'), lock: keyCheckOf(token, salt) }
+  const header: BackupHeader = {
+    ...fields,
+    salt: salt.toString('base64'),
+    lock: computeKeyCheck(token, salt),
+  }
   const headerBytes = Buffer.from(`${isOldFormat ? OLD_MAGIC : MAGIC}${JSON.stringify(header)}\n`)
   if (headerBytes.length > HEADER_BYTES_MAX) throw new RangeError('the backup header is too long')
 

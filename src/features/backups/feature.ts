@@ -39,7 +39,7 @@ export function backupsFeature(
     distribution: context.datastore,
     bytesPerSecond: config.contentRate,
     tokens: () => [context.token.newest(), config.token],
-    cluster: () => driver.plan() && clusterOf(context),
+    cluster: () => driver.plan() && buildBackupCluster(context),
   })
 
   return {
@@ -72,7 +72,7 @@ export function backupsFeature(
 
 const hasDatastore = (kind: string): kind is BackupCluster['kind'] => ['etcd', 'k3s', 'k0s'].includes(kind)
 
-function clusterOf(context: FeatureContext): BackupCluster | null {
+function buildBackupCluster(context: FeatureContext): BackupCluster | null {
   const { driver, members, settings } = context
   const plan = driver.plan()
   const { self, cluster, distribution, act: lock } = driver.status()

@@ -170,13 +170,13 @@ function addBodyMiddleware(client: S3Client): void {
     (next) => (args) => {
       const { request } = args as { request: { body?: unknown } }
       if (!(request.body instanceof Uint8Array)) return next(args)
-      return next({ ...args, request: { ...request, body: Readable.from(slicesOf(request.body)) } })
+      return next({ ...args, request: { ...request, body: Readable.from(splitIntoSlices(request.body)) } })
     },
     { step: 'deserialize', priority: 'low', name: 'slices' },
   )
 }
 
-function* slicesOf(bytes: Uint8Array): Generator<Uint8Array> {
+function* splitIntoSlices(bytes: Uint8Array): Generator<Uint8Array> {
   for (let offset = 0; offset < bytes.length; offset += SLICE_BYTES) {
     yield bytes.subarray(offset, offset + SLICE_BYTES)
   }

@@ -37,7 +37,7 @@ interface RequestContext {
 }
 
 /** Returns a hint for an S3 error code. See docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html. */
-function hintOf({ name, Region, Endpoint }: SdkError, { bucket, target }: RequestContext): string | null {
+function findS3Hint({ name, Region, Endpoint }: SdkError, { bucket, target }: RequestContext): string | null {
   const { keysFile, region, url } = settingNames(target)
   switch (name) {
     case 'InvalidAccessKeyId':
@@ -99,7 +99,7 @@ export function toBackupError(error: unknown, request: RequestContext): BackupEr
   const texts = [sdkError.name, errorText(sdkError)].filter((part) => part !== '' && part !== 'UnknownError')
   return new BackupError(
     `${request.host} returned HTTP status ${status}, ${redactKeys([...new Set(texts)].join(': '), request.target)}`,
-    hintOf(sdkError, request) ?? 'look up this error in the provider’s documentation',
+    findS3Hint(sdkError, request) ?? 'look up this error in the provider’s documentation',
     { cause: error },
   )
 }

@@ -26,7 +26,7 @@ export interface BundleReader {
 const MANIFEST_BYTES_MAX = 1024 * 1024
 
 export async function readBundle(path: string, reader: BundleReader): Promise<BundleManifest> {
-  const { size, isFile } = await sizeOf(path)
+  const { size, isFile } = await statBundle(path)
   if (!isFile) throw notABundleError(path, 'it is not a file')
 
   let manifest: BundleManifest | null = null
@@ -111,7 +111,7 @@ async function readManifest(path: string, chunks: AsyncIterable<Uint8Array>): Pr
   )
 }
 
-async function sizeOf(path: string): Promise<{ readonly size: number; readonly isFile: boolean }> {
+async function statBundle(path: string): Promise<{ readonly size: number; readonly isFile: boolean }> {
   try {
     const stats = await stat(path)
     return { size: stats.size, isFile: stats.isFile() }

@@ -167,7 +167,7 @@ const helmSchema = z.object({
 })
 const valuesSchema = z.object({ tolerations: tolerationsSchema })
 
-const digestOf = (text: string): string => sha256Hex(text).slice(0, 16)
+const computeDigest = (text: string): string => sha256Hex(text).slice(0, 16)
 
 export async function spreadIngress(api: ApiRequester, nodes: Nodes): Promise<ScaledAddOns> {
   const chart = await readObject(api, `${HELM_API_PATH}/helmcharts/traefik`, helmSchema)
@@ -175,7 +175,7 @@ export async function spreadIngress(api: ApiRequester, nodes: Nodes): Promise<Sc
   const storedConfig = await readObject(api, path, helmSchema)
   if (
     storedConfig !== null &&
-    storedConfig.metadata.annotations[WRITTEN_ANNOTATION] !== digestOf(storedConfig.spec.valuesContent)
+    storedConfig.metadata.annotations[WRITTEN_ANNOTATION] !== computeDigest(storedConfig.spec.valuesContent)
   ) {
     return []
   }
@@ -201,7 +201,7 @@ export async function spreadIngress(api: ApiRequester, nodes: Nodes): Promise<Sc
     return []
   }
 
-  const metadata = { name: 'traefik', annotations: { [WRITTEN_ANNOTATION]: digestOf(valuesContent) } }
+  const metadata = { name: 'traefik', annotations: { [WRITTEN_ANNOTATION]: computeDigest(valuesContent) } }
   const config = { metadata, spec: { valuesContent, failurePolicy } }
   if (storedConfig !== null) {
     await patchObject(api, path, storedConfig, config)

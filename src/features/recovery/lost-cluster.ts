@@ -13,7 +13,7 @@ import { isMisdated, isNamedMuchNewer, recoveryCandidates } from './core/earlier
 /** For this long after a cluster is formed, its status suggests restoring any backups found from an earlier cluster. */
 const NEW_CLUSTER_WINDOW_MS = 7 * 86_400_000
 
-const formedAtOf = ({ driver }: Pick<FeatureContext, 'driver'>) =>
+const findBootstrapTime = ({ driver }: Pick<FeatureContext, 'driver'>) =>
   driver.plan()?.history.find(({ cause }) => cause === 'initialised')?.at
 
 /** Whether this server's cluster might be replacing a lost one: it was formed recently, and has restored no backup. */
@@ -23,7 +23,7 @@ export function mayBeReplacement({ driver, self, clock }: FeatureContext): boole
     return false
   }
 
-  const formedAt = formedAtOf({ driver })
+  const formedAt = findBootstrapTime({ driver })
   return formedAt != null && clock.now() - formedAt < NEW_CLUSTER_WINDOW_MS
 }
 
@@ -44,8 +44,11 @@ export function hasRestored({ driver, status }: FeatureContext, backups: readonl
 const canDecrypt = (tokens: readonly Token[], { about }: ListedBackup): boolean =>
   tokens.some((token) => isEncryptedWith(token, about))
 
-const candidatesOf = (context: FeatureContext, backups: readonly ListedBackup[], tokens: readonly Token[]) =>
-  recoveryCandidates(backups, context.status().cluster.id ?? '', (backup) => canDecrypt(tokens, backup))
+const listCandidates = (
+  context: FeatureContext,
+  backups: readonly ListedBackup[],
+  tokens: readonly Token[],
+) => recoveryCandidates(backups, context.status().cluster.id ?? '', (backup) => canDecrypt(tokens, backup))
 
 const describeCluster = ({ about: { network, cluster, name, at } }: ListedBackup): string =>
   `${network} ${cluster.slice(0, 8)} (newest backup: ${name}, ${new Date(at).toISOString().slice(0, 16)}Z)`
@@ -55,7 +58,7 @@ export function earlierClusterProblems(
   backups: readonly ListedBackup[],
 ): HostProblem[] {
   const tokens = context.token.all()
-  const [candidate, ...otherCandidates] = candidatesOf(context, backups, tokens)
+  const [candidate, ...otherCandidates] = listCandidates(context, backups, tokens)
   if (candidate === undefined) return []
 
   const command = `muster snapshot recover${otherCandidates.length > 0 ? ' BACKUP' : ''}${canDecrypt(tokens, candidate) ? '' : ' --token-file FILE'}`
@@ -85,7 +88,7 @@ export function newestOfLostCluster(
     )
   }
 
-  const [candidate, ...otherCandidates] = candidatesOf(
+  const [candidate, ...otherCandidates] = listCandidates(
     context,
     backups,
     token === null ? context.token.all() : [token],
@@ -108,7 +111,7 @@ export function newestOfLostCluster(
   const { id } = context.status().cluster
   const localBackups = backups.filter(({ about }) => about.cluster === id)
   const clusterStartedAt = Math.min(
-    formedAtOf(context) ?? Number.POSITIVE_INFINITY,
+    findBootstrapTime(context) ?? Number.POSITIVE_INFINITY,
     ...localBackups.map(({ about }) => about.at),
   )
   if (localBackups[0] !== undefined && localBackups[0].about.at - clusterStartedAt >= NEW_CLUSTER_WINDOW_MS) {

@@ -104,7 +104,7 @@ export function reconcileRollout(
     )
   }
 
-  const command = commandOf(action, spec, outcomes.image)
+  const command = buildCommand(action, spec, outcomes.image)
   if ('refused' in command) return refuse(command.refused)
   const isRetry = action === 'upgrade' && spec.resume > (status.resume ?? 0)
   if ('source' in command) {
@@ -163,7 +163,7 @@ function desiredAction(
   spec: RolloutSpec,
   clusterState: RolloutClusterState,
 ): DesiredAction | null {
-  const startedRollout = startedRolloutOf(status, clusterState)
+  const startedRollout = findStartedRollout(status, clusterState)
   switch (spec.state) {
     case 'Running': {
       if (status.began !== imagesHash(spec)) return 'upgrade'
@@ -215,7 +215,7 @@ const observedFields = ({ state, resume }: RolloutSpec): Pick<RolloutStatus, 'st
   state === 'Paused' ? { state } : { state, resume }
 
 /** Returns the cluster's current rollout if this Rollout resource started it, and otherwise null. */
-const startedRolloutOf = (
+const findStartedRollout = (
   { rollout: number }: RolloutStatus,
   { rollout }: RolloutClusterState,
 ): StatusRollout | null => (rollout?.kind === 'os' && rollout.number === number ? rollout : null)
@@ -232,7 +232,7 @@ const imagesHash = ({ images, version, architectures, signatures }: RolloutSpec)
 const limitsHash = ({ maxUnavailable, healthDeadline, acceptDowntime, window }: RolloutSpec): string =>
   shortHash(maxUnavailable, healthDeadline, acceptDowntime, window)
 
-function commandOf(
+function buildCommand(
   action: DesiredAction,
   spec: RolloutSpec,
   image: ImageAnswer | null,
@@ -240,19 +240,19 @@ function commandOf(
   if (action === 'pause' || action === 'abort') return { verb: 'rollout', to: action, kind: 'os' }
 
   const { canary, maxUnavailable, snapshot, acceptDowntime, window = null } = spec
-  const healthDeadlineMs = millisecondsOf(spec.healthDeadline)
+  const healthDeadlineMs = parseMilliseconds(spec.healthDeadline)
   const limits = { maxUnavailable, acceptDowntime, window, healthDeadlineMs }
   const policy = rolloutPolicySchema.safeParse({ canary, snapshot, ...limits })
   if (!policy.success) return { refused: 'healthDeadline is out of range: write 30s to 24h' }
   if (action !== 'upgrade') return { verb: 'rollout', to: action, kind: 'os', limits }
-  const target = targetOf(spec, image)
+  const target = resolveTarget(spec, image)
   return 'images' in target ? { verb: 'upgrade', target, policy: policy.data } : target
 }
 
 const UNIT_MS: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: 3_600_000 }
-const millisecondsOf = (text: string): number => Number(text.slice(0, -1)) * (UNIT_MS[text.slice(-1)] ?? 0)
+const parseMilliseconds = (text: string): number => Number(text.slice(0, -1)) * (UNIT_MS[text.slice(-1)] ?? 0)
 
-function targetOf(spec: RolloutSpec, image: ImageAnswer | null): OsRelease | ImageRequest | Refused {
+function resolveTarget(spec: RolloutSpec, image: ImageAnswer | null): OsRelease | ImageRequest | Refused {
   const { images: references, signatures, architectures, version = null } = spec
   if (signatures.length > 0 && signatures.length !== references.length) {
     return {
@@ -342,7 +342,7 @@ const observeOnly = (status: RolloutStatus, clusterState: RolloutClusterState): 
 })
 
 function withRolloutProgress(status: RolloutStatus, clusterState: RolloutClusterState): RolloutStatus {
-  const startedRollout = startedRolloutOf(status, clusterState)
+  const startedRollout = findStartedRollout(status, clusterState)
   if (startedRollout === null) {
     if (status.phase === 'Refused') return status
     if (status.rollout === undefined) {
@@ -377,14 +377,14 @@ function withRolloutProgress(status: RolloutStatus, clusterState: RolloutCluster
     // rollout of the previous spec continues.
     ...(status.phase === 'Refused'
       ? {}
-      : { phase: PHASES[startedRollout.state], message: messageOf(startedRollout, status) }),
+      : { phase: PHASES[startedRollout.state], message: formatMessage(startedRollout, status) }),
     ...(target === null ? {} : { target }),
     done: `${done}/${all}`,
     nodes: displayedNodes.map(({ detail, ...node }) => (detail === null ? node : { ...node, detail })),
   }
 }
 
-function messageOf({ state, reason }: StatusRollout, { state: requestedState }: RolloutStatus): string {
+function formatMessage({ state, reason }: StatusRollout, { state: requestedState }: RolloutStatus): string {
   switch (state) {
     case 'running':
       return 'upgrading one machine after another'

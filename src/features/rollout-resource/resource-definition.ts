@@ -35,8 +35,8 @@ export const ROLLOUT_CRD = {
             description: 'A rollout of the operating system, as `muster upgrade` starts it.',
             required: ['spec'],
             properties: {
-              spec: structuralSchemaOf(rolloutSpecSchema),
-              status: structuralSchemaOf(rolloutStatusSchema),
+              spec: toStructuralSchema(rolloutSpecSchema),
+              status: toStructuralSchema(rolloutStatusSchema),
             },
           },
         },
@@ -53,7 +53,7 @@ export const ROLLOUT_CRD = {
 } as const
 
 /** Converts a schema into the structural form that the API server requires, without `additionalProperties`. */
-function structuralSchemaOf(schema: z.ZodType): object {
+function toStructuralSchema(schema: z.ZodType): object {
   const { $schema: _, ...structure } = z.toJSONSchema(schema, {
     io: 'input',
     target: 'openapi-3.0',

@@ -39,12 +39,12 @@ export function powerSwitch(env: NodeJS.ProcessEnv, root = '/'): PowerSwitch {
     return { off: () => run(customCommand ?? 'poweroff'), undo: async () => undefined }
   }
 
-  const pathOf = (name: string): string => join(root, 'run/systemd', name)
+  const systemdRuntimePath = (name: string): string => join(root, 'run/systemd', name)
 
   const writeTimeLimits = async (withinMs: number): Promise<void> => {
     for (const [name, text] of Object.entries(timeLimitDropIns(withinMs))) {
-      await mkdir(dirname(pathOf(name)), { recursive: true })
-      await writeFile(pathOf(name), text)
+      await mkdir(dirname(systemdRuntimePath(name)), { recursive: true })
+      await writeFile(systemdRuntimePath(name), text)
     }
     await run('systemctl', 'daemon-reload')
   }
@@ -57,7 +57,7 @@ export function powerSwitch(env: NodeJS.ProcessEnv, root = '/'): PowerSwitch {
       return await run('systemctl', 'poweroff', '--ignore-inhibitors')
     },
     async undo() {
-      for (const name of Object.keys(timeLimitDropIns(0))) await rm(pathOf(name), { force: true })
+      for (const name of Object.keys(timeLimitDropIns(0))) await rm(systemdRuntimePath(name), { force: true })
       await run('systemctl', 'daemon-reload')
     },
   }

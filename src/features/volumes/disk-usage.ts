@@ -80,13 +80,13 @@ export async function diskUsageProblems(
     const usages = await itemFrom(ask, id, DISK_USAGE_CALL, { paths: machineVolumes.map(({ path }) => path) })
     return machineVolumes.flatMap((volume) => {
       const usage = usages?.find(({ path }) => path === volume.path)
-      return usage === undefined ? [] : problemOf(volume, usage)
+      return usage === undefined ? [] : buildDiskUsageProblem(volume, usage)
     })
   })
   return (await Promise.all(lists)).flat()
 }
 
-const problemOf = ({ claim, machine }: LocalVolume, { diskUsed, share }: Usage): HostProblem => ({
+const buildDiskUsageProblem = ({ claim, machine }: LocalVolume, { diskUsed, share }: Usage): HostProblem => ({
   code: `volume.fills-disk.${claim}`,
   severity: 'warning',
   message: `the volume ${claim} takes ${percent(share)} of a disk on ${machine} that is ${percent(diskUsed)} full`,

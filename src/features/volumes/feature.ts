@@ -70,7 +70,7 @@ export function volumesFeature(
       departureHandler(volumes),
       ...leftoverHandlers(volumes),
     ],
-    metrics: () => [...gaugesOf(volumes.ages())],
+    metrics: () => [...listGauges(volumes.ages())],
     volumeAges: () => volumes.loadAges(),
   }
 }
@@ -82,7 +82,7 @@ function savedSettings({ settings, driver }: FeatureContext): object {
   return [settings(), plan?.archives, ...(plan?.labels ?? []), ...(webhook === null ? [] : [webhook])]
 }
 
-function* gaugesOf(volumes: readonly VolumeAge[]): Generator<FeatureGauge> {
+function* listGauges(volumes: readonly VolumeAge[]): Generator<FeatureGauge> {
   const overdue = volumes.filter(({ isLate }) => isLate)
   if (volumes.length > 0) yield ['muster_volumes_late', 'Volumes whose backup is overdue', overdue.length]
 

@@ -113,7 +113,7 @@ export function serveRoute(routes: Routes, route: BoundRoute, caller: RemoteCall
       request.data as never,
       context.req.raw.signal,
       caller === null,
-      caller && remoteClientOf(context.env, caller),
+      caller && identifyRemoteClient(context.env, caller),
     )) as object
 
     if (reply instanceof Response) return reply
@@ -126,7 +126,7 @@ export function serveRoute(routes: Routes, route: BoundRoute, caller: RemoteCall
   })
 }
 
-function remoteClientOf(env: HttpBindings | undefined, role: RemoteCaller): RemoteClient | null {
+function identifyRemoteClient(env: HttpBindings | undefined, role: RemoteCaller): RemoteClient | null {
   const socket = env?.incoming.socket
   const key = socket instanceof TLSSocket ? socket.getPeerX509Certificate()?.publicKey : undefined
   const id = key && peerIdOf(key)

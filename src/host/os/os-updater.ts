@@ -276,7 +276,7 @@ class RunningOsUpdater implements OsUpdater {
     if (request.form !== 'app') {
       await this.#firstDetection.promise
       if (this.#slotError !== null) throw this.#slotError
-      validateUpload(request, { kind: this.#slotKind, keys: signingKeysOf(os) })
+      validateUpload(request, { kind: this.#slotKind, keys: parseSigningKeys(os) })
     }
 
     log('info', 'slots.upload', { sha256: request.sha256, size: request.size })
@@ -369,7 +369,7 @@ class RunningOsUpdater implements OsUpdater {
       signal,
       ...(findBundledImage === undefined ? {} : { bundled: findBundledImage }),
       uploaded: async (sha256) => (await this.#storage.uploads()).finishedFile(sha256, signal),
-      keys: signingKeysOf(os),
+      keys: parseSigningKeys(os),
       ...(COMMIT_BASED_KINDS.has(this.#slotKind) ? { pin: (ref) => pinBranch(this.#shell, ref) } : {}),
     }
   }
@@ -387,7 +387,7 @@ function createSlotController(
   const ensure = (artefact: Artefact, ensureOptions: EnsureOptions) =>
     content.ensure(artefact, { ...ensureOptions, similar: slotFiles(root) })
 
-  const fetchDefaults = { directory: join(directory, 'images'), env, keys: signingKeysOf(os), ensure }
+  const fetchDefaults = { directory: join(directory, 'images'), env, keys: parseSigningKeys(os), ensure }
 
   return new SlotController({
     engine,
@@ -428,5 +428,5 @@ function slotFiles(root: string): string[] {
   return [active, passive].map((path) => join(root, path)).filter((path) => existsSync(path))
 }
 
-const signingKeysOf = ({ keys }: OsUpdaterOptions['os']): MinisignKey[] =>
+const parseSigningKeys = ({ keys }: OsUpdaterOptions['os']): MinisignKey[] =>
   keys.flatMap((text) => parseSigningKey(text) ?? [])

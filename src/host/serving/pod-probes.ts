@@ -141,7 +141,7 @@ export async function probeFromPod(
     return uniformPodNetwork(failedOutcome(`the probe did not run: ${podRun.why.slice(0, 100)}`))
   }
 
-  const outcomeOf = (probe: string, failureText: string): CheckOutcome => {
+  const toCheckOutcome = (probe: string, failureText: string): CheckOutcome => {
     if (errors[probe] === NO_METRICS) return skippedOutcome(NO_METRICS)
     return errors[probe] === null ? PASSED : failedOutcome(`a new pod ${failureText} (${errors[probe]})`)
   }
@@ -149,17 +149,17 @@ export async function probeFromPod(
   const noDns = skippedOutcome('no ready DNS pod')
   return {
     service: service
-      ? outcomeOf('service', `cannot reach the Service kubernetes at ${service}`)
+      ? toCheckOutcome('service', `cannot reach the Service kubernetes at ${service}`)
       : skippedOutcome('no Service'),
     'cross-node': peers[0]
-      ? outcomeOf('peers', `cannot reach pods on other machines, such as ${peers[0].host}`)
+      ? toCheckOutcome('peers', `cannot reach pods on other machines, such as ${peers[0].host}`)
       : skippedOutcome('no add-on runs on another machine'),
-    dns: dns ? outcomeOf('dns', `gets no answer from the cluster DNS at ${dns}`) : noDns,
+    dns: dns ? toCheckOutcome('dns', `gets no answer from the cluster DNS at ${dns}`) : noDns,
     'packet-size': dns
-      ? outcomeOf('metrics', 'can connect but loses full-size packets, as with a wrong MTU')
+      ? toCheckOutcome('metrics', 'can connect but loses full-size packets, as with a wrong MTU')
       : noDns,
     'same-node': neighbour
-      ? outcomeOf('neighbour', `cannot reach the pod ${neighbour.host} on its own machine`)
+      ? toCheckOutcome('neighbour', `cannot reach the pod ${neighbour.host} on its own machine`)
       : skippedOutcome('no ready load balancer pod'),
     egress: judgeEgress(router, machineErrors, errors),
   }

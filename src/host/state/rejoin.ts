@@ -27,10 +27,10 @@ const rejoinSchema = z.object({
   token: z.string(),
 })
 
-const hashOf = (token: Token): string => sha256Hex(encodeToken(token))
+const hashToken = (token: Token): string => sha256Hex(encodeToken(token))
 
 export const rejoinText = (configured: Token, pinned: Token): string =>
-  `${JSON.stringify({ insteadOf: hashOf(configured), token: encodeToken(pinned) })}\n`
+  `${JSON.stringify({ insteadOf: hashToken(configured), token: encodeToken(pinned) })}\n`
 
 interface Machine {
   readonly root: string
@@ -55,7 +55,7 @@ export async function rejoinToken(
 
   try {
     const { insteadOf, token } = rejoinSchema.parse(JSON.parse(await readFile(statePath, 'utf8')))
-    return insteadOf === hashOf(configured) ? parseToken(token) : null
+    return insteadOf === hashToken(configured) ? parseToken(token) : null
   } catch {
     return null
   }

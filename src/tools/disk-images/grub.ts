@@ -55,7 +55,7 @@ export async function installGrub(
   if (!BOOT_ARCHITECTURES[bootLoaders.arch].hasBios) return
   const coreImagePath = join(stagingDirectory, 'core.img')
   await makeGrub(coreImagePath, BIOS_PLATFORM, bootLoaders, grub)
-  await installForBios(disk, modulesFor(BIOS_PLATFORM, bootLoaders), coreImagePath, coreSector)
+  await installForBios(disk, grubModulesDirectory(BIOS_PLATFORM, bootLoaders), coreImagePath, coreSector)
 }
 
 async function writeUefiFiles(
@@ -99,7 +99,7 @@ export async function makeGrub(
     '-O',
     format,
     '-d',
-    modulesFor(platform, bootLoaders),
+    grubModulesDirectory(platform, bootLoaders),
     '-o',
     path,
     '-c',
@@ -111,7 +111,7 @@ export async function makeGrub(
   await rm(configPath)
 }
 
-const modulesFor = (platform: string, { modules }: BootLoaders): string =>
+const grubModulesDirectory = (platform: string, { modules }: BootLoaders): string =>
   modules.get(platform) ?? join(GRUB_MODULES, platform)
 
 /**

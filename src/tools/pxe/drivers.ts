@@ -117,7 +117,7 @@ export function parseModuleDependencies(
   const aliases = Map.groupBy(alias.matchAll(/^alias ([\w-]+) (\S+)$/gm), ([, name = '']) => moduleName(name))
 
   // If several modules implement an algorithm, prefer the generic module, which loads on every CPU.
-  const modulesOf = (name: string): string[] => {
+  const findModules = (name: string): string[] => {
     const candidates = pathsByName.has(name)
       ? [name]
       : (aliases.get(name) ?? []).map(([, , module = '']) => moduleName(module))
@@ -131,12 +131,12 @@ export function parseModuleDependencies(
     [...softdep.matchAll(/^softdep (\S+) pre: ([^:\n]+?)(?: post:.*)?$/gm)].map(
       ([, name = '', dependencies = '']) => [
         name.replaceAll('-', '_'),
-        dependencies.split(' ').flatMap((dependency) => modulesOf(moduleName(dependency))),
+        dependencies.split(' ').flatMap((dependency) => findModules(moduleName(dependency))),
       ],
     ),
   )
 
-  const softDependenciesOf = (path: string): string[] =>
+  const listSoftDependencies = (path: string): string[] =>
     (softDependencies.get(moduleName(path)) ?? []).flatMap((modulePath) => [
       modulePath,
       ...(hardDependencies.get(modulePath) ?? []),
@@ -145,7 +145,7 @@ export function parseModuleDependencies(
   return new Map(
     [...hardDependencies].map(([path, dependencies]) => [
       path,
-      [...new Set([...dependencies, ...[path, ...dependencies].flatMap(softDependenciesOf)])],
+      [...new Set([...dependencies, ...[path, ...dependencies].flatMap(listSoftDependencies)])],
     ]),
   )
 }

@@ -141,7 +141,7 @@ export class MachineTracker {
 
   recordBootEvent({ kind, card, address, what: detail }: BootEvent, now: number): void {
     const knownMac = card ?? [...this.all.values()].find((candidate) => candidate.address === address)?.card
-    const mac = knownMac ?? macAddressOf(address)
+    const mac = knownMac ?? findMacAddress(address)
     // Ignore ordinary DHCP clients.
     if (mac === null || (detail === null && !this.all.has(mac))) return
 
@@ -193,7 +193,7 @@ export class MachineTracker {
    * @param membership the machine's cluster membership, or null if it has not joined yet
    */
   recordMusterRunning(address: string, membership: ClusterMembership | null, now: number): Machine | null {
-    const machine = this.all.get(macAddressOf(address) ?? '')
+    const machine = this.all.get(findMacAddress(address) ?? '')
     if (machine === undefined) return null
 
     machine.address = address
@@ -253,7 +253,7 @@ export class MachineTracker {
 }
 
 /** Looks up the MAC address of a recently contacted IP address in the ARP table. */
-function macAddressOf(address: string | null): string | null {
+function findMacAddress(address: string | null): string | null {
   const rows = readFileSync('/proc/net/arp', 'utf8')
     .split('\n')
     .map((line) => line.split(/\s+/))

@@ -43,7 +43,7 @@ export class RendezvousStore extends BoundedStore {
 
     const keysWithKnownPeer = this.#providers
       .withPrefix(`${prefix}/`)
-      .filter((key) => this.#peers.has(peerKeyOf(key)))
+      .filter((key) => this.#peers.has(toPeerKey(key)))
     for (const key of keysWithKnownPeer.slice(-ANSWERS_MAX)) yield { key, value: await super.get(key) }
   }
 
@@ -53,7 +53,7 @@ export class RendezvousStore extends BoundedStore {
   }
 }
 
-const peerKeyOf = (entry: DatastoreKey): string =>
+const toPeerKey = (entry: DatastoreKey): string =>
   `${PEER_KEY_PREFIX}${peerIdFromString(entry.toString().split('/').at(-1) ?? '')
     .toCID()
     .toString(base32)}`

@@ -74,7 +74,7 @@ function healthFromPods(workload: Workload, index: WorkloadIndex, wallMs: number
 
   if (isAppUp(app) || index.snapshot.placement === null) return app
 
-  const reasons = pods.flatMap((pod) => reasonOf(pod, workload, index, wallMs) ?? [])
+  const reasons = pods.flatMap((pod) => findPodReason(pod, workload, index, wallMs) ?? [])
   if (failure !== null) reasons.push({ cause: 'stuck', text: withQuotaHint(failure, pods) })
   const [topReason] = reasons.sort(
     (a, b) => CAUSES_BY_PRIORITY.indexOf(a.cause) - CAUSES_BY_PRIORITY.indexOf(b.cause),
@@ -136,7 +136,12 @@ const withRestarts = (text: string, { name, restarts }: AppPod): string =>
 const MISSING_DIRECTORY_PATTERN =
   /path "([^"]+)" does not exist|hostPath type check failed: (\S+) is not a directory/
 
-function reasonOf(pod: AppPod, workload: Workload, index: WorkloadIndex, wallMs: number): PodReason | null {
+function findPodReason(
+  pod: AppPod,
+  workload: Workload,
+  index: WorkloadIndex,
+  wallMs: number,
+): PodReason | null {
   const { kind } = workload
   const crash = crashLoopOf(pod, index)
   if (crash !== null) return { cause: 'stuck', text: withRestarts(crash, pod) }

@@ -13,10 +13,10 @@ export function crowdingOf(app: Workload, index: WorkloadIndex): Crowding | null
   const [machine, ...otherMachines] = index.machinesOf([app])
   return machine === undefined || otherMachines.length > 0
     ? null
-    : { machine, cause: causeOf(app, machine, index) }
+    : { machine, cause: findCrowdingCause(app, machine, index) }
 }
 
-function causeOf(app: Workload, machine: string, index: WorkloadIndex): Crowding['cause'] {
+function findCrowdingCause(app: Workload, machine: string, index: WorkloadIndex): Crowding['cause'] {
   const pods = index
     .podsOf(app)
     .filter(({ isTerminated: isOver, isTerminating: isLeaving }) => !isOver && !isLeaving)

@@ -34,7 +34,7 @@ export function evictionHoldsOn(
     if (cordon === 'drain' || (cordon === 'owner' && inMaintenance.includes(name))) drainingMachines.add(name)
   }
 
-  function causeOf(pod: AppPod, app: Workload): EvictionHold['cause'] | null {
+  function findEvictionHoldCause(pod: AppPod, app: Workload): EvictionHold['cause'] | null {
     const pods = index.podsOf(app).filter(({ isTerminated: isOver }) => !isOver)
     const readyPods = pods.filter((replica) => index.isServing(replica))
     if (app.wanted < 2 || readyPods.some((replica) => !drainingMachines.has(replica.machine ?? ''))) {
@@ -56,7 +56,7 @@ export function evictionHoldsOn(
     for (const pod of index.podsOf(app)) {
       if (app.kind === 'DaemonSet' || pod.machine !== machine || !index.isServing(pod)) continue
       const hold = { uid: pod.uid, app: fullName(app) }
-      const cause = causeOf(pod, app)
+      const cause = findEvictionHoldCause(pod, app)
       if (cause !== null) holds.push({ ...hold, cause })
       if (cordonedNodeBlocking(pod, app, index) !== null) holds.push({ ...hold, cause: 'cordon' })
     }

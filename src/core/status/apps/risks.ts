@@ -21,7 +21,7 @@ interface SinglePointOfFailure {
 export function risksOf(index: WorkloadIndex): string[] {
   if (!index.hasSecondMachine) return []
 
-  const singlePointOf = (
+  const findSinglePointOfFailure = (
     workloads: readonly Workload[],
     description: string,
     isShared: boolean,
@@ -41,17 +41,19 @@ export function risksOf(index: WorkloadIndex): string[] {
 
   const singlePoints = [
     ...ingressGroups.flatMap(({ controllers: groupControllers }) =>
-      singlePointOf(
+      findSinglePointOfFailure(
         groupControllers,
         `the Ingress (${joinNames(groupControllers.map(({ name }) => name))})`,
         true,
       ),
     ),
-    ...singlePointOf(dnsWorkloads, 'DNS (coredns)', true),
+    ...findSinglePointOfFailure(dnsWorkloads, 'DNS (coredns)', true),
     ...apps
       .filter(hasVolume)
-      .flatMap((app) => singlePointOf([app], `${fullName(app)} with its volume`, false)),
-    ...apps.filter((app) => !hasVolume(app)).flatMap((app) => singlePointOf([app], fullName(app), false)),
+      .flatMap((app) => findSinglePointOfFailure([app], `${fullName(app)} with its volume`, false)),
+    ...apps
+      .filter((app) => !hasVolume(app))
+      .flatMap((app) => findSinglePointOfFailure([app], fullName(app), false)),
   ]
 
   const countShared = (points: readonly SinglePointOfFailure[]): number =>
@@ -86,27 +88,27 @@ export function risksOf(index: WorkloadIndex): string[] {
 export function findMachinesMissingImages(index: WorkloadIndex): string[] {
   const controllers = ingressGroupsOf(index).flatMap((group) => group.controllers)
   const otherApps = index.snapshot.workloads.filter((workload) => isDns(workload) || isUserApp(workload))
-  return [...new Set([...controllers, ...otherApps].flatMap((app) => machinesMissingImagesOf(app, index)))]
+  return [...new Set([...controllers, ...otherApps].flatMap((app) => listMachinesMissingImages(app, index)))]
 }
 
-const machinesMissingImagesOf = (app: Workload, index: WorkloadIndex): string[] =>
+const listMachinesMissingImages = (app: Workload, index: WorkloadIndex): string[] =>
   missingImagesOf(app, index).flatMap(({ machine, isCertain }) => (isCertain ? machine : []))
 
 function registryWarnings(apps: readonly Workload[], index: WorkloadIndex): string[] {
-  const appsMissingImages = apps.filter((app) => machinesMissingImagesOf(app, index).length > 0)
+  const appsMissingImages = apps.filter((app) => listMachinesMissingImages(app, index).length > 0)
   const machines = joinNames(findMachinesMissingImages(index))
   const appsAlwaysPulling = apps.filter((app) =>
     movablePodOf(app, index)?.images.some(({ policy }) => policy === 'Always'),
   )
 
-  const warningFor = (affectedApps: readonly Workload[], reason: string): string[] =>
+  const formatWarning = (affectedApps: readonly Workload[], reason: string): string[] =>
     affectedApps.length === 0
       ? []
       : [`${joinNames(affectedApps.map(fullName))} cannot move without the registry: ${reason}`]
 
   return [
-    ...warningFor(appsMissingImages, `images are missing on ${machines}`),
-    ...warningFor(appsAlwaysPulling, 'set `imagePullPolicy: IfNotPresent`'),
+    ...formatWarning(appsMissingImages, `images are missing on ${machines}`),
+    ...formatWarning(appsAlwaysPulling, 'set `imagePullPolicy: IfNotPresent`'),
   ]
 }
 

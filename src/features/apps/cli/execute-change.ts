@@ -47,7 +47,7 @@ export async function executeChange(
 
 /** The checksum of the version that the user has seen, which the change must still find. */
 const reviewedChecksum = ({ installedApp }: AppChange): string | null => installedApp?.sha256 ?? null
-const basisOf = (change: AppChange) => ({ app: { name: change.name, sha256: reviewedChecksum(change) } })
+const toBasis = (change: AppChange) => ({ app: { name: change.name, sha256: reviewedChecksum(change) } })
 
 const addsClaim = ({ added }: AppChange): boolean =>
   (added ?? []).some(({ kind }) => kind === 'PersistentVolumeClaim')
@@ -55,7 +55,7 @@ const addsClaim = ({ added }: AppChange): boolean =>
 /** Provides the images and namespaces that the new version needs, and protects a Helm release's data. */
 async function prepareChange(change: AppChange, options: DeployOptions, context: Context): Promise<void> {
   const { name, target, isSameManifest } = change
-  await distributeImages(change, { ...options, basis: basisOf(change) }, context)
+  await distributeImages(change, { ...options, basis: toBasis(change) }, context)
 
   for (const namespace of namespacesToCreate(target, options)) {
     await createNamespace(namespace, options, context)
@@ -77,7 +77,7 @@ async function sendChange(
   const { name, target, isSameManifest, uploads, reinstated } = change
   // An unchanged manifest is sent too if it comes with images, because the servers then record a new version.
   const hasImages = uploads.length + reinstated.length > 0
-  if (isSameManifest && !hasImages) return await requireCurrent(basisOf(change), options, context)
+  if (isSameManifest && !hasImages) return await requireCurrent(toBasis(change), options, context)
   await withClaimBackups(claims, options, context, () =>
     sendManifest(name, target.text, reviewedChecksum(change), options, context),
   )

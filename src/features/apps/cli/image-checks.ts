@@ -23,7 +23,7 @@ export function checkImages(
   manifest: string,
   { architectures, isUpdate }: { readonly architectures: readonly string[]; readonly isUpdate: boolean },
 ): string[] {
-  const containers = containersIn(manifest)
+  const containers = listContainers(manifest)
   const uploadedImages = archives.flatMap(({ archive }) => archive.images)
   const suppliedContainers = containers.filter(({ image }) => uploadedImages.includes(image))
   const otherContainers = containers.filter((container) => !suppliedContainers.includes(container))
@@ -61,7 +61,7 @@ export function checkImages(
   return [...warnings, ...checkPullPolicies(suppliedContainers, isUpdate)]
 }
 
-function containersIn(manifest: string): Container[] {
+function listContainers(manifest: string): Container[] {
   return parseManifestValues(manifest).flatMap((object) =>
     containersOf(object).map((container) => ({
       label: `the container ${valueAtPath(container, 'name')} of ${valueAtPath(object, 'kind')} ${valueAtPath(object, 'metadata', 'name')}`,

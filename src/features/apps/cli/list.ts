@@ -38,7 +38,7 @@ export function addAppList(app: CliCommand, context: Context): void {
 
       // Without an answer, the readiness of every app is shown as unknown.
       const readinessReports = readiness.kind === 'answered' ? readiness.value.apps : []
-      const apps = reports.map(rowOf).map((row) => {
+      const apps = reports.map(toRow).map((row) => {
         const appReadiness = readinessReports.find(
           ({ name, sha256 }) => name === row.name && sha256 === row.sha256,
         )
@@ -83,7 +83,7 @@ function formatReady(ready: boolean | null): string {
   return ready ? 'yes' : 'no'
 }
 
-function rowOf(app: AppReport) {
+function toRow(app: AppReport) {
   const { name, sha256, state, reason } = app
   const missing = straysOf(app, 'deleted')
   if (missing.length === 0) {

@@ -54,11 +54,11 @@ export function discardedValuesLines(
 
 /** Compares two manifests field by field. Unless `hidden` is `none`, all values of a Secret are hidden. */
 export function diffManifests(before: string, after: string, hidden: HiddenValues): string[] {
-  const objectsIn = (text: string) =>
+  const parseObjects = (text: string) =>
     new Map(definitionsIn(text).map((definition) => [objectKey(definition), definition]))
 
-  const oldObjects = objectsIn(before)
-  const newObjects = objectsIn(after)
+  const oldObjects = parseObjects(before)
+  const newObjects = parseObjects(after)
 
   const changed = [...newObjects].flatMap(([key, object]) => {
     const oldObject = oldObjects.get(key)
@@ -77,10 +77,10 @@ export function diffManifests(before: string, after: string, hidden: HiddenValue
 
 /** On each side, later documents override the fields of earlier ones. */
 function changedFields(before: readonly unknown[], after: readonly unknown[]): FieldChange[] {
-  const fieldsIn = (documents: readonly unknown[]): Fields =>
-    Object.fromEntries(documents.flatMap((document) => fieldsOf(document, '')))
+  const flattenDocuments = (documents: readonly unknown[]): Fields =>
+    Object.fromEntries(documents.flatMap((document) => flattenFields(document, '')))
 
-  const changes = microdiff(fieldsIn(before), fieldsIn(after)).map(
+  const changes = microdiff(flattenDocuments(before), flattenDocuments(after)).map(
     (difference): FieldChange => ({
       path: String(difference.path[0]).slice(1).replaceAll(PATH_SEPARATOR, '.'),
       from: difference.type === 'CREATE' ? undefined : JSON.parse(difference.oldValue),
@@ -97,8 +97,8 @@ function isReordered({ from, to }: FieldChange): boolean {
 }
 
 /** Lists the scalars and empty maps in a value. A list's items go by their names, if each has a different one. */
-function fieldsOf(value: unknown, path: string): [string, string][] {
-  const childFields = (key: unknown, child: unknown) => fieldsOf(child, `${path}${PATH_SEPARATOR}${key}`)
+function flattenFields(value: unknown, path: string): [string, string][] {
+  const childFields = (key: unknown, child: unknown) => flattenFields(child, `${path}${PATH_SEPARATOR}${key}`)
   if (isRecord(value) && Object.keys(value).length > 0) {
     return Object.entries(value).flatMap(([key, child]) => childFields(key, child))
   }
@@ -120,9 +120,9 @@ function fieldsOf(value: unknown, path: string): [string, string][] {
 function fieldLines({ path, from, to }: FieldChange, hidden: HiddenValues): string[] {
   // Without quotes, a change from 1 to "1" would be invisible.
   const needsQuotes = from !== undefined && to !== undefined && typeof from !== typeof to
-  const oldLines = linesOf(from, needsQuotes)
-  const newLines = linesOf(to, needsQuotes)
-  const hunks = hunksOf(oldLines, newLines)
+  const oldLines = formatValueLines(from, needsQuotes)
+  const newLines = formatValueLines(to, needsQuotes)
+  const hunks = computeHunks(oldLines, newLines)
 
   const texts = [path, oldLines.join('\n'), newLines.join('\n')]
   if (hidden === 'none' || (hidden === 'secrets' && !texts.some(mentionsSecret))) {
@@ -130,14 +130,14 @@ function fieldLines({ path, from, to }: FieldChange, hidden: HiddenValues): stri
   }
 
   const isMultiline = oldLines.length > 1 || newLines.length > 1
-  const lineNumbers = isMultiline ? ` (lines ${hunks.map(rangeOf).join(', ')})` : ''
+  const lineNumbers = isMultiline ? ` (lines ${hunks.map(formatRange).join(', ')})` : ''
   return [`  ${signOf(from, to)} ${path}: ${REDACTED}${lineNumbers}`]
 }
 
 /** Also recognises secrets by their form, such as a password in a URL. */
 const mentionsSecret = (text: string): boolean => SECRET_WORD.test(text) || redactSecrets(text) !== text
 
-function linesOf(value: unknown, needsQuotes: boolean): string[] {
+function formatValueLines(value: unknown, needsQuotes: boolean): string[] {
   if (value === undefined) return []
   return typeof value === 'string' && !needsQuotes ? value.split('\n') : [JSON.stringify(value)]
 }
@@ -149,7 +149,7 @@ interface Hunk {
   readonly lines: readonly string[]
 }
 
-function hunksOf(oldLines: string[], newLines: string[]): Hunk[] {
+function computeHunks(oldLines: string[], newLines: string[]): Hunk[] {
   const parts = diffArrays(oldLines, newLines, { maxEditLength: DIFF_EDITS_MAX }) ?? [
     { removed: true, added: false, value: oldLines },
     { removed: false, added: true, value: newLines },
@@ -166,7 +166,7 @@ function hunksOf(oldLines: string[], newLines: string[]): Hunk[] {
   return hunks.filter(({ lines }) => lines.length > 0)
 }
 
-const rangeOf = ({ sign, firstLineNumber, lines }: Hunk): string =>
+const formatRange = ({ sign, firstLineNumber, lines }: Hunk): string =>
   `${sign}${firstLineNumber}${lines.length > 1 ? `..${firstLineNumber + lines.length - 1}` : ''}`
 
 function signOf(from: unknown, to: unknown): string {

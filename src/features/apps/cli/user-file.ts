@@ -53,7 +53,7 @@ export async function readAsStored(
   options: SourceOptions,
   context: Context,
 ): Promise<StoredFile> {
-  const label = labelOf(source, options)
+  const label = formatLabel(source, options)
   const bytes =
     source.form === 'url'
       ? await download(source.url, context)
@@ -80,7 +80,7 @@ export function fileNameIn(source: FileSource): string | null {
 }
 
 /** Omits a URL's credentials and query, which may contain secrets. Throws if the URL cannot be downloaded safely. */
-function labelOf(source: FileSource, options: SourceOptions): string {
+function formatLabel(source: FileSource, options: SourceOptions): string {
   if (source.form === 'stdin') return 'the standard input'
   if (source.form === 'file') return source.path
 

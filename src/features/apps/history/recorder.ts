@@ -47,7 +47,7 @@ const RECHECK_INTERVAL_MS = 60_000
 const OBSERVE_INTERVAL_MS = 5_000
 const NEW_VERSION_WINDOW_MS = 2 * 60_000
 
-const appsKeyOf = (plan: Plan | null): string =>
+const buildAppsKey = (plan: Plan | null): string =>
   JSON.stringify([
     plan?.datastore.epoch,
     plan?.settings.k3s?.manifests,
@@ -210,7 +210,7 @@ export class HistoryRecorder {
       plan?.archives !== undefined ||
       plan?.settings.k3s?.manifests !== undefined ||
       this.#history.apps.length > 0
-    const key = appsKeyOf(plan)
+    const key = buildAppsKey(plan)
     if (
       plan === null ||
       !hasApps ||
@@ -263,7 +263,7 @@ export class HistoryRecorder {
 
     // Delete one archive. That changes the plan, and so starts the next pass.
     const [unused] = unusedArchives(this.#history, observed, podImages)
-    if (unused === undefined || appsKeyOf(driver.plan()) !== appsKeyOf(plan)) return
+    if (unused === undefined || buildAppsKey(driver.plan()) !== buildAppsKey(plan)) return
 
     const { app, sha256, images } = unused
     const basis = {

@@ -43,7 +43,7 @@ const chunkSchema = z.object({ data: section({ part: text }) })
 const secretPrefixOf = (app: string, { number, sha256 }: AppVersion): string =>
   `muster-app-version.${sha256Hex(`${app} ${number} ${sha256}`).slice(0, 32)}`
 
-const manifestsIn = ({ apps }: History): Map<string, { app: string; sha256: string }> =>
+const indexManifests = ({ apps }: History): Map<string, { app: string; sha256: string }> =>
   new Map(
     apps.flatMap(({ name, versions }) =>
       versions.map(
@@ -106,8 +106,8 @@ export async function changeHistory(
     const history = change(before)
     if (isDeepStrictEqual(history, before) || (stored === null && history.apps.length === 0)) return history
 
-    const oldManifests = manifestsIn(before)
-    const newManifests = manifestsIn(history)
+    const oldManifests = indexManifests(before)
+    const newManifests = indexManifests(history)
     for (const [prefix, { app, sha256 }] of newManifests) {
       if (!oldManifests.has(prefix)) await writeChunks(api, prefix, app, await manifestOf(sha256))
     }

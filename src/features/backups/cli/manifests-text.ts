@@ -3,7 +3,7 @@
 import type { Manifest } from '../../../core/kubernetes/settings.ts'
 import type { TakeoverDocument } from '../api.ts'
 
-const namesOf = (manifests: readonly Manifest[]): string => manifests.map(({ name }) => name).join(', ')
+const formatNames = (manifests: readonly Manifest[]): string => manifests.map(({ name }) => name).join(', ')
 
 /** Describes how restoring a backup changes the cluster's manifests. `keepsManifests` is the --keep-manifests flag. */
 export function manifestsText(
@@ -23,25 +23,25 @@ export function manifestsText(
     const mismatched = [...changed, ...dropped]
     if (mismatched.length === 0) return []
     return [
-      `warning: ${namesOf(mismatched)} will be applied to the restored data, which may have been created by a different manifest version. Restored objects that are not in the current manifests are deleted, with their volumes`,
+      `warning: ${formatNames(mismatched)} will be applied to the restored data, which may have been created by a different manifest version. Restored objects that are not in the current manifests are deleted, with their volumes`,
     ]
   }
 
   if (!isKnown && dropped.length > 0) {
     return [
-      `this backup does not contain its manifests, and applying different versions could delete restored objects and their volumes. So muster stops applying ${namesOf(dropped)}. The restored objects are kept. After the restore, run \`muster app apply FILE\` with manifests that are at least as new as the backup`,
+      `this backup does not contain its manifests, and applying different versions could delete restored objects and their volumes. So muster stops applying ${formatNames(dropped)}. The restored objects are kept. After the restore, run \`muster app apply FILE\` with manifests that are at least as new as the backup`,
     ]
   }
 
   return [
     ...(changed.length === 0
       ? []
-      : [`manifests that become what they were at the backup: ${namesOf(changed)}`]),
-    ...(added.length === 0 ? [] : [`manifests that come back with the backup: ${namesOf(added)}`]),
+      : [`manifests that become what they were at the backup: ${formatNames(changed)}`]),
+    ...(added.length === 0 ? [] : [`manifests that come back with the backup: ${formatNames(added)}`]),
     ...(dropped.length === 0
       ? []
       : [
-          `manifests that the backup does not have, and muster stops applying: ${namesOf(dropped)}. \`muster app apply FILE\` adds them again afterwards`,
+          `manifests that the backup does not have, and muster stops applying: ${formatNames(dropped)}. \`muster app apply FILE\` adds them again afterwards`,
         ]),
   ]
 }

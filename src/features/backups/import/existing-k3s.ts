@@ -253,7 +253,7 @@ const createK3sStarter = (binary: string, path: string) => (args: readonly strin
     isEnvWhole: true,
   })
 
-const outputOf = ({ output, ended }: StreamedProgram): Promise<string> => text(output).finally(() => ended)
+const readOutput = ({ output, ended }: StreamedProgram): Promise<string> => text(output).finally(() => ended)
 
 const conversionError = (output: string): BackupError =>
   new BackupError(
@@ -263,7 +263,7 @@ const conversionError = (output: string): BackupError =>
 
 /** Resets the copied etcd member to a single-member cluster, because it has no quorum otherwise. */
 async function resetMembership(startK3s: StartK3s, copyDirectory: string): Promise<void> {
-  const output = await outputOf(startK3s([...temporaryServerFlags(copyDirectory), '--cluster-reset']))
+  const output = await readOutput(startK3s([...temporaryServerFlags(copyDirectory), '--cluster-reset']))
   if (!wasReset(output)) throw conversionError(output)
 }
 
@@ -274,7 +274,7 @@ async function withTemporaryK3s<T>(
 ): Promise<T> {
   const k3s = startK3s([...temporaryServerFlags(copyDirectory), '--cluster-init'])
   let hasEnded = false
-  const ended = outputOf(k3s).then((output) => {
+  const ended = readOutput(k3s).then((output) => {
     hasEnded = true
     return output
   })

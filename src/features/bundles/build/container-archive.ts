@@ -22,7 +22,7 @@ export async function archiveContainer(
   signal: AbortSignal,
 ): Promise<void> {
   const bytes = await blobs.root()
-  const root: OciDescriptor = { digest: digestOf(bytes), size: bytes.length }
+  const root: OciDescriptor = { digest: computeDigest(bytes), size: bytes.length }
   const entries = new Map<string, TarSource>()
 
   const addBlob = (digest: string, source: { content: Uint8Array } | { source: string }): void => {
@@ -73,4 +73,4 @@ export async function archiveContainer(
   await pipeline(packTar(sources, { concurrency: 1 }), createWriteStream(path), { signal })
 }
 
-const digestOf = (bytes: Uint8Array): string => `sha256:${sha256Hex(bytes)}`
+const computeDigest = (bytes: Uint8Array): string => `sha256:${sha256Hex(bytes)}`

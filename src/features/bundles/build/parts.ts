@@ -48,7 +48,7 @@ export function planBundleParts(
   if (k3s === null) return { parts: [], remarks: [] }
 
   const { version, images, kubevip, manifests = [] } = k3s
-  const binaries = binariesFor(k3s.artefacts, architectures)
+  const binaries = selectBinaries(k3s.artefacts, architectures)
   const warnings = [
     ...missingArchitectureWarnings(kind, k3s.artefacts, architectures),
     ...(k3s.artefacts.length > 0
@@ -70,7 +70,7 @@ export function planBundleParts(
 
   const parts = [
     ...binaries.map(({ arch, sha256, url }): BundlePart => {
-      const names = [...(url === null ? [] : [fileNameOf(url)]), kind, `${kind}-${arch}`]
+      const names = [...(url === null ? [] : [fileNameFromUrl(url)]), kind, `${kind}-${arch}`]
       return {
         what: 'program',
         name: `${kind} ${version ?? ''}`.trim(),
@@ -87,7 +87,7 @@ export function planBundleParts(
         arch: null,
         source: redactedSource(url),
         file: name,
-        from: { kind: 'known', sha256, url, names: [name, ...(url === null ? [] : [fileNameOf(url)])] },
+        from: { kind: 'known', sha256, url, names: [name, ...(url === null ? [] : [fileNameFromUrl(url)])] },
       }),
     ),
     // Manifests without a URL are not bundled, because they are distributed with the configuration.
@@ -102,7 +102,7 @@ const appPart = (name: string, extension: string, url: string, sha256: string): 
   arch: null,
   source: redactedSource(url),
   file: `${name}.${extension}`,
-  from: { kind: 'known', sha256, url, names: [fileNameOf(url)] },
+  from: { kind: 'known', sha256, url, names: [fileNameFromUrl(url)] },
 })
 
 /** Lists the archives of Helm charts that have a URL. Their values may be secret, and stay in the configuration. */
@@ -126,10 +126,10 @@ function etcdParts(etcd: EtcdArchives, architectures: readonly string[]): Planne
       : ['etcd itself is missing: set distribution.download, or install it on each machine']),
   ]
 
-  const parts = binariesFor(etcd, architectures).map(({ arch, sha256, url }): BundlePart => {
+  const parts = selectBinaries(etcd, architectures).map(({ arch, sha256, url }): BundlePart => {
     // Put the architecture into the file name, because a mirror may use the same name for all architectures.
     const file = `etcd-${arch}.tar.gz`
-    const downloadName = url === null ? file : fileNameOf(url)
+    const downloadName = url === null ? file : fileNameFromUrl(url)
     const version = /v\d+\.\d+\.\d+/.exec(downloadName)?.[0] ?? ''
     return {
       what: 'program',
@@ -151,7 +151,7 @@ export function architecturesOf({ k3s }: ClusterSettings, etcd: EtcdArchives): r
 
 type Artefacts = KubernetesSettings['artefacts']
 
-const binariesFor = (artefacts: Artefacts, architectures: readonly string[]): Artefacts =>
+const selectBinaries = (artefacts: Artefacts, architectures: readonly string[]): Artefacts =>
   artefacts.filter(({ arch }) => architectures.length === 0 || architectures.includes(arch))
 
 const missingArchitectureWarnings = (
@@ -169,14 +169,14 @@ export function parseOsImagePart(arg: string, architectures: readonly string[]):
   if (image !== null && image.source !== null) {
     const { arch, digest: sha256, source } = image
     if (source.startsWith('file:')) return null
-    const name = `${arch === null ? '' : `${arch}-`}${safeFileName(fileNameOf(source))}`
+    const name = `${arch === null ? '' : `${arch}-`}${safeFileName(fileNameFromUrl(source))}`
     return {
       what: 'os',
       name,
       arch,
       source: redactedSource(source),
       file: name,
-      from: { kind: 'known', sha256, url: source, names: [fileNameOf(source)] },
+      from: { kind: 'known', sha256, url: source, names: [fileNameFromUrl(source)] },
     }
   }
 
@@ -208,7 +208,7 @@ export function parseOsImagePart(arg: string, architectures: readonly string[]):
 /** Removes credentials and signatures from a URL before it is stored in the bundle, which is not encrypted. */
 const redactedSource = (url: string | null): string | null => (url === null ? null : redactedUrl(url))
 
-const fileNameOf = (url: string): string => percentDecoded(posix.basename(new URL(url).pathname))
+const fileNameFromUrl = (url: string): string => percentDecoded(posix.basename(new URL(url).pathname))
 
 /** Converts a name into a file name that is valid on any file system. */
 const safeFileName = (name: string): string =>

@@ -59,7 +59,7 @@ async function fetchFile(arg: string, options: Options, context: Context): Promi
   }
 
   const file = resolve(options.output ?? name)
-  const existingChecksum = await checksumOf(file)
+  const existingChecksum = await readFileChecksum(file)
   if (existingChecksum === null) {
     await download({ name, sha256 }, file, context, options)
   }
@@ -77,7 +77,7 @@ async function fetchFile(arg: string, options: Options, context: Context): Promi
 }
 
 /** Returns the file's checksum, null if the file does not exist, or an empty string if it is unreadable. */
-function checksumOf(path: string): Promise<string | null> {
+function readFileChecksum(path: string): Promise<string | null> {
   return nullIfMissing(sha256Of(path)).catch(() => '')
 }
 

@@ -86,7 +86,7 @@ async function make(files: readonly string[], options: Options, context: Context
   const config = readConfig({ files, env: io.env, flags: {}, isForOthers: true })
   const { network } = config.settings
   const origin = originOptionsOf(config)
-  const architectures = architecturesIn(options)
+  const architectures = parseArchitectures(options)
   const interrupted = io.stopSignal()
 
   if (options.k3s && config.settings.cluster.distribution !== 'k3s') {
@@ -162,7 +162,7 @@ async function make(files: readonly string[], options: Options, context: Context
 /** The largest bundle that fits on FAT32, which most new USB sticks use and which limits files to 4 GiB. */
 const FAT32_BYTES_MAX = 4 * 1024 ** 3 - 1024 ** 2
 
-const architecturesIn = ({ arch = [] }: Options): ReleaseArchitecture[] =>
+const parseArchitectures = ({ arch = [] }: Options): ReleaseArchitecture[] =>
   [...new Set(arch)].map((arg) => {
     const architecture = RELEASE_ARCHITECTURES.find((candidate) => candidate === arg)
     if (architecture !== undefined) return architecture

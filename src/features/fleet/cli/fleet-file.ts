@@ -18,11 +18,11 @@ const EXAMPLE_HINT = 'see the example in docs/fleet.md'
 
 const text = z.string('must be a single value').min(1, 'must not be empty').max(2_048)
 
-const listOf = <Item extends z.ZodType>(item: Item) =>
+const oneOrManySchema = <Item extends z.ZodType>(item: Item) =>
   z.preprocess((value) => (Array.isArray(value) ? value : [value]), z.array(item))
 
-const texts = listOf(text)
-const filesOrMaps = listOf(z.union([text, z.looseObject({})], 'must be a path or a map'))
+const texts = oneOrManySchema(text)
+const filesOrMaps = oneOrManySchema(z.union([text, z.looseObject({})], 'must be a path or a map'))
 const duration = text
   .transform(parseDurationMs)
   .pipe(z.number('must be a duration such as 90s, 5m or 1h').min(0).max(86_400_000, 'must be at most 24h'))
@@ -42,8 +42,8 @@ const allowance = text
     }),
   )
 
-/** For an unknown key, the message is the suggestion that `issuesOf` shows as the hint. */
-function mapOf<Shape extends z.ZodRawShape>(shape: Shape, alternative = '') {
+/** For an unknown key, the message is the suggestion that `toConfigIssues` shows as the hint. */
+function mapSchema<Shape extends z.ZodRawShape>(shape: Shape, alternative = '') {
   const knownKeys = Object.keys(shape)
   return z.strictObject(shape, {
     error: (issue) =>
@@ -57,7 +57,7 @@ function mapOf<Shape extends z.ZodRawShape>(shape: Shape, alternative = '') {
 const mapOrNone = <Shape extends z.ZodRawShape>(shape: Shape) =>
   z.preprocess(
     (value) => (value === 'none' ? null : (value ?? '')),
-    mapOf(shape, ', or the word `none`').nullable(),
+    mapSchema(shape, ', or the word `none`').nullable(),
   )
 
 const appSchema = mapOrNone({
@@ -73,7 +73,7 @@ export type AppEntry = NonNullable<z.infer<typeof appSchema>>
 const sharedKeys = {
   settings: filesOrMaps.default([]),
   apps: z.record(z.string(), appSchema, 'must be a map with the apps’ names as keys').default({}),
-  retire: listOf(appName).default([]),
+  retire: oneOrManySchema(appName).default([]),
   unchecked: texts.default([]),
   image: texts.optional(),
   signature: texts.optional(),
@@ -91,23 +91,23 @@ const sharedKeys = {
   heartbeat: mapOrNone({ url_file: text.optional() }).optional(),
 }
 
-const siteSchema = mapOf({ ...sharedKeys, network: text.optional() })
+const siteSchema = mapSchema({ ...sharedKeys, network: text.optional() })
 export type SiteEntry = z.infer<typeof siteSchema>
 
-const waveSchema = mapOf({
+const waveSchema = mapSchema({
   name: text,
   sites: texts.refine(({ length }) => length > 0, 'must name a site'),
   soak: duration.optional(),
   max_failed: allowance.prefault('0'),
 })
 
-const fleetSchema = mapOf({
+const fleetSchema = mapSchema({
   waves: z
     .array(waveSchema, 'must be a list such as `- {name: pilot, sites: [shop-1]}`')
     .min(1, 'must have a wave'),
   soak: duration.prefault('5m'),
   groups: z.record(z.string(), texts, 'must be a map with the groups’ names as keys').default({}),
-  revoked: listOf(publicKey).default([]),
+  revoked: oneOrManySchema(publicKey).default([]),
   labels: z
     .record(
       publicKey,
@@ -149,12 +149,12 @@ export function parseFleetFile(source: ConfigFile): FleetFile {
   const { data: fleet, error } = fleetSchema.safeParse(Object.fromEntries(providedEntries), {
     reportInput: true,
   })
-  const issues = fleet === undefined ? issuesOf(error, document) : nameIssues(fleet, document)
+  const issues = fleet === undefined ? toConfigIssues(error, document) : nameIssues(fleet, document)
   if (fleet === undefined || issues.length > 0) throw new ConfigError(issues.slice(0, REPORTED_KEYS_MAX))
   return { fleet, document, written: new WrittenYaml(source.text) }
 }
 
-function issuesOf({ issues }: z.ZodError, document: ConfigDocument): ConfigIssue[] {
+function toConfigIssues({ issues }: z.ZodError, document: ConfigDocument): ConfigIssue[] {
   const unknownKeyIssues = issues.flatMap((issue) =>
     (issue.code === 'unrecognized_keys' ? issue.keys.slice(0, 1) : []).map((key) => ({
       ...document.locationOf([...issue.path, key]),

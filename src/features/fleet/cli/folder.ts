@@ -50,14 +50,14 @@ export interface FleetFolder extends Omit<Layout, 'waves'> {
   readonly waves: readonly Wave<DesiredSite>[]
 }
 
-const fleetFileIn = (path: string): string => (/\.ya?ml$/.test(path) ? path : join(path, 'fleet.yaml'))
+const resolveFleetFile = (path: string): string => (/\.ya?ml$/.test(path) ? path : join(path, 'fleet.yaml'))
 
 export async function readFleetFolder(
   path: string,
   contexts: ClusterContexts,
   context: Context,
 ): Promise<FleetFolder> {
-  const file = withDecryption(context.io.env, () => readFleetFile(fleetFileIn(path)))
+  const file = withDecryption(context.io.env, () => readFleetFile(resolveFleetFile(path)))
   const reader = new FolderReader(file.result, file.secrets, context)
   const layout = buildLayout(reader, contexts)
   const unmatched = checkLayout(layout, reader, contexts)
@@ -71,7 +71,7 @@ export async function readRevocations(
   contexts: ClusterContexts,
   context: Context,
 ): Promise<FleetFolder | null> {
-  const file = readRevocationsFile(fleetFileIn(path), context.io.env)
+  const file = readRevocationsFile(resolveFleetFile(path), context.io.env)
   if (file === 'unreadable') {
     context.printNote(
       'warning: no key is revoked, because `revoked`, `waves` or `groups` is invalid or encrypted. You can apply a plain file that has only these keys',

@@ -50,7 +50,7 @@ export function buildLayout(
   const names = sitesByWave(selectors, [...new Set([...contexts, ...namedSites])], groups)
   const sitesInWaves = names.flat()
 
-  const siteOf = (name: string): LayoutSite => {
+  const buildLayoutSite = (name: string): LayoutSite => {
     const saved = validContexts.get(name) ?? noContextError(name, invalidContexts.get(name))
     const sharedKeys = entries.filter((key) => key !== name && selectsSite(key, name, groups))
     const keys = entries.includes(name) ? [...sharedKeys, name] : sharedKeys
@@ -64,7 +64,7 @@ export function buildLayout(
     name,
     soakMs: soak,
     allowance,
-    sites: (names[index] ?? []).map(siteOf),
+    sites: (names[index] ?? []).map(buildLayoutSite),
   }))
   return { waves, groups, unplaced: contexts.filter((name) => !sitesInWaves.includes(name)) }
 }

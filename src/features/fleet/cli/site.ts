@@ -88,7 +88,7 @@ export class RemoteSite implements SiteAccess {
       omit: (part, problem) => this.omitted.set(part, problem),
     }
     this.isSkipped = isSkipped
-    this.digests = digestsOf(this.site)
+    this.digests = computeDigests(this.site)
 
     const bucket: [Part, ComparePart] = ['bucket', compareSealed('bucket')]
     const comparisons: [Part, ComparePart][] = [
@@ -359,7 +359,7 @@ export class RemoteSite implements SiteAccess {
   }
 }
 
-function digestsOf({ settings, image, apps }: Site): Digests {
+function computeDigests({ settings, image, apps }: Site): Digests {
   const digests = new Map<Part, string>(apps.map(({ name, sha256 }) => [appPart(name), sha256]))
   const withoutKeys = { ...settings?.cluster, operators: undefined, readers: undefined }
   if (settings !== null) digests.set('settings', sha256Hex(JSON.stringify(withoutKeys)))

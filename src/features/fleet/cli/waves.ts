@@ -243,7 +243,7 @@ export class WaveRunner {
   async #followSites(wave: Wave, rules: WaveRules): Promise<void> {
     const decided = new AbortController()
     setMaxListeners(0, decided.signal)
-    const pollIntervalMs = pollIntervalFor(wave, rules)
+    const pollIntervalMs = computePollInterval(wave, rules)
 
     const pause = (): Promise<void> =>
       this.#options.clock.sleep(pollIntervalMs, decided.signal).catch(() => undefined)
@@ -446,7 +446,7 @@ export class WaveRunner {
 }
 
 /** A short soak needs several observations, and a large wave must not exhaust the rendezvous. */
-function pollIntervalFor({ sites }: Wave, { soakMs }: WaveRules): number {
+function computePollInterval({ sites }: Wave, { soakMs }: WaveRules): number {
   const soakIntervalMs = soakMs === 0 ? POLL_INTERVAL_MS : Math.min(POLL_INTERVAL_MS, soakMs / 4)
   return Math.max(soakIntervalMs, sites.length * POLL_INTERVAL_PER_SITE_MS)
 }

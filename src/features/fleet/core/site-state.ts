@@ -201,7 +201,7 @@ export function afterHealthCheck(
 
   const { oldFaults, newFaults, apps } = faultsByAge(site, health)
   const checkedSite = withHealth(site, health, oldFaults, rules)
-  const imageFailure = imageFailureOf(checkedSite, newFaults)
+  const imageFailure = findImageFailure(checkedSite, newFaults)
   if (imageFailure !== null) return failSite(checkedSite, imageFailure)
 
   const [nextPart] = site.pending
@@ -232,7 +232,7 @@ function withHealth(
 }
 
 /** A stopped OS rollout fails the site, unless the run is about to replace its image. */
-function imageFailureOf(site: SiteState, newFaults: readonly Fault[]): SiteProblem | null {
+function findImageFailure(site: SiteState, newFaults: readonly Fault[]): SiteProblem | null {
   const stoppedRollout = newFaults.find(({ kind, part }) => kind === 'broken' && part === 'image')
   if (stoppedRollout === undefined || site.pending.includes('image')) return null
   return { ...releaseProblem(site, stoppedRollout.why), cause: 'failed-image' }
@@ -261,7 +261,7 @@ function whileUnreachable(
 }
 
 /** Says why the site's image waits for a maintenance window, its own or that of an earlier wave. Otherwise returns null. */
-function windowWaitOf({ rollout, withheld }: SiteState): string | null {
+function findWindowWait({ rollout, withheld }: SiteState): string | null {
   if (withheld?.problem.cause === 'window') return withheld.problem.reason
   return rollout?.state === 'scheduled' ? rollout.why : null
 }
@@ -378,7 +378,7 @@ function afterObservation(
 /** A failed soak fails the site, unless an image that may repair the fault still waits for its window. */
 function afterFailedSoak(site: SiteState): SiteState {
   const { why: reason } = site.soak
-  const imageWait = windowWaitOf(site)
+  const imageWait = findWindowWait(site)
   if (imageWait === null) return failSite(site, releaseProblem(site, reason))
   const problem: SiteProblem = { reason: `${reason}; ${imageWait}`, hint: null, cause: 'needs-image' }
   return { ...site, phase: 'scheduled', problem }

@@ -55,7 +55,7 @@ export function soakAfter(
   rules: SoakRules,
 ): Soak {
   if (observation.kind === 'broken') return failSoak(soak, observation.why)
-  const interruption = interruptionOf(soak, observation)
+  const interruption = findInterruption(soak, observation)
   if (interruption !== null && soak.interruptions >= INTERRUPTIONS_MAX) {
     return failSoak(soak, `the soak was interrupted twice: ${interruption}`)
   }
@@ -119,7 +119,7 @@ function judgeSteadyTime(
   return { ...soak, steadyMs, lostMs, apps, verdict }
 }
 
-function interruptionOf({ apps }: Soak, observation: SoakObservation): string | null {
+function findInterruption({ apps }: Soak, observation: SoakObservation): string | null {
   if (apps === null || observation.kind === 'unknown') return null
   if (observation.kind !== 'ready') return observation.why
   for (const { name, sha256, restarts } of observation.apps) {

@@ -48,17 +48,19 @@ export function nextPull(
     .flatMap((app) => missingImagesOf(app, index))
     .find(
       (candidate) =>
-        candidate.image.policy !== 'Never' && !tried.has(candidate.machine) && !tried.has(keyOf(candidate)),
+        candidate.image.policy !== 'Never' &&
+        !tried.has(candidate.machine) &&
+        !tried.has(imagePullKey(candidate)),
     )
   if (missing === undefined) return { tried, action: { kind: 'none' } }
-  return { tried: tried.set(keyOf(missing), now + RETRY_DELAY_MS), action: { kind: 'begin', missing } }
+  return { tried: tried.set(imagePullKey(missing), now + RETRY_DELAY_MS), action: { kind: 'begin', missing } }
 }
 
 /** Takes back an attempt for which the machine was not ready, and skips that machine for a short time. */
 export function postponePull(previous: TriedPulls, missing: MissingImage, now: number): TriedPulls {
   const tried = new Map(previous)
-  tried.delete(keyOf(missing))
+  tried.delete(imagePullKey(missing))
   return tried.set(missing.machine, now + RECHECK_DELAY_MS)
 }
 
-const keyOf = ({ machine, image }: MissingImage): string => `${machine} ${image.name}`
+const imagePullKey = ({ machine, image }: MissingImage): string => `${machine} ${image.name}`

@@ -55,7 +55,7 @@ export async function backUpVolume(
   })
 
   const previousCopies = volume.record?.copies ?? []
-  const localCopy = copyStateIn(server.localStore, previousCopies)
+  const localCopy = buildCopyState(server.localStore, previousCopies)
   // Keep only the off-site locations that have an error, so that their errors stay visible. The other off-site
   // locations are listed again once the new backup has been copied to them.
   const failingCopies = previousCopies
@@ -90,7 +90,7 @@ export async function backUpVolume(
   }
 }
 
-const copyStateIn = (store: BackupStore, copies: readonly BackupCopy[]): BackupCopy => ({
+const buildCopyState = (store: BackupStore, copies: readonly BackupCopy[]): BackupCopy => ({
   place: store.locationName(),
   checkedAt: null,
   damage: null,
@@ -120,7 +120,7 @@ export async function copyOffSite(
     return snapshots.some(({ at }) => at === record?.backup?.at) ? repository : null
   }
 
-  const copies = [copyStateIn(server.localStore, previousCopies)]
+  const copies = [buildCopyState(server.localStore, previousCopies)]
 
   const copyTo = async (store: BackupStore, signal: AbortSignal): Promise<BackupCopy> => {
     const limitedJob = { ...job, signal }
@@ -156,7 +156,7 @@ export async function copyOffSite(
       server,
       store,
       targetRepository,
-      copyStateIn(store, previousCopies),
+      buildCopyState(store, previousCopies),
       limitedJob,
       isLastCopy,
     )
@@ -171,7 +171,7 @@ export async function copyOffSite(
     )
     copies.push(
       await copying.catch((error: unknown) => ({
-        ...copyStateIn(store, previousCopies),
+        ...buildCopyState(store, previousCopies),
         fault: errorOf(error),
       })),
     )
@@ -287,7 +287,7 @@ async function reserveNextSerial(server: BackupServer, volume: LocalVolume, sign
   const isCacheTrusted =
     record?.serial !== undefined &&
     record.baseline !== undefined &&
-    !isCheckDue(server, copyStateIn(server.localStore, record.copies))
+    !isCheckDue(server, buildCopyState(server.localStore, record.copies))
   const [newestSnapshot] = isCacheTrusted
     ? []
     : newestFirst((await findBackups(server, claim, signal)).backups)

@@ -28,7 +28,7 @@ export class HeldClaims {
   async reconcile(server: BackupServer, signal: AbortSignal): Promise<void> {
     const { api, clock } = server
     const heldClaims = (await readClaims(api)).filter(({ isHeld, isDeleted }) => isHeld && isDeleted)
-    const volumes = await volumesOf(
+    const volumes = await readVolumes(
       server,
       heldClaims.map(({ claim }) => claim),
     )
@@ -81,7 +81,10 @@ function hasJustFoundDamage({ localStore, clock }: BackupServer, { record }: Loc
 }
 
 /** Lists the volumes. If one of the claims has none, it looks again, because that claim is about to be released. */
-async function volumesOf({ api }: BackupServer, claims: readonly string[]): Promise<readonly LocalVolume[]> {
+async function readVolumes(
+  { api }: BackupServer,
+  claims: readonly string[],
+): Promise<readonly LocalVolume[]> {
   if (claims.length === 0) return []
   const { volumes } = await readInventory(api)
   if (claims.every((claim) => volumes.some((volume) => volume.claim === claim))) return volumes

@@ -39,10 +39,10 @@ export interface SchedulerOptions extends Pick<BackupServer, 'log' | 'clock'> {
   wake(): void
 }
 
-const renewalKeyOf = ({ record }: LocalVolume): string =>
+const toRenewalKey = ({ record }: LocalVolume): string =>
   `${record?.order?.id} ${record?.order?.by} ${record?.order?.at}`
 
-const progressKeyOf = ({ record }: LocalVolume): string =>
+const toProgressKey = ({ record }: LocalVolume): string =>
   `${record?.order?.id} ${record?.order?.step} ${record?.order?.progress}`
 
 /** Whether a background job must give way, because an operator has requested or cancelled a job for its claim. */
@@ -100,10 +100,10 @@ export class Scheduler {
     this.deleted = deleted
 
     const now = server.clock.monotonic()
-    this.#renewals = new Map(volumes.map(renewalKeyOf).map((key) => [key, this.#renewals.get(key) ?? now]))
-    this.#progress = new Map(volumes.map(progressKeyOf).map((key) => [key, this.#progress.get(key) ?? now]))
+    this.#renewals = new Map(volumes.map(toRenewalKey).map((key) => [key, this.#renewals.get(key) ?? now]))
+    this.#progress = new Map(volumes.map(toProgressKey).map((key) => [key, this.#progress.get(key) ?? now]))
     this.stalledJobs = volumes.flatMap((volume) =>
-      stalledJobProblems(volume, view, now - (this.#progress.get(progressKeyOf(volume)) ?? now)),
+      stalledJobProblems(volume, view, now - (this.#progress.get(toProgressKey(volume)) ?? now)),
     )
 
     const activeRequests = volumes.filter(({ record }) => record?.order).length
@@ -114,7 +114,7 @@ export class Scheduler {
       }
       if (running !== undefined) continue
       const job = nextJob(volume, view, {
-        sinceRenewal: now - (this.#renewals.get(renewalKeyOf(volume)) ?? now),
+        sinceRenewal: now - (this.#renewals.get(toRenewalKey(volume)) ?? now),
         sinceAnnouncement: now - this.#announcedAt,
         sinceJob: this.#sinceJob(volume),
       })

@@ -50,8 +50,9 @@ export class MissingFolder extends VolumeError {
  * Derives a separate restic password for each PersistentVolumeClaim, so that an agent can read only the backups of its
  * own volumes. docs/volumes.md documents the formula.
  */
-const passwordOf = (key: string, claim: string): string => sha256Hex(`${claim}:${key}`)
-const pathOf = (key: string, claim: string): string => `volumes/${sha256Hex(key).slice(0, 8)}/${claim}`
+const derivePassword = (key: string, claim: string): string => sha256Hex(`${claim}:${key}`)
+const repositoryPath = (key: string, claim: string): string =>
+  `volumes/${sha256Hex(key).slice(0, 8)}/${claim}`
 
 /**
  * Stores volume backups under the directory `root`. The directory is never created, because it may be an unmounted
@@ -64,8 +65,8 @@ export function directoryStore(
   systemRoot = '/',
 ): BackupStore {
   const repositoryFor = (key: string, claim: string): Repository => ({
-    address: join(root, pathOf(key, claim)),
-    password: passwordOf(key, claim),
+    address: join(root, repositoryPath(key, claim)),
+    password: derivePassword(key, claim),
   })
 
   let pendingLookup: Promise<string | null> | null = null
@@ -139,12 +140,12 @@ export function bucketStore(options: S3Options): BackupStore {
       prefix,
       isVirtualHosted: isByHost,
       isThere: exists,
-    } = await destination.locate(`${pathOf(key, claim)}/config`)
+    } = await destination.locate(`${repositoryPath(key, claim)}/config`)
     // With credentials in its environment, restic does not look for them at a cloud's metadata address.
     const { id, secret, sessionToken } = keysOf(options)
     const repository: Repository = {
-      address: `s3:${endpoint}/${bucket}/${prefix}${pathOf(key, claim)}`,
-      password: passwordOf(key, claim),
+      address: `s3:${endpoint}/${bucket}/${prefix}${repositoryPath(key, claim)}`,
+      password: derivePassword(key, claim),
       args: [`--option=s3.region=${region}`, `--option=s3.bucket-lookup=${isByHost ? 'dns' : 'path'}`],
       env: {
         ...goOutboundVariables(origin.env),
@@ -159,7 +160,7 @@ export function bucketStore(options: S3Options): BackupStore {
   return {
     kind: 'bucket',
     locationName: () => destination.name,
-    claims: (key) => listClaimFolders((subpath) => destination.foldersIn(pathOf(key, subpath))),
+    claims: (key) => listClaimFolders((subpath) => destination.foldersIn(repositoryPath(key, subpath))),
     find: (key, claim) =>
       locate(key, claim).then(({ repository, isThere: exists }) => (exists ? repository : null)),
     async findOrCreate(key, claim, jobOptions, template) {
@@ -167,7 +168,7 @@ export function bucketStore(options: S3Options): BackupStore {
       if (exists) return repository
 
       // Clean up after an interrupted `restic init`, whose leftover key file would make every later attempt fail.
-      const path = pathOf(key, claim)
+      const path = repositoryPath(key, claim)
       const contents = await Promise.all(
         ['index', 'snapshots'].map((folder) => destination.locate(`${path}/${folder}/`)),
       )

@@ -11,10 +11,10 @@ export const DUMP_FILE_ANNOTATION = 'muster.dev/backup-file'
 
 /** The default limit for pausing an app during a backup. It is short, so that clients and probes tolerate the pause. */
 const DEFAULT_PAUSE_DURATION_MS = 2_000
-const PAUSE_MAX_MS = 60_000
+const PAUSE_DURATION_MAX_MS = 60_000
 
 export const methodSchema = z.discriminatedUnion('kind', [
-  z.object({ kind: z.literal('paused'), pauseMs: z.number().min(1).max(PAUSE_MAX_MS) }),
+  z.object({ kind: z.literal('paused'), pauseMs: z.number().min(1).max(PAUSE_DURATION_MAX_MS) }),
   z.object({
     kind: z.literal('dump'),
     command: z.string(),
@@ -52,7 +52,7 @@ export function policyOf(annotations: Readonly<Record<string, string>>): BackupP
   const pauseText = annotations[PAUSE_ANNOTATION]
   const pauseMs =
     pauseText === undefined ? DEFAULT_PAUSE_DURATION_MS : (parseDurationMs(pauseText.trim()) ?? 0)
-  return pauseMs > 0 && pauseMs <= PAUSE_MAX_MS
+  return pauseMs > 0 && pauseMs <= PAUSE_DURATION_MAX_MS
     ? { method: { kind: 'paused', pauseMs }, annotationError }
     : {
         method: { kind: 'paused', pauseMs: DEFAULT_PAUSE_DURATION_MS },

@@ -22,7 +22,7 @@ const objectSchema = z.object({
   spec: z.looseObject({ persistentVolumeReclaimPolicy: z.string().optional() }),
 })
 
-const pathOf = (object: unknown): string =>
+const volumeApiPath = (object: unknown): string =>
   `${VOLUMES_PATH}/${encodeURIComponent(objectSchema.parse(object).metadata.name)}`
 
 /**
@@ -36,7 +36,7 @@ export async function deleteVolumeObject(
   object: unknown,
   confirmLease: ConfirmLease,
 ): Promise<void> {
-  const path = pathOf(object)
+  const path = volumeApiPath(object)
   for (let steps = 0; steps < STEPS_MAX; steps++) {
     const current = await readObject(api, path, objectSchema)
     if (current === null) return
@@ -75,7 +75,7 @@ export async function bindVolume(
     spec,
   } = objectSchema.parse(object)
 
-  const current = await readObject(api, pathOf(object), z.unknown())
+  const current = await readObject(api, volumeApiPath(object), z.unknown())
   if (current !== null) {
     const existing = objectSchema.parse(current)
     const isIntact =
@@ -85,7 +85,7 @@ export async function bindVolume(
       // Bump the PersistentVolume's resourceVersion, although its spec needs no change. A delayed write from a server
       // that ran this job earlier then fails with a conflict.
       const annotations = { 'muster.dev/fence': existing.metadata.resourceVersion }
-      return void (await patchObject(api, pathOf(object), existing, { metadata: { annotations } }))
+      return void (await patchObject(api, volumeApiPath(object), existing, { metadata: { annotations } }))
     }
     await deleteVolumeObject(api, object, confirmLease)
   }

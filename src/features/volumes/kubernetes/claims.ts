@@ -64,7 +64,7 @@ export function parentsOf({ metadata }: StoredClaim, ancestors: ReadonlyMap<stri
   const parentKeyFor = (kind: string, name?: string): string[] =>
     name === undefined ? [] : [parentKey({ kind, namespace, name })]
 
-  const ownersOf = ({ ownerReferences, annotations, labels }: Ancestor): string[] => [
+  const findOwners = ({ ownerReferences, annotations, labels }: Ancestor): string[] => [
     ...ownerReferences.flatMap(({ apiVersion, kind, name }) => [
       ...parentKeyFor(kind, name),
       ...parentKeyFor('CustomResourceDefinition', `*.${apiVersion.split('/')[0]}`),
@@ -79,10 +79,10 @@ export function parentsOf({ metadata }: StoredClaim, ancestors: ReadonlyMap<stri
   const directParents = [
     ...parentKeyFor('PersistentVolumeClaim', metadata.name),
     ...parentKeyFor('Namespace', namespace),
-    ...ownersOf(metadata),
+    ...findOwners(metadata),
   ]
   return [
     ...directParents,
-    ...directParents.flatMap((parent) => ancestors.get(parent) ?? []).flatMap(ownersOf),
+    ...directParents.flatMap((parent) => ancestors.get(parent) ?? []).flatMap(findOwners),
   ]
 }

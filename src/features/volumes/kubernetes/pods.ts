@@ -4,7 +4,11 @@ import { claimsOf, deletePod, mapPods } from '../../../host/distribution/kuberne
 import type { Pod } from '../../../host/distribution/kubernetes/schemas.ts'
 import type { NamedReason } from '../core/listing.ts'
 
-const writerOf = ({ containers }: Pod['spec'], volume: string, containerName?: string): string | undefined =>
+const findWritingContainer = (
+  { containers }: Pod['spec'],
+  volume: string,
+  containerName?: string,
+): string | undefined =>
   containers.find(
     ({ name: container, volumeMounts }) =>
       container === (containerName ?? container) &&
@@ -19,7 +23,9 @@ export async function podsUsing(api: ApiRequester, claim: string, containerName?
     const volume = spec.volumes.find((podVolume) => podVolume.persistentVolumeClaim?.claimName === claimName)
     if (volume === undefined || pod.isFinished) return null
     const container =
-      status.phase === 'Running' && !isTerminating ? writerOf(spec, volume.name, containerName) : undefined
+      status.phase === 'Running' && !isTerminating
+        ? findWritingContainer(spec, volume.name, containerName)
+        : undefined
     return {
       namespace,
       name: metadata.name,
@@ -64,7 +70,7 @@ export async function hostPaths(api: ApiRequester): Promise<NamedReason[]> {
       namespace === 'kube-system' ||
       !hostPath ||
       /^\/(dev|proc|sys|run|var\/run)(\/|$)/.test(hostPath.path) ||
-      !writerOf(spec, name)
+      !findWritingContainer(spec, name)
         ? []
         : `${hostPath.path} of pods in ${namespace}`,
     ),

@@ -89,7 +89,7 @@ export async function changeRecord(
 }
 
 /** Returns a fencing token for a volume's backup state. A job that sees the token change has been superseded. */
-const fenceOf = (record: VolumeRecord | null): string =>
+const fencingToken = (record: VolumeRecord | null): string =>
   `${epochOf(record)} ${record?.order ? '' : record?.backup?.at}`
 
 /**
@@ -98,7 +98,8 @@ const fenceOf = (record: VolumeRecord | null): string =>
  */
 export const changeIfCurrent: typeof changeRecord = (server, volume, change) =>
   changeRecord(server, volume, (record) => {
-    if (fenceOf(record) !== fenceOf(volume.record)) throw new Error('another job has superseded this backup')
+    if (fencingToken(record) !== fencingToken(volume.record))
+      throw new Error('another job has superseded this backup')
     return change(record)
   })
 

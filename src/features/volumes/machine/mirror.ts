@@ -108,14 +108,14 @@ export class Mirror {
     const settledAt = this.#clock.now() - SETTLED_AFTER_MS
     const mapped = await findMapped()
     const volumeTree = await readTree(this.#volume, jobOptions)
-    if (this.#bytesMax !== null && diskBytesOf(volumeTree) > this.#bytesMax) {
+    if (this.#bytesMax !== null && computeDiskBytes(volumeTree) > this.#bytesMax) {
       throw new NoSpaceError(
         'the volume is or contains a mount point, so its local copy for backups would be on another disk; use a subdirectory of the mounted disk as the volume',
         '',
       )
     }
     if (!this.#usesReflinks) {
-      await requireFreeSpace(this.path, diskBytesOf(volumeTree) - diskBytesOf(mirrorTree), 'backup')
+      await requireFreeSpace(this.path, computeDiskBytes(volumeTree) - computeDiskBytes(mirrorTree), 'backup')
     }
 
     const previousStamps = this.#upToDateStamps
@@ -218,7 +218,7 @@ const isLargeFile = (entry: Entry | undefined): entry is Entry =>
   2 * entry.diskBytes > entry.size
 
 /** Estimates the disk space needed to copy a directory tree. Hard links count once, and preallocation is ignored. */
-function diskBytesOf(tree: Tree): number {
+function computeDiskBytes(tree: Tree): number {
   const sizes = new Map(
     tree.values().map(({ stamp, size, diskBytes }) => [stamp, Math.min(diskBytes, size + 4_096)]),
   )

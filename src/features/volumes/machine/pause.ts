@@ -26,7 +26,7 @@ const CGROUP_V2_FREEZER = {
   frozen: 'frozen 1',
 }
 
-const freezerOf = (pod: string) =>
+const detectFreezer = (pod: string) =>
   existsSync(join(pod, CGROUP_V1_FREEZER.control)) ? CGROUP_V1_FREEZER : CGROUP_V2_FREEZER
 
 /**
@@ -57,7 +57,7 @@ export async function whilePaused(
   clock: Clock,
   job: (signal: AbortSignal) => Promise<void>,
 ): Promise<number> {
-  const { control, on, off, state, frozen } = freezerOf(pods[0] ?? '/')
+  const { control, on, off, state, frozen } = detectFreezer(pods[0] ?? '/')
   const files = pods.map((pod) => join(pod, control))
   if (!files.every(existsSync)) throw new InconsistentCopy('the kernel cannot pause its pods')
 
@@ -100,7 +100,7 @@ export async function whilePaused(
 /** Thaws pods that an interrupted backup left frozen. `recordFile` is the path of the file that lists their cgroups. */
 export async function thawRecordedPods(recordFile: string): Promise<void> {
   for (const pod of await readPaths(recordFile)) {
-    const { control, off } = freezerOf(pod)
+    const { control, off } = detectFreezer(pod)
     // Ignore errors, because the pod may have been deleted.
     await writeFile(join(pod, control), off, { flag: 'r+' }).catch(() => undefined)
   }

@@ -22,11 +22,11 @@ async function readProcessFile(path: string): Promise<string> {
 }
 
 /** Returns the PIDs in a cgroup and its descendants, as one list per cgroup. */
-async function processesIn(cgroup: string): Promise<string[][]> {
+async function listProcesses(cgroup: string): Promise<string[][]> {
   const directPids = (await readProcessFile(join(cgroup, 'cgroup.procs')))
     .split('\n')
     .filter((pid) => pid !== '')
-  return [directPids, ...(await Promise.all((await childCgroups(cgroup)).map(processesIn))).flat()]
+  return [directPids, ...(await Promise.all((await childCgroups(cgroup)).map(listProcesses))).flat()]
 }
 
 async function mountsOfAny(pids: readonly string[]): Promise<Mount[]> {
@@ -53,7 +53,7 @@ export async function writersOf(path: string, cgroups: string): Promise<string[]
 
   const writers: string[] = []
   for (const pod of await podCgroups(cgroups)) {
-    const mounts = await Promise.all((await processesIn(pod)).map(mountsOfAny))
+    const mounts = await Promise.all((await listProcesses(pod)).map(mountsOfAny))
     if (mounts.flat().some(isOfVolume)) writers.push(pod)
   }
   return writers
@@ -62,7 +62,7 @@ export async function writersOf(path: string, cgroups: string): Promise<string[]
 /** Returns the inodes that the pods have memory-mapped for writing. Such writes may not update any timestamp. */
 export async function mappedInodes(pods: readonly string[]): Promise<Set<string>> {
   const inodes = new Set<string>()
-  for (const pid of (await Promise.all(pods.map(processesIn))).flat(2)) {
+  for (const pid of (await Promise.all(pods.map(listProcesses))).flat(2)) {
     for (const [, inode = ''] of (await readProcessFile(`/proc/${pid}/maps`)).matchAll(
       /^\S+ .w.s \S+ \S+ (\d+)/gm,
     )) {

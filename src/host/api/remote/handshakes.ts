@@ -19,7 +19,7 @@ export class PendingHandshakes {
   }
 
   add(socket: Socket, network: string): void {
-    const endpoints = endpointsOf(socket)
+    const endpoints = connectionKey(socket)
     this.#remove(endpoints)?.destroy()
     if (this.#connections.size >= this.#maxConnections) {
       const [oldest = ''] = this.#byNetwork.largest()
@@ -33,7 +33,7 @@ export class PendingHandshakes {
 
   /** Stops counting a connection. `tlsSocket` wraps the socket that was passed to `add`. */
   finish(tlsSocket: Socket): void {
-    this.#remove(endpointsOf(tlsSocket))
+    this.#remove(connectionKey(tlsSocket))
   }
 
   destroyAll(): void {
@@ -49,5 +49,5 @@ export class PendingHandshakes {
 }
 
 /** Identifies a TCP connection by its addresses and ports, so that a TLS socket can be matched to its raw socket. */
-const endpointsOf = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
+const connectionKey = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
   `${remoteAddress} ${remotePort} ${localAddress} ${localPort}`

@@ -42,7 +42,7 @@ export function formatProxySuffix(target: URL, env: Variables): string {
 
 /** Like `proxyFor`, but returns the error of an unusable setting instead of throwing it. */
 export function configuredProxy(target: URL, env: Variables): HttpProxy | ProxyError | null {
-  const variable = proxyVariableFor(target.protocol.slice(0, -1), env)
+  const variable = findProxyVariable(target.protocol.slice(0, -1), env)
   if (variable === undefined || noProxyEntries(env).some((entry) => matchesNoProxyEntry(entry, target))) {
     return null
   }
@@ -52,7 +52,7 @@ export function configuredProxy(target: URL, env: Variables): HttpProxy | ProxyE
 /** Returns the proxy variables that are in effect but unusable. */
 export function proxyErrors(env: Variables): Map<string, ProxyError> {
   const errors = new Map<string, ProxyError>()
-  for (const variable of SCHEMES.flatMap((scheme) => proxyVariableFor(scheme, env) ?? [])) {
+  for (const variable of SCHEMES.flatMap((scheme) => findProxyVariable(scheme, env) ?? [])) {
     const proxy = readProxy(variable, env)
     if (proxy instanceof ProxyError) errors.set(variable, proxy)
   }
@@ -65,7 +65,7 @@ export function proxyErrors(env: Variables): Map<string, ProxyError> {
  */
 export function goOutboundVariables(env: Variables): Record<string, string> {
   const proxies = SCHEMES.map((scheme) => {
-    const variable = proxyVariableFor(scheme, env)
+    const variable = findProxyVariable(scheme, env)
     // Go connects directly if a proxy URL is malformed. A host that cannot exist makes the connection fail instead.
     const url = variable && (parseProxyUrl(env[variable])?.href ?? 'http://malformed-proxy-setting.invalid')
     return [`${scheme.toUpperCase()}_PROXY`, url]
@@ -85,7 +85,7 @@ export const endpointOf = ({ hostname, port, protocol }: URL): HostPort => ({
 })
 
 /** curl ignores HTTP_PROXY in upper case, to protect CGI scripts. muster accepts that spelling, as k3s does. */
-const proxyVariableFor = (scheme: string, env: Variables): string | undefined =>
+const findProxyVariable = (scheme: string, env: Variables): string | undefined =>
   [`${scheme}_proxy`, 'all_proxy'].flatMap((name) => [name, name.toUpperCase()]).find((name) => env[name])
 
 function readProxy(variable: string, env: Variables): HttpProxy | ProxyError {

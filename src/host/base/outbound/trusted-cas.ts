@@ -31,7 +31,7 @@ export function trustedSecureContext(env: Variables, caFile: string | null = nul
   if (cachedContext?.pem !== pem) {
     cachedContext = {
       pem,
-      context: createSecureContext({ ca: certificatesIn(pem), allowPartialTrustChain: true }),
+      context: createSecureContext({ ca: parseCertificates(pem), allowPartialTrustChain: true }),
     }
   }
   return cachedContext.context
@@ -53,7 +53,7 @@ export function trustedPem(env: Variables, caFile: string | null = null): string
   const versions = paths.map((path) => `${path} ${emptyOnError(fileVersion, path)}`).join('\n')
   if (cachedPem?.versions !== versions) {
     const texts = [...paths.map((path) => emptyOnError(readText, path)), ...getCACertificates('bundled')]
-    cachedPem = { versions, pem: `${[...new Set(texts.flatMap(certificatesIn))].join('\n')}\n` }
+    cachedPem = { versions, pem: `${[...new Set(texts.flatMap(parseCertificates))].join('\n')}\n` }
   }
   return cachedPem.pem
 }
@@ -76,13 +76,13 @@ function readText(path: string): string {
   return decodeText(bytes).text ?? bytes.toString('latin1')
 }
 
-const certificatesIn = (text: string): string[] =>
+const parseCertificates = (text: string): string[] =>
   text.match(/-----BEGIN [A-Z ]*CERTIFICATE-----[^-]+-----END [A-Z ]+-----/g) ?? []
 
 function checkCaFile(path: string, setting: string): void {
   let reason = 'contains no PEM certificate'
   try {
-    if (certificatesIn(readText(path)).length > 0) return
+    if (parseCertificates(readText(path)).length > 0) return
   } catch (error) {
     reason = errorCode(error) === 'ENOENT' ? 'does not exist' : `cannot be read (${errorCode(error)})`
   }

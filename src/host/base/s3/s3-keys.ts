@@ -44,7 +44,7 @@ interface ParsedKeys {
 /** @param desiredProfile the profile to use if the file has it. Otherwise the first profile with keys is used. */
 export function parseS3Keys(text: string, path: string, desiredProfile?: string): ParsedKeys {
   const profiles = parseJson(text) ?? parseCsv(text) ?? parseAssignments(text)
-  const profilesWithKeys = profiles.filter(({ values }) => keysOf(values) !== null)
+  const profilesWithKeys = profiles.filter(({ values }) => parseKeyValues(values) !== null)
   const isNamed = desiredProfile !== undefined && desiredProfile !== 'default'
 
   // A default profile often has only a region, and must not hide the file's keys.
@@ -90,7 +90,7 @@ function readKeysFile(path: string): Buffer {
   throw new Error(`${path} is not an S3 credentials file`)
 }
 
-function keysOf(values: ProfileValues): S3Keys | null {
+function parseKeyValues(values: ProfileValues): S3Keys | null {
   const id = values.get('accesskeyid')
   const secret = values.get('secretaccesskey')
   if (id === undefined || secret === undefined) return null
@@ -102,7 +102,7 @@ function firstProfileWithKeys(
   path: string,
 ): { name: string | null; keys: S3Keys } {
   for (const { name, values } of profiles) {
-    const keys = keysOf(values)
+    const keys = parseKeyValues(values)
     if (keys !== null) return { name, keys }
   }
 

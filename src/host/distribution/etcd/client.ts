@@ -129,7 +129,7 @@ class GrpcEtcdClient implements EtcdClient {
 
   async list(url: string, prefix: string, limit: number, after?: string): Promise<KeyRange> {
     const startKey = after === undefined ? {} : { key: new TextEncoder().encode(`${after}\0`) }
-    const request = { ...rangeOf(prefix), ...startKey, limit: BigInt(limit), countOnly: limit === 0 }
+    const request = { ...prefixKeyRange(prefix), ...startKey, limit: BigInt(limit), countOnly: limit === 0 }
     const { header, count, kvs } = await this.#call(url, ({ kv }, options) => kv.range(request, options))
     return {
       revision: Number(header?.revision ?? 0n),
@@ -142,7 +142,7 @@ class GrpcEtcdClient implements EtcdClient {
   async deleteAll(url: string, prefix: string): Promise<void> {
     await this.#call(
       url,
-      ({ kv }, options) => kv.deleteRange(rangeOf(prefix), options),
+      ({ kv }, options) => kv.deleteRange(prefixKeyRange(prefix), options),
       MEMBERSHIP_CHANGE_TIMEOUT_MS,
     )
   }
@@ -236,7 +236,7 @@ class GrpcEtcdClient implements EtcdClient {
   }
 }
 
-function rangeOf(prefix: string): { readonly key: Uint8Array; readonly rangeEnd: Uint8Array } {
+function prefixKeyRange(prefix: string): { readonly key: Uint8Array; readonly rangeEnd: Uint8Array } {
   const key = new TextEncoder().encode(prefix || '\0')
   // The range ends at the prefix with its last byte incremented. To select all keys, etcd expects a zero byte.
   return { key, rangeEnd: prefix === '' ? key : key.with(-1, (key.at(-1) ?? 0) + 1) }

@@ -20,7 +20,7 @@ export interface JoiningMember {
   readonly members: readonly { readonly name: string; readonly clientUrl: string }[]
 }
 
-const serverAndPeersOf = ({ name, members }: JoiningMember): ServerAndPeers => ({ self: { name }, members })
+const toServerAndPeers = ({ name, members }: JoiningMember): ServerAndPeers => ({ self: { name }, members })
 
 /** Adds this machine, which has no etcd data, as a learner. Returns the other members' peer URLs. */
 export async function addAsLearner(etcd: EtcdClient, joining: JoiningMember): Promise<string[]> {
@@ -39,7 +39,7 @@ export async function addAsLearner(etcd: EtcdClient, joining: JoiningMember): Pr
 
   // This machine is a voting member that lost its data. Refuse to start, because the other members rely on the log
   // entries that this member ID has acknowledged.
-  if (!localMember.isLearner) throw staleMember(serverAndPeersOf(joining))
+  if (!localMember.isLearner) throw staleMember(toServerAndPeers(joining))
 
   await changeMembership('remove the learner that lost its data', () => etcd.remove(url, localMember.id))
   return otherPeerUrls(
@@ -190,7 +190,7 @@ export async function findHealthyMember(
 
   const { clusterId } = firstHealthy.list
   if (joining.clusterId !== null && clusterId !== joining.clusterId) {
-    throw wrongCluster(clusterId, joining.clusterId, serverAndPeersOf(joining))
+    throw wrongCluster(clusterId, joining.clusterId, toServerAndPeers(joining))
   }
   return firstHealthy
 }

@@ -37,13 +37,15 @@ export function lastServingPodsOn(node: string, slices: readonly Slice[]): Set<s
     slices.filter(({ endpoints }) => endpoints.some(isServingElsewhere)).map(serviceOf),
   )
 
-  const podUidsIn = (selectedSlices: readonly Slice[]): string[] =>
+  const listPodUids = (selectedSlices: readonly Slice[]): string[] =>
     selectedSlices
       .flatMap(({ endpoints }) => endpoints)
       .flatMap((endpoint) => (endpoint.nodeName === node && endpoint.targetRef?.uid) || [])
 
-  const dispensablePods = new Set(podUidsIn(slices.filter((slice) => coveredServices.has(serviceOf(slice)))))
-  return new Set(podUidsIn(slices).filter((uid) => !dispensablePods.has(uid)))
+  const dispensablePods = new Set(
+    listPodUids(slices.filter((slice) => coveredServices.has(serviceOf(slice)))),
+  )
+  return new Set(listPodUids(slices).filter((uid) => !dispensablePods.has(uid)))
 }
 
 /** Marks the node's endpoints in the slice as not ready, except for the pods whose UIDs are in `sparedPods`. */

@@ -67,7 +67,7 @@ export function k3sExitReason(output: string): ExitReason {
   if (bootstrapReason.cause === 'never-began') return bootstrapReason
 
   // Check for a webhook first, because its error quotes a network or certificate error that matches other causes.
-  const webhookError = fatalLineIn(latestRun)?.match(WEBHOOK_ERROR_PATTERN)?.[0]
+  const webhookError = findFatalLine(latestRun)?.match(WEBHOOK_ERROR_PATTERN)?.[0]
   if (webhookError !== undefined) {
     return { cause: 'webhook', text: truncateMessage(webhookError.replaceAll(/\\+(?=")|[\\"]+$/g, '')) }
   }
@@ -78,22 +78,22 @@ export function k3sExitReason(output: string): ExitReason {
   // If the log shows no known cause for the exit, or only a network error, report k3s' fatal message. A disconnected
   // machine logs many network errors that are not why k3s exited.
   const isVague = reason.cause === 'other' || reason.cause === 'unreachable'
-  return isVague ? { ...reason, text: fatalMessageIn(latestRun) ?? reason.text } : reason
+  return isVague ? { ...reason, text: findFatalMessage(latestRun) ?? reason.text } : reason
 }
 
 const SHUTDOWN_PREFIX = 'Shutdown request received: '
 /** Matches fatal log lines. Losing a leader election also terminates k3s, although it is logged only as an error. */
 const FATAL_LINE = /level=fatal|leaderelection lost|^panic: /i
 
-const fatalLineIn = (output: string): string | undefined =>
+const findFatalLine = (output: string): string | undefined =>
   output.split('\n').find((line) => line.includes(SHUTDOWN_PREFIX) || FATAL_LINE.test(line))
 
 /**
  * Returns the first fatal message in k3s' output. Later errors are only consequences, because releases since November
  * 2025 shut their components down one by one.
  */
-function fatalMessageIn(latestRun: string): string | null {
-  const line = fatalLineIn(latestRun)
+function findFatalMessage(latestRun: string): string | null {
+  const line = findFatalLine(latestRun)
   if (line === undefined) return null
 
   const { text } = findExitReason([], line)

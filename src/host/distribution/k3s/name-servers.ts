@@ -47,10 +47,12 @@ export class PodNameServers {
     // its file anew at each start, and CoreDNS may have started with that.
     const recordPath = join(this.#etcDirectory, 'muster-name-servers')
     const isFromK3s = path === generatedPath && !text.startsWith(K3S_CONFIG_HEADER)
-    const previousServers = (isFromK3s ? null : await readIfExists(recordPath)) ?? serversIn(text)
+    const previousServers = (isFromK3s ? null : await readIfExists(recordPath)) ?? extractNameServers(text)
     await writeIfChanged(recordPath, previousServers, 0o644)
 
-    const servers = serversIn((path === generatedPath ? await this.#correctFile(path) : null) ?? text)
+    const servers = extractNameServers(
+      (path === generatedPath ? await this.#correctFile(path) : null) ?? text,
+    )
     // A new CoreDNS would exit if it had no server, or forwarded to its own loopback.
     if (servers === previousServers || servers === '' || /^(127\.|::1$)/m.test(servers)) return
     if (api === null || performance.now() - this.#restartedAt < RESTART_MIN_INTERVAL_MS) return
@@ -77,7 +79,7 @@ export class PodNameServers {
   }
 }
 
-const serversIn = (text: string): string =>
+const extractNameServers = (text: string): string =>
   (text.match(/(?<=^nameserver\s+)\S+/gm) ?? []).toSorted().join('\n')
 
 const usableLines = (text: string): string[] =>

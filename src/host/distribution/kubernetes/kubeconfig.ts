@@ -18,7 +18,7 @@ export function buildKubeconfig(
   if (spec.role !== 'server') throw notAServer(spec.kind)
   if (credentials === null) throw notServingYet(spec.kind)
 
-  const host = hostFor(address, spec, machine)
+  const host = selectApiHost(address, spec, machine)
   const base64 = (text: string): string => Buffer.from(text).toString('base64')
   const user = `admin@${cluster}`
 
@@ -54,7 +54,7 @@ export function buildKubeconfig(
 
 const toYaml = memoize((document: object): string => stringify(document, { lineWidth: 0 }))
 
-function hostFor(address: string, spec: KubernetesSpec, machine: MachineNetwork): string {
+function selectApiHost(address: string, spec: KubernetesSpec, machine: MachineNetwork): string {
   switch (address) {
     case 'lan':
       // Prefer the servers' virtual IP, then the LAN address. Without a mesh, the node's address is the LAN address.

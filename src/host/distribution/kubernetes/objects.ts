@@ -45,7 +45,7 @@ const PAGES_MAX = 600
 /** The page schema for each item schema. zod compiles a schema on its first use, which costs more than a short list. */
 const pageSchemas = new WeakMap<z.ZodType, z.ZodType>()
 
-const pageSchemaOf = <T>(itemSchema: z.ZodType<T>) =>
+const buildPageSchema = <T>(itemSchema: z.ZodType<T>) =>
   z
     .object({
       metadata: pageMetadataSchema,
@@ -75,8 +75,8 @@ export async function listWithVersion<T>(
   itemSchema: z.ZodType<T>,
   { isRequired = false, limit = PAGE_SIZE, ...selectors }: ListOptions = {},
 ): Promise<{ readonly items: T[]; readonly version: string | null }> {
-  const schema = (pageSchemas.get(itemSchema) ?? pageSchemaOf(itemSchema)) as ReturnType<
-    typeof pageSchemaOf<T>
+  const schema = (pageSchemas.get(itemSchema) ?? buildPageSchema(itemSchema)) as ReturnType<
+    typeof buildPageSchema<T>
   >
   pageSchemas.set(itemSchema, schema)
 

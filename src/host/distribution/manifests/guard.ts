@@ -18,13 +18,13 @@ export interface ManifestGuard {
   release(): void
 }
 
-const LEASE_SECONDS = MANIFEST_LEASE_DURATION_MS / 1_000
+const LEASE_DURATION_SECONDS = MANIFEST_LEASE_DURATION_MS / 1_000
 /**
  * A shell loop that ends when the daemon stops writing heartbeat bytes to the shell's stdin. dash has no `read -t`, so
  * without bash each heartbeat starts `timeout` and `dd`.
  */
-const WAIT_SCRIPT = `if command -v bash; then bash --norc -c 'while read -t ${LEASE_SECONDS}; do :; done'
-else while [ -n "$(timeout ${LEASE_SECONDS} dd bs=64 count=1)" ]; do :; done; fi`
+const WAIT_SCRIPT = `if command -v bash; then bash --norc -c 'while read -t ${LEASE_DURATION_SECONDS}; do :; done'
+else while [ -n "$(timeout ${LEASE_DURATION_SECONDS} dd bs=64 count=1)" ]; do :; done; fi`
 
 export function startManifestGuard({ kind, path }: ManifestDirectory): ManifestGuard {
   // The watchdog runs in its own session, so that signals to the daemon's process group do not reach it.

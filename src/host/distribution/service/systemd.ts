@@ -44,7 +44,7 @@ const MEMORY_SETTINGS_TTL_MS = 60_000
 
 /** Finds a unit in the output of `systemctl show`, which has one paragraph for each unit. */
 export function memorySettingsIn(showOutput: string, unit: string): MemorySettings {
-  const units = showOutput.split('\n\n').map(propertiesIn)
+  const units = showOutput.split('\n\n').map(parseProperties)
   const properties = units.find((unitProperties) => unitProperties.get('Id') === unit)
 
   const parseBytes = (value = ''): number => Number.parseFloat(value.replace('infinity', 'Infinity'))
@@ -248,7 +248,7 @@ async function systemctl(kind: KubernetesKind, action: string, ...args: string[]
   }
 }
 
-function propertiesIn(text: string): Map<string, string> {
+function parseProperties(text: string): Map<string, string> {
   return new Map(
     text.split('\n').flatMap((line) => {
       const separatorIndex = line.indexOf('=')
@@ -260,7 +260,7 @@ function propertiesIn(text: string): Map<string, string> {
 }
 
 export function parseShow(text: string): ServiceStatus {
-  const values = propertiesIn(text)
+  const values = parseProperties(text)
   const numberOf = (name: string): number => Number(values.get(name) ?? '0') || 0
   const pid = numberOf('MainPID')
   return {

@@ -41,9 +41,9 @@ export function buildAddressesEvent(
   }
 
   const sortedAddresses = addresses.toSorted((a, b) => rank(a) - rank(b))
-  const ips = ipsOf(sortedAddresses)
+  const ips = listIps(sortedAddresses)
   const lanAddresses = sortedAddresses.filter((address) => rank(address) === 0)
-  const lanEndpoints = sortByPreference(ipsOf(lanAddresses), interfaces, rankedNics).map((ip) =>
+  const lanEndpoints = sortByPreference(listIps(lanAddresses), interfaces, rankedNics).map((ip) =>
     endpointAt(ip, meshPort),
   )
   const allEndpoints = endpointsAt(sortedAddresses, meshPort)
@@ -58,7 +58,7 @@ export function buildAddressesEvent(
       ENDPOINTS_MAX,
     ),
     lanAddress:
-      ipsOf(lanAddresses).find((ip) => isIPv4(ip) && ip !== GUEST_NAT_ADDRESS) ??
+      listIps(lanAddresses).find((ip) => isIPv4(ip) && ip !== GUEST_NAT_ADDRESS) ??
       ips.find((ip) => isIPv4(ip)) ??
       ips[0] ??
       null,
@@ -81,7 +81,7 @@ function sortByPreference(
 }
 
 export const endpointsAt = (addresses: readonly Multiaddr[], meshPort: number): string[] =>
-  ipsOf(addresses).map((ip) => endpointAt(ip, meshPort))
+  listIps(addresses).map((ip) => endpointAt(ip, meshPort))
 
 /**
  * Returns this machine's `ip:port` for each local address. These endpoints must not be used for a peer, even though a
@@ -97,6 +97,6 @@ export const listLocalEndpoints = (
     ),
   )
 
-const ipsOf = (addresses: readonly Multiaddr[]): string[] => [
+const listIps = (addresses: readonly Multiaddr[]): string[] => [
   ...new Set(addresses.map(ipOf).filter((ip) => ip !== null)),
 ]

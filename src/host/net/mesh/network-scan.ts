@@ -124,7 +124,7 @@ export function meshMtu(
 ): number {
   const mtuByDevice = new Map(links.map((link) => [link.ifname, link.mtu]))
   const prefixes = routes.flatMap((route) => {
-    const prefix = prefixOf(route)
+    const prefix = parsePrefix(route)
     const devices = devicesOf(route)
     const isClusterInternal = devices.some((device) => device === meshInterface || isPodInterface(device))
     return prefix === null || isClusterInternal ? [] : [{ prefix, devices }]
@@ -153,7 +153,7 @@ export function meshMtu(
 export const devicesOf = (route: IpRoute): string[] =>
   [route.dev, ...(route.nexthops ?? []).map((hop) => hop.dev)].filter((device) => device !== undefined)
 
-function prefixOf(route: IpRoute): [ipaddr.IPv4, number] | null {
+function parsePrefix(route: IpRoute): [ipaddr.IPv4, number] | null {
   if (route.dst === 'default') return [ipaddr.IPv4.parse('0.0.0.0'), 0]
   const text = route.dst.includes('/') ? route.dst : `${route.dst}/32`
   return ipaddr.IPv4.isValidCIDR(text) ? ipaddr.IPv4.parseCIDR(text) : null

@@ -210,12 +210,12 @@ async function contact(
 }
 
 /** Wraps a DHT key in a CID. The key is already a hash, so it is used directly as the digest. */
-const cidOf = (dhtKey: Uint8Array): CID => CID.createV1(raw.code, Digest.create(sha256.code, dhtKey))
+const toCid = (dhtKey: Uint8Array): CID => CID.createV1(raw.code, Digest.create(sha256.code, dhtKey))
 
 async function publishProviderRecord(dht: KadDHT, dhtKey: Uint8Array, signal: AbortSignal): Promise<number> {
   let storedCount = 0
   try {
-    for await (const event of dht.provide(cidOf(dhtKey), { signal })) {
+    for await (const event of dht.provide(toCid(dhtKey), { signal })) {
       if (event.name === 'PEER_RESPONSE' && event.messageName === 'ADD_PROVIDER') storedCount += 1
     }
   } catch {
@@ -232,7 +232,7 @@ async function findProviders(
 ): Promise<(readonly Multiaddr[])[]> {
   const providerAddresses: (readonly Multiaddr[])[] = []
   try {
-    for await (const event of dht.findProviders(cidOf(dhtKey), { signal })) {
+    for await (const event of dht.findProviders(toCid(dhtKey), { signal })) {
       if (event.name === 'PROVIDER') {
         for (const { id, multiaddrs } of event.providers) {
           if (!localPeerIds.some((self) => id.equals(self))) providerAddresses.push(multiaddrs)

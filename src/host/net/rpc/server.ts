@@ -181,7 +181,7 @@ const BUSY_ERROR = new PeerCallError(
 )
 
 async function refuse(conversation: TypedStream, error: unknown): Promise<void> {
-  const { code, message, hint } = refusalOf(error)
+  const { code, message, hint } = toRpcRefusal(error)
   await conversation.send({ k: 'error', code, message, hint } satisfies PeerReply).catch(() => undefined)
   await waitForClose(conversation.stream)
 }
@@ -191,7 +191,7 @@ const waitForClose = async (stream: Stream): Promise<void> => {
   if (stream.remoteWriteStatus !== 'closed') await closedByPeer(stream, CLOSE_TIMEOUT_MS)
 }
 
-const refusalOf = (error: unknown): Pick<PeerCallError, 'code' | 'message' | 'hint'> =>
+const toRpcRefusal = (error: unknown): Pick<PeerCallError, 'code' | 'message' | 'hint'> =>
   error instanceof PeerCallError
     ? error
     : {

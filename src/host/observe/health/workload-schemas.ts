@@ -48,7 +48,7 @@ const affinitySchema = section({
 const readinessChangedAt = (allConditions: Conditions): number | null =>
   time.parse(conditionOf(allConditions, 'Ready')?.lastTransitionTime)
 
-const identityOf = ({ name, namespace, creationTimestamp }: Metadata) => ({
+const toIdentity = ({ name, namespace, creationTimestamp }: Metadata) => ({
   namespace,
   name,
   createdAt: creationTimestamp ?? 0,
@@ -89,7 +89,7 @@ export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
       const hasOldPods = type !== 'OnDelete' && updated < Math.max(desired, status.replicas)
       return {
         kind,
-        ...identityOf(metadata),
+        ...toIdentity(metadata),
         ready: kind === 'DaemonSet' ? status.numberReady : status.readyReplicas,
         wanted: desired,
         isProcessed: status.observedGeneration > 0,
@@ -110,7 +110,7 @@ export const jobSchema: z.ZodType<AppJob> = z
     status: section({ failed: countOrZero, conditions }),
   })
   .transform(({ metadata, spec, status }) => ({
-    ...identityOf(metadata),
+    ...toIdentity(metadata),
     cronJob: metadata.ownerReferences.find(({ kind }) => kind === 'CronJob')?.name ?? null,
     failedPods: status.failed,
     isOutOfRetries: conditionOf(status.conditions, 'Failed', 'True')?.reason === 'BackoffLimitExceeded',
@@ -118,9 +118,9 @@ export const jobSchema: z.ZodType<AppJob> = z
   }))
 
 export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
-  ...identityOf(metadata),
+  ...toIdentity(metadata),
   uid: metadata.uid,
-  owner: ownerKeyOf(metadata.namespace, pod.controller ?? formerControllerOf(metadata)),
+  owner: toOwnerKey(metadata.namespace, pod.controller ?? findFormerController(metadata)),
   ...(RELEASED_POD_KEY in metadata.labels && { isDetached: true }),
   parent:
     metadata.ownerReferences.find(({ kind }) => kind !== 'Node')?.name ??
@@ -136,14 +136,14 @@ export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
   isTerminated: pod.isFinished,
   isPending: status.phase === 'Pending',
   isRunning: status.containerStatuses.some(({ state }) => state.waiting == null),
-  ...containerStartOf(status),
+  ...buildContainerStart(status),
   restarts: pod.restarts,
-  crashes: status.containerStatuses.flatMap((container) => lastCrashOf(container) ?? []),
+  crashes: status.containerStatuses.flatMap((container) => findLastCrash(container) ?? []),
   oomKills: [...status.initContainerStatuses, ...status.containerStatuses]
     .flatMap(({ state, lastState }) => [state.terminated, lastState.terminated])
     .flatMap((exit) => (exit?.reason === 'OOMKilled' ? Date.parse(exit.finishedAt) : [])),
   failure: podError(status),
-  containerError: pod.isReady ? null : containerErrorOf({ metadata, spec, status }),
+  containerError: pod.isReady ? null : findContainerError({ metadata, spec, status }),
   awaitsSandbox:
     spec.nodeName !== '' &&
     !pod.isReady &&
@@ -161,7 +161,7 @@ export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
 })
 
 /** A pod that a failover has detached from its ReplicaSet still belongs to the app. Any other pod is its own owner. */
-function formerControllerOf({
+function findFormerController({
   name,
   annotations,
 }: Pod['metadata']): Pick<NonNullable<Pod['controller']>, 'kind' | 'name'> {
@@ -170,12 +170,12 @@ function formerControllerOf({
 }
 
 /** A ReplicaSet is named DEPLOYMENT-HASH, so the owning Deployment is known without reading the ReplicaSet. */
-const ownerKeyOf = (namespace: string, { kind, name }: ReturnType<typeof formerControllerOf>): string =>
+const toOwnerKey = (namespace: string, { kind, name }: ReturnType<typeof findFormerController>): string =>
   kind === 'ReplicaSet'
     ? workloadKey({ kind: 'Deployment', namespace, name: name.replace(/-[^-]+$/, '') })
     : workloadKey({ kind, namespace, name })
 
-function containerStartOf(status: Pod['status']): Pick<AppPod, 'container' | 'startedAt' | 'startupMs'> {
+function buildContainerStart(status: Pod['status']): Pick<AppPod, 'container' | 'startedAt' | 'startupMs'> {
   const startOf = (container?: ContainerStatus): number =>
     Date.parse(container?.state.running?.startedAt ?? '')
 
@@ -190,7 +190,7 @@ function containerStartOf(status: Pod['status']): Pick<AppPod, 'container' | 'st
   }
 }
 
-function containerErrorOf({
+function findContainerError({
   metadata,
   spec,
   status,
@@ -249,7 +249,7 @@ function waitingReason({ image, state, lastState }: ContainerStatus): string | n
   return crashText(lastExit)
 }
 
-function lastCrashOf({
+function findLastCrash({
   state,
   lastState: { terminated: lastExit },
   restartCount,
@@ -321,7 +321,7 @@ export const serviceSchema: z.ZodType<AppService> = z
     status: assignedAddressesSchema,
   })
   .transform(({ metadata, spec, status }) => ({
-    ...identityOf(metadata),
+    ...toIdentity(metadata),
     type: spec.type ?? 'ClusterIP',
     selector: spec.selector,
     isLocal: spec.externalTrafficPolicy === 'Local',
@@ -362,7 +362,7 @@ export const ingressSchema: z.ZodType<AppIngress> = z
 
     const paths = spec.rules.flatMap(({ host, http }) => http.paths.map((path) => ({ host, ...path })))
     return {
-      ...identityOf(metadata),
+      ...toIdentity(metadata),
       className: spec.ingressClassName ?? metadata.annotations['kubernetes.io/ingress.class'] ?? null,
       addresses: status,
       routes: [{ host: null, path: null, backend: spec.defaultBackend }, ...paths].flatMap(

@@ -45,7 +45,7 @@ export function startJournal({ log, unit, program, secrets }: JournalOptions): J
   /** Serialises log queries to limit their CPU and memory use. */
   const readQueue = new SerialQueue()
 
-  const readersFor = (selection: JournalQuery['of']): LogReader[] => {
+  const createReaders = (selection: JournalQuery['of']): LogReader[] => {
     const programLog = selection === 'muster' ? null : program()
     const musterReaders =
       selection === 'program'
@@ -73,7 +73,7 @@ export function startJournal({ log, unit, program, secrets }: JournalOptions): J
       }
 
       const since = ageMs === null ? null : Date.now() - ageMs
-      const readers = readersFor(selection)
+      const readers = createReaders(selection)
       const recent = readQueue.run(async () => {
         if (signal.aborted) return []
         const logs = await Promise.all(readers.map((reader) => reader.recent({ since, lines })))

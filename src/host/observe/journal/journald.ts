@@ -32,7 +32,7 @@ export function currentSystemdUnit(env: Readonly<Record<string, string | undefin
 export function journalReader(source: LogSource, units: readonly string[]): LogReader {
   let cursor: string | null = null
 
-  const argumentsFor = (extraArgs: readonly string[]): string[] => [
+  const buildJournalctlArgs = (extraArgs: readonly string[]): string[] => [
     ...units.map((unit) => `--unit=${unit}`),
     // Without --all, journalctl prints null for messages longer than 4 KiB.
     ...['--output=json', '--output-fields=MESSAGE', '--all', '--no-pager', '--quiet'],
@@ -52,7 +52,7 @@ export function journalReader(source: LogSource, units: readonly string[]): LogR
       // Read the journal in reverse. With --since, journalctl 252 otherwise returns the oldest lines, not the newest.
       const { stdout } = await runProgram(
         'journalctl',
-        argumentsFor(['--reverse', `--lines=${lines}`, ...sinceArgs]),
+        buildJournalctlArgs(['--reverse', `--lines=${lines}`, ...sinceArgs]),
         {
           timeoutMs: READ_TIMEOUT_MS,
           outputMax: READ_BYTES_MAX,
@@ -62,7 +62,7 @@ export function journalReader(source: LogSource, units: readonly string[]): LogR
     },
     follow(onLine) {
       const startArg = cursor === null ? '--lines=0' : `--after-cursor=${cursor}`
-      const journalctl = streamProgram('journalctl', argumentsFor(['--follow', startArg]))
+      const journalctl = streamProgram('journalctl', buildJournalctlArgs(['--follow', startArg]))
       void (async () => {
         for await (const text of textLines(journalctl.output)) {
           const line = parseLine(text)

@@ -188,7 +188,7 @@ function checkWatchdog(root: string): CheckResult[] {
 
 /** Probes a peer's TCP port. The UDP port is not probed here, because that needs a muster daemon on both machines. */
 async function checkPeer(text: string): Promise<CheckResult> {
-  const { host, port } = endpointOf(parseAddress(text))
+  const { host, port } = toHostAndPort(parseAddress(text))
   const name = `way to ${text}`
 
   const answer = await probeTcp(host, port)
@@ -238,7 +238,7 @@ export async function checkRendezvous(options: {
   })
 }
 
-function endpointOf(address: Multiaddr): { readonly host: string; readonly port: number } {
+function toHostAndPort(address: Multiaddr): { readonly host: string; readonly port: number } {
   const [host, tcp] = address.getComponents()
   return { host: host?.value ?? '', port: Number(tcp?.value) }
 }

@@ -19,7 +19,7 @@ export function noexecProblems(
   { cluster, stateDirectory, k3s, etcd }: StorageConfig,
   root = '/',
 ): HostProblem[] {
-  const problemAt = (
+  const checkNoexecMount = (
     path: string,
     alternative: string,
     severity: HostProblem['severity'] = 'error',
@@ -40,7 +40,7 @@ export function noexecProblems(
   if (!isKubernetes(kind)) {
     return etcd.length === 0
       ? []
-      : problemAt(join(stateDirectory, 'etcd'), 'On a new machine, you can instead set muster.state')
+      : checkNoexecMount(join(stateDirectory, 'etcd'), 'On a new machine, you can instead set muster.state')
   }
 
   const unpackDirectory = join(
@@ -56,13 +56,14 @@ export function noexecProblems(
   // A machine with its own binary needs a download only when the cluster changes to another version.
   const needsDownload = installedBinary === undefined || Boolean(cluster.k3s?.artefacts.length)
 
-  const problems = problemAt(
+  const problems = checkNoexecMount(
     unpackDirectory,
     'On a new machine, you can instead set distribution.data_dir and distribution.bin_dir',
   )
-  if (!needsDownload) problems.push(...problemAt(installedBinary, 'Or move the binary, set distribution.bin'))
+  if (!needsDownload)
+    problems.push(...checkNoexecMount(installedBinary, 'Or move the binary, set distribution.bin'))
   problems.push(
-    ...problemAt(downloadDirectory, 'Or set distribution.bin_dir', needsDownload ? 'error' : 'info'),
+    ...checkNoexecMount(downloadDirectory, 'Or set distribution.bin_dir', needsDownload ? 'error' : 'info'),
   )
   return problems.slice(0, 1)
 }

@@ -40,7 +40,7 @@ export async function* supportFiles(
   const { redactor, journal, status } = sources
   const toRedactedJson = (value: unknown): string => `${JSON.stringify(redactor.redactAll(value), null, 2)}\n`
 
-  yield* splitIntoChunks('versions.json', toRedactedJson(versionsOf(sources)))
+  yield* splitIntoChunks('versions.json', toRedactedJson(collectVersions(sources)))
   if (status !== null) yield* splitIntoChunks('status.json', toRedactedJson(status))
   yield* splitIntoChunks('history.json', toRedactedJson(sources.history))
   yield* splitIntoChunks('events.json', toRedactedJson(sources.events))
@@ -74,7 +74,7 @@ function formatLogLine({ at, source, level, text, fields }: LogLine): string {
   return `${JSON.stringify({ at, level, event: text, ...fields })}\n`
 }
 
-const versionsOf = ({ version, status }: SupportFilesOptions): object => ({
+const collectVersions = ({ version, status }: SupportFilesOptions): object => ({
   muster: version,
   node: process.version,
   system: systemName(),

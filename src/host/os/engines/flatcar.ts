@@ -73,7 +73,7 @@ export class FlatcarTool implements SlotTool {
           slot: partition.label,
           digest: null,
           version: partition === booted ? version : null,
-          state: slotStateOf(partition),
+          state: buildSlotState(partition),
         }),
       ),
     }
@@ -313,7 +313,7 @@ const isBootable = ({ priority, tries, successful }: Partition): boolean =>
   priority > 0 && (tries > 0 || successful)
 
 /** Maps GPT flags to a slot state. Priority 0 means that the partition holds no complete image. */
-function slotStateOf(partition: Partition): ToolSlot['state'] {
+function buildSlotState(partition: Partition): ToolSlot['state'] {
   if (partition.priority === 0) return 'empty'
   if (partition.successful) return 'good'
   return isBootable(partition) ? 'unknown' : 'bad'

@@ -120,7 +120,7 @@ export class RpmOstreeTool implements SlotTool {
 
   /** Chooses the command that installs the target. Returns null if the container image is set to boot next already. */
   async #commandFor(target: StageTarget): Promise<DeployCommand | null> {
-    const ref = referenceOf(target)
+    const ref = toImageReference(target)
     // rpm-ostree derives the new deployment from the first one, even if that has not been booted.
     const [defaultDeployment] = await this.#deployments()
     if (defaultDeployment?.booted === false) {
@@ -170,7 +170,7 @@ export class RpmOstreeTool implements SlotTool {
 }
 
 /** Returns the target in rpm-ostree's notation: a container image, REMOTE:BRANCH, a version or a commit. */
-function referenceOf(target: StageTarget): string {
+function toImageReference(target: StageTarget): string {
   if (target.ref !== null) return target.ref
   if (target.path !== null) return `ostree-unverified-image:oci:${ociLayoutPath(target)}`
   throw new SlotError(
@@ -183,7 +183,7 @@ function referenceOf(target: StageTarget): string {
 function isDeploymentOf(target: StageTarget, deployment: Deployment): boolean {
   const commit = deployment['base-checksum'] ?? deployment.checksum
   const names = [commit, deployment.version, deployment['container-image-reference']]
-  return commit === target.digest || names.includes(referenceOf(target))
+  return commit === target.digest || names.includes(toImageReference(target))
 }
 
 /**

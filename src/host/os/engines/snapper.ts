@@ -93,7 +93,7 @@ export class SnapperTool implements SlotTool {
   }
 
   async prefetch(target: StageTarget): Promise<void> {
-    const ref = referenceOf(target)
+    const ref = toImageReference(target)
     const { booted, next } = await this.observe()
     if (next.slot !== null && next.slot !== booted) {
       const discardCommand = 'transactional-update rollback'
@@ -105,7 +105,7 @@ export class SnapperTool implements SlotTool {
 
   async stage(target: StageTarget): Promise<string | null> {
     await this.prefetch(target)
-    const ref = referenceOf(target)
+    const ref = toImageReference(target)
     const args = ['--non-interactive', ...(PACKAGE_COMMANDS.has(ref) ? [ref] : ['apply-oci', '--image', ref])]
 
     return await selectingNextBoot(this.#shell, this, async () => {
@@ -237,7 +237,7 @@ export class SnapperTool implements SlotTool {
   }
 }
 
-function referenceOf({ ref }: StageTarget): string {
+function toImageReference({ ref }: StageTarget): string {
   if (ref !== null) return ref
   throw new SlotError(
     'MUSTER_E_SLOT_UNSUPPORTED',

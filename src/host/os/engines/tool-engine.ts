@@ -143,10 +143,10 @@ export class ToolEngine implements SlotEngine {
     const state = await this.#readState()
     const { record, running, bootId, slots } = state
     const fallback = await this.#diagnoseFallback(state)
-    const trial = trialOf(state)
+    const trial = computeTrial(state)
 
     const slotStatuses = slots.map((slot) => {
-      const knownImage = knownImageOf(record, slot)
+      const knownImage = findKnownImage(record, slot)
       const isTrial = trial !== null && slot.slot === record.armed?.slot
       const isBad = fallback !== null && knownImage?.digest === fallback.from && slot.slot !== running?.slot
       const settledState = isBad && slot.state !== 'empty' ? 'bad' : slot.state
@@ -174,22 +174,22 @@ export class ToolEngine implements SlotEngine {
           : { digest: record.staged.digest },
       trial,
       fallback,
-      reversible: reversibleAttemptOf(state),
+      reversible: findReversibleLockId(state),
     }
   }
 
   async stage(target: StageTarget): Promise<void> {
     const state = await this.#readState()
     const { record } = state
-    refuseOnTrial(trialOf(state))
+    refuseOnTrial(computeTrial(state))
 
-    const readyImage = readyImageOf(state)
+    const readyImage = findReadyImage(state)
     if (readyImage?.digest === target.digest && isStillInSlot(state, readyImage)) return
 
     if (target.path === null && target.ref === null) {
       const existingSlot = state.slots.find(
         (slot) =>
-          slot !== state.running && (knownImageOf(record, slot)?.digest ?? slot.digest) === target.digest,
+          slot !== state.running && (findKnownImage(record, slot)?.digest ?? slot.digest) === target.digest,
       )
       if (existingSlot === undefined) throw notInAnySlot(target.digest)
       await this.#writeRecord({
@@ -262,10 +262,10 @@ export class ToolEngine implements SlotEngine {
 
     // Do nothing if the new image is already selected for the next boot. The exception is a retry after the image
     // failed to boot (`hasFailedBoot`), which must select the image again.
-    const hasFailedBoot = record.armed?.bootId !== bootId && trialOf(state) === null
+    const hasFailedBoot = record.armed?.bootId !== bootId && computeTrial(state) === null
     if (record.armed?.attempt === attempt && record.armed.isSet && !hasFailedBoot) return
 
-    const readyImage = readyImageOf(state)
+    const readyImage = findReadyImage(state)
     if (readyImage?.digest !== digest || !isStillInSlot(state, readyImage)) {
       throw new SlotError(
         'MUSTER_E_SLOT_NOT_STAGED',
@@ -304,7 +304,7 @@ export class ToolEngine implements SlotEngine {
   async confirm(attempt: number): Promise<void> {
     const state = await this.#readState()
     const { record } = state
-    const armed = upgradeToConfirm(record, trialOf(state), attempt)
+    const armed = upgradeToConfirm(record, computeTrial(state), attempt)
     if (armed === null) return
 
     await this.#tool.confirm(armed)
@@ -443,14 +443,14 @@ function resolveRollback(record: ToolRecord, running: ToolSlot | null, bootId: s
 }
 
 /** Returns the OS image that is installed but not booted yet, whether or not it is selected for the next boot. */
-const readyImageOf = ({ record: { staged, armed }, bootId }: EngineState): ToolRecord['staged'] =>
+const findReadyImage = ({ record: { staged, armed }, bootId }: EngineState): ToolRecord['staged'] =>
   staged ?? (armed?.bootId === bootId && armed.isSet ? armed : null)
 
 /** Returns whether an image that muster installed is set to boot next, is on trial, or is running after its trial. */
 function isPending(state: EngineState): boolean {
   const { record, running, next } = state
   const isRunning = running !== null && running.slot === record.ended?.slot
-  return next.slot === record.staged?.slot || trialOf(state) !== null || isRunning
+  return next.slot === record.staged?.slot || computeTrial(state) !== null || isRunning
 }
 
 /** Returns whether the system's update tool still reports the expected image digest for the slot. */
@@ -459,7 +459,7 @@ const isStillInSlot = (
   { slot, own: toolDigest }: { readonly slot: string; readonly own: string | null },
 ): boolean => slots.some((toolSlot) => toolSlot.slot === slot && toolSlot.digest === toolDigest)
 
-const knownImageOf = (
+const findKnownImage = (
   { known }: ToolRecord,
   { slot, digest }: ToolSlot,
 ): ToolRecord['known'][number] | undefined =>
@@ -470,12 +470,12 @@ const isRunningArmedImage = (
   armed: { readonly slot: string; readonly own: string | null; readonly digest: string },
 ): boolean => running?.slot === armed.slot && running.digest === armed.own && !isOverwritten(armed.digest)
 
-function reversibleAttemptOf({ record: { ended, armed }, running }: EngineState): number | null {
+function findReversibleLockId({ record: { ended, armed }, running }: EngineState): number | null {
   if (ended === null || armed !== null || running === null || running.slot !== ended.slot) return null
   return ended.from === null || ended.from === running.slot ? null : ended.attempt
 }
 
-function trialOf(state: EngineState): SlotStatus['trial'] {
+function computeTrial(state: EngineState): SlotStatus['trial'] {
   const { record, bootId } = state
   const { armed } = record
   if (armed === null) return null

@@ -11,12 +11,12 @@ export const FINISH_HINT = 'end the image’s Dockerfile with `RUN muster image 
 
 /** Finds an initrd that was made for another kernel, and therefore cannot load any driver. */
 export async function checkStaleInitrd(files: ImageFiles): Promise<Explanation | null> {
-  const kernelReleaseOf = async (link: string): Promise<string | undefined> =>
+  const readKernelRelease = async (link: string): Promise<string | undefined> =>
     /\/(?:vmlinuz|initrd\.img)-(\d[^/]*)$/.exec((await files.resolve(link)) ?? '')?.[1]
 
   if (!(await hasFile(files, SLOTS_SCRIPT))) return null
-  const kernel = await kernelReleaseOf('/boot/vmlinuz')
-  const initrd = await kernelReleaseOf('/boot/initrd')
+  const kernel = await readKernelRelease('/boot/vmlinuz')
+  const initrd = await readKernelRelease('/boot/initrd')
   if (kernel === undefined || initrd === undefined || kernel === initrd) return null
   return { message: `the image’s kernel is ${kernel}, but its initrd is for ${initrd}`, hint: FINISH_HINT }
 }
@@ -127,7 +127,7 @@ export async function upgradeWarnings(runningImage: ImageFiles, newImage: ImageF
     warnings.push(`the new image drops these kernel arguments: ${droppedSettings.kernelArguments.join(' ')}`)
   }
 
-  for (const name of await distributionsIn(runningImage)) {
+  for (const name of await detectDistributions(runningImage)) {
     if ((await findProgram(newImage, name)) !== null) continue
     warnings.push(
       `the running image contains ${name}, but the new image does not: to add ${name}, name the new image in \`image.from\`, and run \`muster image build\``,
@@ -142,7 +142,7 @@ export async function unreadImageWarnings(runningImage: ImageFiles): Promise<str
 
   const { persistent, kernelArguments } = await readBootSettings(runningImage)
   const atRisk = [
-    ...(await distributionsIn(runningImage)),
+    ...(await detectDistributions(runningImage)),
     ...persistent.map((path) => `the persistent directory ${path}`),
     ...kernelArguments.map((arg) => `the kernel argument ${arg}`),
   ]
@@ -153,7 +153,7 @@ export async function unreadImageWarnings(runningImage: ImageFiles): Promise<str
   ]
 }
 
-async function distributionsIn(files: ImageFiles): Promise<string[]> {
+async function detectDistributions(files: ImageFiles): Promise<string[]> {
   const distributions: string[] = []
   for (const name of ['k3s', 'k0s']) if (await hasFile(files, `/usr/bin/${name}`)) distributions.push(name)
   return distributions

@@ -34,17 +34,17 @@ export function filesInImage(image: string): ImageFiles {
 }
 
 export const filesInRoot = (root: string): ImageFiles => ({
-  resolve: (path) => resolveIn(root, path),
+  resolve: (path) => resolveWithinRoot(root, path),
   async isDirectory(path) {
-    const resolvedPath = await resolveIn(root, path)
+    const resolvedPath = await resolveWithinRoot(root, path)
     return resolvedPath !== null && (await stat(join(root, resolvedPath))).isDirectory()
   },
   async names(directory) {
-    const resolvedPath = await resolveIn(root, directory)
+    const resolvedPath = await resolveWithinRoot(root, directory)
     return resolvedPath === null ? [] : await readdir(join(root, resolvedPath))
   },
   async text(path) {
-    const resolvedPath = await resolveIn(root, path)
+    const resolvedPath = await resolveWithinRoot(root, path)
     return resolvedPath === null
       ? ''
       : (await readRange(join(root, resolvedPath), 0, TEXT_BYTES_MAX)).toString()
@@ -52,7 +52,7 @@ export const filesInRoot = (root: string): ImageFiles => ({
 })
 
 /** Follows symlinks as if `root` were the root directory, so that they never lead to this computer's files. */
-async function resolveIn(root: string, path: string): Promise<string | null> {
+async function resolveWithinRoot(root: string, path: string): Promise<string | null> {
   const remainingNames = path.split('/')
   let currentPath = '/'
 

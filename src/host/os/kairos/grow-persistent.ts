@@ -56,7 +56,7 @@ export async function growPersistent(
   point = PERSISTENT_MOUNT_POINT,
 ): Promise<readonly HostProblem[]> {
   try {
-    const partition = partitionAt(point)
+    const partition = findPartition(point)
     if (partition === null) return []
     const { label, bytes } = await fileSystemOn(partition)
     if (label !== PERSISTENT_LABEL) return []
@@ -100,7 +100,7 @@ async function growPartition(partition: Partition, point: string): Promise<numbe
   if (entry === null || entry.bytes <= partition.bytes) return partition.bytes
   await runTool('partx', ['--update', '--nr', number, disk])
   // Verify the size, because partx exits with 0 even if it skips an entry that it considers invalid.
-  if (partitionAt(point)?.bytes !== entry.bytes) {
+  if (findPartition(point)?.bytes !== entry.bytes) {
     throw new Error(`the kernel did not apply the new size of ${partition.device}`)
   }
   return entry.bytes
@@ -130,7 +130,7 @@ async function readGrowableEntry({ disk, device, start, sectorBytes }: Partition
 }
 
 /** Returns the partition mounted at `point`, or null unless it is a plain ext4 partition mounted read-write. */
-function partitionAt(point: string): Partition | null {
+function findPartition(point: string): Partition | null {
   const mount = mountOf(parseMountInfo(readFileSync('/proc/self/mountinfo', 'utf8')), point)
   if (mount?.point !== point || mount.root !== '/' || mount.type !== 'ext4' || mount.isReadOnly) return null
 

@@ -20,7 +20,7 @@ export type CloudConfig = Readonly<Record<string, unknown>>
 
 export const CLUSTER_BLOCKS: readonly string[] = ['muster', 'p2p', ...DISTRIBUTIONS, 'kubevip', 'cluster']
 
-const providersIn = (root: string): readonly string[] =>
+const listProviders = (root: string): readonly string[] =>
   PROVIDER_DIRECTORIES.flatMap((directory) =>
     readDirectoryOrEmpty(join(root, directory)).map((name) => `${directory}/${name}`),
   )
@@ -31,7 +31,7 @@ export const distributionIn = (blocks: CloudConfig): string | null =>
 /** Returns the path of an installed Kairos provider, other than muster, that would also act on this cloud-config. */
 export function findOtherProvider(root: string, blocks: CloudConfig): string | null {
   const isForAnyProvider = isForKairos(blocks) || blocks.cluster !== undefined
-  return isForAnyProvider ? providerFor(blocks, providersIn(root)) : null
+  return isForAnyProvider ? providerFor(blocks, listProviders(root)) : null
 }
 
 export const providerFor = (blocks: CloudConfig, paths: readonly string[]): string | null =>

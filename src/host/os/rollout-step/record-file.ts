@@ -67,8 +67,8 @@ export function readRolloutStep(directory: string): RolloutStepMemory {
  * first try's reboot in rollout.json, and muster would mistake it for the retry's reboot.
  */
 export async function writeRolloutStep(directory: string, memory: RolloutStepMemory): Promise<void> {
-  await writeDurably(join(directory, ROLLOUT_FILE), JSON.stringify(rolloutOf(memory)))
-  const secondTry = secondTryOf(memory)
+  await writeDurably(join(directory, ROLLOUT_FILE), JSON.stringify(encodeRollout(memory)))
+  const secondTry = encodeSecondTry(memory)
   if (secondTry !== null) await writeDurably(join(directory, SECOND_TRY_FILE), JSON.stringify(secondTry))
 }
 
@@ -81,7 +81,7 @@ const NO_ACTIONS: CompletedActions = {
   takenBack: null,
 }
 
-const rolloutOf = ({ state, image, isDrained: isEmpty }: RolloutStepMemory): Rollout => ({
+const encodeRollout = ({ state, image, isDrained: isEmpty }: RolloutStepMemory): Rollout => ({
   staged: image,
   isEmpty,
   ...NO_ACTIONS,
@@ -124,7 +124,7 @@ function encodeState(state: RolloutStepState): Partial<CompletedActions> {
 }
 
 /** Returns the content of the file that tracks the retry of a failed trial boot, or null if it needs no update. */
-function secondTryOf({ state, retried }: RolloutStepMemory): SecondTry | null {
+function encodeSecondTry({ state, retried }: RolloutStepMemory): SecondTry | null {
   if (state.kind === 'again') return { digest: state.digest, ran: state.attempt, again: state.attempt }
   if (state.kind !== 'trial' || state.isCounted) return null
   const { digest, attempt: ran } = state

@@ -102,7 +102,7 @@ export class RolloutStepRecord {
     const { state, retried } = this.#memory
     const { trial, fallback } = status
     if (trial?.isBooted === true) {
-      await this.#setState(trialStateOf(state, trial))
+      await this.#setState(computeTrialState(state, trial))
     } else if (fallback !== null && isNewFallback(state, fallback, status.bootId)) {
       const { attempt, from: digest, reason } = fallback
       if (retried?.digest === digest || !mayRepeat(state, fallback)) {
@@ -137,7 +137,7 @@ export class RolloutStepRecord {
 
 type Trial = NonNullable<SlotStatus['trial']>
 
-function trialStateOf(state: RolloutStepState, { attempt, digest, triesLeft }: Trial): RolloutStepState {
+function computeTrialState(state: RolloutStepState, { attempt, digest, triesLeft }: Trial): RolloutStepState {
   const isSameAttempt = state.kind !== 'idle' && state.attempt === attempt
   const wasOrdered = 'isOrdered' in state ? state.isOrdered : state.kind === 'down' || state.kind === 'up'
   return {

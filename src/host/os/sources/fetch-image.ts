@@ -23,7 +23,7 @@ interface FetchOptions {
 
 export async function fetchImage(target: OsRelease, options: FetchOptions): Promise<PreparedImage> {
   const { directory, env, keys, ensure, signal, arch } = options
-  const { digest, signature } = imageFor(target, arch)
+  const { digest, signature } = findImage(target, arch)
   const path = await downloadImageFile(target, options)
   return await prepareImage(
     { source: `file:${path}`, digest, signature, version: target.version },
@@ -49,7 +49,7 @@ export async function fetchForUpdateTool(
   options: FetchOptions,
 ): Promise<StageTarget> {
   const { keys, arch } = options
-  const { digest, size, source, signature } = imageFor(target, arch)
+  const { digest, size, source, signature } = findImage(target, arch)
   const { version } = target
 
   if (source !== null && !isUrl(source)) {
@@ -83,7 +83,7 @@ async function downloadImageFile(
   target: OsRelease,
   { ensure, signal, arch, progress }: FetchOptions,
 ): Promise<string> {
-  const { digest, size, source } = imageFor(target, arch)
+  const { digest, size, source } = findImage(target, arch)
   if (size !== null && size > ARTEFACT_BYTES_MAX) throw fileTooLargeError(target.version ?? 'the image', size)
   return await ensure(
     // An OS image that a member converted from a container image has no URL, so it is downloaded from peers.
@@ -92,7 +92,7 @@ async function downloadImageFile(
   )
 }
 
-function imageFor(target: OsRelease, arch: string | undefined): OsRelease['images'][number] {
+function findImage(target: OsRelease, arch: string | undefined): OsRelease['images'][number] {
   const localArchitecture = platformArchitecture(arch)
   const image = target.images.find(
     (candidate) => candidate.arch === null || candidate.arch === localArchitecture,

@@ -26,7 +26,7 @@ import {
 } from './upload-requests.ts'
 
 /** How long an upload is kept, so that the user can still resume it the next morning. */
-const RETENTION_MS = 24 * 3_600_000
+const UPLOAD_TTL_MS = 24 * 3_600_000
 const SWEEP_INTERVAL_MS = 10 * 60_000
 /** How many uploaded files to keep: enough for two upgrades, each with images for two CPU architectures. */
 const UPLOADS_MAX = 4
@@ -188,7 +188,7 @@ export class Uploads {
   /** Deletes expired uploads. Timestamps far in the future also expire, in case the clock was set back. */
   sweep(): Promise<void> {
     return this.#enqueue(() =>
-      this.#saveUploads(this.#uploads.filter(({ at }) => Math.abs(this.#now() - at) < RETENTION_MS)),
+      this.#saveUploads(this.#uploads.filter(({ at }) => Math.abs(this.#now() - at) < UPLOAD_TTL_MS)),
     )
   }
 

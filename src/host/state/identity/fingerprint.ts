@@ -28,11 +28,12 @@ const VENDOR_DEFAULTS: ReadonlySet<string> = new Set([
 
 export function machineFingerprint(root = '/'): Digest | null {
   const dmi = dmiUuid(root)
-  if (dmi !== null) return isPlaceholder(dmi) ? null : fingerprintOf('dmi', dmi)
+  if (dmi !== null) return isPlaceholder(dmi) ? null : computeFingerprint('dmi', dmi)
 
   for (const file of MACHINE_ID_FILES) {
     const id = readLine(join(root, file))
-    if (id !== null && /^[0-9a-f]{32}$/.test(id) && !isPlaceholder(id)) return fingerprintOf('machine-id', id)
+    if (id !== null && /^[0-9a-f]{32}$/.test(id) && !isPlaceholder(id))
+      return computeFingerprint('machine-id', id)
   }
   return null
 }
@@ -54,14 +55,14 @@ export function machineHardwareIds(root = '/', knownBoard: Digest | null = null)
   const uuid = dmiUuid(root)
   const uuids = uuid === null || isPlaceholder(uuid) ? [] : [uuid, inOtherByteOrder(uuid)]
   const serials = BOARD_FILES.flatMap((file) => readLine(join(root, file)) ?? []).filter(isSerial)
-  const boards = [...uuids, ...serials].map((id) => fingerprintOf('board', id))
+  const boards = [...uuids, ...serials].map((id) => computeFingerprint('board', id))
 
   return {
     board: boards.find((id) => id === knownBoard) ?? boards[0] ?? null,
-    networks: hardwareIdsIn(root, 'sys/class/net', ['address'], (name) =>
+    networks: readHardwareIds(root, 'sys/class/net', ['address'], (name) =>
       existsSync(join(root, 'sys/class/net', name, 'device')),
     ),
-    disks: hardwareIdsIn(
+    disks: readHardwareIds(
       root,
       'sys/block',
       ['device/serial', 'device/cid', 'device/wwid', 'serial'],
@@ -70,7 +71,7 @@ export function machineHardwareIds(root = '/', knownBoard: Digest | null = null)
   }
 }
 
-function hardwareIdsIn(
+function readHardwareIds(
   root: string,
   directory: string,
   files: readonly string[],
@@ -82,7 +83,7 @@ function hardwareIdsIn(
       const candidates = files.map((file) => readLine(join(root, directory, name, file)))
       return candidates.find((id) => id !== null && isSerial(id)) ?? []
     })
-  return [...new Set(ids.map((id) => fingerprintOf(directory, id)))].sort().slice(0, HARDWARE_IDS_MAX)
+  return [...new Set(ids.map((id) => computeFingerprint(directory, id)))].sort().slice(0, HARDWARE_IDS_MAX)
 }
 
 const isSerial = (id: string): boolean => id.length >= 6 && !isPlaceholder(id.toLowerCase())
@@ -92,7 +93,7 @@ export const bootId = (root = '/'): string | null => {
   return id !== null && /^[0-9a-f-]{8,64}$/.test(id) ? id : null
 }
 
-const fingerprintOf = (source: string, id: string): Digest =>
+const computeFingerprint = (source: string, id: string): Digest =>
   digest(hash('sha256', `muster fingerprint ${source} ${id}`, 'hex'))
 
 /** Whether an ID is a placeholder: a known vendor default or a single repeated digit. */

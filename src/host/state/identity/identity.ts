@@ -34,7 +34,7 @@ export async function loadIdentity(directory: string): Promise<Identity | null> 
     throw storeErrorOf(error, `cannot read the identity ${path}`)
   })
   if (bytes === 'too-large') throw damagedIdentityError(path, 'it is too large')
-  return bytes === null ? null : identityOf(parseDocument(path, bytes))
+  return bytes === null ? null : toIdentity(parseDocument(path, bytes))
 }
 
 /** Loads the identity, and creates one only if the node has no saved state. */
@@ -52,7 +52,7 @@ export async function loadOrCreateIdentity(
 
   const document = await createDocument()
   await store.saveIdentity(wrapInEnvelope(MAGIC, VERSION, encode(document)))
-  return identityOf(document)
+  return toIdentity(document)
 }
 
 async function createDocument(): Promise<IdentityDocument> {
@@ -88,7 +88,7 @@ function parseDocument(path: string, bytes: Uint8Array): IdentityDocument {
 
 const errorNameOf = (error: unknown): string => (error instanceof Error ? error.name : typeof error)
 
-function identityOf(document: IdentityDocument): Identity {
+function toIdentity(document: IdentityDocument): Identity {
   return {
     id: nodeId(peerIdFromPrivateKey(privateKeyFromProtobuf(document.ed25519)).toString()),
     privateKeyProtobuf: new Secret(document.ed25519),

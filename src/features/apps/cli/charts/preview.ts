@@ -21,7 +21,7 @@ export interface ChartPreview {
   readonly warnings: readonly string[]
 }
 
-const objectsIn = (rendered: string) =>
+const parseObjects = (rendered: string) =>
   parseManifestValues(rendered).flatMap((value) => {
     const object = identifyManifestObject(value)
     return object === null
@@ -35,7 +35,7 @@ const withReleaseNamespace = ({ namespace }: ReleaseReport, object: AppObject): 
 })
 
 const hookClaims = (rendered: string, release: ReleaseReport): AppObject[] =>
-  objectsIn(rendered).flatMap(({ object, hook }) =>
+  parseObjects(rendered).flatMap(({ object, hook }) =>
     object.kind === 'PersistentVolumeClaim' && String(hook).includes('upgrade')
       ? withReleaseNamespace(release, appObjectOf(object))
       : [],
@@ -47,7 +47,8 @@ export function templateFlags(
   version: string | null,
   kinds: readonly ServedKind[],
 ): string[] {
-  const servedKinds = kinds.length > 0 ? kinds : objectsIn(release.rendered ?? '').map(({ object }) => object)
+  const servedKinds =
+    kinds.length > 0 ? kinds : parseObjects(release.rendered ?? '').map(({ object }) => object)
   const apis = servedKinds.flatMap(({ apiVersion, kind }) => [apiVersion, `${apiVersion}/${kind}`])
   return [
     '--skip-tests',
@@ -89,14 +90,16 @@ export function previewOf(
   const normalize = (object: AppObject): AppObject =>
     withEffectiveNamespace(withReleaseNamespace(release, object), kinds)
 
-  const onlyIn = (objects: readonly AppObject[], excluded: readonly AppObject[]): AppObject[] => {
+  const excludeObjects = (objects: readonly AppObject[], excluded: readonly AppObject[]): AppObject[] => {
     const normalizedExcluded = excluded.map(normalize)
     return objects.filter((object) => withoutObjects([normalize(object)], normalizedExcluded).length > 0)
   }
 
-  const desiredObjects = objectsIn(rendered).flatMap(({ object, hook }) => (hook ? [] : appObjectOf(object)))
+  const desiredObjects = parseObjects(rendered).flatMap(({ object, hook }) =>
+    hook ? [] : appObjectOf(object),
+  )
   const recreatedClaims = hookClaims(rendered, release)
-  const droppedObjects = onlyIn(release.objects, desiredObjects)
+  const droppedObjects = excludeObjects(release.objects, desiredObjects)
   const deleted = withoutObjects(droppedObjects, [...release.withData, ...release.keptOnUninstall])
   const keptObjects = withoutObjects(droppedObjects, deleted)
 
@@ -117,7 +120,7 @@ export function previewOf(
 
   return {
     rendered,
-    added: onlyIn(desiredObjects, release.objects),
+    added: excludeObjects(desiredObjects, release.objects),
     desiredObjects: desiredObjects.map(normalize),
     deleted,
     atRisk: [...deleted, ...recreatedClaims],

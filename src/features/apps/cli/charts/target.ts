@@ -21,7 +21,7 @@ import { chartWrapperObjects, fetchInstallableRelease } from './release.ts'
 export const HELM_TIMEOUT_MS = 5 * 60_000
 const RESET_MARKER = '# Added by muster, because Helm reuses the previous values if it gets none.\n'
 
-async function valuesFor(loadedChart: LoadedChart, release: ReleaseReport): Promise<string[]> {
+async function loadChartValues(loadedChart: LoadedChart, release: ReleaseReport): Promise<string[]> {
   const files = (loadedChart.values.length > 0 ? loadedChart.values : release.values).filter(
     (text) => !text.startsWith(RESET_MARKER),
   )
@@ -44,7 +44,7 @@ export async function chartTarget(
   const release = await fetchInstallableRelease({ name, namespace: options.namespace }, client)
   const timeoutMs = parseDuration(options.timeout)
   const timeout = timeoutMs > HELM_TIMEOUT_MS ? `${timeoutMs}ms` : loadedChart.timeout
-  const chart = { ...loadedChart, values: await valuesFor(loadedChart, release), timeout }
+  const chart = { ...loadedChart, values: await loadChartValues(loadedChart, release), timeout }
   const needsRetry = installedApp?.state === 'refused' || straysOf(installedApp, 'deleted').length > 0
   const text = chartManifest(
     name,

@@ -13,7 +13,7 @@ import type { NodeRole } from '../program/binary-info.ts'
 const MINUTE_MS = 60_000
 const DAY_MS = 24 * 60 * MINUTE_MS
 /** How long before expiry muster warns. k3s renews certificates only in their last 120 days (older releases: 90). */
-const WARN_BEFORE_MS = 60 * DAY_MS
+const EXPIRY_WARNING_WINDOW_MS = 60 * DAY_MS
 
 /**
  * The earliest plausible time. An earlier time means that the clock is unset, because a machine without an RTC boots in
@@ -53,7 +53,7 @@ export async function readCertificate(
 
 /** Whether the certificate is expired or not yet valid. Returns false if it cannot be parsed, as during a write. */
 export function isOutsideValidity(pem: string, now: number): boolean {
-  const expiresAt = expiryOf(pem)
+  const expiresAt = parseExpiry(pem)
   return (
     expiresAt !== null &&
     (expiresAt <= now || Date.parse(new X509Certificate(pem).validFrom) - now > MINUTE_MS)
@@ -67,19 +67,19 @@ export async function expiryWarnings(
   path: string,
   now = Date.now(),
 ): Promise<HostProblem[]> {
-  const expiresAt = expiryOf((await readIfExists(path)) ?? '')
-  if (expiresAt === null || expiresAt - now > WARN_BEFORE_MS) return []
+  const expiresAt = parseExpiry((await readIfExists(path)) ?? '')
+  if (expiresAt === null || expiresAt - now > EXPIRY_WARNING_WINDOW_MS) return []
   return [
     certificatesExpiring(binaryInfo.kind, binaryInfo.services[role], new Date(expiresAt), expiresAt <= now),
   ]
 }
 
 export async function isExpired(path: string, now = Date.now()): Promise<boolean> {
-  const expiresAt = expiryOf((await readIfExists(path)) ?? '')
+  const expiresAt = parseExpiry((await readIfExists(path)) ?? '')
   return expiresAt !== null && expiresAt <= now
 }
 
-function expiryOf(pem: string): number | null {
+function parseExpiry(pem: string): number | null {
   try {
     return Date.parse(new X509Certificate(pem).validTo)
   } catch {

@@ -19,12 +19,12 @@ import { isOutsideValidity, readCertificate } from './expiry.ts'
 const HOUR_MS = 60 * 60_000
 const DAY_MS = 24 * HOUR_MS
 /** How long before its certificates expire k3s or k0s is restarted to renew them. Operators get a warning earlier. */
-const RENEW_BEFORE_MS = 45 * DAY_MS
+const RENEWAL_WINDOW_MS = 45 * DAY_MS
 /**
  * If its certificates expire within this period, a server restarts to renew them even if etcd briefly loses its quorum,
  * because expired certificates would stop all servers.
  */
-const URGENT_BEFORE_MS = 30 * DAY_MS
+const URGENT_RENEWAL_WINDOW_MS = 30 * DAY_MS
 
 const BINARIES = { k3s: K3S, k0s: K0S } as const
 
@@ -72,7 +72,7 @@ export class CertificateRenewal {
 
     const { validTo } = new X509Certificate(pem)
     const remainingMs = Date.parse(validTo) - now
-    if (remainingMs > RENEW_BEFORE_MS) return
+    if (remainingMs > RENEWAL_WINDOW_MS) return
 
     const service = BINARIES[kind].services[role]
     const restartCommand =
@@ -82,7 +82,7 @@ export class CertificateRenewal {
     const isRenewed = await run(
       role === 'agent'
         ? restartCommand
-        : this.#withDisruptionLock(restartCommand, remainingMs <= URGENT_BEFORE_MS),
+        : this.#withDisruptionLock(restartCommand, remainingMs <= URGENT_RENEWAL_WINDOW_MS),
     )
 
     if (isRenewed) this.#lastRenewedPem = pem

@@ -49,7 +49,7 @@ export function readMachineNetwork(
   )
 
   const outsideAddress = isAway && isPrivateIp(machine.lanAddress ?? '') ? null : machine.lanAddress
-  return { ...machine, outsideAddress, mtu: machine.interface === null ? null : mtuOf(machine.interface) }
+  return { ...machine, outsideAddress, mtu: machine.interface === null ? null : readMtu(machine.interface) }
 }
 
 export function machineNetworkOf(
@@ -124,7 +124,7 @@ function chooseLan(
 
 const hasHostPrefix = ({ cidr }: NetworkInterfaceInfo): boolean => cidr?.endsWith('/32') ?? false
 
-function mtuOf(name: string): number | null {
+function readMtu(name: string): number | null {
   const text = interfaceAttribute(name, 'mtu')
   return text === null ? null : Number(text)
 }

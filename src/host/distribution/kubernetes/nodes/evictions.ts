@@ -25,7 +25,7 @@ function formatPodNames(pods: readonly Pod[]): string {
   return `${names.join(', ')}${remainder}`
 }
 
-function jobWarningOf({ metadata, controller, isTerminating }: Pod): string[] {
+function formatJobWarning({ metadata, controller, isTerminating }: Pod): string[] {
   if (controller?.kind !== 'Job' || isTerminating) return []
   return [
     `interrupts the Job ${metadata.namespace}/${controller.name}, which fails if it has no retries left`,
@@ -59,7 +59,7 @@ export class Evictions {
     const holds = guard && pods.some(isServing) ? await guard.holds(signal) : NO_HOLDS
     signal.throwIfAborted()
     const decision = planDrainPass(holds, { machine, waitedMs: passStartedAt - this.#cordonedAt, timeoutMs })
-    this.#report({ ...decision, warnings: [...decision.warnings, ...pods.flatMap(jobWarningOf)] })
+    this.#report({ ...decision, warnings: [...decision.warnings, ...pods.flatMap(formatJobWarning)] })
 
     this.isBlocked = false
     for (const pod of pods) {

@@ -30,7 +30,7 @@ export async function unpackAhead(binary: string, dataDirectory: string, signal:
 /** Deletes extracted k3s versions, except for the last two and any that a running process uses. */
 export async function removeOldVersions(dataDirectory: string): Promise<void> {
   const directory = join(dataDirectory, 'data')
-  const names = await versionsIn(directory)
+  const names = await listVersions(directory)
   const links = await Promise.all(
     VERSION_LINKS.map((link) => readlink(join(directory, link)).catch(() => '')),
   )
@@ -51,7 +51,7 @@ export async function removeTornVersions(dataDirectory: string): Promise<string[
   const currentLink = join(directory, 'current')
   const removedPaths: string[] = []
 
-  for (const name of await versionsIn(directory)) {
+  for (const name of await listVersions(directory)) {
     const path = join(directory, name)
     if (existsSync(join(path, CHECKED_FLAG_FILE))) continue
 
@@ -120,7 +120,7 @@ async function readTwoColumnFile(
   return [...text.matchAll(/^(\S+) +(\S+)$/gm)].map(([, first = '', second = '']) => [first, second])
 }
 
-const versionsIn = async (directory: string): Promise<string[]> =>
+const listVersions = async (directory: string): Promise<string[]> =>
   (await readdir(directory).catch(() => [])).filter((name) => VERSION_DIRECTORY_PATTERN.test(name))
 
 /** Deletes an extracted version. The directory is renamed first, because k3s would run a partially deleted version. */

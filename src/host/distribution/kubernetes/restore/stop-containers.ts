@@ -33,13 +33,13 @@ function isShim([command = '', ...args]: readonly string[], sandboxIds?: readonl
 async function stopPod(shimPid: number): Promise<void> {
   // Stop the sandbox last. If a pod shares one PID namespace, the exit of its sandbox kills all of its processes.
   const sandboxPid = Number(readTextOrNull(`/proc/${shimPid}/cwd/init.pid`))
-  const containerPids = (await childrenOf(shimPid)).filter((pid) => pid !== sandboxPid)
+  const containerPids = (await listChildPids(shimPid)).filter((pid) => pid !== sandboxPid)
 
   await Promise.all(containerPids.map((pid) => stopProcess(pid, CONTAINER_GRACE_MS)))
-  await Promise.all((await childrenOf(shimPid)).map((pid) => stopProcess(pid, 0)))
+  await Promise.all((await listChildPids(shimPid)).map((pid) => stopProcess(pid, 0)))
 }
 
-const childrenOf = async (parentPid: number): Promise<number[]> =>
+const listChildPids = async (parentPid: number): Promise<number[]> =>
   (await listProcesses()).filter((pid) => Number(processStat(pid)[1]) === parentPid)
 
 async function stopProcess(pid: number, graceMs: number): Promise<void> {

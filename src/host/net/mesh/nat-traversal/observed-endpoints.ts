@@ -108,12 +108,12 @@ export function derivePublicEndpoints(
     endpoint === null || localEndpoints.has(endpoint) ? [] : [endpoint],
   )
   const countByEndpoint = countOccurrences(reportedEndpoints)
-  const countByIp = countOccurrences(reportedEndpoints.map(ipIn))
+  const countByIp = countOccurrences(reportedEndpoints.map(ipFromEndpoint))
 
   // Peers report the public `ip:port` at which they see this machine. For each IP, accept only a port that a majority
   // of the reports name, so that a single wrong report has no effect.
   const majorityEndpoints = reportedEndpoints.filter(
-    (endpoint) => 2 * (countByEndpoint.get(endpoint) ?? 0) > (countByIp.get(ipIn(endpoint)) ?? 0),
+    (endpoint) => 2 * (countByEndpoint.get(endpoint) ?? 0) > (countByIp.get(ipFromEndpoint(endpoint)) ?? 0),
   )
 
   // If a peer could dial our libp2p TCP port at a public IP, our router has port forwarding. Assume that it forwards
@@ -124,7 +124,9 @@ export function derivePublicEndpoints(
 
   // If only the public IP address is known, guess the port: most NATs preserve the source port.
   const guessedEndpoints =
-    seenIp === null || countByIp.has(ipIn(endpointAt(seenIp, 0))) ? [] : [endpointAt(seenIp, meshPort)]
+    seenIp === null || countByIp.has(ipFromEndpoint(endpointAt(seenIp, 0)))
+      ? []
+      : [endpointAt(seenIp, meshPort)]
 
   const endpoints = new Set([...forwardedEndpoints, ...majorityEndpoints, ...guessedEndpoints])
   return {
@@ -144,7 +146,7 @@ function classifyNat(majorityCount: number, reportCount: number): NatType | null
 
 export const endpointAt = (ip: string, port: number): string => `${isIPv6(ip) ? `[${ip}]` : ip}:${port}`
 
-const ipIn = (endpoint: string): string => endpoint.slice(0, endpoint.lastIndexOf(':'))
+const ipFromEndpoint = (endpoint: string): string => endpoint.slice(0, endpoint.lastIndexOf(':'))
 
 function countOccurrences(texts: readonly string[]): ReadonlyMap<string, number> {
   const counts = new Map<string, number>()

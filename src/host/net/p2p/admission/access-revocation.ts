@@ -12,7 +12,7 @@ const REVOKED_GRACE_MS = 500
  * If a new connection closes within this time, the peer is assumed to have rejected this machine's token. Keep the
  * value below CLOSE_AFTER_MS in connections.ts, or closing a duplicate connection would look like a rejection.
  */
-const REJECTED_WITHIN_MS = 400
+const REJECTION_WINDOW_MS = 400
 
 export interface AccessRevocation extends Pick<Network, 'setRevoked' | 'markTokenOutdated'> {
   block(peer: string, reason: Error): void
@@ -35,7 +35,8 @@ export function startAccessRevocation(
     // A peer that rejects this machine's outdated token sends no error. Infer the rejection from a connection that
     // closes right after it opened.
     const { open, close = Date.now() } = connection.timeline
-    const isRejected = close - open < REJECTED_WITHIN_MS && !connections.has(connection.remotePeer.toString())
+    const isRejected =
+      close - open < REJECTION_WINDOW_MS && !connections.has(connection.remotePeer.toString())
     if (isRejected) formerToken.recordRejectedBy(remoteIp(connection), performance.now())
     else formerToken.clearRejections(remoteIp(connection))
   })
@@ -44,7 +45,7 @@ export function startAccessRevocation(
   const connectedIps = (): Set<string> => {
     const establishedConnections = swarm
       .getConnections()
-      .filter(({ timeline }) => Date.now() - timeline.open >= REJECTED_WITHIN_MS)
+      .filter(({ timeline }) => Date.now() - timeline.open >= REJECTION_WINDOW_MS)
     return new Set(establishedConnections.map(remoteIp))
   }
 

@@ -28,7 +28,7 @@ export class TokenHistory {
     this.#directory = stateDirectory
 
     const storedKeys = readFormerKeys(stateDirectory)
-    this.#formerKeys = [...storedKeys, keyOf(configured)]
+    this.#formerKeys = [...storedKeys, deriveNetworkKey(configured)]
     // The configured token may be older than all stored keys, so it must not displace one of them.
     this.#keysToStore = storedKeys.length < FORMER_KEYS_MAX ? [...this.#formerKeys] : storedKeys
   }
@@ -52,7 +52,11 @@ export class TokenHistory {
   }
 
   keys(): Pick<NetworkOptions, 'psk' | 'mdnsTag' | 'formerKeys' | 'isOutdated'> {
-    return { ...keyOf(this.newestKnown()), formerKeys: this.#formerKeys, isOutdated: this.newest() === null }
+    return {
+      ...deriveNetworkKey(this.newestKnown()),
+      formerKeys: this.#formerKeys,
+      isOutdated: this.newest() === null,
+    }
   }
 
   async join(network: KeyedNetwork): Promise<void> {
@@ -77,7 +81,7 @@ export class TokenHistory {
     const { token } = this.#rotation
     if (token === null) return this.#network?.markTokenOutdated()
 
-    const { psk, mdnsTag } = keyOf(token)
+    const { psk, mdnsTag } = deriveNetworkKey(token)
     this.#keysToStore.push({ psk, mdnsTag })
     // Ignore a failure to save the network keys. A disk problem is reported when the node's state file is saved.
     void saveFormerKeys(this.#directory, this.#keysToStore).catch(() => undefined)
@@ -85,7 +89,7 @@ export class TokenHistory {
   }
 }
 
-function keyOf(token: Token): NetworkKey {
+function deriveNetworkKey(token: Token): NetworkKey {
   const { psk, mdnsTag } = deriveKeys(token)
   return { psk: psk.reveal(), mdnsTag }
 }

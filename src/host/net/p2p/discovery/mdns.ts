@@ -128,12 +128,12 @@ export function withAllAddresses(
   if (pointerRecord === undefined) return answers
 
   const allAnswers = [...answers]
-  let bytes = allAnswers.reduce((sum, answer) => sum + bytesOf(answer), 0)
+  let bytes = allAnswers.reduce((sum, answer) => sum + answerSizeBytes(answer), 0)
   for (const address of localAddresses) {
     const data = `dnsaddr=${address}`
     const answer: MdnsAnswer = { name: pointerRecord.data, type: 'TXT', class: 'IN', ttl: 120, data }
     if (allAnswers.some((existing) => existing.data === data)) continue
-    bytes += bytesOf(answer)
+    bytes += answerSizeBytes(answer)
     if (bytes > ANSWER_BYTES_MAX) break
     allAnswers.push(answer)
   }
@@ -143,9 +143,10 @@ export function withAllAddresses(
 /** The peer ID in an address record: `dnsaddr=/ip4/192.0.2.1/tcp/7946/p2p/12D3…`. */
 const peerIdInRecord = (data: unknown): string => String(data).split('/p2p/')[1] ?? ''
 
-const questionFor = (tag: string): MdnsQuestion => ({ questions: [{ name: tag, type: 'PTR' }] })
+const buildQuestion = (tag: string): MdnsQuestion => ({ questions: [{ name: tag, type: 'PTR' }] })
 
-const bytesOf = ({ name, data }: MdnsAnswer): number => ANSWER_HEADER_BYTES + name.length + data.length
+const answerSizeBytes = ({ name, data }: MdnsAnswer): number =>
+  ANSWER_HEADER_BYTES + name.length + data.length
 
 /** Creates the mDNS service. libp2p does not start it: the caller calls `begin` once the node is listening. */
 export function createMdnsDiscovery(
@@ -295,7 +296,7 @@ class MdnsQuerier implements MdnsDiscovery {
     // @libp2p/mdns sent its initial query only on the interface of the IPv4 default route. If this machine has other
     // interfaces, repeat the query on all of them.
     const interfaces = this.#local.interfaces()
-    if (interfaces.ipv4Addresses.length > 1 || interfaces.ipv6Only.length > 0) mdns.query(questionFor(tag))
+    if (interfaces.ipv4Addresses.length > 1 || interfaces.ipv6Only.length > 0) mdns.query(buildQuestion(tag))
   }
 
   /**
@@ -386,7 +387,7 @@ class MdnsQuerier implements MdnsDiscovery {
     this.#timer = setTimeout(() => {
       // Skip this mDNS query if another node sent one recently. Responses are multicast, so we received them too.
       if (performance.now() - this.#lastQueryAt >= this.#queryIntervalMs / 2) {
-        this.#service.mdns?.query(questionFor(this.#tag))
+        this.#service.mdns?.query(buildQuestion(this.#tag))
       }
       this.#queryIntervalMs = nextPauseMs(
         this.#queryIntervalMs,

@@ -14,13 +14,13 @@ const DATAGRAMS_MIN = 100
  * The cap on the estimated CPU time for relaying one datagram, set to the real cost on a slow machine. The estimate is
  * based on the whole thread's CPU time, so unrelated work could otherwise inflate it without limit.
  */
-const COST_MAX_MS = 0.2
-const INITIAL_COST_MS = 0.02
+const DATAGRAM_CPU_TIME_MAX_MS = 0.2
+const INITIAL_DATAGRAM_CPU_TIME_MS = 0.02
 const SMOOTHING_WEIGHT = 1 / 8
 
 export class CpuCost {
   readonly #readCpuMs: () => number
-  #costMs = INITIAL_COST_MS
+  #costMs = INITIAL_DATAGRAM_CPU_TIME_MS
   #datagramCount = 0
   #sampledAt = Number.NEGATIVE_INFINITY
   #cpuMsAtSample = 0
@@ -39,7 +39,10 @@ export class CpuCost {
   #sample(now: number): void {
     const cpuMs = this.#readCpuMs()
     if (this.#datagramCount >= DATAGRAMS_MIN && now - this.#sampledAt < 2 * SAMPLE_INTERVAL_MS) {
-      const sampledCostMs = Math.min((cpuMs - this.#cpuMsAtSample) / this.#datagramCount, COST_MAX_MS)
+      const sampledCostMs = Math.min(
+        (cpuMs - this.#cpuMsAtSample) / this.#datagramCount,
+        DATAGRAM_CPU_TIME_MAX_MS,
+      )
       this.#costMs += (sampledCostMs - this.#costMs) * SMOOTHING_WEIGHT
     }
 

@@ -90,7 +90,7 @@ export class KairosEngine implements SlotEngine {
   async status(): Promise<SlotStatus> {
     const state = await this.#readState()
     const { record, booted, uuids } = state
-    const trial = trialOf(state)
+    const trial = computeTrial(state)
     const fallback = diagnoseFallback(state)
 
     const imageOf = (uuid: string | null) => record.images.find((image) => image.uuid === uuid)
@@ -127,7 +127,7 @@ export class KairosEngine implements SlotEngine {
         digest: runningImage?.digest ?? null,
         version: runningImage?.version ?? null,
       },
-      next: nextBootOf(state),
+      next: computeNextBoot(state),
       slots: [
         await describeSlot('active'),
         await describeSlot('passive'),
@@ -137,16 +137,16 @@ export class KairosEngine implements SlotEngine {
       staged: record.staged !== null && isStaged ? { digest: record.staged.digest } : null,
       trial,
       fallback,
-      reversible: reversibleAttemptOf(state),
+      reversible: findReversibleLockId(state),
     }
   }
 
   async stage(target: StageTarget): Promise<void> {
     const state = await this.#readState()
     const { record, uuids, booted } = state
-    refuseOnTrial(trialOf(state))
+    refuseOnTrial(computeTrial(state))
 
-    const isActiveRunning = booted.slot === 'active' && displacedImageOf(record, booted.bootId) === null
+    const isActiveRunning = booted.slot === 'active' && findDisplacedImage(record, booted.bootId) === null
     const isActiveGood = isActiveRunning && uuids.active !== null && !isRolledBack(record, uuids.active)
     const needsCopy = isActiveGood && uuids.passive !== uuids.active
 
@@ -301,7 +301,7 @@ export class KairosEngine implements SlotEngine {
   async confirm(attempt: number): Promise<void> {
     const state = await this.#readState()
     const { record } = state
-    const armed = upgradeToConfirm(record, trialOf(state), attempt)
+    const armed = upgradeToConfirm(record, computeTrial(state), attempt)
     if (armed === null) return
 
     const { digest } = armed
@@ -330,7 +330,7 @@ export class KairosEngine implements SlotEngine {
     }
 
     const { bootId } = booted
-    const displacedImage = displacedImageOf(record, bootId)
+    const displacedImage = findDisplacedImage(record, bootId)
     const displaced = displacedImage === null ? null : { bootId, uuid: displacedImage.uuid }
     await this.#disk.writable(async () => {
       // Make the previous image GRUB's default first, so that the rollback takes effect even if the later writes fail.
@@ -350,7 +350,7 @@ export class KairosEngine implements SlotEngine {
    */
   async begin(): Promise<void> {
     const state = await this.#readState()
-    if (trialOf(state)?.isBooted === true) {
+    if (computeTrial(state)?.isBooted === true) {
       await this.#updateAssessment(state.assessment, assessment.onTrialVariables())
     } else if (diagnoseFallback(state)?.reason === 'never-armed') {
       await this.#updateAssessment(state.assessment, assessment.clearedTrialVariables())
@@ -396,7 +396,7 @@ export class KairosEngine implements SlotEngine {
       )
     }
 
-    const { slot: nextSlot, once } = nextBootOf(state)
+    const { slot: nextSlot, once } = computeNextBoot(state)
     if (once) {
       throw new SlotError(
         'MUSTER_E_SLOT_TRIAL',
@@ -430,7 +430,7 @@ export class KairosEngine implements SlotEngine {
   async renewRecovery(): Promise<boolean> {
     const state = await this.#readState()
     const { record } = state
-    const image = confirmedImageOf(state)
+    const image = findConfirmedImage(state)
     if (image === null || record.recovery === image.digest) return false
 
     const { active, recovery } = this.#layout
@@ -451,7 +451,7 @@ export class KairosEngine implements SlotEngine {
   }
 
   async renewBootConfig(): Promise<boolean> {
-    const image = confirmedImageOf(await this.#readState())
+    const image = findConfirmedImage(await this.#readState())
     if (image === null || this.#grubConfig === undefined) return false
     return await this.#configUpdate.schedule(this.#grubConfig, image.digest)
   }
@@ -565,7 +565,7 @@ export class KairosEngine implements SlotEngine {
 }
 
 /** Returns the running image if the last upgrade installed it and was confirmed, or else null. */
-function confirmedImageOf({ record, booted, uuids }: SlotState): SlotRecord['images'][number] | null {
+function findConfirmedImage({ record, booted, uuids }: SlotState): SlotRecord['images'][number] | null {
   const { ended, armed, images } = record
   if (booted.slot !== 'active' || armed !== null || ended?.how !== 'confirmed') return null
   return images.find(({ uuid, digest }) => uuid === uuids.active && digest === ended.digest) ?? null
@@ -584,7 +584,7 @@ function requireImageFile(target: StageTarget): PreparedImage {
 const mebibytes = (bytes: number): number => Math.ceil(bytes / (1024 * 1024))
 
 /** Returns the UUID of the running OS image if an upgrade has replaced its file on disk since boot, or else null. */
-function displacedImageOf(
+function findDisplacedImage(
   { armed, ended }: SlotRecord,
   bootId: string,
 ): { readonly uuid: string | null } | null {
@@ -601,12 +601,12 @@ function bootedUuid(
   { slot, bootId }: BootedSlot,
   uuids: Readonly<Record<'active' | 'passive', string | null>>,
 ): string | null {
-  const displaced = displacedImageOf(record, bootId)
+  const displaced = findDisplacedImage(record, bootId)
   if (displaced !== null) return displaced.uuid
   return slot === 'active' || slot === 'passive' ? uuids[slot] : null
 }
 
-function trialOf({
+function computeTrial({
   record,
   booted,
   bootedUuid: runningUuid,
@@ -631,7 +631,7 @@ function trialOf({
  * Returns the attempt number of the upgrade that installed the running image, if that upgrade can be rolled back.
  * Returns null otherwise, for example if the passive slot no longer holds the previous image.
  */
-function reversibleAttemptOf({ record, booted, bootedUuid: runningUuid, uuids }: SlotState): number | null {
+function findReversibleLockId({ record, booted, bootedUuid: runningUuid, uuids }: SlotState): number | null {
   const { ended, armed } = record
   if (
     ended === null ||
@@ -645,7 +645,7 @@ function reversibleAttemptOf({ record, booted, bootedUuid: runningUuid, uuids }:
 }
 
 /** Predicts which slot GRUB boots next. A one-time entry takes precedence, and GRUB clears it when booting it. */
-function nextBootOf({ grubenv, assessment: env, record, uuids }: SlotState): SlotStatus['next'] {
+function computeNextBoot({ grubenv, assessment: env, record, uuids }: SlotState): SlotStatus['next'] {
   const oneTimeEntry = grubenv.get(assessment.NEXT_ENTRY)
   const entry =
     oneTimeEntry === undefined || oneTimeEntry === '' ? grubenv.get(assessment.SAVED_ENTRY) : oneTimeEntry

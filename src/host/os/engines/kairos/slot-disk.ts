@@ -65,7 +65,7 @@ export function createSlotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOpti
       return (blocks - bfree + bavail) * bsize
     },
     superblock: readSuperblock,
-    digest: (path) => digestOf(path),
+    digest: (path) => computeDigest(path),
     write: async (path, content) => {
       await makeDirectoryDurably(dirname(path))
       await writeDurably(path, content, 0o644)
@@ -95,7 +95,7 @@ export function createSlotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOpti
   }
 }
 
-async function digestOf(path: string): Promise<string> {
+async function computeDigest(path: string): Promise<string> {
   const hash = createHash('sha256')
   for await (const chunk of readChunks(path)) hash.update(chunk)
   return hash.digest('hex')

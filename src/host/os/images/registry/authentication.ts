@@ -189,7 +189,7 @@ export class RegistryClient {
     const { username, passwords } = this.#settingsFor(host)
     passwords?.reread()
 
-    const password = passwordFor(repository, passwords?.current ?? new Map())
+    const password = findPassword(repository, passwords?.current ?? new Map())
     if (username === null || password === undefined) return null
     return `Basic ${Buffer.from(`${username}:${password.reveal()}`).toString('base64')}`
   }
@@ -225,7 +225,7 @@ const noTlsError = (host: string): RegistryError =>
   )
 
 /** As in Podman, the longest matching path wins. As in Docker, any login for the host serves otherwise. */
-function passwordFor(repository: string, passwords: RegistryPasswords): Secret<string> | undefined {
+function findPassword(repository: string, passwords: RegistryPasswords): Secret<string> | undefined {
   const names = repository.split('/')
   for (let length = names.length; length >= 0; length--) {
     const password = passwords.get(names.slice(0, length).join('/'))
