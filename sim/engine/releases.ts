@@ -5,6 +5,7 @@ import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
+import { isAlive } from '../../src/core/consensus/heartbeats.ts'
 import type { Effect, Event } from '../../src/core/events.ts'
 import type { SavedDowntime } from '../../src/core/membership/state.ts'
 import { nextDeadline, start, step } from '../../src/core/node.ts'
@@ -32,6 +33,7 @@ export const CURRENT_CORE = {
   step,
   nextDeadline,
   statusOf,
+  isAlive,
   messageSchema,
   durableSchema,
 }
@@ -71,7 +73,7 @@ function load(release: Release): Core {
     execFileSync('tar', ['-x', '-C', directory], { input })
     writeFileSync(join(directory, 'package.json'), '{"type": "module"}')
     symlinkSync(join(root, 'node_modules'), join(directory, 'node_modules'))
-    const modules = ['node', 'protocol', 'state', 'status/report'].map((name) =>
+    const modules = ['node', 'protocol', 'state', 'status/report', 'consensus/heartbeats'].map((name) =>
       createRequire(import.meta.url)(join(directory, `${name}.ts`)),
     )
     const core: Core = Object.assign({}, ...modules)

@@ -3,7 +3,6 @@
  * frozen receiver. Stopping the apps and making the backup can hang.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
-import { isAlive } from '../../src/core/consensus/heartbeats.ts'
 import { planOf } from '../../src/core/consensus/voters.ts'
 import {
   advanceShutdownRecord,
@@ -103,10 +102,13 @@ export class ShutdownPart {
   }
 
   #members() {
-    const { state, clock } = this.#machine
+    const { state, clock, core } = this.#machine
     if (state === null) return []
     return (
-      planOf(state)?.members.map((member) => ({ ...member, alive: isAlive(state, member.id, clock()) })) ?? []
+      planOf(state)?.members.map((member) => ({
+        ...member,
+        alive: core.isAlive(state, member.id, clock()),
+      })) ?? []
     )
   }
 
