@@ -9,8 +9,8 @@ const at = (path: string): string => JSON.stringify(join(import.meta.dirname, pa
 const command = (cleaning: string): string => `
 import { execa } from 'execa'
 import { processIo } from ${at('../../../src/cli/terminal/io.ts')}
-const leaving = processIo().leaving()
-const waiting = execa('sleep', ['1000'], { cancelSignal: leaving, reject: false })
+const stopSignal = processIo().stopSignal()
+const waiting = execa('sleep', ['1000'], { cancelSignal: stopSignal, reject: false })
 console.log('waits')
 await waiting
 console.log('cleans up')

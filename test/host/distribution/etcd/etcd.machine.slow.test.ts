@@ -5,7 +5,7 @@ import { EtcdLab, type EtcdLabMember } from './etcd-lab.ts'
 /** Shorten the timeouts but keep their relative order. Otherwise some tests would take almost a minute. */
 vi.mock('../../../../src/host/distribution/timing.ts', async (original) => ({
   ...(await original<object>()),
-  TIMEOUT_MS: 500,
+  TRANSIENT_PROBLEM_GRACE_MS: 500,
   NO_LEADER_GRACE_MS: 4_000,
   EVICT_AFTER_MS: 2_000,
   ETCD_STOP_GRACE_MS: 2_000,

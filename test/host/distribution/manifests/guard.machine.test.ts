@@ -9,7 +9,7 @@ import { eventually } from '../../../eventually.ts'
 const machine = vi.hoisted(() => ({ path: '' }))
 vi.mock('../../../../src/host/distribution/kubernetes/paths.ts', async (original) => ({
   ...(await original<object>()),
-  get PATH() {
+  get SEARCH_PATH() {
     return machine.path
   },
 }))

@@ -253,7 +253,7 @@ it('a restarted server removes a shared address that the previous daemon assigne
 
 it('announcing a shared address that has just expired causes no error', async () => {
   const module = join(import.meta.dirname, '../../../../src/host/net/shared-address/network-interface.ts')
-  const work = `import { announce } from '${module}'; await announce('192.0.2.9', 'lo'); console.log('done')`
+  const work = `import { announceAddress } from '${module}'; await announceAddress('192.0.2.9', 'lo'); console.log('done')`
   const { stdout } = await execa('unshare', ['--net', process.execPath, '--input-type=module', '-e', work])
   expect(stdout).toBe('done')
 })
