@@ -54,5 +54,5 @@ export function decryptIfEncrypted(bytes: Buffer): Buffer | DecryptionFailure {
   return result
 }
 
-/** Returns the values that the current call of `decrypting` has decrypted. */
+/** Returns the values that the current call of `withDecryption` has decrypted. */
 export const decryptedSoFar = (): readonly string[] => scopes.getStore()?.secrets ?? []

@@ -16,8 +16,9 @@ import type { ServingSpec } from '../serving/types.ts'
 import type { NodeState } from '../state.ts'
 
 /**
- * The default options for the pod and network checks around a machine's update. `baselineMs` limits the checks before
- * the update. Keep it below DECLINE_LOCK_AFTER_MS, or `muster run` would give up its disruption lock while they run.
+ * The default options for the pod and network checks around a machine's update. `baselineTimeoutMs` limits the checks
+ * before the update. Keep it below DECLINE_LOCK_AFTER_MS, or `muster run` would give up its disruption lock while they
+ * run.
  */
 const DEFAULT_CHECK_OPTIONS = {
   isTrial: false,

@@ -60,7 +60,7 @@ import { recordConditions, sinceOf } from './since.ts'
 
 type ProblemSource = (state: NodeState, now: Millis) => readonly HostProblem[]
 
-/** The key in `state.since` that records when the datastore lost its quorum. */
+/** The key in `state.problemSince` that records when the datastore lost its quorum. */
 const NO_QUORUM_KEY = 'waiting.quorum'
 
 /** The sources of problems, in display order. A bug in one source hides only that source's problems. */

@@ -1,4 +1,4 @@
-/** Defines a backup's `Setup`: the cluster settings and the list of uploaded container images. */
+/** Defines a backup's `ClusterSetup`: the cluster settings and the list of uploaded container images. */
 import * as z from 'zod'
 import { encode, sameBytes } from '../../../core/base/codec.ts'
 import { type SettingName, settingsWhere } from '../../../core/base/setting-keys.ts'
