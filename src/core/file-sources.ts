@@ -1,10 +1,11 @@
 /**
- * Chooses where to download a large file that all nodes need. A node prefers a member that has more of the file, so
- * that the origin (the file's URL) serves only one download.
+ * Chooses where to download a large file that all nodes need. A node prefers a member that has already downloaded more
+ * of the file than the node itself. The nodes thus form a chain, and the origin (the file's URL) serves only one
+ * download:
  *
  *     origin ─▶ b (60 MB) ─▶ d (59 MB) ─▶ a (58 MB) ─▶ c (57 MB)
  *
- * Each link carries one copy in each direction, so ten machines take about as long as one.
+ * Each machine receives one copy and sends one copy at the same time, so ten machines take about as long as one.
  */
 import { sha256 } from '@noble/hashes/sha2.js'
 import { bytesToHex, utf8ToBytes } from '@noble/hashes/utils.js'

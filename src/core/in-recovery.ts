@@ -1,7 +1,7 @@
 /**
- * Restricts a machine that has booted its recovery system to reporting that fact. Its state is an in-memory copy, so it
- * would forget anything that it signed (rule 2 of docs/protocol.md). It ignores all messages, and sends only `trouble`
- * messages.
+ * Keeps a machine that has booted its recovery system from taking part in the cluster. The machine ignores all
+ * messages, and only reports its condition in `trouble` messages. This is necessary because its state is an in-memory
+ * copy, so it would forget anything that it signed (rule 2 of docs/protocol.md).
  *
  * Peers do not count the machine as alive, because it runs neither pods nor a datastore. Its pods are moved and its
  * server role is reassigned as if it were powered off.

@@ -19,7 +19,8 @@ export const FIRST_LEVEL = 15
 
 /**
  * Maps each field's path to the format level that introduced the field. Paths under `settings`, `command`, `cause` and
- * `message` are checked automatically. Before writing any other field, call {@link has} to check the cluster's level.
+ * `message` are checked automatically. Before writing any other field, call {@link supportsField} to check the
+ * cluster's level.
  */
 export const FIELD_LEVELS = {
   'settings.failoverAfterMs': 16,

@@ -1,7 +1,10 @@
 /**
- * Keeps more machines than `expect` + 1 from forming two clusters (rule 30 of docs/protocol.md). Two quorums of
- * `expect` need not overlap among so many machines. A node therefore waits until discovery is stable, and then needs a
- * majority of the machines that it found.
+ * Prevents two clusters from forming when more machines start than were configured (rule 30 of docs/protocol.md).
+ *
+ * The bootstrap quorum is computed from the configured number of machines (`expect`). Any two quorums overlap among up
+ * to `expect` + 1 machines. With more machines, two disjoint groups could each reach the quorum and form a cluster. A
+ * node therefore waits until discovery stops finding new machines, and then also needs a majority of those it has
+ * found.
  */
 
 import type { Millis } from '../base/ids.ts'

@@ -1,6 +1,9 @@
 /**
- * Lets a node find and join an existing cluster. Anyone with the token can claim that a cluster exists, so the claim is
- * believed only briefly, unless the signatures on that cluster's initial state (genesis) are verified.
+ * Lets a node find and join an existing cluster.
+ *
+ * A node does not form a new cluster while a peer claims that one already exists. Anyone with the token can make that
+ * claim, and could use it to block bootstrap. A claim therefore expires after a short time, unless the node has
+ * verified the signatures on that cluster's initial state (genesis).
  */
 
 import { setBounded } from '../base/bounded-map.ts'

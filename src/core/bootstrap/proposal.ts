@@ -1,6 +1,7 @@
 /**
- * Builds and verifies Paxos proposals for a new cluster, so that no proposer can ignore an accepted one (rule 1 of
- * docs/protocol.md).
+ * Builds and verifies the Paxos proposals for a new cluster (rule 1 of docs/protocol.md). Paxos requires a proposer to
+ * adopt a proposal that the promises report as already accepted. Acceptors verify this, so that no proposer can ignore
+ * an accepted proposal.
  */
 import { encode, sameBytes, statement } from '../base/codec.ts'
 import type { Statement } from '../base/crypto.ts'

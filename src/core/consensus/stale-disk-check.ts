@@ -1,10 +1,13 @@
 /**
- * Detects that a voter's disk is a stale copy, such as a restored snapshot. A voter persists everything that it signs,
- * so its own signature on anything newer than its disk proves that the disk is stale.
+ * Detects that a voter's disk is a stale copy, such as a restored snapshot. Such a voter has forgotten its latest votes
+ * and signatures, and could contradict them.
  *
- * A starting voter asks all members what it has signed (the `recall` message). Until they answer or a timeout expires,
- * it does not vote, sign, allow reboots or start its datastore. The timeout lets a site recover from a power cut. Proof
- * of a stale disk, even if it arrives later, stops the voter until an operator resets the machine.
+ * A voter persists everything that it signs. If a peer has the voter's signature on something newer than the voter's
+ * disk, the disk must therefore be stale. At startup, a voter asks all members what it has signed (the `recall`
+ * message). Until they answer, it does not vote, sign, approve reboots or start its datastore.
+ *
+ * The wait ends after a timeout, so that a site can recover from a power cut even if some members do not answer. Proof
+ * of a stale disk, even if it arrives after the timeout, stops the voter until an operator resets the machine.
  */
 
 import type { Millis, NodeId } from '../base/ids.ts'

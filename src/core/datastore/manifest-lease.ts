@@ -1,11 +1,14 @@
 /**
- * Decides when a server exposes manifests to k3s or k0s (rule 13 of docs/protocol.md). Both reapply the files on disk
- * at any time, and delete objects that are missing from them. A server therefore exposes manifests only under a lease,
- * which the leader's heartbeats renew while the server's plan is current.
+ * Decides when a server places the cluster's manifests on disk for k3s or k0s (rule 13 of docs/protocol.md).
  *
- * An old version is never applied after a newer one. A server withdraws a manifest as soon as its plan has a new
- * version. It installs the new version once all servers have that plan, or after MANIFEST_HANDOVER_DELAY_MS. By then the
- * lease of a partitioned server has expired, even if a deposed leader kept renewing it for CHECK_QUORUM_TIMEOUT_MS.
+ * Both distributions may reapply those files at any time, and delete the objects that are missing from them. A server
+ * with outdated files could therefore undo a newer change. To prevent this, a server exposes manifests only while it
+ * holds a lease. The leader's heartbeats renew the lease as long as the server's plan is current.
+ *
+ * This ensures that an old version of a manifest is never applied after a newer one:
+ * - A server withdraws the old version as soon as its plan contains a new version.
+ * - It installs the new version once all servers have that plan, or after MANIFEST_HANDOVER_DELAY_MS. By then, the
+ *   lease of a partitioned server has expired, even if a deposed leader kept renewing it for CHECK_QUORUM_TIMEOUT_MS.
  */
 
 import { sameItems } from '../base/codec.ts'

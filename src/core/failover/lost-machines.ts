@@ -4,9 +4,11 @@
  *
  *     unreachable for `failover_after` ─▶ suspect ─▶ the leader asks the voters ─▶ lost ─▶ the host tells Kubernetes
  *
- * Each voter pings the suspect's daemon and probes its kubelet port. A machine is lost while the leader and a majority
- * of the voters reach neither, so restarting muster moves no pods. A failed switch moves none either, because at least
- * half of the machines must have responded since the machine became a suspect.
+ * Each voter pings the suspect's daemon and probes its kubelet port. Two rules avoid moving pods needlessly:
+ * - A machine counts as lost only while the leader and a majority of the voters reach neither the daemon nor the
+ *   kubelet. Restarting muster therefore moves no pods, because the kubelet still answers.
+ * - At least half of the machines must have responded since the machine became a suspect. A failed network switch,
+ *   which makes most machines unreachable at once, therefore moves no pods either.
  */
 import { type Millis, millis, type NodeId } from '../base/ids.ts'
 import { type Deadline, deadlineAfter, log, type Step, send, sendAll } from '../base/step.ts'

@@ -1,6 +1,7 @@
 /**
- * Chooses the format level that a node advertises in its record. Each release ignores peers that are two or more levels
- * above its own, so a node advertises a lower level while it has to work with such a release.
+ * Chooses the format level that a node advertises in its gossip record. This is normally the highest level that the
+ * node supports. However, each release ignores peers whose level is two or more above its own. While a node has to work
+ * with such an older release, it therefore advertises a lower level.
  */
 import type { NodeId } from '../base/ids.ts'
 import { levelOf, MAX_FORMAT_LEVEL } from '../base/levels.ts'

@@ -1,20 +1,28 @@
 /**
- * Detects that this server is isolated and counts towards no quorum, possibly because of a trial image. The server then
- * cannot get approval (a permit) to reboot, and rolls back without one (os-rollout-step.ts).
+ * Detects that a server has lost contact with the cluster during the trial boot of a new OS image.
  *
- * Reachability is not the test: a server that receives nothing may still be heard, and a server that reaches only one
- * peer may have the vote which that peer needs. Only replies to a leader count for a quorum, so the test is whether the
- * server has a leader:
- * - A server that signs entries and answers heartbeats knows its leader. A server that votes soon will.
- * - The datastore member reports if it has no leader. An unresponsive member has no leader if the mesh has lost every
- *   path, which means that no handshake has succeeded within the lifetime of the session keys.
+ * A rollback is a reboot, so a server normally needs approval (a permit) from a majority of the servers first. If the
+ * new image has broken the network, that approval never arrives. An isolated server counts towards no quorum, so it may
+ * roll back without a permit (os-rollout-step.ts).
  *
- * The condition must be observed continuously for {@link ISOLATED_AFTER_MS}, so the timer restarts after the process was
- * frozen. If the image isolates only muster, the datastore must have a healthy majority without this server.
+ * **How isolation is detected.** Unreachable peers do not prove that the cluster can do without this server. Peers may
+ * still receive its messages although it receives none, and a single reachable peer may need its vote. However, a
+ * server counts towards a quorum only by replying to a leader. The test is therefore whether it has a leader, in both
+ * of the consensus groups that it belongs to:
+ * - In muster's consensus, a server that signs entries and answers heartbeats knows its leader. A server that is voting
+ *   in an election will soon know one.
+ * - In the datastore, the local member reports when it has no leader. If the member does not respond, it counts as
+ *   leaderless only if the mesh has no path to any peer, which means that no WireGuard handshake has succeeded within
+ *   the lifetime of the session keys.
  *
- * Even if the network recovers during the reboot, no needed server goes down too. This server holds the disruption lock
- * in its own plan, and grants no permits once it has requested the reboot (permits.ts). If another server still gets
- * its permits, a majority is healthy without this server. Two isolated servers may therefore roll back at once.
+ * The server must observe the lack of a leader continuously for {@link ISOLATED_AFTER_MS}, so the timer restarts after
+ * the process was frozen. If only muster is isolated and the datastore member still works, the datastore must have a
+ * healthy majority without this server.
+ *
+ * **Why this is safe if the network recovers during the reboot.** The risk is that a second server, which the quorum
+ * needs, goes down at the same time. But this server holds the disruption lock in its copy of the plan, and grants no
+ * permits once it has requested its reboot (permits.ts). Another server can therefore get its permits only from a
+ * majority that is healthy without this server. Two servers that are both isolated may roll back at the same time.
  */
 
 import { type Millis, millis } from '../base/ids.ts'

@@ -1,10 +1,11 @@
 /**
- * Releases a disruption lock on its holder's signed result. The holder repeats the result until the leader has added it
- * to the plan. Results are signed in held-lock.ts, os-rollout-step.ts, guarded-command.ts and decline.ts. An agent's
- * rollout step ends when it is declined, or when the leader observes the outcome (rollout-steps.ts).
+ * Releases the disruption lock when its holder reports a signed result. The holder resends the result until the leader
+ * has added it to the plan. Results are signed in held-lock.ts, os-rollout-step.ts, guarded-command.ts and decline.ts.
+ * An agent's rollout step ends when it is declined, or when the leader observes the outcome (rollout-steps.ts).
  *
- * A lock that may have taken a server down never times out (rule 6 of docs/protocol.md), and only an operator can break
- * it. The leader times out only an initialisation or a join (lock-deadline.ts).
+ * If the holder may have taken its server down, releasing the lock could let a second server go down too. Such a lock
+ * therefore never times out (rule 6 of docs/protocol.md), and only an operator can break it. The leader times out only
+ * the locks for initialising or joining the datastore (lock-deadline.ts).
  */
 
 import type { NodeId } from '../base/ids.ts'

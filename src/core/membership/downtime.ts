@@ -2,8 +2,9 @@
  * Counts how long each member has been unreachable. Every server keeps and saves these counters, so that they survive
  * leader changes and restarts.
  *
- * Time counts only while this server is running and has a leader, because a member may have been alive while this
- * server was partitioned. A member's counter restarts if the member renewed its gossip record in the meantime.
+ * A server that is stopped or partitioned cannot tell whether a member is down. Time therefore counts only while this
+ * server is running and has a leader. If a member has renewed its gossip record in the meantime, it was alive, and its
+ * counter restarts.
  */
 import { type Millis, millis, type NodeId } from '../base/ids.ts'
 import { deadlineAfter, type Step, wallNow } from '../base/step.ts'

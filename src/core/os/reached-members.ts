@@ -1,10 +1,11 @@
 /**
- * Detects a new OS image that cuts off a cluster's only server (rule 17 of docs/protocol.md). Any other machine notices
- * this because it has no leader, but an only server leads without a network.
+ * Detects that a new OS image has broken the network of a cluster's only server (rule 17 of docs/protocol.md). Other
+ * machines detect a broken network by losing their leader. A single server is its own majority and stays the leader
+ * without a network, so it needs a different check.
  *
- * Before its reboot, the server saves which members it reaches. It keeps the new image only after it has heard from
- * another member, unless it reached none before. If nothing was saved, for example by an earlier release, all members
- * count as reached.
+ * Before its reboot, the server saves which members are reachable. After the reboot, it keeps the new image only once
+ * it has received a message from another member. The check is skipped if no member was reachable before. If no list was
+ * saved, for example because an earlier release was running, all members count as previously reachable.
  */
 import { sameItems } from '../base/codec.ts'
 import type { NodeId } from '../base/ids.ts'

@@ -1,13 +1,17 @@
 /**
- * Rolls back an expired trial image while the disk rejects writes, because the image may be what fills the disk. Such a
- * node sends no messages and updates no other component. Nothing has to be persisted first: the plan already has the
- * rollout step, and the next boot detects the fallback.
+ * Rolls back a new OS image whose trial period has expired while the state disk rejects writes. The image may be what
+ * fills the disk.
  *
- * The node cannot request a permit, so it rolls back only if the cluster does not need it:
+ * A node that cannot persist its state sends no messages and updates no other component. The rollback is an exception,
+ * because it needs no write: the plan already contains the rollout step, and the next boot detects the fallback.
+ *
+ * Without messages, the node cannot ask the servers to approve its reboot (a permit). It therefore rolls back only if
+ * the cluster does not depend on it, which requires both of these conditions:
  * - It has sent nothing for {@link ISOLATED_AFTER_MS}, so its votes, signatures and permits have expired.
- * - It is an agent, or the datastore does not need it. An unresponsive datastore member may still answer its peers.
+ * - It is an agent, or the datastore does not need its member. It is not enough that the member does not respond to
+ *   muster, because the member may still answer its peers.
  *
- * isolated.ts explains why no other server goes down at the same time.
+ * locks/isolated.ts explains why no other server goes down at the same time.
  */
 
 import type { Millis } from '../base/ids.ts'

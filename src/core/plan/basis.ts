@@ -1,6 +1,8 @@
 /**
- * Prevents lost updates (rule 23 of docs/protocol.md). A command's basis lists the values that its sender read, like
- * HTTP's If-Match. The basis is neither signed nor stored, so it works at every format level.
+ * Prevents lost updates, in which a command overwrites a change that its sender has not seen (rule 23 of
+ * docs/protocol.md). A command can list the values that its sender read (its basis), and is refused if they have
+ * changed since, like a request with HTTP's If-Match. The basis is neither signed nor stored, so it works at every
+ * format level.
  */
 import * as z from 'zod'
 import { countSchema } from '../base/record.ts'

@@ -1,7 +1,9 @@
 /**
- * Coordinates an OS rollback that also restores the datastore snapshot from before the rollout. Old Kubernetes must
- * never run on new data, or the reverse. The server that stores the snapshot therefore rolls back first and restores
- * it. Each other server then keeps Kubernetes stopped until it has rolled back too, and can join.
+ * Coordinates an OS rollback that also restores the datastore snapshot from before the rollout.
+ *
+ * The old Kubernetes version must never run on the new data, nor the new version on the old data. The server that
+ * stores the snapshot therefore rolls back first, and restores the snapshot. Every other server keeps Kubernetes
+ * stopped until it has rolled back too, and can join the restored datastore.
  */
 
 import type { NodeId } from '../base/ids.ts'

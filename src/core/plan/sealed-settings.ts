@@ -1,10 +1,11 @@
 /**
  * Defines the cluster settings that are secret: the backup bucket, the webhook and the heartbeat URL (rule 27 of
- * docs/protocol.md). Each server has its own encrypted copy in the plan, next to its copy of the servers' secret. A
- * server therefore gets the settings with its promotion, and loses them with its demotion or removal.
+ * docs/protocol.md). The plan contains a separately encrypted copy for each server, next to that server's copy of the
+ * servers' shared secret. A server therefore gets the settings when it is promoted, and loses them when it is demoted
+ * or removed.
  *
- * The settings are not encrypted with the servers' secret, because a demoted server may still have that secret in its
- * genesis, and keeps receiving the plan.
+ * Encrypting the settings once with the shared secret would not be safe. A demoted server keeps receiving the plan, and
+ * may still have that secret in its genesis, so it could decrypt them.
  */
 import * as z from 'zod'
 import type { Digest } from '../base/ids.ts'

@@ -2,8 +2,9 @@
  * Makes a rollout wait after each machine until the apps have all their replicas again. A machine is healthy long
  * before its pods are, so restarting the next machine at once could stop an app's last ready replica.
  *
- * Apps that already lacked replicas when the rollout began or was resumed are awaited only while a replica is starting.
- * That wait and the wait for the Kubernetes API have time limits, because the rollout may be the fix.
+ * The rollout may be meant to fix a broken app or cluster, so existing failures must not block it forever. If an app
+ * already lacked replicas when the rollout began or was resumed, the rollout waits for it only while a replica is
+ * starting. That wait has a time limit, and so does the wait for the Kubernetes API.
  */
 import type { Millis } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'

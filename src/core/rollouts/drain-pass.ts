@@ -1,9 +1,12 @@
 /**
- * Decides which pods a drain evicts now (rule 28 of docs/protocol.md). The machine first cordons its Node, and then asks
- * a server before each pass which pods must stay. No answer is stored, so a new leader or rollout cannot lose one.
+ * Decides which pods a drain evicts now (rule 28 of docs/protocol.md). The machine first cordons its Node. Before each
+ * round of evictions (a pass), it asks a server which pods must stay. The answers are never stored, so a change of
+ * leader or rollout has no state to lose.
  *
- * Two drains cannot each rely on the other's replica. The machine that cordons second sees both cordons, and waits for
- * `DRAIN_CORDON_GRACE_MS`. By then, the other machine has used its earlier answer, or that answer has expired.
+ * If two machines with replicas of the same app are drained at once, each could evict its replica because the other
+ * still has one. To prevent this, the machine that cordons second sees both cordons, and waits for
+ * `DRAIN_CORDON_GRACE_MS`. By then, the first machine has either acted on its earlier answer, or that answer has
+ * expired.
  */
 import * as z from 'zod'
 import { joinNames } from '../base/join-names.ts'

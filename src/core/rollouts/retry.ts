@@ -1,6 +1,7 @@
 /**
- * Makes a resumed rollout retry its failed machines first, so that a wrong fix harms no further machine. Resuming
- * clears the rollout's list of failures, so they are read from the plan's history.
+ * Makes a resumed rollout retry its failed machines first. If the cause of the failure was not really fixed, the
+ * rollout then halts again before it harms another machine. Resuming clears the rollout's list of failures, so the
+ * failed machines are read from the plan's history.
  */
 import type { NodeId } from '../base/ids.ts'
 import type { StateAt } from '../base/step.ts'

@@ -2,16 +2,18 @@
  * Assigns the shared address, a virtual IP on the LAN, to one server at a time. A majority of the voters grants a
  * lease, which works without a leader and without Kubernetes.
  *
- * A voter that grants a request reserves the address ("promise") for ADDRESS_PROMISE_DURATION_MS from the request's arrival. The
- * server holds the lease for ADDRESS_LEASE_DURATION_MS from when it sent the requests that a majority granted.
+ * A voter that grants a request promises not to grant another server's request for ADDRESS_PROMISE_DURATION_MS, counted
+ * from the request's arrival. The server holds the lease for ADDRESS_LEASE_DURATION_MS, counted from when it sent the
+ * requests that a majority granted.
  *
- * **Why leases never overlap.** Any two majorities share a voter. That voter grants a second server only after its
- * promise expires. The first lease began earlier and is one second shorter, so it has expired too, provided that no
- * clock runs 20% faster than another.
+ * **Why leases never overlap.** Any two majorities share a voter, and that voter grants a second server's request only
+ * after its promise to the first server has expired. The first lease began before that promise and is one second
+ * shorter, so it has expired too, provided that no clock runs 20% faster than another. Four cases need more care:
  * - A restarted voter has forgotten its promises, so it grants no new lease for ADDRESS_PROMISE_DURATION_MS.
  * - Majorities of different voter sets need not overlap, such as {a} and {b, c} after b and c are added. A voter
- *   therefore requires the sender to have the same set, and grants only renewals for ADDRESS_PROMISE_DURATION_MS after a change.
- * - The kernel removes the address when the lease expires, even if the daemon is frozen or dead.
+ *   therefore requires the sender to have the same voter set. After the set changes, it grants only renewals for
+ *   ADDRESS_PROMISE_DURATION_MS.
+ * - A frozen or dead daemon cannot remove the address, so the kernel removes it when the lease expires.
  * - A suspended machine resumes with the address, and drops it within about a second. Meanwhile its neighbours send to
  *   the new lease holder, which announced the address last.
  *

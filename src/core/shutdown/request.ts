@@ -1,7 +1,8 @@
 /**
- * Defines the request to power off the cluster (rule 15 of docs/protocol.md), and each machine's record of it. Servers
- * send the request to all members directly. It is not in the plan, because a UPS cannot wait for a quorum and a plan
- * survives the reboot.
+ * Defines the request to power off the cluster (rule 15 of docs/protocol.md), and each machine's record of it.
+ *
+ * Servers send the request to all members directly, instead of adding it to the plan. A shutdown on UPS power cannot
+ * wait for a quorum, and a request in the plan would still be there after the next boot.
  *
  *     none ─▶ going ══boot══▶ returning ─▶ over
  *               └──it stays on──▶┘

@@ -1,6 +1,7 @@
 /**
- * Warns if an OS rollback has left the machines on different images. A rollback names no image: each machine keeps or
- * returns to the one that it ran before, which is an older one if the machine also missed the previous upgrade.
+ * Warns if an OS rollback has left the machines on different images. This can happen because a rollback does not name a
+ * target image. Each machine keeps or returns to the image that it ran before the rollout. On a machine that also
+ * missed the previous upgrade, that image is older than on the other machines.
  */
 import type { HostProblem } from '../base/problem.ts'
 import type { StateAt } from '../base/step.ts'

@@ -147,7 +147,7 @@ export function listQuarantined(directory: string): string[] {
 /** The placeholder entry for an unreadable directory, so that the directory is not mistaken for an empty one. */
 export const UNREADABLE_ENTRY = '(unreadable)'
 
-/** Lists a directory's entries. A missing directory is empty, and an unreadable one lists only {@link UNREADABLE}. */
+/** Lists a directory's entries: none if it is missing, and only {@link UNREADABLE_ENTRY} if it is unreadable. */
 export function listDirectoryNames(path: string): string[] {
   try {
     return readdirSync(path)

@@ -32,7 +32,10 @@ export async function makeReproducible(image: string): Promise<void> {
   const inodes = Array.from({ length: inodeCount }, (_, index) => `<${index + 1}>`)
   const generatedInodes = [...inodes.slice(0, LOST_AND_FOUND_INODE), ...Object.keys(MOUNT_POINTS)]
 
+  // These are debugfs commands. `sif` sets a field of an inode, and `ssv` a field of the superblock. `<N>` is inode
+  // number N, and `@N` is N seconds after 1970.
   await changeImage(image, [
+    // Fix the time that debugfs itself records when it writes the file system.
     'set_current_time @1',
     ...inodes.flatMap((inode) => ['atime', 'ctime', 'crtime'].map((time) => `sif ${inode} ${time} @0`)),
     ...generatedInodes.map((inode) => `sif ${inode} mtime @0`),

@@ -48,6 +48,8 @@ export interface MachineMemory {
 export function podMemoryLimit(machine: MachineMemory): number | null {
   const { total, available, withheld: systemReserved, usedByPods, memoryMin } = machine
   const usedBySystem = total - available - usedByPods
+  // Both reservations are capped by `memoryMin`, so a user who sets `MemoryMin` to 0 leaves all memory to the pods.
+  // Together, they take at most one and a half times `memoryMin`.
   const limit = total - Math.min(usedBySystem, memoryMin) - Math.min(systemReserved, memoryMin / 2)
   return limit > usedByPods ? Math.floor(limit) : null
 }

@@ -21,7 +21,7 @@ export const PUNCHED_ENDPOINTS_MAX = 8
 
 /**
  * Builds the event that lists this machine's addresses: LAN first, then the user's VPNs, then virtual interfaces.
- * @param derivePublicEndpoints the endpoints outside this machine's NAT, which are listed after the LAN endpoints
+ * @param publicEndpoints the endpoints outside this machine's NAT, which are listed after the LAN endpoints
  * @param rankedNics the LAN interfaces, best first, which determine the order of the LAN endpoints
  */
 export function buildAddressesEvent(

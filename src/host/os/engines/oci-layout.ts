@@ -7,7 +7,12 @@ import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../shell.ts'
 import type { StageTarget } from '../slot-engine.ts'
 
 const CACHE_DIRECTORY = '/var/cache/muster'
-/** A shell script that extracts a container archive into a mode 700 directory, as its layers contain /etc/shadow. */
+/**
+ * A shell script that extracts a container archive into a mode 700 directory, as its layers contain /etc/shadow. It
+ * first deletes all earlier layouts.
+ *
+ * `$0` is the archive, `$1` is the layout's directory, and `${1%/*}` is the parent of that directory.
+ */
 const UNPACK_SCRIPT = `
 set -e
 mkdir -p "\${1%/*}"

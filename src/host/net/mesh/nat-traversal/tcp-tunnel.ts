@@ -50,7 +50,7 @@ export class TcpTunnel {
   #queuedBytes = 0
   #flushedAt = Number.NEGATIVE_INFINITY
   #isFlushScheduled = false
-  /** The incoming datagrams buffered by {@link hold}, or null when not buffering. */
+  /** The incoming datagrams buffered by {@link startBuffering}, or null when not buffering. */
   #heldDatagrams: Uint8Array[] | null = null
   #heldBytes = 0
   #lastUsedAt = performance.now()

@@ -81,7 +81,7 @@ export const overlapsAddresses = (
   coversAddress(range, addresses) ||
   (coversAddress(addresses, range) && !internal.some((cidr) => coversAddress(cidr, range)))
 
-/** Whether the rule matches all of the traffic, or with `overlaps` any part of it. */
+/** Whether the rule matches all of the traffic, or any part of it if `compare` is `overlapsAddresses`. */
 export const matchesRule = (
   { direction, device, ports, from, to }: Rule,
   traffic: Traffic,
