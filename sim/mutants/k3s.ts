@@ -71,7 +71,7 @@ export const k3sMutants: readonly Mutant[] = [
   {
     name: 'rollout: a ready agent with the old settings counts as upgraded',
     file: 'rollouts/settings-rollout.ts',
-    from: 'report.revision === revision && (settings.version ?? report.version) === report.version',
+    from: 'report.revision === revision && runsDesiredVersion',
     to: 'revision >= 0 && settings !== null',
   },
   {

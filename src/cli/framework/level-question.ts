@@ -9,7 +9,8 @@ export function findOlderSlots(
   { nodes }: StatusDocument,
   level: number,
 ): Record<'fallback' | 'recovery', string[]> {
-  const nodesWithSlots = nodes.filter(({ os }) => (os.levels ?? os.slot ?? os.digest) !== null)
+  const hasOsSlots = ({ os }: StatusNode): boolean => (os.levels ?? os.slot ?? os.digest) !== null
+  const nodesWithSlots = nodes.filter(hasOsSlots)
 
   const namesBelowLevel = (slotLevelOf: (os: StatusNode['os']) => number): string[] =>
     nodesWithSlots.filter(({ os }) => slotLevelOf(os) < level).map(({ name }) => name)

@@ -63,7 +63,9 @@ export function readBackupSettings({ muster, errors, optionalFiles }: FileInputs
       'set s3_credentials_file to a file (0600) with aws_access_key_id = … and aws_secret_access_key = …',
     )
   }
-  if (!muster.isSet('backups.s3') && (s3_credentials_file ?? s3_region) !== undefined) {
+
+  const hasS3Options = (s3_credentials_file ?? s3_region) !== undefined
+  if (!muster.isSet('backups.s3') && hasS3Options) {
     addError(
       s3_credentials_file === undefined ? 's3_region' : 's3_credentials_file',
       'has no effect without s3',

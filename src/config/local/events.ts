@@ -25,7 +25,9 @@ export function readEventSettings({ muster, errors, optionalFiles }: FileInputs)
   const { webhook, key_file: keyFile, format: configuredFormat } = muster.values.events ?? {}
   if (webhook === undefined) {
     const orphanedKey = keyFile === undefined ? 'format' : 'key_file'
-    if ((keyFile ?? configuredFormat) === undefined) return null
+    const hasWebhookOptions = (keyFile ?? configuredFormat) !== undefined
+    if (!hasWebhookOptions) return null
+
     const hint = 'set webhook to the URL that receives the events'
     errors.push({ ...muster.locationOf(`events.${orphanedKey}`), message: 'needs webhook too', hint })
     return null

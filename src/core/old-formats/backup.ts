@@ -36,7 +36,10 @@ export function gzipCommentReader(
   let streamOffset = 0
 
   return (chunk) => {
-    isCommentFinished ||= (chunk[FLAGS_OFFSET - streamOffset] ?? COMMENT_FLAG) !== COMMENT_FLAG
+    // Only one chunk contains the flags byte of the gzip header.
+    const flags = chunk[FLAGS_OFFSET - streamOffset]
+    const hasOtherFlags = flags !== undefined && flags !== COMMENT_FLAG
+    isCommentFinished ||= hasOtherFlags
     if (isCommentFinished) return [chunk]
     if (streamOffset > bytesMax) throw new Error('its settings are too long')
 

@@ -1,6 +1,7 @@
 /**
- * Chooses among earlier conversions of a container image. Every conversion to a file system image gives another digest,
- * so a repeated upgrade must reuse an earlier result to be recognised.
+ * Finds an earlier conversion of a container image to a file system image, so that an upgrade can reuse it. Converting
+ * the same container image again gives a different digest. Without the earlier result, muster could not recognise that
+ * an upgrade repeats a previous one.
  */
 import * as z from 'zod'
 import { countSchema } from '../base/record.ts'
@@ -79,7 +80,8 @@ function conversionsInTarget(
   if (target === null) return []
   return target.images.flatMap(({ digest, size, arch, source }) => {
     const isSameSource = source?.endsWith(`@sha256:${rootDigest}`) === true
-    if (!isSameSource || size === null || (arch ?? ownArchitecture) !== architecture) return []
+    const imageArchitecture = arch ?? ownArchitecture
+    if (!isSameSource || size === null || imageArchitecture !== architecture) return []
     return [{ container: id, digest, size, version: target.version }]
   })
 }

@@ -104,9 +104,9 @@ const isResumedAfterHalt = (plan: Plan, agent: NodeId): boolean =>
 function isUpdated({ state, now }: StateAt, node: NodeId, { revision, settings }: Revision): boolean {
   const report = reportedStatusOf(state, node)?.distribution
   if (report == null || !isAlive(state, node, now)) return false
-  return (
-    report.ready && report.revision === revision && (settings.version ?? report.version) === report.version
-  )
+
+  const runsDesiredVersion = settings.version == null || settings.version === report.version
+  return report.ready && report.revision === revision && runsDesiredVersion
 }
 
 /**

@@ -40,7 +40,11 @@ export async function findStrays(
     const stored = await cluster.readMetadata({ ...object, apiVersion })
     const isDeleted = stored === null || stored.metadata.deletionTimestamp != null
     if (isDeleted && !isTransient) strays.push({ object, fate: 'deleted' })
-    if (!isDeleted && (READ_OWNER[kind](stored) ?? owner) !== owner) strays.push({ object, fate: 'taken' })
+    if (isDeleted) continue
+
+    const storedOwner = READ_OWNER[kind](stored)
+    const hasOtherOwner = storedOwner != null && storedOwner !== owner
+    if (hasOtherOwner) strays.push({ object, fate: 'taken' })
   }
   return strays
 }

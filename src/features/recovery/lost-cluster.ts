@@ -19,9 +19,11 @@ const findBootstrapTime = ({ driver }: Pick<FeatureContext, 'driver'>) =>
 /** Whether this server's cluster might be replacing a lost one: it was formed recently, and has restored no backup. */
 export function mayBeReplacement({ driver, self, clock }: FeatureContext): boolean {
   const plan = driver.plan()
-  if (plan === null || !isServer(plan, self) || (lastRestore(plan)?.state ?? 'cancelled') !== 'cancelled') {
-    return false
-  }
+  if (plan === null || !isServer(plan, self)) return false
+
+  const restoreState = lastRestore(plan)?.state
+  const hasRestore = restoreState != null && restoreState !== 'cancelled'
+  if (hasRestore) return false
 
   const formedAt = findBootstrapTime({ driver })
   return formedAt != null && clock.now() - formedAt < NEW_CLUSTER_WINDOW_MS

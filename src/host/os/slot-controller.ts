@@ -133,7 +133,9 @@ export class SlotController {
    * on every poll until muster confirms the image, because other programs may mark the boot as successful too early.
    */
   async #begin(): Promise<void> {
-    if (this.#hasBegun && (this.#lastObserved?.trial ?? null) === null) return
+    const isOnTrial = this.#lastObserved?.trial != null
+    if (this.#hasBegun && !isOnTrial) return
+
     try {
       await this.#options.engine.begin()
       this.#hasBegun = true

@@ -282,9 +282,11 @@ const cloudConfigInEvent = (data: unknown): CloudConfig =>
 
 async function readEventData(text: string): Promise<unknown> {
   const event = eventSchema.parse(JSON.parse(text))
-  const { data, file } = event
-  const dataJson =
-    (data ?? '') === '' && (file ?? '') !== '' ? await readFile(file ?? '', 'utf8') : (data ?? '')
+  const inlineData = event.data ?? ''
+  const dataFile = event.file ?? ''
+
+  const isDataInFile = inlineData === '' && dataFile !== ''
+  const dataJson = isDataInFile ? await readFile(dataFile, 'utf8') : inlineData
   return dataJson === '' ? null : JSON.parse(dataJson)
 }
 

@@ -59,7 +59,8 @@ export function traefikInstallation({ snapshot }: WorkloadIndex, className: stri
     (candidate) =>
       fullName(candidate).startsWith('kube-system/helm-install-traefik-') && !candidate.isTerminated,
   )
-  if (pod === undefined || (className ?? 'traefik') !== 'traefik') return null
+  const usesOtherController = className != null && className !== 'traefik'
+  if (pod === undefined || usesOtherController) return null
 
   const locationText = pod.machine === null ? '' : ` on ${pod.machine}`
   const state = pod.failure?.slice(0, 500) ?? (pod.isRunning ? 'it is running' : 'it is starting')

@@ -126,6 +126,9 @@ export function lockOutRefusal(departing: MemberDisk, remaining: readonly Member
 
 export type DiskState = DiskReport | 'unencrypted' | 'unknown'
 
+/** Whether the disk is known to be encrypted. Only an encrypted disk has a report. */
+const isEncrypted = (disk: DiskState): disk is DiskReport => typeof disk === 'object'
+
 /**
  * Warns if removing machines would leave an encrypted disk without an unlock server. muster would then store the disk's
  * key unencrypted on the disk, so that its machine can still boot.
@@ -145,10 +148,10 @@ export function departureWarnings(
     isTang(server) ? server.opens : remaining.some(({ id }) => id === server.id)
 
   const exposed = namesWhere(
-    (disk) => typeof disk === 'object' && !disk.keepers.every(isTang) && !disk.keepers.some(staysUsable),
+    (disk) => isEncrypted(disk) && !disk.keepers.every(isTang) && !disk.keepers.some(staysUsable),
   )
   const unknown = namesWhere((disk) => disk === 'unknown')
-  const usesEncryption = localDisk !== 'unencrypted' || remaining.some(({ disk }) => typeof disk === 'object')
+  const usesEncryption = localDisk !== 'unencrypted' || remaining.some(({ disk }) => isEncrypted(disk))
 
   const warnings: string[] = []
   if (exposed !== '') {

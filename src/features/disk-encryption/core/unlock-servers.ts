@@ -61,6 +61,12 @@ const BINDINGS_MAX = 16
 const departureReason = ({ departed }: Pick<ClusterView, 'departed'>, id: string) =>
   departed.find((member) => member.id === id)?.why
 
+/** A server that was replaced while unreachable (`dead`) rejoins automatically, so its departure is not permanent. */
+function hasLeftPermanently(view: Pick<ClusterView, 'departed'>, id: string): boolean {
+  const reason = departureReason(view, id)
+  return reason != null && reason !== 'dead'
+}
+
 export function desiredUnlockServers(
   view: ClusterView,
   bindings: readonly Binding[],
@@ -134,4 +140,4 @@ export function planHeaderUpdate(
  * - This machine has left the cluster permanently, so it would not learn of a later revocation.
  */
 export const mustDeleteTangKey = (view: Pick<ClusterView, 'self' | 'departed'>, owner: string): boolean =>
-  departureReason(view, owner) === 'revoked' || (departureReason(view, view.self) ?? 'dead') !== 'dead'
+  departureReason(view, owner) === 'revoked' || hasLeftPermanently(view, view.self)

@@ -16,7 +16,9 @@ export function architectureMismatch(
 
   const { images } = command.target
   if (images.some(({ arch }) => arch === null || arch === localArchitecture)) return null
-  if ((self()?.os.slot ?? null) === null) return null
+
+  const hasOsSlots = self()?.os.slot != null
+  if (!hasOsSlots) return null
 
   return refusedAnswer(
     `this machine needs an image for ${localArchitecture}, but the upgrade has images only for ${images.map(({ arch }) => arch).join(', ')}`,

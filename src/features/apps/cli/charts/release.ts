@@ -66,7 +66,8 @@ export async function fetchInstallableRelease(
     )
   }
 
-  if ((request.namespace ?? release.namespace) === release.namespace) return release
+  const keepsNamespace = request.namespace == null || request.namespace === release.namespace
+  if (keepsNamespace) return release
   throw new UsageError(
     `${name} is installed in the namespace ${release.namespace}, and Helm cannot move a release`,
     'keep that namespace, or choose a different app name to install a second release',

@@ -47,7 +47,10 @@ export function diagnoseFallback({
   if (activeUuid !== armed.uuid) {
     return buildFallback('never-armed', 'the power was cut before the new image took the active slot’s place')
   }
-  if ((grubenv.get(SAVED_ENTRY) ?? ENTRY_ACTIVE) !== ENTRY_ACTIVE) {
+
+  const savedEntry = grubenv.get(SAVED_ENTRY)
+  const isOtherSlotSelected = savedEntry != null && savedEntry !== ENTRY_ACTIVE
+  if (isOtherSlotSelected) {
     return buildFallback(
       'unknown',
       'GRUB was told to boot another slot: the power was cut during an upgrade or rollback, or an operator chose that slot',
