@@ -72,7 +72,7 @@ export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollo
   return retryingFirst(view, plan, failedNodes, {
     rollout,
     nextRole: servers.length > 0 ? 'servers' : 'agents',
-    order: remainingNodes,
+    waitingNodes: remainingNodes,
     servers,
     waitReasonOf: (id) => findWaitReason(view, plan, id, acceptDowntime),
     inProgress: [],

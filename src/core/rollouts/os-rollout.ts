@@ -120,7 +120,7 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
     rollout,
     nextRole: areAgentsNext ? 'agents' : 'servers',
     // Put machines whose retry has failed too at the end, so that they cannot keep blocking the others.
-    order: [...waitingNodes].sort((a, b) => fallbackRank(a) - fallbackRank(b)),
+    waitingNodes: [...waitingNodes].sort((a, b) => fallbackRank(a) - fallbackRank(b)),
     servers: firstToRollBack(os) === null ? servers : [],
     waitReasonOf,
     inProgress: os.under.map(({ node }) => node),

@@ -24,7 +24,7 @@ export interface RolloutStrategy {
   /** Whether the rollout updates servers or agents next. */
   readonly nextRole: 'servers' | 'agents'
   /** The machines that are waiting for their rollout step, in order of preference. */
-  readonly order: readonly NodeId[]
+  readonly waitingNodes: readonly NodeId[]
   /** The servers that the rollout still has to update. The leader updates itself only after all the others. */
   readonly servers: readonly NodeId[]
   /** Returns why a machine cannot start its rollout step yet, or null if it can. */
@@ -43,7 +43,7 @@ export interface RolloutStrategy {
 
 export function nextRolloutNode(view: StateAt, plan: Plan, strategy: RolloutStrategy): NodeId | undefined {
   if (waitForOthersReason(plan, strategy, strategy.nextRole === 'servers') !== null) return undefined
-  return strategy.order.find((id) => rolloutWaitReason(view, plan, strategy, id) === null)
+  return strategy.waitingNodes.find((id) => rolloutWaitReason(view, plan, strategy, id) === null)
 }
 
 /** Returns why a machine must wait for its rollout step, or null if the step may start now. */

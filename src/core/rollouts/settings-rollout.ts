@@ -69,7 +69,7 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
     rollout,
     nextRole: servers.length > 0 ? 'servers' : 'agents',
     // Update healthy agents first, because a failure on a healthy agent clearly points to the new settings.
-    order: [...servers, ...agents.filter(isHealthy), ...agents.filter((id) => !isHealthy(id))],
+    waitingNodes: [...servers, ...agents.filter(isHealthy), ...agents.filter((id) => !isHealthy(id))],
     servers,
     waitReasonOf: (id) => {
       if (!isAlive(state, id, now)) return 'is unreachable, and follows once it is back'

@@ -45,7 +45,7 @@ import {
 export interface RolloutControllerOptions extends LocalControlPlane, Pick<FeatureContext, 'clock' | 'log'> {
   history(): readonly HistoryEntry[]
   failedImages(): Promise<readonly FailedImage[]>
-  order(command: Command, issuer: CommandIssuer): Promise<CommandAnswer>
+  submitCommand(command: Command, issuer: CommandIssuer): Promise<CommandAnswer>
   image(request: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
   imageWarnings(target: OsRelease): Promise<readonly string[]>
 }
@@ -197,7 +197,7 @@ class LeaderTerm {
           command.verb === 'upgrade' && !nextStep.isRetry
             ? failedImageError(await this.#options.failedImages(), command.target, 'raise `resume`')
             : null
-        const answer = refusal ?? (await this.#options.order(command, issuer))
+        const answer = refusal ?? (await this.#options.submitCommand(command, issuer))
         this.#options.log('info', 'rollouts.ordered', { name, verb: command.verb, ok: answer.ok })
         this.#progress.set(name, { ...progress, answer })
         if (!answer.ok && answer.later) return

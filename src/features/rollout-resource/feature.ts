@@ -8,5 +8,12 @@ export function rolloutResourceFeature(context: FeatureContext): Feature {
   const { history, order, image, imageWarnings } = context.view
   if (!context.config.os.kubernetes) return {}
   const failedImages = async () => (await pastUpgrades(context.driver, context.ask)).failed
-  return startRolloutController({ ...context, history, order, image, imageWarnings, failedImages })
+  return startRolloutController({
+    ...context,
+    history,
+    submitCommand: order,
+    image,
+    imageWarnings,
+    failedImages,
+  })
 }

@@ -85,7 +85,7 @@ function serverOf(
     history: () => cluster.history,
     failedImages: async () => cluster.failed,
     kubeconfig: async () => api.kubeconfig(),
-    order: async (command, by) => cluster.order(command, by),
+    submitCommand: async (command, by) => cluster.order(command, by),
     image: async () => ({ ok: false, message: 'no images here', hint: 'none' }),
     imageWarnings: async () => ['/data is not persistent'],
     log: (_, event, fields) => void lines.push(`${event} ${JSON.stringify(fields)}`),
