@@ -63,11 +63,11 @@ const distribution = startDistribution({
     content: sharedDir === null ? null : storeAt(sharedDir),
     clusterName: 'test',
   },
-  onFacts: (facts) => printJson({ facts }),
+  onObservedState: (facts) => printJson({ facts }),
   log: (level, event, fields) => printJson({ level, event, fields }),
   count: () => undefined,
 })
-printJson({ facts: distribution.facts() })
+printJson({ facts: distribution.observedState() })
 const Kubeconfig = z.object({ kubeconfig: z.string() })
 const WorkloadChange = z.object({ workload: z.enum(['drain', 'uncordon']) })
 const changeWorkload = async ({ workload: change }: z.infer<typeof WorkloadChange>): Promise<void> => {

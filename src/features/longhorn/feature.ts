@@ -23,7 +23,7 @@ const IS_INSTALLED_CALL = peerCall({
 })
 
 export const longhornFeature = (context: FeatureContext): Feature => ({
-  ...syncLonghornReplicas(() => context.datastore.facts().running),
+  ...syncLonghornReplicas(() => context.datastore.observedState().running),
   replicatedVolumes: readLonghornVolumes,
   peerCalls: [handleCall(IS_INSTALLED_CALL, () => [existsSync(INSTALLATION_DIRECTORY)])],
   async veto({ kind, node }) {

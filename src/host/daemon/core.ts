@@ -92,7 +92,7 @@ export function startCore(
     entropy: randomBytes(32),
     wallMs: Date.now(),
     durable,
-    distribution: redactor.observedState(parts.distribution.facts()),
+    distribution: redactor.observedState(parts.distribution.observedState()),
     hasServingChecks: true,
     preflight: initialResult.problems.map(({ code }) => code),
   }

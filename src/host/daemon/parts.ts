@@ -186,7 +186,7 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
         for (const feature of context.features) await feature.beforeRollout?.(rollout)
       },
     },
-    onFacts: (observed) => {
+    onObservedState: (observed) => {
       const noexec = () => noexecProblems({ ...config, cluster: core.settings() })
       const problems = observed.problems.map((problem) => withNoexecCause(problem, noexec))
       core.report({ kind: 'distribution', facts: redactor.observedState({ ...observed, problems }) })
@@ -386,7 +386,8 @@ export function startControllers(
   )
 
   const conntrackTuner = shortenConntrackTimeout(
-    () => distribution.facts().running && (core.committedSettings()?.settings.failoverAfterMs ?? 0) > 0,
+    () =>
+      distribution.observedState().running && (core.committedSettings()?.settings.failoverAfterMs ?? 0) > 0,
   )
   cleanup.defer(() => conntrackTuner.stop())
 }

@@ -68,7 +68,7 @@ export function startPeerCalls(context: DaemonContext, parts: DaemonComponents):
     drainer: distribution.drainer,
     drainTimeoutMs: context.config.os.drainTimeoutMs,
     mark: join(context.config.stateDirectory, 'departure.drained'),
-    kubernetes: () => distribution.facts(),
+    kubernetes: () => distribution.observedState(),
     log: context.report.log,
   })
   context.cleanup.defer(() => selfDrain.stop())

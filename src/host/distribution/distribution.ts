@@ -56,7 +56,7 @@ export interface DistributionOptions {
     readonly externalDatastore: () => string | null
   }
   /** Called when the observed state changes, but never synchronously from `apply`. */
-  onFacts(observed: ObservedDistributionState): void
+  onObservedState(observed: ObservedDistributionState): void
   readonly log: WriteLog
   count(counter: string): void
   readonly onBug?: OnBug
@@ -133,8 +133,8 @@ class SwitchingDistribution implements Distribution {
     return kind === 'etcd' || (kind === 'none' && this.#kind === 'etcd' && this.#options.expected === 'none')
   }
 
-  facts(): ObservedDistributionState {
-    return this.#reconciler.facts()
+  observedState(): ObservedDistributionState {
+    return this.#reconciler.observedState()
   }
 
   async kubeconfig(address: string): Promise<string> {
@@ -190,15 +190,15 @@ class SwitchingDistribution implements Distribution {
 
     this.#pendingSwitch = null
     if (this.#isStopped) return
-    this.#options.onFacts(this.#reconciler.facts())
+    this.#options.onObservedState(this.#reconciler.observedState())
     if (this.#spec !== null) this.apply(this.#spec)
   }
 
   #startReconciler(kind: BackendKind): Distribution {
-    const { kubernetes, onFacts: onObservedState, log, count, onBug } = this.#options
+    const { kubernetes, onObservedState, log, count, onBug } = this.#options
     const runDirectory = resolve(this.#options.runDirectory)
     const callbacks = {
-      onFacts: (observed: ObservedDistributionState) => {
+      onObservedState: (observed: ObservedDistributionState) => {
         if (this.#kind === kind && this.#pendingSwitch === null) onObservedState(observed)
       },
       log,

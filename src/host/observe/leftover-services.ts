@@ -73,7 +73,7 @@ export async function stopLeftoverServices(paths: DaemonPaths): Promise<string[]
       ...etcdPaths,
       expected: kind,
       kubernetes: { ...kubernetes, content: null, drainTimeoutMs: 0, clusterName: '' },
-      onFacts: () => undefined,
+      onObservedState: () => undefined,
       log,
       count: () => undefined,
     })

@@ -50,7 +50,7 @@ beforeEach(async () => {
     status: () => daemon.current,
     members: () => daemon.current.nodes,
     settings: () => ({ distribution: 'k3s' }),
-    datastore: { facts: () => ({ running: false }) },
+    datastore: { observedState: () => ({ running: false }) },
   } as unknown as FeatureContext)
   features = [{}, longhorn]
   daemon.order = (command, by) => sendThroughFeatures(features, driver, command, by)

@@ -133,7 +133,7 @@ export function reconcilerFor(order: ReconcilerHandle['loop']['spec']) {
   const reconciler: ReconcilerHandle = {
     loop,
     owner: { onExit: () => undefined, note: () => undefined },
-    facts: () => ({ ...facts, problems }),
+    observedState: () => ({ ...facts, problems }),
     logEvent: (event) => void events.push(event),
     stopService: async () => undefined,
   }

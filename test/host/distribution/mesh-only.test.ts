@@ -10,7 +10,7 @@ it('a kubeconfig request fails with datastore.no-kubernetes if the cluster runs 
     expected: 'none',
     directory,
     runDirectory: directory,
-    onFacts: () => undefined,
+    onObservedState: () => undefined,
     log: () => undefined,
     count: () => undefined,
   })
@@ -25,7 +25,7 @@ it('a kubeconfig request fails with datastore.no-kubernetes if the cluster runs 
 it('a machine that runs only the mesh tells the download cache that no Kubernetes download needs to be kept', async () => {
   const directory = testDirectory()
   const kept: (readonly string[])[] = []
-  const report = { onFacts: () => undefined, log: () => undefined, count: () => undefined }
+  const report = { onObservedState: () => undefined, log: () => undefined, count: () => undefined }
   const { kubernetes, ...paths } = distributionPaths({
     ...{ stateDirectory: directory, socketPath: join(directory, 'muster.sock'), interfaceName: 'muster0' },
     k3s: {

@@ -38,13 +38,13 @@ async function switchFromK3s(systemctl: string) {
       drainTimeoutMs: 0,
       clusterName: 'shop',
     },
-    onFacts: () => undefined,
+    onObservedState: () => undefined,
     log: () => undefined,
     count: () => undefined,
   })
   onTestFinished(() => distribution.stop(true))
   distribution.apply({ ...k3sOrder({ action: 'stop' }), kind: 'k0s' })
-  const problems = (): string[] => distribution.facts().problems.map(({ code }) => code)
+  const problems = (): string[] => distribution.observedState().problems.map(({ code }) => code)
   return { tool, problems, hasUnit: () => existsSync(join(root, 'etc/systemd/system/k3s.service')) }
 }
 

@@ -188,7 +188,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     this.#serverToJoin = new ServerToJoin(distro.isReachable)
     this.drainer = localDrainer(
       distro,
-      { order: () => reconciler.loop.spec, isAlone: () => reconciler.facts().nodes.length === 1 },
+      { order: () => reconciler.loop.spec, isAlone: () => reconciler.observedState().nodes.length === 1 },
       options,
     )
 
@@ -321,7 +321,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     )
 
     const previousStart = readLastStart(this.#paths.state)
-    const { ready } = this.#reconciler.facts()
+    const { ready } = this.#reconciler.observedState()
     const target = await this.#serverToJoin.choose(
       spec,
       previousStart?.target ?? null,
@@ -361,7 +361,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     const { program: installedBinary, machine } = desired
     const previousStart = readLastStartWithCa(this.#paths.state)
     const now = performance.now()
-    if (this.#reconciler.facts().ready) this.#readyAt = now
+    if (this.#reconciler.observedState().ready) this.#readyAt = now
 
     const reason = restartReason(spec, desired, installedBinary, {
       ...previousStart,

@@ -19,7 +19,7 @@ export type MemberSpec = Exclude<DistributionSpec, { readonly kind: 'none' }>
 export interface ReconcilerHandle {
   readonly loop: Pick<ReconcileLoop, 'spec' | 'throwIfSuperseded' | 'addProblem' | 'wake' | 'stopped'>
   readonly owner: Pick<ServiceOwner, 'onExit' | 'note'>
-  facts(): ObservedDistributionState
+  observedState(): ObservedDistributionState
   logEvent(event: string, fields: LogFields): void
   stopService(reason: string): Promise<void>
 }

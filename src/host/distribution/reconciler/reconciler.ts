@@ -44,7 +44,7 @@ export interface ReconcilerOptions {
   /** The directory in which muster keeps its own state about etcd, k3s or k0s. */
   readonly directory: string
   readonly pollFastMs: number
-  onFacts(observedState: ObservedDistributionState): void
+  onObservedState(observedState: ObservedDistributionState): void
   readonly log: WriteLog
   count(counter: string): void
   readonly onBug?: OnBug | undefined
@@ -79,7 +79,7 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
         onExit: () => this.#loop.wake(),
         note: (level, event, fields) => this.#logEvent(event, fields, level),
       },
-      facts: () => this.facts(),
+      observedState: () => this.observedState(),
       logEvent: (event, fields) => this.#logEvent(event, fields),
       stopService: (reason) => this.#stopService(reason),
     })
@@ -102,7 +102,7 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
     }
   }
 
-  facts(): ObservedDistributionState {
+  observedState(): ObservedDistributionState {
     return this.#reported.current
   }
 
@@ -112,7 +112,7 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
 
   async save(directory: string): Promise<DatastoreSnapshot> {
     const spec = this.#backendSpec()
-    if (spec === null || !this.facts().healthy) throw nothingToSave()
+    if (spec === null || !this.observedState().healthy) throw nothingToSave()
     return this.#backend.save(spec, directory)
   }
 
@@ -289,7 +289,7 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
   }
 
   #report(spec: DistributionSpec | null): void {
-    const previousState = this.facts()
+    const previousState = this.observedState()
     const backendSpec = spec !== null && this.#isForBackend(spec) ? spec : null
     const observedState = this.#reported.update(
       ...buildObservedState(
@@ -314,7 +314,7 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
       this.#logEvent(`${kind}.${ready ? 'ready' : 'not-ready'}`, {})
     }
 
-    this.#options.onFacts(observedState)
+    this.#options.onObservedState(observedState)
   }
 
   #logEvent(event: string, fields: LogFields, level: LogLevel = 'info'): void {
@@ -336,7 +336,7 @@ function localPart(spec: DistributionSpec): unknown {
 export interface Distribution {
   apply(spec: DistributionSpec): void
   /** Returns the observed state of k3s, k0s or etcd. Before the first poll, only the data on disk is known. */
-  facts(): ObservedDistributionState
+  observedState(): ObservedDistributionState
   /** Returns the administrator's kubeconfig. `address` is `lan`, `mesh`, `vip`, or a server's host name or IP. */
   kubeconfig(address: string): Promise<string>
   save(directory: string): Promise<DatastoreSnapshot>

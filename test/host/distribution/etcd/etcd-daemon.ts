@@ -7,7 +7,7 @@ import { startDistribution } from '../../../../src/host/distribution/distributio
 const { order, ...options } = JSON.parse(process.argv[2] ?? '')
 const distribution = startDistribution({
   ...options,
-  onFacts: () => undefined,
+  onObservedState: () => undefined,
   log: (_level, event) => process.stdout.write(`${event}\n`),
   count: () => undefined,
 })

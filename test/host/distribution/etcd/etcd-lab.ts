@@ -64,7 +64,7 @@ export class EtcdLabMember {
   }
 
   get facts(): ObservedDistributionState {
-    return this.distribution.facts()
+    return this.distribution.observedState()
   }
 
   get problems(): string[] {
@@ -79,7 +79,7 @@ export class EtcdLabMember {
       runDirectory: this.runDirectory,
       clientPort: CLIENT_PORT,
       peerPort: PEER_PORT,
-      onFacts: (facts) => this.reports.push(facts),
+      onObservedState: (facts) => this.reports.push(facts),
       log: (level, event, fields) => {
         events.push(event)
         this.reports.push({ level, event, fields })

@@ -181,7 +181,7 @@ it('a server whose interrupted k0s restore was cancelled gets its old data back'
   putFile(join(paths.state, 'restoring-2'), aside)
   putFile(join(paths.pki, 'ca.key'), 'of the backup')
 
-  const quiet = { onFacts: () => undefined, log: () => undefined, count: () => undefined }
+  const quiet = { onObservedState: () => undefined, log: () => undefined, count: () => undefined }
   const options = {
     ...quiet,
     root,
@@ -201,7 +201,7 @@ it('a server whose interrupted k0s restore was cancelled gets its old data back'
   reconciler.apply({ ...order, action: 'join', epoch: 3 })
 
   // The server joins the newer datastore, so its own data is then moved aside again.
-  await expect.poll(() => reconciler.facts().dataEpoch).toBe(3)
+  await expect.poll(() => reconciler.observedState().dataEpoch).toBe(3)
   expect(listQuarantinedK0sData(paths).map((path) => readFileSync(join(path, 'pki/ca.key'), 'utf8'))).toEqual(
     ['old'],
   )

@@ -64,7 +64,7 @@ function interruptedMachine(
     drainTimeoutMs: 0,
     clusterName: name,
     isStandIn,
-    onFacts: () => undefined,
+    onObservedState: () => undefined,
     log: () => undefined,
     count: () => undefined,
   }
@@ -125,7 +125,7 @@ it('muster restarts the first server’s k3s without --cluster-init once the new
   first.distribution.apply(order({ action: 'initialise' }))
   await until(
     'it is healthy',
-    () => first.distribution.facts().healthy && first.distribution.facts().dataBegun,
+    () => first.distribution.observedState().healthy && first.distribution.observedState().dataBegun,
   )
   await first.distribution.stop()
   const { distribution, starts } = interruptedMachine('finished')
@@ -146,7 +146,7 @@ it('muster reports the error of the first crash if k3s crashes repeatedly during
   distribution.apply(order({ action: 'initialise' }))
   // The problem is reported only during the back-off after repeated crashes. Before that, muster retries immediately.
   const { message, hint } = await until('a problem is reported', () =>
-    distribution.facts().problems.find(({ code }) => code === 'k3s.never-began'),
+    distribution.observedState().problems.find(({ code }) => code === 'k3s.never-began'),
   )
   await distribution.stop()
   expect(message).toMatch(/^k3s first exited with: Error: no containerd; now/)
@@ -161,7 +161,7 @@ it('k3s is not started while the clock is in the year 2000, because its CAs woul
   rmSync(data, { recursive: true })
   distribution.apply(order({ action: 'initialise' }))
   await until('a problem is reported', () =>
-    distribution.facts().problems.some(({ code }) => code === 'k3s.clock-past'),
+    distribution.observedState().problems.some(({ code }) => code === 'k3s.clock-past'),
   )
   expect(starts()).toEqual([])
   vi.useRealTimers()
@@ -173,7 +173,7 @@ it('the data of an established cluster is never moved aside because of a k3s err
   const { distribution, starts, data } = interruptedMachine('later')
   distribution.apply(order({ action: 'run', clusterId: 'c4'.repeat(32) }))
   await until('a problem is reported', () =>
-    distribution.facts().problems.some(({ code }) => code === 'k3s.never-began'),
+    distribution.observedState().problems.some(({ code }) => code === 'k3s.never-began'),
   )
   await until('it was started again', () => starts().length > 2)
   expect(starts().join()).not.toContain('--cluster-init')
@@ -190,9 +190,11 @@ it('muster refuses to start a preinstalled k3s of an older minor version after `
   const unnamed = { action: 'run', clusterId: 'c4'.repeat(32), version: null, settings } as const
   distribution.apply(order({ ...unnamed, revision: 2, prepare: { revision: 2, settings } }))
   await until('a problem is reported', () =>
-    distribution.facts().problems.some(({ message }) => message.includes('older minor version than v1.36.4')),
+    distribution
+      .observedState()
+      .problems.some(({ message }) => message.includes('older minor version than v1.36.4')),
   )
-  expect([starts(), distribution.facts().prepared]).toEqual([[], null])
+  expect([starts(), distribution.observedState().prepared]).toEqual([[], null])
   // The settings equal those of the last start, so the older binary must have come from an OS rollback.
   distribution.apply(order({ ...unnamed, revision: 1, prepare: { revision: 1, settings } }))
   await until('it is started', () => starts().length > 0)
@@ -211,7 +213,7 @@ it('muster refuses to start an older k3s minor version after the machine falls b
     machine.distribution.apply(order({ action: 'run', clusterId: 'c4'.repeat(32), version: null, ...same }))
     await until('a problem is reported', () =>
       machine.distribution
-        .facts()
+        .observedState()
         .problems.some(({ message }) => message.includes('fell back to an OS image')),
     )
     return machine
