@@ -199,7 +199,7 @@ export async function makeDisk(
   await writeDiskImage(disk, {
     trees,
     sizes,
-    programs: { arch: 'x64', signed: null, modules: new Map() },
+    bootLoaders: { arch: 'x64', signed: null, modules: new Map() },
     work,
   })
   return disk

@@ -114,7 +114,7 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     const trees = await makePartitionTrees(workDirectory)
     await fillPartitions(trees, image, isGeneratedImage, options)
     const disk = join(workDirectory, 'disk.img')
-    await writeDiskImage(disk, { trees, sizes, programs: bootLoaders, work: workDirectory, signal })
+    await writeDiskImage(disk, { trees, sizes, bootLoaders, work: workDirectory, signal })
 
     // Check the output path again, because a concurrent build may have created the file in the meantime.
     await checkOutputIsFree(output)

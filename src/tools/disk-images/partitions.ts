@@ -92,14 +92,14 @@ export const diskBytes = (sizes: PartitionSizes): number =>
 interface DiskContents {
   readonly trees: PartitionTrees
   readonly sizes: PartitionSizes
-  readonly programs: BootLoaders
+  readonly bootLoaders: BootLoaders
   readonly work: string
   readonly signal?: AbortSignal
 }
 
 export async function writeDiskImage(
   path: string,
-  { trees, sizes, programs: bootLoaders, work: workDirectory, signal }: DiskContents,
+  { trees, sizes, bootLoaders, work: workDirectory, signal }: DiskContents,
 ): Promise<void> {
   const file = await open(path, 'wx', 0o600)
   await file.truncate(diskBytes(sizes)).finally(() => file.close())

@@ -22,7 +22,7 @@ describe.each([
       const written = readFileSync(distro.paths.config, 'utf8')
       const fingerprint = distro.restartFingerprint(order, context)
 
-      putFile(distro.paths.config, `${fileHeader(distro.paths.program)}\n${text}\n`)
+      putFile(distro.paths.config, `${fileHeader(distro.paths.binaryInfo)}\n${text}\n`)
       await distro.warnings(order, context)
       expect(distro.restartFingerprint(order, context)).toBe(fingerprint)
       await distro.writeFiles(order, context)

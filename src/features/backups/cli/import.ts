@@ -82,7 +82,7 @@ async function importK3s(
     at: startedAt,
     token,
     data: dataDirectory,
-    program: options.k3s === undefined ? null : resolve(options.k3s),
+    binary: options.k3s === undefined ? null : resolve(options.k3s),
     onCopy: () => printNote('k3s is converting a copy of its data to etcd, which can take several minutes'),
   })
 

@@ -34,7 +34,7 @@ import { serverArgumentsIn } from './node-args.ts'
 export interface ExistingK3s {
   readonly data: string
   /** The path of the k3s binary, or null to search the usual paths. */
-  readonly program: string | null
+  readonly binary: string | null
   readonly work: string
   readonly path: string
   /** Called before the data is copied and converted, which is slow. */
@@ -132,7 +132,7 @@ const noDatastoreError = (serverDirectory: string): BackupError =>
 function findK3sBinary({
   data: dataDirectory,
   work: workDirectory,
-  program: binary,
+  binary,
   path,
 }: ExistingK3s): Promise<InstalledBinary> {
   const directories = {

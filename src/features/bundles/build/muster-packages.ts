@@ -21,10 +21,10 @@ export interface PackageSearch {
   readonly version: string
   readonly architectures: readonly string[]
   readonly folders: readonly string[]
-  readonly program: string
+  readonly binary: string
 }
 
-export function musterParts({ version, architectures, folders, program: binary }: PackageSearch): {
+export function musterParts({ version, architectures, folders, binary }: PackageSearch): {
   readonly parts: readonly BundlePart[]
   readonly remarks: readonly string[]
 } {

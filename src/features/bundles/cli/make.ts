@@ -111,7 +111,7 @@ async function make(files: readonly string[], options: Options, context: Context
   const { parts, remarks: warnings } = partsToBundle(cluster, config, options, {
     version: context.version,
     folders,
-    program: process.argv[1] ?? '',
+    binary: process.argv[1] ?? '',
   })
   for (const warning of warnings) printNote(warning)
 

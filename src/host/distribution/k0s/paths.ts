@@ -28,7 +28,7 @@ export function k0sPaths({
 }: PathOptions): K0sPaths {
   const pki = join(dataDirectory, 'pki')
   return {
-    program: K0S,
+    binaryInfo: K0S,
     state: directory,
     run: join(runDirectory, 'k0s'),
     data: dataDirectory,

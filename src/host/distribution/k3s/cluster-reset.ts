@@ -75,7 +75,7 @@ export async function resetDatastore(
   const flags = ['--cluster-reset', '--alsologtostderr', ...restoreFlags]
   const result = await runProgram(binary, k3sArguments(spec, paths, flags), {
     timeoutMs: DATASTORE_RESET_TIMEOUT_MS,
-    env: { ...k3sEnvironment(spec, SEARCH_PATH), ...paths.program.environment(paths) },
+    env: { ...k3sEnvironment(spec, SEARCH_PATH), ...paths.binaryInfo.environment(paths) },
     isEnvWhole: true,
     signal: loop.stopped,
   })

@@ -23,7 +23,7 @@ const KUBELET_DEFAULTS = {
  * k3s 1.32 and later read the file when they start. Its name sorts after k3s' defaults, and before k3s' copy of the
  * user's kubelet configuration. Kubelet flags override all files.
  */
-export async function writeKubeletDefaults({ agent, program: binaryInfo }: K3sPaths): Promise<void> {
+export async function writeKubeletDefaults({ agent, binaryInfo }: K3sPaths): Promise<void> {
   await writeIfChanged(
     join(agent, 'etc/kubelet.conf.d/00-muster.conf'),
     `${fileHeader(binaryInfo)}\n${stringify(KUBELET_DEFAULTS)}`,

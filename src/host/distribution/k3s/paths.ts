@@ -31,7 +31,7 @@ export function k3sPaths({
   const { server, etcd, marker } = serverPaths(dataDirectory)
   const agent = join(dataDirectory, 'agent')
   return {
-    program: K3S,
+    binaryInfo: K3S,
     state: directory,
     run: join(runDirectory, 'k3s'),
     data: dataDirectory,

@@ -14,8 +14,8 @@ export async function repairK3sFiles(paths: K3sPaths): Promise<string[]> {
   // k3s releases since March 2026 import containerd drop-ins from config-v3.toml.d, or from config.toml.d if the user's
   // containerd template has version 2.
   const containerdDirectory = join(paths.agent, 'etc/containerd')
-  await writeSyncDropIn(paths.program, join(containerdDirectory, 'config-v3.toml.d'), 3)
-  await writeSyncDropIn(paths.program, join(containerdDirectory, 'config.toml.d'), 2)
+  await writeSyncDropIn(paths.binaryInfo, join(containerdDirectory, 'config-v3.toml.d'), 3)
+  await writeSyncDropIn(paths.binaryInfo, join(containerdDirectory, 'config.toml.d'), 2)
 
   return [...discardedPaths, ...(await removeFutureCertificates(paths))]
 }

@@ -103,8 +103,8 @@ export interface KubernetesOptions {
 }
 
 interface DesiredBinaryStart extends DesiredStart {
-  readonly program: InstalledBinary | null
-  /** Whether `program` runs in place of the machine's own binary. */
+  readonly installedBinary: InstalledBinary | null
+  /** Whether `installedBinary` runs in place of the machine's own binary. */
   readonly isSubstitute: boolean
 }
 
@@ -171,7 +171,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     this.#distro = distro
     this.#reconciler = reconciler
     this.#paths = paths
-    this.kind = paths.program.kind
+    this.kind = paths.binaryInfo.kind
     this.data = { path: paths.server, markerPath: paths.marker, etcd: paths.etcd }
 
     this.#certificates = new InvalidCertificateWatch(paths.data)
@@ -301,11 +301,11 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
   prepare(spec: KubernetesSpec): boolean {
     const [current, upcoming] = this.#preparationsFor(spec)
-    this.#preparedRevision = upcoming?.program != null ? spec.prepare.revision : null
+    this.#preparedRevision = upcoming?.installedBinary != null ? spec.prepare.revision : null
 
     for (const prepared of [current, upcoming]) this.#reconciler.loop.addProblem(prepared?.problem ?? null)
     this.#sharedFiles.keep(this.#checksumsToKeep(spec))
-    return current?.program != null
+    return current?.installedBinary != null
   }
 
   async desired(spec: KubernetesSpec): Promise<DesiredBinaryStart> {
@@ -344,13 +344,13 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
     const proxy = runtimeProxyDigest(this.#options.outbound ?? {}, spec)
     if (ready && previousStart?.revision === revision && previousStart.proxy !== proxy) {
-      this.#reconciler.loop.addProblem(proxyNotApplied(this.#paths.program.services[role]))
+      this.#reconciler.loop.addProblem(proxyNotApplied(this.#paths.binaryInfo.services[role]))
     }
 
     const started = { role, name: self.name, revision, digest: digestWith(spec.version), target }
     return {
       ...context,
-      program: installedBinary,
+      installedBinary,
       isSubstitute,
       started,
       equivalentDigests: [null, context.version].map(digestWith),
@@ -358,7 +358,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   async restartReason(spec: KubernetesSpec, desired: DesiredBinaryStart): Promise<string | null> {
-    const { program: installedBinary, machine } = desired
+    const { installedBinary, machine } = desired
     const previousStart = readLastStartWithCa(this.#paths.state)
     const now = performance.now()
     if (this.#reconciler.observedState().ready) this.#readyAt = now
@@ -380,7 +380,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   async start(spec: KubernetesSpec, desired: DesiredBinaryStart): Promise<Launch | null> {
-    const { machine, target, version, started, program: installedBinary } = desired
+    const { machine, target, version, started, installedBinary } = desired
     const { state } = this.#paths
     const { loop } = this.#reconciler
     if (installedBinary === null) return null
@@ -516,7 +516,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
       return 'it hangs: neither its API nor its datastore has answered for minutes'
     }
 
-    if (desired.program !== null) await this.#updateFiles(spec, desired, desired.program)
+    if (desired.installedBinary !== null) await this.#updateFiles(spec, desired, desired.installedBinary)
     if (!this.#usesCurrentToken && (isAgent || isHealthy(spec, observed))) {
       this.#usesCurrentToken = isAgent || (await this.#distro.renewToken(spec))
       if (!this.#usesCurrentToken) return 'it restarts with its new token'
@@ -592,7 +592,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     desired: DesiredBinaryStart,
     observed: ClusterObservation,
   ): Promise<boolean> {
-    const { program: installedBinary } = desired
+    const { installedBinary } = desired
 
     if (!this.#isEnabled && installedBinary !== null) {
       this.#reconciler.loop.throwIfSuperseded(spec)
@@ -689,10 +689,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   ): Promise<BinaryOffer | null> {
     if (spec?.role !== 'server' || spec.kind !== kind || arch !== hostArchitecture()) return null
 
-    const hasRequestedVersion = ({ program: installedBinary }: PreparedBinary): boolean =>
+    const hasRequestedVersion = ({ installedBinary }: PreparedBinary): boolean =>
       installedBinary !== null && (version === null || installedBinary.version === version)
 
-    const installedBinary = this.#preparationsFor(spec).find(hasRequestedVersion)?.program ?? null
+    const installedBinary = this.#preparationsFor(spec).find(hasRequestedVersion)?.installedBinary ?? null
     const sha256 = installedBinary && (await this.#checksums.sha256(installedBinary.path))
     // Do not offer a binary that was replaced after its version was checked.
     if (
@@ -760,7 +760,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   #binaryFor(spec: KubernetesSpec): InstalledBinary | null {
-    return this.#preparationsFor(spec)[0]?.program ?? null
+    return this.#preparationsFor(spec)[0]?.installedBinary ?? null
   }
 
   #checksumsToKeep(spec: KubernetesSpec): string[] {

@@ -15,7 +15,7 @@ export const DEFAULT_DATA_DIRECTORY: Readonly<Record<KubernetesKind, string>> = 
 }
 
 export interface KubernetesPaths {
-  readonly program: BinaryInfo
+  readonly binaryInfo: BinaryInfo
   /** muster's persistent state directory for this distribution. */
   readonly state: string
   /** muster's runtime directory for this distribution, under /run. */

@@ -20,7 +20,7 @@ export function createService(
     case 'openrc':
       return managedService(openrc(paths, root), paths.run, owner)
     case 'own': {
-      const { log, program: binaryInfo } = paths
+      const { log, binaryInfo } = paths
       const { kind, exitReason, withoutEtcd } = binaryInfo
       const processOptions = {
         log,

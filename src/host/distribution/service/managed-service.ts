@@ -25,7 +25,7 @@ export interface EndedRun {
 
 /** The operations of systemd or OpenRC. The server and agent roles have separate units, and only one may run. */
 export interface InitSystem {
-  readonly program: BinaryInfo
+  readonly binaryInfo: BinaryInfo
   unitPath(role: NodeRole): string
   environmentPath(role: NodeRole): string
   unitText(launch: Launch): string
@@ -71,7 +71,7 @@ class ManagedService implements Service {
     this.#manager = manager
     this.#runDirectory = runDirectory
     this.#owner = owner
-    this.#binaryInfo = manager.program
+    this.#binaryInfo = manager.binaryInfo
   }
 
   get isRunning(): boolean {

@@ -12,7 +12,7 @@ import { environmentFilePath, type InitSystem } from './managed-service.ts'
 import { openrcScript, unitSettings } from './unit.ts'
 
 export function openrc(paths: KubernetesPaths, root: string): InitSystem {
-  const { program: binaryInfo } = paths
+  const { binaryInfo } = paths
   const { kind, services } = binaryInfo
   const log = new OutputLog(paths.log)
 
@@ -28,7 +28,7 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
   let outputBeforeRestart: string | null = null
 
   return {
-    program: binaryInfo,
+    binaryInfo,
     unitPath: (role) => join(root, 'etc/init.d', services[role]),
     environmentPath,
     unitMode: 0o755,

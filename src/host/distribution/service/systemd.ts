@@ -61,7 +61,7 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
 
 /** The methods are documented in {@link InitSystem}. */
 class Systemd implements InitSystem {
-  readonly program: InitSystem['program']
+  readonly binaryInfo: InitSystem['binaryInfo']
   readonly unitMode = 0o644
   readonly #paths: KubernetesPaths
   readonly #root: string
@@ -75,7 +75,7 @@ class Systemd implements InitSystem {
   #memoryCache: { readonly showOutput: string; readonly expiresAt: number } | null = null
 
   constructor(paths: KubernetesPaths, root: string) {
-    this.program = paths.program
+    this.binaryInfo = paths.binaryInfo
     this.#paths = paths
     this.#root = root
     this.#unitDirectory = join(root, 'etc/systemd/system')
@@ -87,7 +87,7 @@ class Systemd implements InitSystem {
   }
 
   environmentPath(role: NodeRole): string {
-    return environmentFilePath(this.#unitDirectory, this.program.services[role], '.service.env')
+    return environmentFilePath(this.#unitDirectory, this.binaryInfo.services[role], '.service.env')
   }
 
   unitText(launch: Launch): string {
@@ -103,7 +103,7 @@ class Systemd implements InitSystem {
   }
 
   reload(): Promise<void> {
-    return systemctl(this.program.kind, 'daemon-reload')
+    return systemctl(this.binaryInfo.kind, 'daemon-reload')
   }
 
   async status(role: NodeRole): Promise<ServiceStatus> {
@@ -111,7 +111,7 @@ class Systemd implements InitSystem {
     const result = await systemctlShow([unit], STATUS_PROPERTIES.join())
 
     // Without an answer, the unit must not count as stopped, or its data could be moved while it runs.
-    if (!result.ok) throw serviceFailed(this.program.kind, `systemctl show ${unit}`, result.why)
+    if (!result.ok) throw serviceFailed(this.binaryInfo.kind, `systemctl show ${unit}`, result.why)
     return parseShow(result.stdout)
   }
 
@@ -120,20 +120,20 @@ class Systemd implements InitSystem {
     this.#memoryCache = null
 
     // Use --no-block, because systemd would otherwise wait until the server is ready.
-    return systemctl(this.program.kind, 'start', '--no-block', this.#unitName(role))
+    return systemctl(this.binaryInfo.kind, 'start', '--no-block', this.#unitName(role))
   }
 
   stop(role: NodeRole): Promise<void> {
-    return systemctl(this.program.kind, 'stop', this.#unitName(role))
+    return systemctl(this.binaryInfo.kind, 'stop', this.#unitName(role))
   }
 
   enable(role: NodeRole): Promise<void> {
-    return systemctl(this.program.kind, 'enable', this.#unitName(role))
+    return systemctl(this.binaryInfo.kind, 'enable', this.#unitName(role))
   }
 
   async disable(role: NodeRole): Promise<void> {
     for (const path of [this.#commandDropInPath(role), this.#sliceDropInPath]) await rm(path, { force: true })
-    await systemctl(this.program.kind, 'disable', this.#unitName(role))
+    await systemctl(this.binaryInfo.kind, 'disable', this.#unitName(role))
   }
 
   output(role: NodeRole): Promise<string> {
@@ -155,7 +155,7 @@ class Systemd implements InitSystem {
   }
 
   #unitName(role: NodeRole): string {
-    return `${this.program.services[role]}.service`
+    return `${this.binaryInfo.services[role]}.service`
   }
 
   #commandDropInPath(role: NodeRole): string {

@@ -9,7 +9,7 @@ import { type BinaryInfo, fileHeader, type NodeRole } from '../kubernetes/progra
 import type { Launch } from './service.ts'
 
 export interface UnitSettings {
-  readonly program: BinaryInfo
+  readonly binaryInfo: BinaryInfo
   readonly role: NodeRole
   readonly binary: string
   readonly args: readonly string[]
@@ -21,10 +21,10 @@ export interface UnitSettings {
 }
 
 export const unitSettings = (
-  { program: binaryInfo, run: runDirectory, log }: KubernetesPaths,
+  { binaryInfo, run: runDirectory, log }: KubernetesPaths,
   { role, binary, args }: Launch,
   environmentFile: string,
-): UnitSettings => ({ program: binaryInfo, role, binary, args, environmentFile, run: runDirectory, log })
+): UnitSettings => ({ binaryInfo, role, binary, args, environmentFile, run: runDirectory, log })
 
 /** Returns the path of the flag file with which muster permits the systemd or OpenRC service to start k3s or k0s. */
 export const permitPath = (runDirectory: string): string => join(runDirectory, 'may-run')
@@ -34,7 +34,7 @@ export const startVariable = ({ kind }: BinaryInfo): string => `MUSTER_${kind.to
 
 /** Generates a systemd drop-in that replaces any other ExecStart of the unit with muster's command line. */
 export const systemdCommand = (settings: UnitSettings): string =>
-  `${fileHeader(settings.program)}\n[Service]\nExecStart=\n${execStart(settings)}\n`
+  `${fileHeader(settings.binaryInfo)}\n[Service]\nExecStart=\n${execStart(settings)}\n`
 
 /**
  * Matches the directories from which SELinux lets systemd execute a binary directly. For a binary elsewhere, such as in
@@ -42,7 +42,7 @@ export const systemdCommand = (settings: UnitSettings): string =>
  */
 const EXECUTABLE_DIRECTORIES = /^\/(?:usr|opt|s?bin)\//
 
-const execStart = ({ program: binaryInfo, binary, args }: UnitSettings): string => {
+const execStart = ({ binaryInfo, binary, args }: UnitSettings): string => {
   const command = [...(EXECUTABLE_DIRECTORIES.test(binary) ? [] : ['/usr/bin/env']), binary, ...args]
   return `ExecStart=${command.map(quoteSystemdArg).join(' ')} $${startVariable(binaryInfo)}`
 }
@@ -61,7 +61,7 @@ const MUSTER_MEMORY_MIN_MIB = 384
  * kubelet's reservations, this does not reduce a Node's allocatable memory. The slice keeps its default CPU weight,
  * because backups and image transfers run in it, and a higher weight would let them starve the pods.
  */
-export function systemdSlice({ program: binaryInfo, role }: UnitSettings, machineBytes: number): string {
+export function systemdSlice({ binaryInfo, role }: UnitSettings, machineBytes: number): string {
   const servicesMebibytes = MEMORY_MIN_MIB[role] + MUSTER_MEMORY_MIN_MIB
   const mebibytes = Math.min(servicesMebibytes, (machineBytes / 2 ** 20) * (2 / 3))
   return `${fileHeader(binaryInfo)}\n[Slice]\nMemoryMin=${Math.floor(mebibytes)}M\n`
@@ -69,7 +69,7 @@ export function systemdSlice({ program: binaryInfo, role }: UnitSettings, machin
 
 /** The kubelet lowers only its own OOM score. `OOMScoreAdjust` also covers containerd; pods get their own scores. */
 export function systemdUnit(settings: UnitSettings): string {
-  const { program: binaryInfo, role, environmentFile, run: runDirectory } = settings
+  const { binaryInfo, role, environmentFile, run: runDirectory } = settings
   const otherRole = role === 'server' ? 'agent' : 'server'
   return `${fileHeader(binaryInfo)}
 [Unit]
@@ -105,7 +105,7 @@ WantedBy=multi-user.target
 }
 
 export function openrcScript(settings: UnitSettings): string {
-  const { program: binaryInfo, role, binary, args, environmentFile, run: runDirectory, log } = settings
+  const { binaryInfo, role, binary, args, environmentFile, run: runDirectory, log } = settings
   return `#!/sbin/openrc-run
 ${fileHeader(binaryInfo)}
 description="${binaryInfo.description} (${role}), managed by muster"

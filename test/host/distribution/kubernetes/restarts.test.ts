@@ -53,7 +53,7 @@ function runningK3s(order: KubernetesSpec, output = '') {
     version: null,
     started: { role: order.role, name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null },
     equivalentDigests: [],
-    program: { path: binary, version: 'v1.35.1+k3s1', identity: 'before an OS upgrade' },
+    installedBinary: { path: binary, version: 'v1.35.1+k3s1', identity: 'before an OS upgrade' },
     isSubstitute: false,
   }
   /** Returns the reason for a restart after a poll at this time. */
@@ -122,12 +122,12 @@ it('during a token rotation, a k3s server that exits because of its token gets t
   const { backend, wanted, pollAt } = runningK3s(k3sOrder({ secret: NEW, otherSecret: OLD }))
   await pollAt(0)
   putScript(
-    wanted.program.path,
+    wanted.installedBinary.path,
     'echo "Error: bootstrap data already found and encrypted with different token" >&2',
   )
   await backend.service.start({
     role: 'server',
-    binary: wanted.program.path,
+    binary: wanted.installedBinary.path,
     args: [],
     extra: [],
     environment: {},
@@ -169,7 +169,7 @@ it.each([
 ] as const)('a k3s %s restarted automatically if its pod network is lost', (_, role, reason) => {
   const order = k3sOrder({ role })
   const { wanted } = runningK3s(order)
-  const started = { ...wanted.started, k3s: wanted.program.version, artefacts: [], before: [] }
+  const started = { ...wanted.started, k3s: wanted.installedBinary.version, artefacts: [], before: [] }
   const found = {
     started,
     authority: null,
@@ -178,5 +178,5 @@ it.each([
     hasStalePods: false,
     answers: () => true,
   }
-  expect(restartReason(order, wanted, wanted.program, { ...found, isCutOff: true })).toBe(reason)
+  expect(restartReason(order, wanted, wanted.installedBinary, { ...found, isCutOff: true })).toBe(reason)
 })

@@ -45,13 +45,13 @@ beforeEach(() => {
     if (command === 'stop') statuses.set(role, IDLE)
   }
   const manager: InitSystem = {
-    program: K3S,
+    binaryInfo: K3S,
     unitPath,
     environmentPath: (role) => `${unitPath(role)}.env`,
     unitMode: 0o644,
     unitText: ({ role, binary, args }) =>
       systemdUnit({
-        program: K3S,
+        binaryInfo: K3S,
         role,
         binary,
         args,
@@ -166,7 +166,7 @@ describe('the k3s system service', () => {
 
 describe('the k3s service definition', () => {
   const settings = {
-    program: K3S,
+    binaryInfo: K3S,
     role: 'server' as const,
     binary: '/opt/my k3s',
     args: ['server', '--kubelet-arg=a=%n$HOME', "it's"],

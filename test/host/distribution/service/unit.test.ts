@@ -30,7 +30,7 @@ beforeEach(() => {
   argumentsFile = join(root, 'told')
   putFile(binary, `#!/bin/sh\nprintf '%s\\n' "$@" "$MOTTO" >${argumentsFile}\n`, 0o755)
   settings = {
-    program: K3S,
+    binaryInfo: K3S,
     role: 'server',
     binary,
     args: ['server', '--config', '/etc/rancher/k3s/config.yaml', SPECIAL_ARG],

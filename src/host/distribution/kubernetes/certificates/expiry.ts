@@ -63,7 +63,7 @@ export function isOutsideValidity(pem: string, now: number): boolean {
 /** Warns if the certificate at `path`, which a restart would renew, has expired or will expire soon. */
 export async function expiryWarnings(
   role: KubernetesSpec['role'],
-  { program: binaryInfo }: Pick<KubernetesPaths, 'program'>,
+  { binaryInfo }: Pick<KubernetesPaths, 'binaryInfo'>,
   path: string,
   now = Date.now(),
 ): Promise<HostProblem[]> {

@@ -8,7 +8,7 @@ import { existingInstallation } from '../problems/kubernetes-problems.ts'
 import { type BinaryInfo, fileHeader } from '../program/binary-info.ts'
 
 export function findExistingCluster(
-  { program: binaryInfo, data, server }: Pick<KubernetesPaths, 'program' | 'data' | 'server'>,
+  { binaryInfo, data, server }: Pick<KubernetesPaths, 'binaryInfo' | 'data' | 'server'>,
   { isPresent, marker }: DataState,
   root: string,
 ): DatastoreError | null {

@@ -37,7 +37,7 @@ export function kubernetesExitProblem(
   paths: KubernetesPaths,
 ): HostProblem | null {
   const { cause, text } = reason
-  const { kind } = paths.program
+  const { kind } = paths.binaryInfo
   const name = spec?.self.name ?? 'this machine'
   const cluster = spec ?? { self: { name }, members: [] }
 

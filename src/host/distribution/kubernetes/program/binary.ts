@@ -69,7 +69,7 @@ export async function findBinary(
   fetchOptions: FetchOptions,
 ): Promise<InstalledBinary> {
   const architecture = hostArchitecture()
-  const { kind } = sources.paths.program
+  const { kind } = sources.paths.binaryInfo
   if (architecture === null) throw unsupportedArchitecture(kind, process.arch)
 
   const { artefacts, version } = settings
@@ -113,7 +113,7 @@ export async function installBinaryByChecksum(
   version: string | null,
   sources: BinarySources,
 ): Promise<InstalledBinary> {
-  const { kind } = sources.paths.program
+  const { kind } = sources.paths.binaryInfo
   const path = join(dirname(sources.paths.binary), downloadedName(kind, sha256))
   if ((await sources.checksums.sha256(path)) !== sha256) {
     await installVerifiedCopy(await fetch(), { path, mode: 0o755, sha256 }, sources)
@@ -132,7 +132,7 @@ export async function installVerifiedCopy(
   if (actualSha256 === sha256) return
 
   await rm(path, { force: true })
-  throw wrongChecksum(paths.program.kind, source, actualSha256 ?? 'of nothing', sha256)
+  throw wrongChecksum(paths.binaryInfo.kind, source, actualSha256 ?? 'of nothing', sha256)
 }
 
 export async function findDownloadedBinary(
@@ -191,7 +191,7 @@ async function locateOrFetchArtefact(
   fetchOptions: FetchOptions,
 ): Promise<string> {
   const { arch, sha256, url } = artefact
-  const { kind } = paths.program
+  const { kind } = paths.binaryInfo
 
   let checksumError: DatastoreError | null = null
   if (local !== null) {
@@ -245,7 +245,7 @@ async function findLocalBinaryPath({
   paths,
   searchPath,
 }: BinarySources): Promise<string> {
-  const { kind } = paths.program
+  const { kind } = paths.binaryInfo
   const defaultPaths = usualPaths(kind, searchPath)
   const candidates = local === null ? defaultPaths : [local]
   for (const candidate of candidates) {
@@ -264,7 +264,7 @@ async function verifyBinary(
   sources: BinarySources,
 ): Promise<InstalledBinary> {
   const localArchitecture = hostArchitecture() ?? process.arch
-  const { program: binaryInfo } = sources.paths
+  const { binaryInfo } = sources.paths
   const { kind } = binaryInfo
 
   const format = await readBinaryFormat(path)
@@ -326,7 +326,7 @@ export async function activateBinary(
   checksumsToKeep: ReadonlySet<string>,
 ): Promise<string> {
   // Removing old extracted versions only frees disk space, so errors are ignored.
-  if (paths.program.kind === 'k3s') await removeOldVersions(paths.data).catch(() => undefined)
+  if (paths.binaryInfo.kind === 'k3s') await removeOldVersions(paths.data).catch(() => undefined)
 
   const directory = dirname(paths.binary)
   const target = basename(binary.path)
@@ -344,7 +344,7 @@ export async function activateBinary(
 
   const keptNames = new Set([
     target,
-    ...[...checksumsToKeep].map((sha256) => downloadedName(paths.program.kind, sha256)),
+    ...[...checksumsToKeep].map((sha256) => downloadedName(paths.binaryInfo.kind, sha256)),
   ])
   for (const name of await readdir(directory)) {
     if (DOWNLOADED_NAME_PATTERN.test(name) && !keptNames.has(name)) await rm(join(directory, name))

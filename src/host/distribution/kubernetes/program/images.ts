@@ -18,7 +18,7 @@ const COMPRESSION_MAGICS = [
   ['04224d18', '.tar.lz4'],
 ] as const
 
-export function imagePath({ images, program: binaryInfo }: KubernetesPaths, name: string): string {
+export function imagePath({ images, binaryInfo }: KubernetesPaths, name: string): string {
   if (binaryInfo.kind === 'k0s' || KNOWN_EXTENSION.test(name)) return join(images, name)
   const candidateNames = [
     withTarExtension(name),
@@ -39,7 +39,7 @@ export async function installImages(
   fetchOptions: FetchOptions,
 ): Promise<void> {
   const { paths, store, checksums } = sources
-  const { kind } = paths.program
+  const { kind } = paths.binaryInfo
   for (const [index, image] of settings.images.entries()) {
     const path = imagePath(paths, image.name)
     if ((await checksums.sha256(path)) !== image.sha256) {

@@ -18,7 +18,7 @@ export function unlessOlderMinor(
   { revision, settings }: Revision,
   previousStart: LastStart | null,
 ): PreparedBinary {
-  const { program: binary } = prepared
+  const { installedBinary: binary } = prepared
   // Check for a Kubernetes downgrade only if the cluster settings have changed and now specify no version.
   // FallbackGuard handles the other cause of downgrades, which is booting an older OS image.
   if (
@@ -36,7 +36,7 @@ export function unlessOlderMinor(
     `the settings specify no version, and ${binary.path} is ${kind} ${binary.version}: an older minor version than ${previousStart.k3s}, which this machine ran before`,
     `an older minor version may be unable to read the newer version’s data. Install ${previousStart.k3s} or later on all machines with \`muster ${kind} upgrade ./${kind}\``,
   )
-  return { program: null, problem }
+  return { installedBinary: null, problem }
 }
 
 /**
@@ -69,7 +69,7 @@ export class FallbackGuard {
     previousBinary: PreparedBinary | undefined,
     previousStart: LastStart,
   ): PreparedBinary | null {
-    const { program: binary } = osBinary
+    const { installedBinary: binary } = osBinary
     if (binary === null || !isMinorDowngrade(previousStart.k3s, binary.version)) return null
 
     const kind = this.#kind
@@ -79,13 +79,13 @@ export class FallbackGuard {
     // Record on disk that this older version must not run. If the write fails, it is still blocked until the next boot.
     if (!this.hasRefused) void writeDurably(recordPath, '').catch(() => undefined)
     this.hasRefused = true
-    if (previousBinary?.program != null) return previousBinary
+    if (previousBinary?.installedBinary != null) return previousBinary
 
     const { problem } = datastoreError(
       `${kind}.wrong-version`,
       `this machine fell back to an OS image with ${kind} ${binary.version}, an older minor version than ${previousStart.k3s}, which it ran before. Kubernetes does not start until this machine has ${previousStart.k3s} again, from a server or a download`,
       `an older minor version may be unable to read the newer version’s data. If no other server runs, choose "recovery" in this machine’s boot menu, and run \`muster boot restore\`. To start the older version anyway, delete ${recordPath}, and choose "passive" in the boot menu`,
     )
-    return { program: null, problem }
+    return { installedBinary: null, problem }
   }
 }

@@ -12,11 +12,11 @@ import { unpackAhead } from './unpacked-versions.ts'
 
 export interface PreparedBinary {
   /** The verified binary, or null until the binary and all images have been downloaded. */
-  readonly program: InstalledBinary | null
+  readonly installedBinary: InstalledBinary | null
   readonly problem: HostProblem | null
 }
 
-const NOT_PREPARED: PreparedBinary = { program: null, problem: null }
+const NOT_PREPARED: PreparedBinary = { installedBinary: null, problem: null }
 
 interface PreparationTask {
   readonly abort: AbortController
@@ -54,7 +54,7 @@ export class Preparations {
       const task = this.#tasks.get(key)
       const isDue =
         task === undefined ||
-        (task.result.program === null &&
+        (task.result.installedBinary === null &&
           task.endedAt !== null &&
           now - task.endedAt >= BLOCKED_POLL_INTERVAL_MS)
       if (isDue) this.#startTask(key, settings, task?.result ?? NOT_PREPARED)
@@ -90,20 +90,20 @@ export class Preparations {
 
     const onProblem = (problem: HostProblem | null): void => {
       if (signal.aborted || isDeepStrictEqual(problem, task.result.problem)) return
-      task.result = { program: null, problem }
+      task.result = { installedBinary: null, problem }
       this.#onEnd()
     }
 
     const prepare = async (): Promise<PreparedBinary> => {
       const binary = await findBinary(settings, this.#sources, { signal, onProblem })
       await installImages(settings, this.#sources, { signal, onProblem })
-      return { program: binary, problem: null }
+      return { installedBinary: binary, problem: null }
     }
 
     void prepare()
       .catch(
         (error: unknown): PreparedBinary => ({
-          program: null,
+          installedBinary: null,
           problem: problemFromError(error, this.#sources.paths.state),
         }),
       )
@@ -113,9 +113,9 @@ export class Preparations {
         task.endedAt = performance.now()
         this.#onEnd()
 
-        if (result.program === null) return
-        void this.#unpack(result.program, signal)
-        await this.#offer(settings, result.program, signal)
+        if (result.installedBinary === null) return
+        void this.#unpack(result.installedBinary, signal)
+        await this.#offer(settings, result.installedBinary, signal)
       })
       // Failing to share the downloaded binary and images with other nodes is not fatal. Those nodes download them from
       // another source, or report the problem themselves.
@@ -123,7 +123,7 @@ export class Preparations {
   }
 
   async #unpack({ path }: InstalledBinary, signal: AbortSignal): Promise<void> {
-    const { program: binaryInfo, data } = this.#sources.paths
+    const { binaryInfo, data } = this.#sources.paths
     if (binaryInfo.kind !== 'k3s') return
     const shouldUnpack = await sleep(UNPACK_AFTER_MS, true, { signal, ref: false }).catch(() => false)
     if (shouldUnpack) await unpackAhead(path, data, signal)

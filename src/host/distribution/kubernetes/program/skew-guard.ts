@@ -21,7 +21,7 @@ export function replacementFor(
   context: () => SkewContext,
 ): Replacement | null {
   if (settings.version !== null || settings.artefacts.length > 0) return null
-  const localBinary = preparations.result(settings).program
+  const localBinary = preparations.result(settings).installedBinary
   if (localBinary === null) return null
 
   const lastVersion = previousStart && {
@@ -34,7 +34,7 @@ export function replacementFor(
     case 'own':
       return null
     case 'wait':
-      return { substitute: null, prepared: { program: null, problem: null } }
+      return { substitute: null, prepared: { installedBinary: null, problem: null } }
     case 'substitute': {
       const substitute = { ...settings, version: choice.version }
       return { substitute, prepared: preparations.result(substitute) }
@@ -45,7 +45,7 @@ export function replacementFor(
         `${localBinary.path} is ${kind} ${localBinary.version}, more than one minor version from ${choice.serverVersion}, which another server runs`,
         `put ${kind} ${choice.serverVersion} at that path and restart muster, or boot the previous OS image. Then upgrade by one minor version at a time`,
       )
-      return { substitute: null, prepared: { program: null, problem } }
+      return { substitute: null, prepared: { installedBinary: null, problem } }
     }
   }
 }

@@ -82,7 +82,7 @@ describe('a preinstalled k3s binary', () => {
     const settings = { ...defaultKubernetesSettings(), artefacts: [{ arch, url: null, sha256 }] }
     preparations.reconcile([settings], 0)
     await eventually(() => expect(offered.mock.calls.map(([sum256]) => sum256)).toEqual([sha256]))
-    expect(preparations.reconcile([settings], 0)[0]?.program?.path).toBe(offered.mock.calls[0]?.[1])
+    expect(preparations.reconcile([settings], 0)[0]?.installedBinary?.path).toBe(offered.mock.calls[0]?.[1])
     preparations.stop()
   })
 })

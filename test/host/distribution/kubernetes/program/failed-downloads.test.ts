@@ -152,7 +152,7 @@ describe('the preparation of k3s', () => {
     ).toMatchObject([problem('k3s.no-binary')])
     await expect
       .poll(() => preparations.result(settings))
-      .toMatchObject({ program: { version }, problem: null })
+      .toMatchObject({ installedBinary: { version }, problem: null })
   })
 
   it('succeeds although the binary cannot be shared with other machines', async () => {
@@ -160,7 +160,7 @@ describe('the preparation of k3s', () => {
     const { preparations, offerErrors } = preparationsWith(storeOf(K3S, { offer }))
     preparations.reconcile([downloaded], 0)
     await expect.poll(() => offerErrors).toHaveLength(1)
-    expect(preparations.result(downloaded)).toMatchObject({ program: { version }, problem: null })
+    expect(preparations.result(downloaded)).toMatchObject({ installedBinary: { version }, problem: null })
   })
 
   it('cancels the download for settings that were withdrawn', async () => {
