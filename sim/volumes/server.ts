@@ -144,7 +144,7 @@ export class SimulatedServer {
       everyMs,
       now: this.#clock.now(),
       external: [BUCKET],
-      placesWithApp: this.#apps.destinationsWithApp,
+      destinationsWithApp: this.#apps.destinationsWithApp,
     }
   }
 

@@ -289,7 +289,7 @@ export class Volumes {
       })),
       removed: removedMachines(this.#options.departed(), this.#options.members()),
       external: this.#options.datastore.isDrill() ? [] : external,
-      placesWithApp: (volume) => this.#apps.destinationsWithApp(volume)?.filter(isInUse) ?? null,
+      destinationsWithApp: (volume) => this.#apps.destinationsWithApp(volume)?.filter(isInUse) ?? null,
       everyMs: this.#options.everyMs(),
       now: this.#options.clock.now(),
     }

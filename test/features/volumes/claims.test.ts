@@ -73,7 +73,7 @@ it('a PVC that is being deleted is kept until its final backup has succeeded, un
     now: 0,
     external: [],
     removed: [],
-    placesWithApp: () => null,
+    destinationsWithApp: () => null,
     machines: [{ id: '', name: 'rack-1', address: '', isServer: false, alive: false, isReady: false }],
   }
   const outcomes = [null, { id: 'earlier', ok: true }, { id: 'uid', ok: false }, { id: 'uid', ok: true }]

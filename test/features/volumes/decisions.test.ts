@@ -47,7 +47,7 @@ const view = (self: string, unreachable = '', more: Partial<ClusterView> = {}): 
   everyMs: HOUR,
   now: NOW,
   external: [],
-  placesWithApp: () => null,
+  destinationsWithApp: () => null,
   ...more,
 })
 const on = (machine: string, record: Partial<VolumeRecord> | null = null, annotations = {}): LocalVolume => ({
@@ -363,7 +363,7 @@ it('the status reports volume.not-off-site unless the same off-site destination 
   })
   const state = (more: Partial<VolumeRecord>, withApp: string) => {
     const volume = on('a', { ...savedAgo(0), copies: [copy('b'), copy('s3')], ...more })
-    const seen = view('a', '', { placesWithApp: () => [withApp] })
+    const seen = view('a', '', { destinationsWithApp: () => [withApp] })
     const isOverdue = volumeProblems([volume], seen).some(
       ({ code }) => code === 'volume.not-off-site.shop/till',
     )

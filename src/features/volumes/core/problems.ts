@@ -166,7 +166,7 @@ function checkCopies(volume: LocalVolume, record: VolumeRecord, view: ClusterVie
   const { claim } = volume
   const { copies } = record
 
-  const locationsWithApp = view.placesWithApp(volume)
+  const locationsWithApp = view.destinationsWithApp(volume)
   if (
     locationsWithApp !== null &&
     !isLate(volume, view) &&

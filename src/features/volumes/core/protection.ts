@@ -40,6 +40,8 @@ export const isBackupOnOwnMachine = ({ record, machine }: LocalVolume): boolean 
 export function offSiteOf(volume: LocalVolume, view: ClusterView): { place: string; at: number } | null {
   if (volume.record === null || awaitsRecovery(volume, view)) return null
   const copies = Object.entries(copiedTimes(volume.record)).map(([location, at]) => ({ place: location, at }))
-  const copiesWithApp = copies.filter(({ place: location }) => view.placesWithApp(volume)?.includes(location))
+  const copiesWithApp = copies.filter(({ place: location }) =>
+    view.destinationsWithApp(volume)?.includes(location),
+  )
   return copiesWithApp.sort((a, b) => b.at - a.at)[0] ?? null
 }

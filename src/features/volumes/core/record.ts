@@ -175,7 +175,7 @@ export interface ClusterView {
    */
   readonly external: readonly string[]
   /** Returns the locations with a datastore backup that contains the volume's app, or null if that is not tracked. */
-  placesWithApp(volume: LocalVolume): readonly string[] | null
+  destinationsWithApp(volume: LocalVolume): readonly string[] | null
 }
 
 export const machineNamed = ({ machines }: ClusterView, name: string): Machine | null =>
