@@ -114,7 +114,7 @@ describe('validation with the built OS image’s netplan and cloud-init', () => 
     const file = join(directory, 'judged.yaml')
     writeFileSync(file, HEAD + text)
     const { review, machineErrors } = readDiskConfig(file, true, {})
-    const { faults, warnings } = await validateWithImageTools(review, root())
+    const { errors: faults, warnings } = await validateWithImageTools(review, root())
     expect([...machineErrors, ...warnings]).toEqual([])
     expect(faults.map(formatIssueLine)).toEqual(error === null ? [] : [expect.stringMatching(error)])
     expect(JSON.stringify(faults)).not.toContain('s3cret')

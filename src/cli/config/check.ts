@@ -48,7 +48,7 @@ async function checkLocalCloudConfig(): Promise<string[]> {
   readMachineFile(`/${OEM_CLOUD_CONFIG_PATH}`, errors)
   const document = ConfigDocument.read(`/${OEM_CLOUD_CONFIG_PATH}`, [])
   const review = document && (await validateWithImageTools(reviewMachineConfig(document), '/'))
-  errors.push(...(review?.faults ?? []))
+  errors.push(...(review?.errors ?? []))
 
   if (errors.length > 0) throw new ConfigError(errors)
   return review?.warnings.map(formatIssueLine) ?? []

@@ -194,7 +194,7 @@ async function customizeSystem(
 
   run.step('letting netplan and cloud-init check the cloud-config')
   const review = await validateWithImageTools(machineReview, unpacked.root)
-  if (review.faults.length > 0) throw new ConfigError(review.faults)
+  if (review.errors.length > 0) throw new ConfigError(review.errors)
   for (const warning of review.warnings) run.warn(formatIssueLine(warning))
   return isChanged
 }

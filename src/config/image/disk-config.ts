@@ -85,7 +85,7 @@ export function readDiskConfig(
   if (errors.length > 0) throw new ConfigError(errors)
 
   const clusterBlockNames = ['muster', ...KAIROS_BLOCKS]
-  const { config: machine, faults: machineErrors } = review
+  const { config: machine, errors: machineErrors } = review
   if (machine.network !== undefined && !isSingleMachine) {
     checkUniqueAddresses(
       machine.network,

@@ -42,7 +42,7 @@ const ACCOUNT_CREATION_COMMAND = /\b((user|group)add|add(user|group))\b/
 export async function validateWithImageTools(
   { document, config, rawValues, ignoredKeys }: MachineReview,
   root: string,
-): Promise<Pick<MachineReview, 'faults' | 'warnings'>> {
+): Promise<Pick<MachineReview, 'errors' | 'warnings'>> {
   const { network = {} } = config
   const netplans = simulatedInterfaceSets(network)
     .flatMap((interfaces) => buildNetplanConfig(network, interfaces) ?? [])
@@ -65,7 +65,7 @@ export async function validateWithImageTools(
   if (validatorOutput === undefined) {
     const message = `netplan and cloud-init could not check the cloud-config: ${stderr.split('\n').at(-1)}`
     return {
-      faults: [],
+      errors: [],
       warnings: [
         {
           ...NO_LOCATION,
@@ -109,7 +109,7 @@ export async function validateWithImageTools(
   const areAccountsKnown = !ACCOUNT_CREATION_COMMAND.test(String(config.bootcmd))
   const allErrors = [...unknownKeyErrors, ...netplanErrors, ...(areAccountsKnown ? cloudInitErrors : [])]
   const errors = [...new Map(allErrors.map((error) => [`${error.line} ${error.message}`, error])).values()]
-  return { faults: errors, warnings: areAccountsKnown ? [] : cloudInitErrors }
+  return { errors, warnings: areAccountsKnown ? [] : cloudInitErrors }
 }
 
 /**

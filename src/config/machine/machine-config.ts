@@ -233,7 +233,7 @@ function readMachineConfig(document: ConfigDocument, errors: ConfigIssue[]): Par
 
 export interface MachineReview extends ParsedMachineConfig {
   readonly document: ConfigDocument
-  readonly faults: ConfigIssue[]
+  readonly errors: ConfigIssue[]
   readonly warnings: ConfigIssue[]
   /** The top-level keys that muster ignores. They may or may not be valid cloud-init keys. */
   readonly ignoredKeys: readonly string[]
@@ -289,7 +289,7 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
 
   checkPasswords(rawValues, reportTo(errors), reportTo(warnings))
   checkBootCommands(config, reportTo(errors), reportTo(warnings))
-  return { document, config, rawValues, faults: errors, warnings, ignoredKeys }
+  return { document, config, rawValues, errors, warnings, ignoredKeys }
 }
 
 /** Whether the configuration lets anyone log in, over SSH or at the console. */

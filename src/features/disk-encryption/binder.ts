@@ -42,7 +42,7 @@ interface BindResult {
   /** The tested bindings to the desired unlock servers. */
   readonly working: readonly StoredBinding[]
   /** The first error, or null. */
-  readonly fault: string | null
+  readonly error: string | null
 }
 
 export class Binder {
@@ -69,7 +69,7 @@ export class Binder {
 
     await Promise.all(stored.map((binding) => this.#verify(binding)))
     const desiredServers = desiredUnlockServers({ ...clusterView(), tang }, stored)
-    const { bindings, working, fault: firstError } = await this.#bindToAll(desiredServers, stored)
+    const { bindings, working, error: firstError } = await this.#bindToAll(desiredServers, stored)
     signal.throwIfAborted()
 
     // Read the member list again, because an unlock server may have left the cluster during the unlock tests above.
@@ -101,7 +101,7 @@ export class Binder {
         firstError ??= `${server.name}: ${errorText(error)}`.slice(0, 500)
       }
     }
-    return { bindings, working, fault: firstError }
+    return { bindings, working, error: firstError }
   }
 
   /** Adds the clear key before it deletes any key slot, so that the disk still unlocks after a power cut. */

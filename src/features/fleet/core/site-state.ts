@@ -281,7 +281,7 @@ function faultsByAge(
   // The withheld image will replace a halted rollout, so that rollout says nothing about this release.
   const isImageWithheld = withheld?.problem.cause === 'window'
   const faults = allFaults.filter(({ part }) => part !== 'image' || !isImageWithheld)
-  const oldIds = baseline?.oldFaults ?? []
+  const oldIds = baseline?.oldFaultIds ?? []
   const isKubernetesDown = faults.some(({ id }) => id === KUBERNETES_FAULT && oldIds.includes(id))
 
   const isOld = ({ id, kind, part }: Fault): boolean =>
@@ -306,7 +306,7 @@ function untestedParts(
   const recoveringApps = apps
     .filter(({ steadyMs = rules.soakMs }) => steadyMs < rules.soakMs)
     .map(({ name }) => appPart(name))
-    .filter((part) => site.baseline?.oldFaults.includes(part))
+    .filter((part) => site.baseline?.oldFaultIds.includes(part))
   const parts = [...oldFaults.flatMap(({ part }) => part ?? []), ...recoveringApps]
   if (site.failedImage !== null) parts.push('image')
   const record = site.baseline?.record ?? new Map()
