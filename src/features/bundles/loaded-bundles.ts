@@ -36,7 +36,7 @@ export interface BundlesOptions extends Pick<LogAndCount, 'log'> {
   readonly configured: ClusterSettings
   readonly etcd: EtcdArchives
   planned(): ClusterSettings | null
-  readonly room?: typeof assertFreeSpace
+  readonly requireSpace?: typeof assertFreeSpace
 }
 
 export interface Bundles {
@@ -149,7 +149,7 @@ class LoadedBundles implements Bundles {
 
   /** Checks that the bundle suits this machine and fits on its disk, before any of its files is stored. */
   async #prepareLoad(path: string, manifest: BundleManifest): Promise<void> {
-    const { stateDirectory, content, room: requireSpace = assertFreeSpace } = this.#options
+    const { stateDirectory, content, requireSpace = assertFreeSpace } = this.#options
     this.#requireCompatible(path, manifest)
 
     this.#loading = manifest

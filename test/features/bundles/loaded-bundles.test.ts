@@ -36,7 +36,7 @@ async function startSmall(
   await content.keep([], 'apps')
   const bundles = startBundles({
     ...report,
-    room,
+    requireSpace: room,
     stateDirectory: directory,
     content: {
       ...content,

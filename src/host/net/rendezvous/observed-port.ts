@@ -32,7 +32,7 @@ const BACKOFF_MAX_MS = 10 * 60_000
 interface ObservedPortOptions {
   readonly mesh: Pick<Mesh, 'setBeacon' | 'observedState'>
   readonly network: Pick<Network, 'addresses' | 'routeTo'>
-  readonly rooms: {
+  readonly relayGroups: {
     readonly connections: readonly string[]
     ports(mesh: Pick<Mesh, 'setBeacon'>): Promise<ReadonlyMap<string, string>>
   }
@@ -44,7 +44,7 @@ interface ObservedPortOptions {
  * It asks only while some peer is reachable solely through a rendezvous server's relay.
  */
 export async function watchObservedPort(
-  { mesh, network, rooms: relayGroups, outside: observedAddress }: ObservedPortOptions,
+  { mesh, network, relayGroups, outside: observedAddress }: ObservedPortOptions,
   stopSignal: AbortSignal,
 ): Promise<void> {
   const isDiscoveryNeeded = (): boolean => {

@@ -96,7 +96,7 @@ class RendezvousDiscovery implements Rendezvous {
     this.#backgroundLoops = Promise.all([
       this.#keepRunning(() => this.#runVisitLoop()),
       this.#keepRunning(() =>
-        watchObservedPort({ ...options, rooms: this.#relayGroups }, this.#stopping.signal),
+        watchObservedPort({ ...options, relayGroups: this.#relayGroups }, this.#stopping.signal),
       ),
     ])
   }

@@ -59,7 +59,7 @@ it('a machine asks for its public port with exponential backoff while no rendezv
     {
       mesh: { setBeacon: async () => undefined, observedState: () => ({ up: true, peers, problems: [] }) },
       network: { addresses: () => [], routeTo: () => ({ via: RENDEZVOUS, rttMs: null }) },
-      rooms: { ports, connections: ['first'] },
+      relayGroups: { ports, connections: ['first'] },
       outside: { recordObservations: () => undefined },
     },
     ending.signal,

@@ -80,7 +80,7 @@ it('a machine looks up its own public UDP port once per connection to a rendezvo
         },
       },
       network: { addresses: () => [], routeTo: () => ({ via: RENDEZVOUS, rttMs: null }) },
-      rooms: {
+      relayGroups: {
         ports,
         get connections() {
           return now.connections
