@@ -186,13 +186,11 @@ async function resetOffline(paths: DaemonPaths, { yes }: ResetOptions, { io }: C
   const stopLeftoverProcesses = async (): Promise<void> =>
     void stoppedProcesses.push(...(await stopLeftoverServices(paths)))
 
-  const { aside: backupDirectory, moved } = await resetDirectory(
-    directory,
-    io.now(),
-    stopLeftoverProcesses,
-  ).catch((error: unknown) => {
-    throw isStateInUseError(error) ? new StoreError(error.code, error.message, IN_USE_HINT) : error
-  })
+  const { backupDirectory, moved } = await resetDirectory(directory, io.now(), stopLeftoverProcesses).catch(
+    (error: unknown) => {
+      throw isStateInUseError(error) ? new StoreError(error.code, error.message, IN_USE_HINT) : error
+    },
+  )
 
   if (backupDirectory === null) return `${directory} is empty: there is no state to reset`
   const stoppedPrefix = stoppedProcesses.length === 0 ? '' : `stopped ${stoppedProcesses.join(' and ')}; `

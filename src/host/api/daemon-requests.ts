@@ -110,7 +110,7 @@ export async function resetMachine(
   await driver.leaveCluster()
   await leave()
 
-  const { aside: backupDirectory } = await resetDirectory(stateDirectory)
+  const { backupDirectory } = await resetDirectory(stateDirectory)
   return acceptedAnswer(
     `this machine’s state was moved to ${backupDirectory}, and nothing was deleted; \`systemctl restart muster\` or \`muster up\` starts the machine as a new node`,
   )

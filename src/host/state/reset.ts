@@ -13,7 +13,7 @@ import { storeErrorOf } from './store-errors.ts'
 
 export interface ResetOutcome {
   /** The backup directory, or null if there was nothing to move. */
-  readonly aside: string | null
+  readonly backupDirectory: string | null
   readonly moved: readonly string[]
 }
 
@@ -27,7 +27,7 @@ export async function resetDirectory(
   beforeMove: () => Promise<unknown> = async () => undefined,
 ): Promise<ResetOutcome> {
   const names = await listMovableNames(directory)
-  if (names.length === 0) return { aside: null, moved: [] }
+  if (names.length === 0) return { backupDirectory: null, moved: [] }
 
   const lock = await takeLock(join(directory, LOCK_FILE))
   try {
@@ -43,7 +43,7 @@ export async function resetDirectory(
       await syncDirectory(backupDirectory)
       await syncDirectory(directory)
     }
-    return { aside: backupDirectory, moved }
+    return { backupDirectory, moved }
   } catch (error) {
     throw storeErrorOf(error, `cannot move the content of ${directory} aside`)
   } finally {

@@ -36,7 +36,7 @@ describe('resetting the state directory', () => {
     const before = readFileSync(join(directory, 'state'))
     const outcome = await resetDirectory(directory, new Date('2026-01-02T03:04:05Z'))
     const aside = join(directory, 'aside-2026-01-02T03-04-05.000Z')
-    expect(outcome).toEqual({ aside, moved: ['state', 'identity', 'etcd'] })
+    expect(outcome).toEqual({ backupDirectory: aside, moved: ['state', 'identity', 'etcd'] })
     expect(readFileSync(join(aside, 'state'))).toEqual(before)
     expect(readFileSync(join(aside, 'etcd', 'member', 'data'), 'utf8')).toBe('precious')
     expect(readdirSync(directory).sort()).toEqual([basename(aside), 'lock'])
@@ -53,7 +53,8 @@ describe('resetting the state directory', () => {
     const first = await resetDirectory(directory, new Date(1))
     await populateDirectory()
     const second = await resetDirectory(directory, new Date(2))
-    for (const { aside } of [first, second]) expect(existsSync(join(aside ?? '', 'identity'))).toBe(true)
+    for (const { backupDirectory: aside } of [first, second])
+      expect(existsSync(join(aside ?? '', 'identity'))).toBe(true)
   })
 
   it('is refused while a daemon has the directory locked', async () => {
@@ -65,9 +66,9 @@ describe('resetting the state directory', () => {
   })
 
   it('does nothing if the directory is missing or empty', async () => {
-    expect(await resetDirectory(join(directory, 'absent'))).toEqual({ aside: null, moved: [] })
+    expect(await resetDirectory(join(directory, 'absent'))).toEqual({ backupDirectory: null, moved: [] })
     expect(existsSync(join(directory, 'absent'))).toBe(false)
-    expect(await resetDirectory(directory)).toEqual({ aside: null, moved: [] })
+    expect(await resetDirectory(directory)).toEqual({ backupDirectory: null, moved: [] })
   })
 
   it('fails with EBUSY if the etcd directory is a mount point, and succeeds after the unmount', {
