@@ -103,7 +103,7 @@ export function createDaemonView(context: DaemonContext, parts: DaemonComponents
     askPeer: ask,
     featureRoutes: () => features.flatMap(({ routes = [] }) => routes),
     ...guardedCommandHandlers(context, parts),
-    survey: ({ from, ...issuer }) => driver.survey(from, issuer),
+    survey: ({ from, ...issuer }) => driver.prepareRecovery(from, issuer),
     recover: driver.recover,
     departureWarnings: async ({ leaving }) => ({
       warnings: (

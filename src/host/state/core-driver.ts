@@ -157,8 +157,8 @@ export interface CoreDriver {
   command(command: Command, by: CommandIssuer): Promise<CommandAnswer>
   beginGuardedCommand(guardedCommand: GuardedCommandBegin): Promise<CommandAnswer>
   /** Prepares disaster recovery: finds the surviving machines and proposes a new cluster generation. */
-  survey(from: string | null, by: Pick<CommandIssuer, 'who' | 'why'>): Promise<RecoveryScan>
-  /** Confirms the disaster recovery that `survey` proposed. `generation` is the digest of the proposed generation. */
+  prepareRecovery(from: string | null, by: Pick<CommandIssuer, 'who' | 'why'>): Promise<RecoveryScan>
+  /** Confirms the disaster recovery that `prepareRecovery` proposed. `generation` is the digest of the proposed generation. */
   recover(generation: Digest, operator: ClusterGeneration['operator']): Promise<CommandAnswer>
   /** Asks to leave the cluster. Resolves once this node has been removed from the plan, or after a timeout. */
   leaveCluster(): Promise<void>
@@ -325,7 +325,7 @@ class RunningCoreDriver implements CoreDriver {
   readonly recover: CoreDriver['recover'] = (generation, operator) =>
     this.#submit((request) => ({ kind: 'recover', request, era: generation, operator }))
 
-  readonly survey: CoreDriver['survey'] = (from, { who, why }) =>
+  readonly prepareRecovery: CoreDriver['prepareRecovery'] = (from, { who, why }) =>
     new Promise((resolve) => {
       if (!this.#isRunning) return resolve(STOPPED_SURVEY)
       if (this.#storeProblem !== null) {
@@ -712,7 +712,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: BugReporter, startOpti
     mayHaveManifests: () => false,
     beginGuardedCommand: async () => STOPPED_ANSWER,
     command: async () => answer,
-    survey: async () => ({ ...STOPPED_SURVEY, refused: refusal }),
+    prepareRecovery: async () => ({ ...STOPPED_SURVEY, refused: refusal }),
     recover: async () => answer,
     leaveCluster: async () => undefined,
     resetMark: () => null,

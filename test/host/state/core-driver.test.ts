@@ -211,7 +211,9 @@ describe('the daemon’s consensus event loop', () => {
       message: expect.stringContaining('no space left'),
       hint: expect.stringContaining('free some'),
     })
-    expect(await node.survey(null, by)).toMatchObject({ refused: { hint: expect.stringContaining('free') } })
+    expect(await node.prepareRecovery(null, by)).toMatchObject({
+      refused: { hint: expect.stringContaining('free') },
+    })
   })
 
   it('fails a `node remove` request with the write error if the state cannot be saved to disk', async () => {
@@ -365,7 +367,7 @@ describe('the daemon’s consensus event loop', () => {
     const by = { who: 'root', why: null, operator: null }
     const node = run()
     const ask = () =>
-      Promise.all([node.command({ verb: 'remove', node: 'node-2' }, by), node.survey(null, by)])
+      Promise.all([node.command({ verb: 'remove', node: 'node-2' }, by), node.prepareRecovery(null, by)])
     const waiting = ask()
     await node.stop()
 
@@ -466,5 +468,5 @@ it('a machine that lost its saved cluster state refuses commands and recoveries 
   const by = { who: 'root', why: null, operator: null }
   expect(await node.command({ verb: 'remove', node: 'node-2' }, by)).toMatchObject({ ok: false, ...damaged })
   expect(await node.recover(digest('1'.repeat(64)), null)).toMatchObject({ ok: false, ...damaged })
-  expect(await node.survey(null, by)).toMatchObject({ proposal: null, refused: damaged })
+  expect(await node.prepareRecovery(null, by)).toMatchObject({ proposal: null, refused: damaged })
 })
