@@ -80,7 +80,7 @@ interface TrackedApp extends PlannedManifest {
   content: Promise<ManifestContent> | null
   objects: readonly AppliedObject[] | null
   /** True if a user asked to reapply the manifest, and k3s or k0s has not been triggered yet. */
-  isWantedAgain: boolean
+  isReapplyRequested: boolean
   /** Helm's last error for this version of a chart app. It may quote secret values, so the public status omits it. */
   helmError: string | null
 }
@@ -95,7 +95,7 @@ const startTracking = ({ name, sha256 }: PlannedManifest): TrackedApp => ({
   touchedAt: Number.NEGATIVE_INFINITY,
   content: null,
   objects: null,
-  isWantedAgain: false,
+  isReapplyRequested: false,
   helmError: null,
 })
 
@@ -188,7 +188,7 @@ export class ManifestTracker {
     const app = this.#find(manifest)
     if (app === undefined) return
     app.verdict = PENDING
-    app.isWantedAgain = true
+    app.isReapplyRequested = true
     app.touchedAt = Number.NEGATIVE_INFINITY
     app.dueAt = Number.NEGATIVE_INFINITY
   }
@@ -240,7 +240,7 @@ export class ManifestTracker {
     const storedPath = (await this.#isInstalled(app, kind)) ? await this.#options.find(app.sha256) : null
     if (storedPath === null) return resetTimeouts(app)
 
-    if (app.isWantedAgain) await this.#triggerApply(app, server)
+    if (app.isReapplyRequested) await this.#triggerApply(app, server)
     await this.#updateVerdict(app, kind, await this.#manifestCheck(app, storedPath, server))
   }
 
@@ -250,7 +250,7 @@ export class ManifestTracker {
     const chartVerdict =
       kind === 'k3s' && applyVerdict.kind === 'applied' ? await this.#checkChart(app, check) : null
     // If a user asked to reapply the manifest while its state was being read, discard that state as outdated.
-    if (app.isWantedAgain) return
+    if (app.isReapplyRequested) return
     if (applyVerdict.kind === 'applied' && chartVerdict === null) return markApplied(app)
 
     app.missingSince ??= clock.monotonic()
@@ -279,7 +279,7 @@ export class ManifestTracker {
       await clearAddonChecksum(api, this.#options.locationOf(kind, app.name).owner, app.sha256)
     }
     await this.#touch(app, kind)
-    app.isWantedAgain = false
+    app.isReapplyRequested = false
     resetTimeouts(app)
   }
 

@@ -202,7 +202,7 @@ class LeaderTerm {
         this.#progress.set(name, { ...progress, answer })
         if (!answer.ok && answer.later) return
       } else if (nextStep?.kind === 'image') {
-        if (!progress.isMaking) this.#prepareImage(name, progress, nextStep.wanted)
+        if (!progress.isMaking) this.#prepareImage(name, progress, nextStep.desiredImage)
         return
       } else if (isWritten) {
         return

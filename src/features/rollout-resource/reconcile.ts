@@ -47,7 +47,7 @@ export interface ReconcileStep {
   readonly next:
     | null
     /** Tells the controller to prepare this OS image, and then to reconcile again. */
-    | { readonly kind: 'image'; readonly wanted: ImageRequest }
+    | { readonly kind: 'image'; readonly desiredImage: ImageRequest }
     /** Tells the Rollout controller to send a muster command, and then to reconcile again with the command's result. */
     | {
         readonly kind: 'order'
@@ -110,7 +110,7 @@ export function reconcileRollout(
   if ('source' in command) {
     return {
       status: pendingStatus(`preparing ${command.source}`),
-      next: { kind: 'image', wanted: isRetry ? { ...command, retry: true } : command },
+      next: { kind: 'image', desiredImage: isRetry ? { ...command, retry: true } : command },
     }
   }
 

@@ -141,7 +141,7 @@ describe('the Rollout controller, given a new Rollout resource,', () => {
     const { next, status } = world.settle()
     expect(next).toEqual({
       kind: 'image',
-      wanted: { source: 'docker://registry.example/os:v2', architectures: ['arm64'], signature: null },
+      desiredImage: { source: 'docker://registry.example/os:v2', architectures: ['arm64'], signature: null },
     })
     expect(status.order).toBeUndefined()
     const images = [{ digest: DIGEST, arch: 'arm64', size: 7, source: null, signature: null }]
@@ -165,13 +165,13 @@ describe('the Rollout controller, given a new Rollout resource,', () => {
       message: expect.stringMatching(/not the cause, raise `resume`$/),
     })
     world.change({ resume: 1 })
-    expect(world.settle().next).toMatchObject({ kind: 'image', wanted: { retry: true } })
+    expect(world.settle().next).toMatchObject({ kind: 'image', desiredImage: { retry: true } })
   })
 
   it('resolves a `ref:` entry in spec.images, which names an image for the OS’s own update tool, before it starts the upgrade', () => {
     const world = new Fixture({ images: ['ref:dup'] })
     const wanted = { source: 'ref:dup', architectures: [], signature: null }
-    expect(world.settle().next).toEqual({ kind: 'image', wanted })
+    expect(world.settle().next).toEqual({ kind: 'image', desiredImage: wanted })
   })
 
   it('keeps the phase Pending while an earlier rollout is still changing a machine or Kubernetes settings', () => {
