@@ -185,7 +185,7 @@ class EventDeliveryLoop implements EventDelivery {
     const { signal } = this.#stopping
 
     // A machine's very first check skips all past events, so a delay would lose the events of its first minute.
-    const isFirstStart = this.#outbox.told === null
+    const isFirstStart = this.#outbox.reportedState === null
     await coalescedSleep(isFirstStart ? this.#timings.pollMs : this.#timings.startDelayMs, signal)
 
     while (!signal.aborted) {
@@ -206,7 +206,7 @@ class EventDeliveryLoop implements EventDelivery {
     const outbox = this.#outbox
     const status = this.#options.status()
     const webhook = this.#options.webhook()
-    const update = clusterEventsOf(outbox.told, status, history(), clock.now())
+    const update = clusterEventsOf(outbox.reportedState, status, history(), clock.now())
 
     const outages = this.#options.outages()
     const recordedIds = new Set(outbox.entries.map(({ notice }) => notice.id))

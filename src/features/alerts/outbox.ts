@@ -66,7 +66,7 @@ export class ClusterEventOutbox {
     this.#content = readJsonFile(path, outboxSchema) ?? { told: null, outages: [], entries: [], lost: 0 }
   }
 
-  get told(): DeliveredEvents | null {
+  get reportedState(): DeliveredEvents | null {
     return this.#content.told
   }
 

@@ -654,7 +654,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
       observed,
       isRunning,
       unreachable: this.#serverToJoin.unreachable,
-      told: displayedProblems,
+      reportedProblems: displayedProblems,
       hasNode,
     })
   }

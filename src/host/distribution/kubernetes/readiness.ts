@@ -11,7 +11,7 @@ interface Observations {
   readonly observed: ClusterObservation
   readonly isRunning: boolean
   readonly unreachable: readonly string[]
-  readonly told: readonly HostProblem[]
+  readonly reportedProblems: readonly HostProblem[]
   readonly hasNode: boolean
 }
 
@@ -53,13 +53,16 @@ export function readinessProblems(spec: KubernetesSpec, observations: Observatio
   const quotaProblems = observations.observed.isFull ? [spaceAlarm(spec.kind)] : []
   return [
     ...quotaProblems,
-    ...notReadyProblems(spec, { ...observations, told: [...observations.told, ...quotaProblems] }),
+    ...notReadyProblems(spec, {
+      ...observations,
+      reportedProblems: [...observations.reportedProblems, ...quotaProblems],
+    }),
   ]
 }
 
 function notReadyProblems(
   spec: KubernetesSpec,
-  { observed, isRunning, unreachable: unreachableServers, told: reportedProblems, hasNode }: Observations,
+  { observed, isRunning, unreachable: unreachableServers, reportedProblems, hasNode }: Observations,
 ): HostProblem[] {
   const isMember = spec.role === 'server' && spec.action === 'run' && !spec.settings.external
   // If most other servers are unreachable, report a lost quorum, because k3s then crash-loops with unhelpful errors.

@@ -36,7 +36,7 @@ describe('the Kubernetes health check of an agent', () => {
       readinessProblems(order, {
         isRunning: true,
         observed: NOTHING_OBSERVED,
-        told: [],
+        reportedProblems: [],
         hasNode: true,
         unreachable,
       })
@@ -54,7 +54,9 @@ describe('in the Kubernetes health check, a server', () => {
     for (const observed of [SERVING, VOTER, { ...VOTER, hasQuorum: false }])
       for (const told of [[], [other]]) {
         const observations = { observed: { ...observed, isFull: true }, isRunning: true, hasNode: true }
-        expect(readinessProblems(order, { ...observations, told, unreachable: [] })[0]).toMatchObject({
+        expect(
+          readinessProblems(order, { ...observations, reportedProblems: told, unreachable: [] })[0],
+        ).toMatchObject({
           code: 'datastore.no-space',
           hint: expect.stringContaining('quota-backend-bytes'),
         })
@@ -95,7 +97,7 @@ describe('in the Kubernetes health check, a server', () => {
 
   it('that has been ready reports a slow API, with a hint that does not mention startup', () => {
     const observed = { ...VOTER, unready: 'api' } as const
-    const observations = { observed, isRunning: true, hasNode: true, told: [], unreachable: [] }
+    const observations = { observed, isRunning: true, hasNode: true, reportedProblems: [], unreachable: [] }
     expect(readinessProblems(k3sOrder({ clusterId: CA_HASH }), observations)).toMatchObject([
       {
         code: 'k3s.not-ready',
