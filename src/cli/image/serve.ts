@@ -108,7 +108,7 @@ async function serve(path: string, options: ServeOptions, context: Context): Pro
       else installingNics.delete(machine.card)
       printMachine(machine)
     },
-    ask:
+    confirmInstall:
       questions &&
       (({ card, address, text }, withdrawn, answer) =>
         questions.ask(formatMachineLine(card, address, text), withdrawn, answer)),

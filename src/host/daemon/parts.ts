@@ -168,7 +168,7 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
       },
       clusterName: config.settings.network,
       isStandIn: context.standIn !== null,
-      ask: async (request, signal) =>
+      requestBinary: async (request, signal) =>
         peerClient.ask &&
         requestBinaryFromServers({ status: core.driver.status(), ask: peerClient.ask }, request, signal),
       outbound: originOptionsOf(config).env,

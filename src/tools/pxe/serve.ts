@@ -56,7 +56,7 @@ export interface ServeOptions {
   onReady(nic: BootInterface): void
   onMachine(machine: Machine): void
   /** Prompts the user for confirmation. Null if the command is not interactive. */
-  readonly ask: ConfirmInstall | null
+  readonly confirmInstall: ConfirmInstall | null
   /** Called for each connected cluster member, possibly several times for the same member. */
   onMember(member: ConnectedMember): void
   /** Called once, when the number of cluster members reaches the machine count specified in the network token. */
@@ -97,7 +97,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   if (offer.unsignedBecause !== null) options.onStep(offer.unsignedBecause)
 
   const tftpRoot = join(directory, 'tftp')
-  const questions = new InstallPrompts(options.ask)
+  const questions = new InstallPrompts(options.confirmInstall)
   const machines = new MachineTracker([...offer.files.keys()], (machine) => {
     if (machine.state !== 'waits') questions.withdraw(machine.card)
     writeSkipList(tftpRoot, machines)

@@ -85,7 +85,7 @@ export interface KubernetesOptions {
   readonly clusterName: string
   /** Whether the machine has unexpectedly fallen back to an earlier OS image. */
   readonly isStandIn?: boolean
-  readonly ask?: RequestBinary | undefined
+  readonly requestBinary?: RequestBinary | undefined
   /** Enables downloads of official k3s releases. Otherwise, muster downloads only files listed in the settings. */
   readonly releases?: SupplyOptions
   /** This machine's proxy and CA settings, for image pulls. */
@@ -156,15 +156,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   readonly #heartbeat: RestartHeartbeat
 
   constructor(options: KubernetesOptions, distro: Distro, reconciler: ReconcilerHandle) {
-    const {
-      root,
-      binary,
-      content,
-      serviceManager: chosenManager,
-      ask: requestBinary,
-      releases,
-      count,
-    } = options
+    const { root, binary, content, serviceManager: chosenManager, requestBinary, releases, count } = options
     const { paths } = distro
 
     this.#options = options
@@ -198,7 +190,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
       store: content,
       checksums: this.#checksums,
       searchPath: SEARCH_PATH,
-      ask: requestBinary,
+      requestBinary,
     }
     this.#supply =
       this.kind === 'k3s' && releases !== undefined && content !== null

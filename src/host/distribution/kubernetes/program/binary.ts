@@ -51,7 +51,7 @@ export interface BinarySources {
   readonly store: ArtefactStore | null
   readonly checksums: ChecksumCache
   readonly searchPath: string
-  readonly ask?: RequestBinary | undefined
+  readonly requestBinary?: RequestBinary | undefined
   /** Obtains k3s automatically if no usable k3s is installed and the cluster settings list no binary to download. */
   readonly supply?:
     | ((
@@ -155,7 +155,7 @@ export async function downloadFromServers(
   sources: BinarySources,
   { signal, onProblem }: FetchOptions,
 ): Promise<InstalledBinary | null> {
-  const { paths, store, ask: requestBinary } = sources
+  const { paths, store, requestBinary } = sources
   const { kind, version } = request
   const directory = dirname(paths.binary)
 

@@ -111,7 +111,7 @@ describe('finding the k3s binary', () => {
     const file = put(join(root, 'of-the-server'), script(VERSION))
     const given = { version: VERSION, sha256: sha256(script(VERSION)) }
     const requests: unknown[] = []
-    const found = (local: string, ask: BinarySources['ask']): Promise<InstalledBinary> => {
+    const found = (local: string, ask: BinarySources['requestBinary']): Promise<InstalledBinary> => {
       const store = storeOf(async () => file)
       const sources: BinarySources = {
         paths,
@@ -119,7 +119,7 @@ describe('finding the k3s binary', () => {
         store,
         checksums: new ChecksumCache(),
         searchPath: '/bin',
-        ask,
+        requestBinary: ask,
       }
       return findBinary({ ...defaultKubernetesSettings(), version: VERSION }, sources, fetchOptions)
     }

@@ -69,7 +69,7 @@ describe('a copy with a wrong checksum', () => {
     ['the download in the settings', downloaded],
     ['a server', { ...defaultKubernetesSettings(), version }],
   ])('of a binary from %s is deleted, so that no later attempt runs it', async (_, settings) => {
-    const sources = sourcesOf(damaged, { ask: async () => ({ version, sha256 }) })
+    const sources = sourcesOf(damaged, { requestBinary: async () => ({ version, sha256 }) })
     await expect(findBinary(settings, sources, fetching)).rejects.toMatchObject(problem('k3s.wrong-checksum'))
     expect(await findDownloadedBinary(version, sources)).toBeNull()
   })
@@ -279,7 +279,7 @@ it('a stalled download from a server continues although the repeated request fai
     await vi.advanceTimersByTimeAsync(30_000)
     return putFile(join(root, 'stored'), K3S)
   }
-  const sources = sourcesOf(storeOf(K3S, { ensure }), { ask })
+  const sources = sourcesOf(storeOf(K3S, { ensure }), { requestBinary: ask })
   expect(await downloadFromServers({ kind: 'k3s', arch, version }, sources, fetching)).toMatchObject({
     version,
   })
@@ -303,7 +303,7 @@ it('a machine reports its missing k3s if a server has the binary, but has not sh
   const store = storeOf(K3S)
   const supply = new K3sSupply(
     options,
-    { ...sourcesOf(store, { configuredBinary: null, ask: async () => null }), store },
+    { ...sourcesOf(store, { configuredBinary: null, requestBinary: async () => null }), store },
     k3sOrder,
   )
   const find = () => supply.find(version, arch, noBinary('k3s', [local]), fetching)

@@ -21,7 +21,7 @@ it('a machine that is downloading k3s from the servers repeats its request only 
       store,
       checksums: new ChecksumCache(),
       searchPath: '',
-      ask,
+      requestBinary: ask,
     },
     { signal: new AbortController().signal, onProblem: () => undefined },
   )

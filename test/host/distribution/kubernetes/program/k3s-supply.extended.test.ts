@@ -109,7 +109,7 @@ async function machine(name: string, setup: MachineOptions = {}): Promise<Machin
     store: content,
     checksums: new ChecksumCache(),
     searchPath: join(root, 'path'),
-    ask: async ({ version }) => {
+    requestBinary: async ({ version }) => {
       const provider = others().find(
         ({ order, program }) => order.role === 'server' && program?.version === version,
       )
