@@ -51,7 +51,7 @@ export async function runDaemon(inputs: ConfigInputs, version: string): Promise<
   handleSignals(log, metrics, exitRequest.resolve)
   const notifyReady = takeNotifySocket(process.env, log)
 
-  const starting = startDaemon({ config, version, log, metrics, end: exitRequest.resolve })
+  const starting = startDaemon({ config, version, log, metrics, requestExit: exitRequest.resolve })
   return await runUntilExit(starting, exitRequest.promise, log, notifyReady)
 }
 

@@ -103,9 +103,9 @@ while True: memory[:] = open('../run/input', 'rb').read() or memory[:]"`)
 })
 
 const unified = parseMountInfo(readFileSync('/proc/self/mountinfo', 'utf8')).filter(
-  ({ type, point }) => type === 'cgroup2' && point.startsWith('/sys/'),
+  ({ type, mountPoint: point }) => type === 'cgroup2' && point.startsWith('/sys/'),
 )
-it.each([...new Set([cgroupRoot('freezer'), ...unified.map(({ point }) => point)])])(
+it.each([...new Set([cgroupRoot('freezer'), ...unified.map(({ mountPoint: point }) => point)])])(
   'pods that muster froze for a volume backup resume if muster hangs or is killed, using the cgroup freezer mounted at %s',
   async (hierarchy) => {
     await using rig = await createRig({ size: '64M', hierarchy })

@@ -152,7 +152,7 @@ export class BackupFolder implements BackupDestination {
     if (this.#isManaged) await makeDirectoryDurably(this.#directory)
     try {
       const disk = unmountedDiskOf(await realpath(this.#directory), this.#root)
-      if (disk !== null) throw new Error(`the disk at ${disk.point} is not mounted`)
+      if (disk !== null) throw new Error(`the disk at ${disk.mountPoint} is not mounted`)
       return await readdir(this.#directory)
     } catch (error) {
       throw new Error(`${this.#directory} cannot be read: ${errorText(error)}`, { cause: error })

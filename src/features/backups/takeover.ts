@@ -201,7 +201,7 @@ export async function unpackManifests(
  */
 export async function adoptManifests(
   unpackDirectory: string,
-  content: Pick<Content, 'adoptLocal' | 'withhold'>,
+  content: Pick<Content, 'adoptLocal' | 'hideFromAgents'>,
 ): Promise<readonly Manifest[] | null> {
   if (!existsSync(join(unpackDirectory, MANIFEST_LIST_FILE))) return null
 
@@ -209,7 +209,7 @@ export async function adoptManifests(
     JSON.parse(await readFile(join(unpackDirectory, MANIFEST_LIST_FILE), 'utf8')),
   )
   for (const { sha256 } of manifests) {
-    content.withhold(sha256)
+    content.hideFromAgents(sha256)
     if ((await content.adoptLocal(join(unpackDirectory, sha256))).sha256 !== sha256) return null
   }
   return manifests

@@ -38,7 +38,7 @@ export interface BackupOptions extends Pick<FeatureContext, 'origin' | 'isNew' |
   bucket(): S3Target | null
   readonly distribution: Pick<Distribution, 'save' | 'checkBackup'>
   /** The file store that holds the manifests. */
-  readonly content: Pick<Content, 'find' | 'ensure' | 'adoptLocal' | 'withhold'>
+  readonly content: Pick<Content, 'find' | 'ensure' | 'adoptLocal' | 'hideFromAgents'>
   /** The bandwidth limit for transfers to other servers. */
   readonly bytesPerSecond: number | null
   /** Returns the cluster to back up, or null if this machine is not in a cluster that has a datastore. */

@@ -27,7 +27,7 @@ const NOT_ENCRYPTED_PROBLEM: HostProblem = {
 }
 
 export function diskEncryptionFeature(context: FeatureContext): Feature {
-  const { driver, standIn: fallbackBoot } = context
+  const { driver, fallbackBoot } = context
 
   // Skip the management of LUKS key slots if the disk is not encrypted, or if the machine has booted the recovery OS,
   // which does not keep its files across reboots.

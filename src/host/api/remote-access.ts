@@ -9,7 +9,7 @@ type AccessLevel = 'yes' | 'signed' | 'no'
 
 interface Permission {
   /** Describes the action, as shown in the permission table of docs/security.md. */
-  readonly what: string
+  readonly description: string
   /** The access of local users on a server: root and members of the group `muster`. */
   readonly server: AccessLevel
   readonly agent: AccessLevel
@@ -32,7 +32,7 @@ const definePermission = (
     AccessLevel,
     AccessLevel,
   ],
-): Permission => ({ what: description, server, agent, operator, reader, page, token })
+): Permission => ({ description, server, agent, operator, reader, page, token })
 
 /**
  * The API permission table. The six values in each row apply to local users on a server, local users on an agent,

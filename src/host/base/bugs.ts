@@ -7,7 +7,7 @@ import { stackOf } from './as-error.ts'
 import type { WriteLog } from './log/log.ts'
 
 export interface BugReporter {
-  readonly note: OnBug
+  readonly report: OnBug
   problems(): HostProblem[]
 }
 
@@ -28,7 +28,7 @@ export function createBugReporter(log: WriteLog, withoutSecrets: (text: string) 
   }
 
   return {
-    note(part, error) {
+    report(part, error) {
       forgetExpiredBugs()
       const knownBug = bugsByPart.get(part)
       if (knownBug !== undefined) {

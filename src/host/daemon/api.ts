@@ -55,7 +55,7 @@ export async function startApiServers(context: DaemonContext, view: DaemonView):
 }
 
 export function createDaemonView(context: DaemonContext, parts: DaemonComponents, ask: AskPeer): DaemonView {
-  const { bugs, config, features, log, metrics, token, cleanup, keepServices, end } = context
+  const { bugs, config, features, log, metrics, token, cleanup, keepServices, requestExit: end } = context
   const { mesh, distribution, driver } = parts
 
   const previousSettings = trackPreviousSettings(config.stateDirectory, driver.settings, (error) =>
@@ -76,7 +76,7 @@ export function createDaemonView(context: DaemonContext, parts: DaemonComponents
           traffic: await mesh.traffic(),
           gauges: () => features.flatMap((feature) => feature.metrics?.() ?? []),
         },
-        bugs.note,
+        bugs.report,
       ),
     traffic: () => mesh.traffic(),
     health: startHealthPoller({ status: driver.status, ask }).poll,

@@ -39,7 +39,7 @@ export interface DaemonOptions {
   readonly version: string
   readonly log: Log
   readonly metrics: Metrics
-  readonly end: (exit: DaemonExit) => void
+  readonly requestExit: (exit: DaemonExit) => void
 }
 
 export interface DaemonContext extends DaemonOptions {
@@ -51,7 +51,7 @@ export interface DaemonContext extends DaemonOptions {
   /** The record of the last `muster shutdown`, as read when the daemon started. */
   readonly shutdown: ShutdownRecord | null
   /** Set if the machine has booted a fallback system, such as the recovery image, instead of its regular OS. */
-  readonly standIn: FallbackBoot | null
+  readonly fallbackBoot: FallbackBoot | null
   readonly identity: Identity
   readonly crypto: Crypto
   readonly token: TokenHistory
@@ -98,7 +98,7 @@ export async function openDaemonContext(options: DaemonOptions): Promise<DaemonC
     // Restart to load the state that has appeared. An empty directory is no reason, as it would start a new node.
     cleanup.defer(
       pollEvery(STATE_CHECK_INTERVAL_MS, () => {
-        if (store.holdsOtherState()) options.end('state-replaced')
+        if (store.holdsOtherState()) options.requestExit('state-replaced')
       }),
     )
 
@@ -134,9 +134,9 @@ export async function openDaemonContext(options: DaemonOptions): Promise<DaemonC
       report: { log: log.write, count: (name, labels) => metrics.count(name, labels) },
       store,
       durable,
-      damaged: loaded.kind === 'damaged' ? { message: loaded.what, hint: loaded.hint } : null,
+      damaged: loaded.kind === 'damaged' ? { message: loaded.message, hint: loaded.hint } : null,
       shutdown: readShutdown(stateDirectory),
-      standIn: detectFallbackBoot('/'),
+      fallbackBoot: detectFallbackBoot('/'),
       identity,
       crypto: createCrypto(identity),
       token,

@@ -87,7 +87,7 @@ export function startCore(
     boot: bootId(),
     shutdown: shutdownHoldOf(context.shutdown),
     ephemeral: ephemeralReason(stateDirectory),
-    standIn: context.standIn,
+    standIn: context.fallbackBoot,
     damaged: context.damaged,
     entropy: randomBytes(32),
     wallMs: Date.now(),
@@ -108,7 +108,7 @@ export function startCore(
     config: preflightConfig,
     initialResult,
     status: driver.status,
-    planned: () => driver.settings()?.settings ?? null,
+    plannedSettings: () => driver.settings()?.settings ?? null,
     memberAddresses: () => driver.status().nodes.flatMap(({ address }) => address ?? []),
     traffic: () => parts.mesh.traffic(),
     onProblems: (codes) => driver.handle({ kind: 'preflight', codes }),
@@ -127,7 +127,7 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
   const { send, dial, publish, lookup, setRevoked: shun } = network
 
   const readProblemsSafely = (problems: CoreHost['problems']) =>
-    guarded(bugs.note, 'status.problems.machine', problems, [])
+    guarded(bugs.report, 'status.problems.machine', problems, [])
 
   return {
     ...report,
@@ -175,9 +175,9 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
       ...readProblemsSafely(() => token.problems()),
     ],
     bugs,
-    failed: (error) => {
+    onFatalError: (error) => {
       log.write('error', 'core.failed', { message: stackOf(error) })
-      context.end('failed')
+      context.requestExit('failed')
     },
   }
 }

@@ -40,7 +40,7 @@ export interface FeatureContext extends LocalControlPlane, PeerClient {
   /** The network token as written in the configuration files. It is outdated if the cluster has rotated its token. */
   readonly configuredToken: Token
   /** Set if the machine has booted a fallback system, such as the recovery image, instead of its regular OS. */
-  readonly standIn: FallbackBoot | null
+  readonly fallbackBoot: FallbackBoot | null
   /** The record of the last `muster shutdown`, as read when the daemon started. */
   readonly shutdown: ShutdownRecord | null
   readonly config: NodeConfig

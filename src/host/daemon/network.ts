@@ -33,7 +33,7 @@ export async function openNetwork(
     },
     isMember: driver.isMember,
     members: () => driver.members().length,
-    knownWhileForming: driver.knownWhileForming,
+    knownWhileForming: driver.bootstrapPeers,
     areAllConnected: () => driver.members().length > 0 && driver.members().every(({ alive }) => alive),
     isSitePublicIp: observedAddress.hasPublicIp,
     leader: () => driver.status().cluster.leader,

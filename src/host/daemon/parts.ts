@@ -157,7 +157,7 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
     ...paths,
     expected: context.cluster.distribution,
     etcd: config.etcd,
-    onBug: context.bugs.note,
+    onBug: context.bugs.report,
     kubernetes: {
       ...kubernetes,
       content,
@@ -167,7 +167,7 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
         show: (note) => core.report({ kind: 'serving.drain', note }),
       },
       clusterName: config.settings.network,
-      isStandIn: context.standIn !== null,
+      isStandIn: context.fallbackBoot !== null,
       requestBinary: async (request, signal) =>
         peerClient.ask &&
         requestBinaryFromServers({ status: core.driver.status(), ask: peerClient.ask }, request, signal),

@@ -67,7 +67,7 @@ export function startPeerCalls(context: DaemonContext, parts: DaemonComponents):
     driver,
     drainer: distribution.drainer,
     drainTimeoutMs: context.config.os.drainTimeoutMs,
-    mark: join(context.config.stateDirectory, 'departure.drained'),
+    markerPath: join(context.config.stateDirectory, 'departure.drained'),
     kubernetes: () => distribution.observedState(),
     log: context.report.log,
   })

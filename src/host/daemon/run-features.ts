@@ -31,7 +31,7 @@ export function runFeatures(
     members: parts.driver.clusterMembers,
     ask,
     send,
-    onBug: daemon.bugs.note,
+    onBug: daemon.bugs.report,
     origin: originOptionsOf(config),
     settings: () => daemon.core.settings(),
     credentials: () => createTlsCredentials(signingKeyOf(daemon.identity)),

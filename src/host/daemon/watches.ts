@@ -92,7 +92,7 @@ function repeatCheck({ cleanup, bugs }: DaemonContext, intervalMs: number, check
     try {
       problems = await check(problems)
     } catch (error) {
-      bugs.note('status.problems.machine', error)
+      bugs.report('status.problems.machine', error)
     }
     isRunning = false
   }

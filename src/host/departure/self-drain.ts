@@ -26,7 +26,7 @@ export interface SelfDrainOptions {
   readonly drainer: NodeDrainer
   readonly drainTimeoutMs: number
   /** The path of a marker file that tells a restarted daemon to uncordon the Node. */
-  readonly mark: string
+  readonly markerPath: string
   kubernetes(): Pick<ObservedDistributionState, 'running' | 'ready'>
   readonly log: WriteLog
 }
@@ -55,7 +55,7 @@ interface Departure {
 
 export class SelfDrain {
   readonly peerCall: PeerCallHandler = handleCall(DRAIN_CALL, async (request, _signal, from) => [
-    await this.answer(request, from),
+    await this.handleRequest(request, from),
   ])
   readonly #options: SelfDrainOptions
   readonly #drain: GuardedCommandDrain
@@ -63,12 +63,12 @@ export class SelfDrain {
 
   constructor(options: SelfDrainOptions) {
     this.#options = options
-    const { mark: markerPath, drainer } = options
+    const { markerPath, drainer } = options
     const heldLock = (): number | null => (this.#staysCordoned() ? 0 : null)
     this.#drain = startGuardedCommandDrain({ markerPath, drainer, heldLock, pollMs: CHECK_INTERVAL_MS })
   }
 
-  async answer({ action, signed }: DrainRequest, from: NodeId): Promise<DrainReport> {
+  async handleRequest({ action, signed }: DrainRequest, from: NodeId): Promise<DrainReport> {
     this.#endIfExpired()
     if (action === 'keep' && this.#departure === null) return { state: 'idle' }
 

@@ -35,7 +35,7 @@ export interface EnsureOptions {
   readonly signal?: AbortSignal
   readonly progress?: (progress: Progress) => void
   /** Paths of similar local files, such as older images. Peers send only the blocks that these files lack. */
-  readonly similar?: readonly string[]
+  readonly similarFiles?: readonly string[]
 }
 
 export interface Content {
@@ -54,7 +54,7 @@ export interface Content {
   /** Downloads a newly uploaded Kubernetes manifest, which the plan does not list yet, from another server. */
   adoptFromPeer(manifest: Pick<Artefact, 'name' | 'sha256'>, signal: AbortSignal): Promise<void>
   /** Hides a stored file from agents, because it is a Kubernetes manifest and may contain Secrets. */
-  withhold(sha256: string): void
+  hideFromAgents(sha256: string): void
   /**
    * Verifies a local k3s or k0s file, copies it into the store, and shares it with peers. The copy may be deleted once
    * a {@link keep} call for the `distribution` component omits its checksum.
@@ -145,7 +145,7 @@ class ContentService implements Content {
     ensureOptions.signal?.throwIfAborted()
     if ((await this.#openStored(sha256)) !== null) return this.#store.path(sha256)
 
-    const { similar: similarFiles = [], signal = this.#stopping.signal } = ensureOptions
+    const { similarFiles = [], signal = this.#stopping.signal } = ensureOptions
     const localBlocks = similarFiles.length === 0 ? null : await BlockIndex.of(similarFiles, signal)
     this.#stopping.signal.throwIfAborted()
 
@@ -199,7 +199,7 @@ class ContentService implements Content {
     await this.ensure({ name, sha256, size: null, url: null }, { signal })
   }
 
-  readonly withhold: Content['withhold'] = (sha256) => {
+  readonly hideFromAgents: Content['hideFromAgents'] = (sha256) => {
     this.#withheldFiles.add(sha256)
   }
 

@@ -29,7 +29,7 @@ const OLD_RELEASE_POLL_INTERVAL_MS = 30_000
 const SLOW_MARK_DURATION_MS = 10 * 60_000
 
 interface DownloadPeer {
-  answer: FileInfo | null
+  fileInfo: FileInfo | null
   /** When the peer last reported download progress. */
   lastProgressAt: number
   lastPolledAt: number
@@ -80,7 +80,7 @@ export class DownloadPeers {
     const connectedMembers = new Set(network.connected().filter((id) => network.isMember(id)))
     for (const id of this.#peerStates.keys()) {
       const peer = this.#stateOf(id)
-      if (!connectedMembers.has(id)) peer.answer = null
+      if (!connectedMembers.has(id)) peer.fileInfo = null
     }
 
     const duePeers = [...connectedMembers].filter((id) => {
@@ -110,7 +110,7 @@ export class DownloadPeers {
         .map((member) => [member.id, member]),
     )
 
-    return [...this.#peerStates].flatMap(([id, { answer: fileInfo, ...peer }]): FilePeer[] => {
+    return [...this.#peerStates].flatMap(([id, { fileInfo, ...peer }]): FilePeer[] => {
       const member = members.get(id)
       if (fileInfo === null || member === undefined || peer.bannedUntil > now) return []
       const { bytes, isWhole, wants, asks, follows, failed, followers } = fileInfo
@@ -142,7 +142,7 @@ export class DownloadPeers {
     const now = performance.now()
 
     const accountedFor = aliveMembers.filter(({ id }) => {
-      const { answer: fileInfo, isOlderRelease, bannedUntil } = this.#stateOf(id)
+      const { fileInfo, isOlderRelease, bannedUntil } = this.#stateOf(id)
       return fileInfo !== null || isOlderRelease || bannedUntil > now
     })
     return accountedFor.length >= Math.min(aliveMembers.length, POLLED_PEERS_MAX)
@@ -159,8 +159,8 @@ export class DownloadPeers {
   }
 
   wrongFileReports(): WrongFileReport[] {
-    return [...this.#peerStates].flatMap(([id, { answer: fileInfo }]) =>
-      fileInfo === null || fileInfo.wrong === null ? [] : [{ id, found: fileInfo.wrong }],
+    return [...this.#peerStates].flatMap(([id, { fileInfo }]) =>
+      fileInfo === null || fileInfo.wrong === null ? [] : [{ id, actualSha256: fileInfo.wrong }],
     )
   }
 
@@ -204,7 +204,7 @@ export class DownloadPeers {
   #stateOf(id: NodeId): DownloadPeer {
     const never = Number.NEGATIVE_INFINITY
     const peer = this.#peerStates.get(id) ?? {
-      answer: null,
+      fileInfo: null,
       lastProgressAt: never,
       lastPolledAt: never,
       isPollPending: false,
@@ -226,7 +226,7 @@ export class DownloadPeers {
       this.#recordStatus(id, await this.#request(id, null, 0, this.#signal))
     } catch (error) {
       if (error instanceof ProtocolViolation) this.ban(id, error.message)
-      peer.answer = null
+      peer.fileInfo = null
       peer.isOlderRelease = error instanceof Error && error.name === 'UnsupportedProtocolError'
     } finally {
       peer.isPollPending = false
@@ -236,13 +236,13 @@ export class DownloadPeers {
 
   #recordStatus(id: NodeId, fileInfo: FileInfo): void {
     const peer = this.#stateOf(id)
-    const { answer: previousAnswer } = peer
+    const { fileInfo: previousAnswer } = peer
     const startedOriginDownload = fileInfo.asks && previousAnswer?.asks !== true
     if (startedOriginDownload || previousAnswer === null || fileInfo.bytes > previousAnswer.bytes) {
       peer.lastProgressAt = performance.now()
     }
 
-    Object.assign(peer, { answer: fileInfo, isOlderRelease: false })
+    Object.assign(peer, { fileInfo, isOlderRelease: false })
   }
 
   #request(id: NodeId, offset: number | null, others: number, signal: AbortSignal): Promise<FileResponse> {

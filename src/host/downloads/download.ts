@@ -47,7 +47,11 @@ type DataSender = NodeId | 'origin' | 'an earlier run'
 interface CurrentSource {
   readonly source: NodeId | 'origin'
   readonly abortController: AbortController
-  throughputWindow: { readonly since: number; readonly from: number; readonly sent: number }
+  throughputWindow: {
+    readonly since: number
+    readonly startOffset: number
+    readonly sentBytesAtStart: number
+  }
 }
 
 const clock = (): Millis => millis(Math.round(performance.now()))
@@ -232,7 +236,7 @@ export class Download {
     this.#transfer = {
       source,
       abortController,
-      throughputWindow: { since: clock(), from: offset, sent: this.#peers.sentBytes },
+      throughputWindow: { since: clock(), startOffset: offset, sentBytesAtStart: this.#peers.sentBytes },
     }
 
     try {
@@ -343,12 +347,12 @@ export class Download {
     if (clock() - throughputWindow.since < THROUGHPUT_WINDOW_MS) return
 
     const availableBytes =
-      (this.#usablePeers().find(({ id }) => id === source)?.bytes ?? 0) - throughputWindow.from
+      (this.#usablePeers().find(({ id }) => id === source)?.bytes ?? 0) - throughputWindow.startOffset
     // Measure progress as the bytes written to disk or the bytes received, whichever is more. A delta transfer writes
     // only complete batches of blocks, so on a slow link the written bytes alone would make it look stalled.
     const progressBytes = Math.max(
-      partialFile.bytes - throughputWindow.from,
-      this.#peers.sentBytes - throughputWindow.sent,
+      partialFile.bytes - throughputWindow.startOffset,
+      this.#peers.sentBytes - throughputWindow.sentBytesAtStart,
     )
 
     if (progressBytes < Math.min(STALLED_BYTES, availableBytes)) {
@@ -360,7 +364,11 @@ export class Download {
       this.#peers.recordSuccess(source)
     }
 
-    transfer.throughputWindow = { since: clock(), from: partialFile.bytes, sent: this.#peers.sentBytes }
+    transfer.throughputWindow = {
+      since: clock(),
+      startOffset: partialFile.bytes,
+      sentBytesAtStart: this.#peers.sentBytes,
+    }
   }
 
   /** Copies the artefact from a `file:` URL, which each machine resolves on its own file system. */

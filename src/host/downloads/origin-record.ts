@@ -24,7 +24,7 @@ const REPORT_POLL_INTERVAL_MS = 100
 /** A peer's report that the origin served a file with an unexpected checksum. */
 export interface WrongFileReport {
   readonly id: NodeId
-  readonly found: string
+  readonly actualSha256: string
 }
 
 export class OriginRecord {
@@ -83,7 +83,7 @@ export class OriginRecord {
       this.#countedReporters.add(id)
       this.#backOff(now, 1, 0)
     }
-    return checksumMismatch(this.#artefact, redactedUrl(this.#artefact.url ?? ''), firstReport.found)
+    return checksumMismatch(this.#artefact, redactedUrl(this.#artefact.url ?? ''), firstReport.actualSha256)
   }
 
   /**
@@ -92,7 +92,7 @@ export class OriginRecord {
    */
   async isCorruptionConfirmed(actualSha256: string, signal: AbortSignal): Promise<boolean> {
     for (const deadline = performance.now() + REPORT_TIMEOUT_MS; performance.now() < deadline; ) {
-      if (this.#reports().some((report) => report.found === actualSha256)) return true
+      if (this.#reports().some((report) => report.actualSha256 === actualSha256)) return true
       await sleep(REPORT_POLL_INTERVAL_MS, undefined, { signal })
     }
     return false
@@ -102,7 +102,7 @@ export class OriginRecord {
     const { url, sha256 } = this.#artefact
     if (url === null || url.startsWith('file:')) return []
     return this.#reports().filter(
-      ({ id, found: actualSha256 }) => actualSha256 !== sha256 && !this.#countedReporters.has(id),
+      ({ id, actualSha256 }) => actualSha256 !== sha256 && !this.#countedReporters.has(id),
     )
   }
 

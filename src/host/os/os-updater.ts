@@ -385,7 +385,7 @@ function createSlotController(
   log('info', 'slots.found', { engine: kind })
 
   const ensure = (artefact: Artefact, ensureOptions: EnsureOptions) =>
-    content.ensure(artefact, { ...ensureOptions, similar: slotFiles(root) })
+    content.ensure(artefact, { ...ensureOptions, similarFiles: slotFiles(root) })
 
   const fetchDefaults = { directory: join(directory, 'images'), env, keys: parseSigningKeys(os), ensure }
 

@@ -117,7 +117,7 @@ export interface CoreHost {
   count(name: string, labels?: Readonly<Record<string, string>>): void
   readonly bugs: BugReporter
   /** Called on an unexpected exception. The in-memory state can no longer be trusted, so the process must exit. */
-  failed(error: unknown): void
+  onFatalError(error: unknown): void
 }
 
 /** The interface through which the rest of the daemon sends events to the core state machine and reads its state. */
@@ -137,7 +137,7 @@ export interface CoreDriver {
   members(): ReturnType<typeof otherMembers>
   skewContext(): ReturnType<typeof skewContext>
   /** The machines that gossip has found, or null unless this machine may still form a cluster. */
-  knownWhileForming(): ReadonlySetLike<NodeId> | null
+  bootstrapPeers(): ReadonlySetLike<NodeId> | null
   clusterMembers(): readonly ClusterMember[]
   /** Whether the node is a cluster member. This must be cheap, because it runs for every chunk of a download. */
   isMember(id: NodeId): boolean
@@ -225,11 +225,11 @@ function statusWithBugs(
   problems: readonly HostProblem[],
 ): StatusDocument {
   const now = clock()
-  const status = statusOf(state, now, { problems, onBug: bugs.note })
+  const status = statusOf(state, now, { problems, onBug: bugs.report })
 
   const bugProblems = bugs.problems()
   recordHostProblems(state.problemSince, [...problems, ...bugProblems], now)
-  const displayedBugs = bugProblems.map((problem) => toStatusProblem(state, problem, now, bugs.note))
+  const displayedBugs = bugProblems.map((problem) => toStatusProblem(state, problem, now, bugs.report))
   return { ...status, problems: [...status.problems, ...displayedBugs] }
 }
 
@@ -283,7 +283,7 @@ class RunningCoreDriver implements CoreDriver {
     this.#problemsTrackedAt = clock()
     this.#loopEnded = this.#runLoop(startEffects).catch((error: unknown) => {
       this.#isRunning = false
-      host.failed(error)
+      host.onFatalError(error)
     })
   }
 
@@ -378,7 +378,7 @@ class RunningCoreDriver implements CoreDriver {
     return { index, settings: withoutHeartbeat(plan.settings), before }
   }
 
-  readonly history: CoreDriver['history'] = () => historyOf(this.#state, this.#bugs.note)
+  readonly history: CoreDriver['history'] = () => historyOf(this.#state, this.#bugs.report)
 
   readonly plan: CoreDriver['plan'] = () => planOf(this.#state)
 
@@ -390,7 +390,7 @@ class RunningCoreDriver implements CoreDriver {
 
   readonly skewContext: CoreDriver['skewContext'] = () => skewContext({ state: this.#state, now: clock() })
 
-  readonly knownWhileForming: CoreDriver['knownWhileForming'] = () =>
+  readonly bootstrapPeers: CoreDriver['bootstrapPeers'] = () =>
     mayTakePartInBootstrap(this.#state) ? this.#state.gossip.records : null
 
   readonly isMember: CoreDriver['isMember'] = (id) => {
@@ -605,7 +605,7 @@ class RunningCoreDriver implements CoreDriver {
         void this.#lookUpLeaderRecords(effect.era)
         return
       case 'bug':
-        this.#bugs.note(effect.part, effect.error)
+        this.#bugs.report(effect.part, effect.error)
         return
       case 'log':
         host.count(effect.event)
@@ -666,7 +666,7 @@ class RunningCoreDriver implements CoreDriver {
   #hostProblems(): readonly HostProblem[] {
     return [
       ...(this.#storeProblem === null ? [] : [this.#storeProblem]),
-      ...guarded(this.#bugs.note, 'status.problems.machine', () => this.#host.problems(), []),
+      ...guarded(this.#bugs.report, 'status.problems.machine', () => this.#host.problems(), []),
     ]
   }
 
@@ -703,7 +703,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: BugReporter, startOpti
     skewContext: () => ({ place: 'member', serverVersions: [] }),
     members: () => [],
     clusterMembers: () => [],
-    knownWhileForming: () => null,
+    bootstrapPeers: () => null,
     isMember: () => false,
     advertisedAddresses: () => [],
     targetsOf: () => [],

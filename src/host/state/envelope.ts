@@ -15,7 +15,7 @@ export const STATE_FILE_BYTES_MAX = HEADER_LENGTH + BODY_BYTES_MAX
 export type OpenedEnvelope =
   | { readonly kind: 'body'; readonly version: number; readonly body: Uint8Array }
   | { readonly kind: 'newer'; readonly version: number }
-  | { readonly kind: 'damaged'; readonly what: string }
+  | { readonly kind: 'damaged'; readonly reason: string }
 
 export function wrapInEnvelope(magic: string, version: number, body: Uint8Array): Uint8Array {
   if (body.length > BODY_BYTES_MAX) {
@@ -49,7 +49,7 @@ export function openEnvelope(magic: string, supportedVersion: number, bytes: Uin
   return { kind: 'body', version: fileVersion, body }
 }
 
-const damaged = (reason: string): OpenedEnvelope => ({ kind: 'damaged', what: reason })
+const damaged = (reason: string): OpenedEnvelope => ({ kind: 'damaged', reason })
 
 function checksum(prefix: Uint8Array, body: Uint8Array): Buffer {
   return createHash('sha256').update(prefix).update(body).digest()

@@ -31,17 +31,17 @@ export function ephemeralReason(directory: string, root = '/'): string | null {
   const mounts = parseMountInfo(readTextOrNull(join(root, 'proc/self/mountinfo')) ?? '')
   const mount = mountOf(mounts, resolveSymlinks(directory))
   if (mount === null) return null
-  if (VOLATILE_FILE_SYSTEMS.has(mount.type)) return `${mount.point} is a ${mount.type}`
+  if (VOLATILE_FILE_SYSTEMS.has(mount.type)) return `${mount.mountPoint} is a ${mount.type}`
 
   if (mount.type !== 'overlay') return null
   if (LIVE_BOOT.test(readTextOrNull(join(root, 'proc/cmdline')) ?? '')) {
-    return `${mount.point} is the overlay of a live system`
+    return `${mount.mountPoint} is the overlay of a live system`
   }
 
   const upperMount = mount.upperDirectory === null ? null : mountOf(mounts, mount.upperDirectory)
   // An overlay file system loses its data at reboot if its upper directory is in memory. If that directory's mount is
   // not visible, as in a container, assume that it is on disk.
-  return upperMount !== null && upperMount.point !== '/' && VOLATILE_FILE_SYSTEMS.has(upperMount.type)
-    ? `${mount.point} is an overlay whose changes are kept in a ${upperMount.type}`
+  return upperMount !== null && upperMount.mountPoint !== '/' && VOLATILE_FILE_SYSTEMS.has(upperMount.type)
+    ? `${mount.mountPoint} is an overlay whose changes are kept in a ${upperMount.type}`
     : null
 }

@@ -48,7 +48,7 @@ export type LoadedState<T> =
    */
   | {
       readonly kind: 'damaged'
-      readonly what: string
+      readonly message: string
       /** The path to which the corrupt state file was moved, or null if the file was missing. */
       readonly keptAs: string | null
       readonly hint: string
@@ -136,8 +136,8 @@ function checkReadable<T>(format: StateFormat<T>, body: Uint8Array, path: string
   }
 }
 
-const damagedError = (loaded: { readonly what: string; readonly hint: string }): StoreError =>
-  new StoreError('MUSTER_E_STATE_DAMAGED', loaded.what, loaded.hint)
+const damagedError = (loaded: { readonly message: string; readonly hint: string }): StoreError =>
+  new StoreError('MUSTER_E_STATE_DAMAGED', loaded.message, loaded.hint)
 
 const closedError = (directory: string): StoreError =>
   new StoreError(
@@ -185,7 +185,7 @@ async function readState<T>(
 
   const envelope = openEnvelope(MAGIC, format.version, bytes)
   if (envelope.kind === 'newer') throw newerError(path, envelope.version, format.version)
-  if (envelope.kind === 'damaged') return await quarantineStateFile(path, envelope.what)
+  if (envelope.kind === 'damaged') return await quarantineStateFile(path, envelope.reason)
   if (envelope.body.length === 0) return { kind: 'fresh' }
 
   try {
@@ -219,7 +219,7 @@ async function loadWithoutStateFile<T>(
   const missingMessage = `${path} is missing, although this node has an identity: its earlier consensus votes are unknown`
   return {
     kind: 'damaged',
-    what:
+    message:
       keptAs === null
         ? missingMessage
         : `${missingMessage}; a state that could not be read is kept as ${keptAs}`,
@@ -239,7 +239,7 @@ async function quarantineStateFile<T>(path: string, reason: string): Promise<Loa
 
   return {
     kind: 'damaged',
-    what: `${path} cannot be read: ${reason}; it is kept as ${keptAs}`,
+    message: `${path} cannot be read: ${reason}; it is kept as ${keptAs}`,
     keptAs,
     hint: LOST_STATE_HINT,
   }

@@ -93,7 +93,7 @@ function setUp(
       find: async (sha256) => (sha256 === sumOf(shop) ? join(directory, 'shop.yaml') : null),
       ensure: async ({ sha256 }) =>
         putFile(join(directory, sha256), images.find((text) => sumOf(text) === sha256) ?? ''),
-      withhold: (sha256) => void withheld.add(sha256),
+      hideFromAgents: (sha256) => void withheld.add(sha256),
       adoptLocal: async (path) => {
         const text = readFileSync(path, 'utf8')
         if (!text.startsWith('image:')) expect(withheld, 'agents must never get it').toContain(sumOf(text))

@@ -29,7 +29,7 @@ describe('the remote API permission table', () => {
 
   it('matches the table in docs/security.md', () => {
     const rows = Object.values(PERMISSIONS).map(
-      (line) => `| ${[line.what, ...COLUMNS.map((name) => line[name])].join(' | ')} |`,
+      (line) => `| ${[line.description, ...COLUMNS.map((name) => line[name])].join(' | ')} |`,
     )
     const page = readFileSync(new URL('../../../docs/security.md', import.meta.url), 'utf8')
     expect(page).toContain(rows.join('\n'))

@@ -19,7 +19,13 @@ async function open(stateDirectory: string, end: (exit: DaemonExit) => void = ()
   const file = putFile(join(root, 'muster.yaml'), `#cloud-config\nmuster: {token: ${TOKEN}}\n`, 0o600)
   const config = read([file], { env: { MUSTER_STATE: stateDirectory }, root })
   vi.mocked(rejoinToken).mockResolvedValue(null)
-  const context = await openDaemonContext({ config, version: '1.0.0', log, metrics: createMetrics(), end })
+  const context = await openDaemonContext({
+    config,
+    version: '1.0.0',
+    log,
+    metrics: createMetrics(),
+    requestExit: end,
+  })
   onTestFinished(() => context.cleanup.disposeAsync())
   return context
 }

@@ -54,7 +54,7 @@ async function departingAgent() {
       uncordon: async () => void steps.push('uncordon'),
     },
     drainTimeoutMs: 5 * 60_000,
-    mark: join(directory, 'mark'),
+    markerPath: join(directory, 'mark'),
     kubernetes: () => kubernetes,
     log: () => undefined,
   })
@@ -67,7 +67,7 @@ async function departingAgent() {
   const ask: AskPeer = async (_node, _call, request) => {
     cluster.calls += 1
     if (cluster.failure !== null) throw cluster.failure
-    const report = await own.answer(request as DrainRequest, server.id)
+    const report = await own.handleRequest(request as DrainRequest, server.id)
     return (async function* () {
       yield report
     })()
@@ -216,10 +216,12 @@ describe('a machine that is asked to drain itself', () => {
     const operator = { operator: otherAgent, index: 1, signature: new Uint8Array(64) }
     const signed = signedRequest({ verb: 'remove', node: member.id }, operator)
     const refusal = 'only a server or an operator’s command may drain a machine'
-    await expect(own.answer({ action: 'hand-over', signed: null }, otherAgent)).rejects.toThrow(refusal)
-    await expect(own.answer({ action: 'hand-over', signed }, otherAgent)).rejects.toThrow(refusal)
+    await expect(own.handleRequest({ action: 'hand-over', signed: null }, otherAgent)).rejects.toThrow(
+      refusal,
+    )
+    await expect(own.handleRequest({ action: 'hand-over', signed }, otherAgent)).rejects.toThrow(refusal)
     cluster.signedFor = [member]
-    expect(await own.answer({ action: 'hand-over', signed }, otherAgent)).toEqual({
+    expect(await own.handleRequest({ action: 'hand-over', signed }, otherAgent)).toEqual({
       state: 'ended',
       warnings: [],
     })

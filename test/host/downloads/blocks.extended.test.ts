@@ -83,7 +83,7 @@ describe('downloading an OS image from a peer', () => {
       await part.append(image.subarray(0, offset))
       await part.close()
       const { content, log } = await nodes.start({ directory })
-      const path = await content.ensure(artefact, { similar: [await nodes.file(old)] })
+      const path = await content.ensure(artefact, { similarFiles: [await nodes.file(old)] })
       expect(sha256(await readFile(path))).toBe(artefact.sha256)
       const fields = log.find(({ event }) => event === 'content.fetched')?.fields
       expect(fields?.fromPeers).toBe(image.length - offset)

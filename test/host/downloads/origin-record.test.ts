@@ -7,8 +7,8 @@ import { artefactOf, randomContent, sha256 } from './nodes.ts'
 
 const ARTEFACT = artefactOf(randomContent(16), 'http://files.example/k3s')
 const WRONG = sha256(randomContent(16))
-const ADA: WrongFileReport = { id: nodeId('ada'), found: WRONG }
-const BEA: WrongFileReport = { id: nodeId('bea'), found: WRONG }
+const ADA: WrongFileReport = { id: nodeId('ada'), actualSha256: WRONG }
+const BEA: WrongFileReport = { id: nodeId('bea'), actualSha256: WRONG }
 const MINUTE_MS = 60_000
 
 const setUp = (...reports: WrongFileReport[]): { record: OriginRecord; reports: WrongFileReport[] } => ({
@@ -29,7 +29,7 @@ describe('when a peer reports that a download URL serves a corrupt file, the loc
   it('ignores further reports from that peer while the first report is unconfirmed', () => {
     const { record, reports } = setUp(ADA)
     record.applyNewReports(0)
-    reports.splice(0, 1, { ...ADA, found: sha256(randomContent(16)) })
+    reports.splice(0, 1, { ...ADA, actualSha256: sha256(randomContent(16)) })
     expect([record.hasNewReports, record.applyNewReports(0)]).toEqual([false, null])
     expect(record.hasFailed(MINUTE_MS)).toBe(false)
   })
@@ -53,7 +53,7 @@ describe('when a peer reports that a download URL serves a corrupt file, the loc
   })
 
   it('ignores the report if the checksum that the peer saw is in fact the expected checksum', () => {
-    expect(setUp({ ...ADA, found: ARTEFACT.sha256 }).record.hasNewReports).toBe(false)
+    expect(setUp({ ...ADA, actualSha256: ARTEFACT.sha256 }).record.hasNewReports).toBe(false)
   })
 
   it('blames the URL for a local download with the same wrong checksum, even if the report arrives just after that download', async () => {

@@ -109,7 +109,7 @@ class RecordingHost implements CoreHost {
   count(name: string): void {
     this.counts.push(name)
   }
-  failed(error: unknown): void {
+  onFatalError(error: unknown): void {
     this.failures.push(error)
   }
 }

@@ -13,7 +13,7 @@ const parse = (value: unknown): { n: number } => {
 
 const store = await openStateStore(directory, { version: 1, parse })
 const loaded = store.load()
-if (loaded.kind === 'damaged') throw new Error(loaded.what)
+if (loaded.kind === 'damaged') throw new Error(loaded.message)
 const first = loaded.kind === 'state' ? Math.ceil((loaded.value.n + 1) / 100) * 100 : 0
 for (let n = first; ; n++) {
   await store.save({ n })

@@ -193,7 +193,7 @@ describe('a state file', () => {
     const loaded = store.load()
     if (loaded.kind !== 'damaged' || loaded.keptAs === null) throw new Error('it should be damaged and kept')
     expect(new Uint8Array(readFileSync(loaded.keptAs))).toEqual(Uint8Array.from(bytes))
-    expect(loaded.what).toContain(loaded.keptAs)
+    expect(loaded.message).toContain(loaded.keptAs)
     expect(loaded.hint).toContain('muster reset')
     expect((await failure(store.save({ n: 1 }))).code).toBe('MUSTER_E_STATE_DAMAGED')
     expect(existsSync(join(directory, 'state'))).toBe(false)
@@ -211,7 +211,7 @@ describe('a state file', () => {
     const again = (await open()).load()
     if (loaded.kind !== 'damaged' || again.kind !== 'damaged') throw new Error('it should be damaged twice')
     expect(again.keptAs).toBe(loaded.keptAs)
-    expect(again.what).toContain(loaded.keptAs ?? 'nothing')
+    expect(again.message).toContain(loaded.keptAs ?? 'nothing')
   })
 
   it('counts as damaged if it has a valid checksum but the wrong schema', async () => {
@@ -338,7 +338,7 @@ describe('after a crash or a disk fault, the store', () => {
     truncateSync(join(directory, 'state'), 2 ** 27)
     const loaded = (await open()).load()
 
-    expect(loaded).toMatchObject({ kind: 'damaged', what: expect.stringContaining('too large') })
+    expect(loaded).toMatchObject({ kind: 'damaged', message: expect.stringContaining('too large') })
     expect(statSync(String('keptAs' in loaded && loaded.keptAs)).size).toBe(2 ** 27)
   })
 

@@ -86,7 +86,7 @@ export function directoryStore(
     const disk = unmountedDiskOf(realRoot, systemRoot)
     if (disk !== null) {
       throw new VolumeError(
-        `the disk at ${disk.point} is not mounted`,
+        `the disk at ${disk.mountPoint} is not mounted`,
         `mount the disk, or ${disk.removalHint}`,
       )
     }

@@ -21,17 +21,18 @@ const FOREIGN_MIRROR_SHARE = 0.1
 const readMounts = async (): Promise<Mount[]> =>
   parseMountInfo(await readFile('/proc/self/mountinfo', 'utf8'))
 
-const mountsWithin = async (path: string) => (await readMounts()).filter(({ point }) => isWithin(point, path))
+const mountsWithin = async (path: string) =>
+  (await readMounts()).filter(({ mountPoint: point }) => isWithin(point, path))
 
 export const isMountPoint = async (path: string): Promise<boolean> =>
-  (await readMounts()).some(({ point }) => point === path)
+  (await readMounts()).some(({ mountPoint: point }) => point === path)
 
 /**
  * Throws if a disk that should be mounted in the volume is not, so that an empty mount point is never backed up.
  * @param file the file that lists the volume's mount points as of earlier backups
  */
 export async function requireDisks(volume: string, file: string, fstab = '/etc/fstab'): Promise<void> {
-  const mounted = (await mountsWithin(volume)).map(({ point }) => point)
+  const mounted = (await mountsWithin(volume)).map(({ mountPoint: point }) => point)
   const fstabText = (await nullIfMissing(readFile(fstab, 'utf8'))) ?? ''
   const configured = fstabMountPoints(fstabText)
 
@@ -53,7 +54,7 @@ export async function requireNoMounts(path: string, hint: string): Promise<void>
   const [mount] = await mountsWithin(path)
   if (mount !== undefined) {
     throw new VolumeError(
-      `cannot move or delete the volume’s directory, because ${mount.point} is a mount point`,
+      `cannot move or delete the volume’s directory, because ${mount.mountPoint} is a mount point`,
       hint,
     )
   }

@@ -41,9 +41,9 @@ async function mountsOfAny(pids: readonly string[]): Promise<Mount[]> {
 export async function writersOf(path: string, cgroups: string): Promise<string[]> {
   const disk = mountOf(await mountsOfAny(['self']), path)
   if (disk === null) throw new Error(`cannot find the file system that contains ${path}`)
-  const pathOnDisk = join(disk.root, relative(disk.point, path), '/')
+  const pathOnDisk = join(disk.root, relative(disk.mountPoint, path), '/')
 
-  const isOfVolume = ({ source, root, point, isReadOnly }: Mount): boolean =>
+  const isOfVolume = ({ source, root, mountPoint: point, isReadOnly }: Mount): boolean =>
     source === disk.source &&
     !isReadOnly &&
     join(root, '/').startsWith(pathOnDisk) &&

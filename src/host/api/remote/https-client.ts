@@ -95,7 +95,7 @@ export function createHttpsTransport(cluster: ClusterAccess): DaemonTransport {
     signal: AbortSignal,
   ): Promise<IncomingMessage> {
     const criteria: MemberCriteria = {
-      bound: member,
+      boundMember: member,
       rejectionReason: (id) =>
         request.route.needsServer && !cluster.isServer(id)
           ? 'is an agent, and only servers can answer this'
@@ -184,7 +184,7 @@ function sendHttpRequest(
 }
 
 interface MemberCriteria {
-  readonly bound: BoundMember | null
+  readonly boundMember: BoundMember | null
   rejectionReason(id: NodeId): string | null
 }
 
@@ -265,7 +265,8 @@ async function connectWithRetry(
   cancelSignal: AbortSignal,
 ): Promise<ReachedMember> {
   for (
-    let attemptsLeft = criteria.bound?.address === formatMemberAddress(address) ? SAME_MEMBER_ATTEMPTS : 1;
+    let attemptsLeft =
+      criteria.boundMember?.address === formatMemberAddress(address) ? SAME_MEMBER_ATTEMPTS : 1;
     ;
     attemptsLeft -= 1
   ) {
@@ -283,7 +284,7 @@ async function connectTls(
   { isMember, outbound = {} }: ClusterAccess,
   credentials: KeyCredentials,
   address: MemberAddress,
-  { bound: boundMember, rejectionReason }: MemberCriteria,
+  { boundMember, rejectionReason }: MemberCriteria,
   cancelSignal: AbortSignal,
 ): Promise<ReachedMember> {
   const { host, port, relayTo } = address
@@ -367,7 +368,7 @@ class AddressError extends Error {
 
 function unreachableError(
   { name }: ClusterAccess,
-  { bound: boundMember }: MemberCriteria,
+  { boundMember }: MemberCriteria,
   errors: readonly unknown[],
 ): Error {
   // If relaying through the rendezvous failed, report that error and ignore the direct attempts. Their errors can

@@ -8,16 +8,20 @@ import { type Assignments, parseAsPam, parseAsSystemd } from './file-syntax.ts'
 
 export interface EnvironmentFileFormat {
   readonly path: string
-  readonly reader: string
+  readonly readerName: string
   parse(text: string): Assignments
 }
 
 export const SERVICE_FILE: EnvironmentFileFormat = {
   path: 'etc/default/muster',
-  reader: 'systemd',
+  readerName: 'systemd',
   parse: parseAsSystemd,
 }
-export const LOGIN_FILE: EnvironmentFileFormat = { path: 'etc/environment', reader: 'PAM', parse: parseAsPam }
+export const LOGIN_FILE: EnvironmentFileFormat = {
+  path: 'etc/environment',
+  readerName: 'PAM',
+  parse: parseAsPam,
+}
 
 /** Why a line does not do what it seems to. It never quotes the value, which may contain a password. */
 export type SettingFlaw = Explanation

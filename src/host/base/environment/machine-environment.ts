@@ -36,7 +36,7 @@ export interface MachineEnvironment {
 
 interface EnvironmentFile {
   /** The variables that PAM or systemd take from the file. */
-  readonly exact: Assignments
+  readonly systemAssignments: Assignments
   readonly outbound: Record<string, string>
   readonly locations: Map<string, SourceLocation>
   readonly warnings: HostProblem[]
@@ -49,9 +49,9 @@ export function readMachineEnvironment(env: Variables, root = '/'): MachineEnvir
 
   // A value that PAM or systemd copied from a file counts as that file's, so that a shell and the service agree.
   const isInherited = (name: string): boolean =>
-    files.some(({ exact: systemAssignments }) => systemAssignments.get(name) === env[name])
+    files.some(({ systemAssignments }) => systemAssignments.get(name) === env[name])
   const processVariables = Object.fromEntries(Object.entries(env).filter(([name]) => !isInherited(name)))
-  const musterVariables = [...serviceFile.exact].filter(([name]) => name.startsWith('MUSTER_'))
+  const musterVariables = [...serviceFile.systemAssignments].filter(([name]) => name.startsWith('MUSTER_'))
 
   return {
     outbound: outboundVariables(processVariables, serviceFile.outbound, loginFile.outbound),
@@ -66,7 +66,12 @@ export function readMachineEnvironment(env: Variables, root = '/'): MachineEnvir
 
 function readEnvironmentFile(format: EnvironmentFileFormat, root: string): EnvironmentFile {
   const path = join(root, format.path)
-  const file: EnvironmentFile = { exact: new Map(), outbound: {}, locations: new Map(), warnings: [] }
+  const file: EnvironmentFile = {
+    systemAssignments: new Map(),
+    outbound: {},
+    locations: new Map(),
+    warnings: [],
+  }
 
   let bytes: Buffer
   try {
@@ -81,7 +86,7 @@ function readEnvironmentFile(format: EnvironmentFileFormat, root: string): Envir
   const settings = parseIntendedSettings(decodeText(bytes).text ?? bytes.toString('latin1'), format)
   for (const { name, value, line, flaw } of settings) {
     const isAsWritten = systemAssignments.get(name)?.trim() === value
-    const effectiveFlaw = flaw ?? (isAsWritten ? null : misreadFlaw(name, format.reader))
+    const effectiveFlaw = flaw ?? (isAsWritten ? null : misreadFlaw(name, format.readerName))
     if (effectiveFlaw !== null) {
       file.warnings.push(
         ignoredSettingWarning(`${path}:${line}: ${effectiveFlaw.message}`, effectiveFlaw.hint),
@@ -92,7 +97,7 @@ function readEnvironmentFile(format: EnvironmentFileFormat, root: string): Envir
     if (OUTBOUND_NAMES.includes(name)) file.outbound[name] = value
     file.locations.set(name, { file: path, line })
   }
-  return { ...file, exact: systemAssignments }
+  return { ...file, systemAssignments }
 }
 
 const ignoredSettingWarning = (message: string, hint: string): HostProblem => ({

@@ -8,7 +8,7 @@ import { fstabMountPoints, isWithin, type Mount, mountOf, parseMountInfo, resolv
 import { readTextOrNull } from './read.ts'
 
 export interface KnownDisk {
-  readonly point: string
+  readonly mountPoint: string
   /** How an operator makes muster forget the disk. */
   readonly removalHint: string
 }
@@ -23,14 +23,14 @@ export function noexecMountOf(path: string, root = '/'): Explanation | null {
   const mount = mountOf(readMounts(root), resolveSymlinks(path))
   if (!mount?.isNoexec) return null
   return {
-    message: `no program at ${path} can run, because ${mount.point} is mounted with noexec`,
-    hint: `run \`mount -o remount,bind,exec ${shellQuotedIfNeeded(mount.point)}\`, and remove noexec from that mount in /etc/fstab`,
+    message: `no program at ${path} can run, because ${mount.mountPoint} is mounted with noexec`,
+    hint: `run \`mount -o remount,bind,exec ${shellQuotedIfNeeded(mount.mountPoint)}\`, and remove noexec from that mount in /etc/fstab`,
   }
 }
 
 export function declaredDisks(root: string): KnownDisk[] {
   const fstabDisks = fstabMountPoints(readTextOrEmpty(join(root, 'etc/fstab'))).map((mountPoint) => ({
-    point: mountPoint,
+    mountPoint,
     removalHint: 'delete its line from /etc/fstab',
   }))
   const mountUnitDisks = globSync(join(root, 'etc/systemd/system/*.{wants,requires}/*.mount')).map(
@@ -51,14 +51,14 @@ export function unmountedDiskOf(
   root: string,
   disks: readonly KnownDisk[] = declaredDisks(root),
 ): KnownDisk | null {
-  const mountedPoints = new Set(readMounts(root).map(({ point: mountPoint }) => mountPoint))
+  const mountedPoints = new Set(readMounts(root).map(({ mountPoint }) => mountPoint))
 
-  const isUnmounted = ({ point: mountPoint }: KnownDisk): boolean =>
+  const isUnmounted = ({ mountPoint }: KnownDisk): boolean =>
     mountPoint.startsWith('/') && mountPoint !== '/' && !mountedPoints.has(mountPoint)
 
   // Do not touch a mount point that is in use, because a hanging network share would block the process.
   const resolvedDisks = disks
     .filter(isUnmounted)
-    .map((disk) => ({ ...disk, point: resolveSymlinks(disk.point) }))
-  return resolvedDisks.find((disk) => isUnmounted(disk) && isWithin(path, disk.point)) ?? null
+    .map((disk) => ({ ...disk, mountPoint: resolveSymlinks(disk.mountPoint) }))
+  return resolvedDisks.find((disk) => isUnmounted(disk) && isWithin(path, disk.mountPoint)) ?? null
 }

@@ -3,7 +3,7 @@ import { readlinkSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 
 export interface Mount {
-  readonly point: string
+  readonly mountPoint: string
   readonly type: string
   /** The mounted device, such as `/dev/sda1`, or a name such as `tmpfs`. */
   readonly source: string
@@ -46,8 +46,8 @@ export function mountOf(mounts: readonly Mount[], path: string): Mount | null {
   let deepestMount: Mount | null = null
   for (const mount of mounts) {
     if (
-      isWithin(path, mount.point) &&
-      (deepestMount === null || mount.point.length >= deepestMount.point.length)
+      isWithin(path, mount.mountPoint) &&
+      (deepestMount === null || mount.mountPoint.length >= deepestMount.mountPoint.length)
     ) {
       deepestMount = mount
     }
@@ -66,7 +66,7 @@ export const parseMountInfo = (text: string): Mount[] =>
     const upper = /(?:^|,)upperdir=([^,]+)/.exec(superOptions)?.[1] ?? null
     return [
       {
-        point: decodeOctalEscapes(point),
+        mountPoint: decodeOctalEscapes(point),
         type,
         source: decodeOctalEscapes(source),
         root: decodeOctalEscapes(root),

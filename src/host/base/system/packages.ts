@@ -5,7 +5,7 @@ import { readTextOrNull } from '../files/read.ts'
 
 interface PackageManager {
   /** Matches the distribution's IDs. The first matching package manager applies. */
-  readonly ids: RegExp
+  readonly osIdPattern: RegExp
   readonly install: string
   /** Whether installed packages appear only after a reboot. */
   readonly needsReboot?: true
@@ -15,17 +15,17 @@ interface PackageManager {
 
 const SUSE_NAMES = { 'etcd-server': 'etcd', 'etcd-client': 'etcdctl', iptables: 'iptables-backend-nft' }
 const PACKAGE_MANAGERS: readonly PackageManager[] = [
-  { ids: /debian|ubuntu/, install: 'apt-get install', names: {} },
+  { osIdPattern: /debian|ubuntu/, install: 'apt-get install', names: {} },
   {
-    ids: /rhel|fedora|centos/,
+    osIdPattern: /rhel|fedora|centos/,
     install: 'dnf install',
     names: { iproute2: 'iproute', 'etcd-server': 'etcd', 'etcd-client': 'etcd', iptables: 'iptables-nft' },
   },
-  { ids: /micro/, install: 'transactional-update pkg install', needsReboot: true, names: SUSE_NAMES },
-  { ids: /suse/, install: 'zypper install', names: SUSE_NAMES },
-  { ids: /alpine/, install: 'apk add', names: { 'etcd-server': 'etcd', 'etcd-client': 'etcd-ctl' } },
+  { osIdPattern: /micro/, install: 'transactional-update pkg install', needsReboot: true, names: SUSE_NAMES },
+  { osIdPattern: /suse/, install: 'zypper install', names: SUSE_NAMES },
+  { osIdPattern: /alpine/, install: 'apk add', names: { 'etcd-server': 'etcd', 'etcd-client': 'etcd-ctl' } },
   {
-    ids: /\barch\b/,
+    osIdPattern: /\barch\b/,
     install: 'pacman -S',
     names: { 'etcd-server': 'etcd', 'etcd-client': 'etcd', iptables: 'iptables-nft' },
   },
@@ -43,7 +43,7 @@ export function distributionIds(root: string): string {
 /** @param packages the names of the packages in Debian */
 export function installHint(packages: readonly string[], root = '/'): string {
   const ids = distributionIds(root)
-  const manager = PACKAGE_MANAGERS.find((candidate) => candidate.ids.test(ids))
+  const manager = PACKAGE_MANAGERS.find((candidate) => candidate.osIdPattern.test(ids))
   const names = packages.map((name) => manager?.names[name] ?? name)
 
   if (IMAGE_MARKERS.some((path) => existsSync(join(root, path)))) {

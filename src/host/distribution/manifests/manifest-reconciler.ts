@@ -35,7 +35,7 @@ export interface ManifestReconcilerOptions {
    */
   readonly expected: DistributionKind
   readonly dataDirectory: string | null
-  readonly content: Pick<Content, 'ensure' | 'find' | 'withhold'>
+  readonly content: Pick<Content, 'ensure' | 'find' | 'hideFromAgents'>
   readonly log: WriteLog
 }
 
@@ -83,7 +83,7 @@ export class ManifestReconciler {
       return
     }
 
-    for (const { sha256 } of spec.planned) this.#options.content.withhold(sha256)
+    for (const { sha256 } of spec.planned) this.#options.content.hideFromAgents(sha256)
     this.#loop.wake()
   }
 

@@ -46,7 +46,7 @@ export function monitoredMountPoints(mounts: readonly Mount[], directory: string
 
   for (const mount of mounts.toSorted(byDepth)) {
     const isDisk = mount.source.startsWith('/dev/') && (mount.root === '/' || mount.type === 'btrfs')
-    const { isReadOnly, source, point: mountPoint } = mount
+    const { isReadOnly, source, mountPoint } = mount
     // Skip read-only mounts, non-disk mounts that muster does not need, and mounts hidden by another mount.
     if (isReadOnly || !(isDisk || neededMounts.has(mount)) || mountOf(mounts, mountPoint) !== mount) continue
     if (!disks.has(source)) disks.set(source, mountPoint)
@@ -56,7 +56,7 @@ export function monitoredMountPoints(mounts: readonly Mount[], directory: string
 
 /** Sorts mounts of whole file systems before bind mounts of their subdirectories. */
 const byDepth = (a: Mount, b: Mount): number =>
-  a.root.length - b.root.length || a.point.length - b.point.length
+  a.root.length - b.root.length || a.mountPoint.length - b.mountPoint.length
 
 /** Returns the used fraction of blocks or inodes, whichever is higher. Like df, it excludes reserved blocks. */
 export async function diskUsageOf(path: string): Promise<number | null> {

@@ -58,7 +58,7 @@ export interface PreflightOptions {
   /** The result of the checks at startup. */
   readonly initialResult: PreflightResult
   readonly status: () => StatusDocument
-  readonly planned: () => ClusterSettings | null
+  readonly plannedSettings: () => ClusterSettings | null
   readonly memberAddresses: () => readonly string[]
   readonly traffic: () => Promise<readonly PeerTraffic[]>
   readonly onProblems: (codes: readonly string[]) => void
@@ -150,7 +150,7 @@ class LocalChecks {
 
   /** Rechecks the IP ranges if the routes or name servers changed, as after a late DHCP lease. */
   async checkNewRoutes(): Promise<void> {
-    const { config, planned: plannedSettings, memberAddresses, routes = networkFingerprint } = this.#options
+    const { config, plannedSettings, memberAddresses, routes = networkFingerprint } = this.#options
     const currentRoutes = routes()
     if (currentRoutes === this.#checkedRoutes) return
     this.#checkedRoutes = currentRoutes
@@ -170,7 +170,7 @@ class LocalChecks {
   }
 
   #isFormed(): boolean {
-    return this.#options.planned() !== null
+    return this.#options.plannedSettings() !== null
   }
 
   /** Replaces the list of problems, and logs those that are new. */

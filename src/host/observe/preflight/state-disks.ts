@@ -49,7 +49,7 @@ const knownDisks = (config: DiskConfig, root: string): KnownDisk[] => [
   ...declaredDisks(root),
   ...recordFiles(config).flatMap((file) =>
     recordedMountPoints(file).map((mountPoint) => ({
-      point: mountPoint,
+      mountPoint,
       removalHint: `run \`rm ${shellQuotedIfNeeded(file)}\``,
     })),
   ),
@@ -75,7 +75,7 @@ export function missingDiskProblem(config: DiskConfig, root = '/'): HostProblem 
     return {
       code: 'state.not-mounted',
       severity: 'error',
-      message: `the disk at ${disk.point} is not mounted, and muster needs it for ${path}`,
+      message: `the disk at ${disk.mountPoint} is not mounted, and muster needs it for ${path}`,
       hint: `mount the disk, and run \`systemctl start muster\`. If you removed the disk on purpose, ${disk.removalHint}`,
     }
   }
@@ -101,9 +101,9 @@ export async function waitForDisks(config: DiskConfig, log: WriteLog): Promise<v
 /** Records the disks that nothing else declares, as when a script or an operator mounts them. */
 export async function rememberStateDisks(config: DiskConfig, log: WriteLog, root = '/'): Promise<void> {
   const mounts = readMounts(root)
-  const knownMountPoints = new Set(knownDisks(config, root).map(({ point: mountPoint }) => mountPoint))
+  const knownMountPoints = new Set(knownDisks(config, root).map(({ mountPoint }) => mountPoint))
   for (const path of dataPaths(config)) {
-    const mountPoint = mountOf(mounts, resolveSymlinks(path))?.point ?? '/'
+    const mountPoint = mountOf(mounts, resolveSymlinks(path))?.mountPoint ?? '/'
     const file = recordFiles(config).find((recordFile) => !isWithin(recordFile, mountPoint))
     if (file === undefined || knownMountPoints.has(mountPoint) || ephemeralReason(path, root) !== null)
       continue

@@ -77,7 +77,7 @@ export function readOnlyEtcProblems({ cluster }: Pick<StorageConfig, 'cluster'>,
   const readOnlyMount = K3S_ETC_DIRECTORIES.map((path) => mountOf(mounts, resolveSymlinks(path))).find(
     (mount) => mount?.isReadOnly,
   )
-  return readOnlyMount ? [readOnlyEtc(`${readOnlyMount.point} is mounted read-only`).problem] : []
+  return readOnlyMount ? [readOnlyEtc(`${readOnlyMount.mountPoint} is mounted read-only`).problem] : []
 }
 
 /** Measures the file systems that hold muster's state, the datastore, images, pods, local volumes and logs. */
@@ -98,8 +98,8 @@ export async function usedDisks({ cluster, stateDirectory, k3s }: StorageConfig)
   for (const path of paths) {
     const mount = mountOf(mounts, resolveSymlinks(path))
     if (mount === null || mount.isReadOnly || disks.has(mount.source)) continue
-    const used = await diskUsageOf(mount.point)
-    if (used !== null) disks.set(mount.source, { path: mount.point, used })
+    const used = await diskUsageOf(mount.mountPoint)
+    if (used !== null) disks.set(mount.source, { path: mount.mountPoint, used })
   }
   return [...disks.values()]
 }

@@ -72,7 +72,7 @@ function parseDocument(path: string, bytes: Uint8Array): IdentityDocument {
       'start the newer muster that wrote the file',
     )
   }
-  if (envelope.kind === 'damaged') throw damagedIdentityError(path, envelope.what)
+  if (envelope.kind === 'damaged') throw damagedIdentityError(path, envelope.reason)
 
   try {
     const document = documentSchema.parse(decode(envelope.body))

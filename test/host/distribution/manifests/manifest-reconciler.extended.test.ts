@@ -88,7 +88,7 @@ describe('the manifest reconciler', () => {
     const { root, write, seen } = disk('k0s')
     write('shop', ONE)
     const content = {
-      withhold: () => undefined,
+      hideFromAgents: () => undefined,
       find: vi.fn<Content['find']>(async () => null),
       ensure: vi.fn<Content['ensure']>(() => new Promise(() => undefined)),
     }

@@ -45,7 +45,8 @@ function lateMachine(podRange: string, meshRange: string | null = null) {
     status: () => {
       throw new Error('nobody asks')
     },
-    planned: () => (meshRange === null ? null : { ...cluster, vpnMode: 'wireguard', vpnCidr: meshRange }),
+    plannedSettings: () =>
+      meshRange === null ? null : { ...cluster, vpnMode: 'wireguard', vpnCidr: meshRange },
     memberAddresses: () => [],
     traffic: async () => [],
     onProblems: (codes) => told.push(codes),

@@ -42,7 +42,7 @@ function start(options: Partial<PreflightOptions> = {}) {
     config: PROSPECT,
     initialResult: { problems: [], routes: '' },
     status: formingStatus,
-    planned: () => null,
+    plannedSettings: () => null,
     memberAddresses: () => [],
     traffic: async () => [],
     onProblems: () => undefined,

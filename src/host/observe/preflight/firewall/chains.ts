@@ -3,7 +3,7 @@ import { type ProgramOutcome, runProgram } from '../../../base/run-program.ts'
 import { coversAddress, coversPort, overlapsAddresses, type Traffic, type Verdict } from './rules.ts'
 
 export type Field = 'protocol' | 'port' | 'input' | 'output' | 'from' | 'to' | 'state' | 'family'
-type Packet = Readonly<Record<Field, string | undefined>> & Pick<Traffic, 'internal'>
+type Packet = Readonly<Record<Field, string | undefined>> & Pick<Traffic, 'excludedRanges'>
 
 export interface Condition {
   /** Undefined for a match that muster cannot evaluate. */
@@ -49,14 +49,7 @@ const SAMPLE_PORTS = ['2380/tcp', '6443/tcp', '10250/tcp', '8472/udp']
 /** These chains implement Services and network policies, and are not part of the machine's firewall. */
 const KUBERNETES_CHAINS = /^(KUBE-|CNI-|CILIUM_|cali-)/
 
-function samplePackets({
-  direction,
-  port,
-  device = 'cni0',
-  from,
-  to,
-  internal: excludedRanges,
-}: Traffic): Packet[] {
+function samplePackets({ direction, port, device = 'cni0', from, to, excludedRanges }: Traffic): Packet[] {
   const isIncoming = direction === 'in' || (direction === 'routed' && from !== undefined)
   return (port === undefined ? SAMPLE_PORTS : [port]).map((portWithProtocol) => ({
     family: 'ipv4',
@@ -67,7 +60,7 @@ function samplePackets({
     output: isIncoming ? undefined : device,
     from,
     to: portWithProtocol === '5353/udp' ? '224.0.0.251' : to,
-    internal: excludedRanges,
+    excludedRanges,
   }))
 }
 
@@ -76,7 +69,7 @@ function matchesValue(field: Field, value: string, packet: Packet): boolean | nu
   const packetValue = packet[field]
   if (field === 'from' || field === 'to') {
     if (coversAddress(value, packetValue)) return true
-    return value.includes('-') || overlapsAddresses(value, packetValue, packet.internal) ? null : false
+    return value.includes('-') || overlapsAddresses(value, packetValue, packet.excludedRanges) ? null : false
   }
   if (field === 'port') return coversPort(`${value}/any`, packetValue)
   return /[+*]$/.test(value) ? packetValue?.startsWith(value.slice(0, -1)) === true : packetValue === value
@@ -156,6 +149,6 @@ export function judgeChains(chains: readonly BaseChain[], traffic: Traffic, lanT
     }
   }
 
-  if (commands.length > 0) return { commands, isCertain, culprits: blockingRules }
+  if (commands.length > 0) return { commands, isCertain, blockingRules }
   return isUnknown ? 'unknown' : 'passes'
 }

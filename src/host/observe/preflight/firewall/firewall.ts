@@ -120,7 +120,7 @@ function withLanAddresses(
   const localAddress = lan.cidr.replace(/\/.*/, '')
   const addresses =
     traffic.direction === 'in' ? { from: peers, to: localAddress } : { from: localAddress, to: peers }
-  return { ...traffic, device: lan.interface, internal: excludedRanges, ...addresses }
+  return { ...traffic, device: lan.interface, excludedRanges, ...addresses }
 }
 
 /**
@@ -263,7 +263,7 @@ function buildResult(
   if (blocked.length === 0) return baseResult
 
   const commands = [...new Set(blocked.flatMap((blockage) => blockage.commands)), ...reload]
-  const culprits = [...new Set(blocked.flatMap((blockage) => blockage.culprits ?? []))]
+  const culprits = [...new Set(blocked.flatMap((blockage) => blockage.blockingRules ?? []))]
   const cause = culprits.length === 0 ? '' : ` with ${joinNames(culprits)}`
   const blocksForwarding = blocked.some(
     ({ traffic, isCertain }) => traffic.direction === 'routed' && isCertain,

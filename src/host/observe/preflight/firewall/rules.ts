@@ -15,7 +15,7 @@ export interface Traffic {
   readonly from?: string | undefined
   readonly to?: string | undefined
   /** The ranges, such as that of the pods, which `from` and `to` do not include. */
-  readonly internal?: readonly string[] | undefined
+  readonly excludedRanges?: readonly string[] | undefined
 }
 
 interface Blockage {
@@ -24,7 +24,7 @@ interface Blockage {
   /** False if the traffic may still pass, for example from certain senders or on another interface. */
   readonly isCertain: boolean
   /** Names the rules or policies that stop the traffic. The commands for ufw and firewalld need no such name. */
-  readonly culprits?: readonly string[]
+  readonly blockingRules?: readonly string[]
 }
 
 export type Verdict = Blockage | 'passes' | 'unknown'
@@ -92,5 +92,5 @@ export const matchesRule = (
     device === traffic.device ||
     (device.endsWith('+') && traffic.device?.startsWith(device.slice(0, -1)) === true)) &&
   (ports?.some((range) => coversPort(range, traffic.port)) ?? true) &&
-  compare(from, traffic.from, traffic.internal) &&
-  compare(to, traffic.to, traffic.internal)
+  compare(from, traffic.from, traffic.excludedRanges) &&
+  compare(to, traffic.to, traffic.excludedRanges)
