@@ -50,7 +50,7 @@ const { kind, sharedDir, directory, runDirectory, ...machine } = Options.parse(
   JSON.parse(process.argv[2] ?? ''),
 )
 const distribution = startDistribution({
-  expected: kind,
+  expectedKind: kind,
   directory: `${directory}/etcd`,
   runDirectory,
   kubernetes: {

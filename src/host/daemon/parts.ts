@@ -131,7 +131,7 @@ export async function startFileComponents(context: DaemonContext): Promise<FileC
   const manifests = new ManifestReconciler({
     content,
     log: report.log,
-    expected: context.cluster.distribution,
+    expectedKind: context.cluster.distribution,
     dataDirectory: config.k3s.dataDirectory,
   })
   cleanup.defer(() => manifests.stop())
@@ -155,7 +155,7 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
   const distribution = startDistribution({
     ...report,
     ...paths,
-    expected: context.cluster.distribution,
+    expectedKind: context.cluster.distribution,
     etcd: config.etcd,
     onBug: context.bugs.report,
     kubernetes: {
@@ -163,11 +163,11 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
       content,
       drainTimeoutMs: config.os.drainTimeoutMs,
       drainGuard: {
-        holds: (signal) => queryDrainHolds(cluster, signal),
-        show: (note) => core.report({ kind: 'serving.drain', note }),
+        evictionHolds: (signal) => queryDrainHolds(cluster, signal),
+        setStatusNote: (note) => core.report({ kind: 'serving.drain', note }),
       },
       clusterName: config.settings.network,
-      isStandIn: context.fallbackBoot !== null,
+      isFallbackBoot: context.fallbackBoot !== null,
       requestBinary: async (request, signal) =>
         peerClient.ask &&
         requestBinaryFromServers({ status: core.driver.status(), ask: peerClient.ask }, request, signal),
@@ -176,7 +176,7 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
         source: config.origin.k3s.reveal(),
         origin: originOptionsOf(config),
         queryVersions: k3sVersionQuerier(cluster),
-        bundled: () => context.features.flatMap((feature) => feature.bundledK3s?.() ?? []),
+        bundledBinaries: () => context.features.flatMap((feature) => feature.bundledK3s?.() ?? []),
       },
       memberAddresses: () => core.driver.advertisedAddresses(context.identity.id),
       skewContext: () => core.driver.skewContext(),

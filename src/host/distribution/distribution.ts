@@ -32,7 +32,7 @@ import {
 
 export interface DistributionOptions {
   /** The distribution (k3s, k0s or etcd) to assume when muster looks for data on disk before the plan is known. */
-  readonly expected?: DistributionKind
+  readonly expectedKind?: DistributionKind
   /** The state directory for standalone etcd. */
   readonly directory: string
   /** A tmpfs directory for private keys, such as /run/muster. The path must stay the same across daemon restarts. */
@@ -82,7 +82,7 @@ class SwitchingDistribution implements Distribution {
 
   constructor(options: DistributionOptions) {
     this.#options = options
-    const { expected: expectedKind = 'etcd', kubernetes } = options
+    const { expectedKind = 'etcd', kubernetes } = options
     this.#kind = isKubernetes(expectedKind) && kubernetes !== undefined ? expectedKind : 'etcd'
     this.#reconciler = this.#startReconciler(this.#kind)
 
@@ -97,7 +97,7 @@ class SwitchingDistribution implements Distribution {
     socketPath: string,
   ): Promise<void> {
     const renewal = new CertificateRenewal({
-      manager: manager ?? serviceManager(root),
+      serviceManager: manager ?? serviceManager(root),
       socketPath,
       spec: () => this.#spec,
       dataDirectoryOf: (kind) => dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind],
@@ -130,7 +130,9 @@ class SwitchingDistribution implements Distribution {
    * 'none'` is not enough, because that is also the value while the cluster's settings are still unknown.
    */
   #needsNoFiles({ kind }: DistributionSpec): boolean {
-    return kind === 'etcd' || (kind === 'none' && this.#kind === 'etcd' && this.#options.expected === 'none')
+    return (
+      kind === 'etcd' || (kind === 'none' && this.#kind === 'etcd' && this.#options.expectedKind === 'none')
+    )
   }
 
   observedState(): ObservedDistributionState {
@@ -139,7 +141,7 @@ class SwitchingDistribution implements Distribution {
 
   async kubeconfig(address: string): Promise<string> {
     const hasDistribution = this.#spec !== null && this.#spec.kind !== 'none'
-    if (this.#options.expected === 'none' && !hasDistribution) throw meshOnlyCluster()
+    if (this.#options.expectedKind === 'none' && !hasDistribution) throw meshOnlyCluster()
     return this.#reconciler.kubeconfig(address)
   }
 

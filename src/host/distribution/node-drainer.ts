@@ -5,9 +5,9 @@ import type { WriteLog } from '../base/log/log.ts'
 
 /** Connects a drain to the rest of the cluster, because a kubelet's credentials show only its own pods. */
 export interface DrainGuard {
-  holds(signal: AbortSignal): Promise<Observation<readonly EvictionHold[]>>
+  evictionHolds(signal: AbortSignal): Promise<Observation<readonly EvictionHold[]>>
   /** Shows in the status what the drain waits for or warns about. */
-  show(note: string | null): void
+  setStatusNote(note: string | null): void
 }
 
 /** Receives what a drain is waiting for. The text completes a sentence that starts with "the drain". */

@@ -71,7 +71,7 @@ export async function stopLeftoverServices(paths: DaemonPaths): Promise<string[]
 
     const distribution = startDistribution({
       ...etcdPaths,
-      expected: kind,
+      expectedKind: kind,
       kubernetes: { ...kubernetes, content: null, drainTimeoutMs: 0, clusterName: '' },
       onObservedState: () => undefined,
       log,

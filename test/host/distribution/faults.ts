@@ -132,7 +132,7 @@ export function reconcilerFor(order: ReconcilerHandle['loop']['spec']) {
   const facts = observedStateFromDisk({ readData: () => ({ isPresent: false, hasLog: false, marker: null }) })
   const reconciler: ReconcilerHandle = {
     loop,
-    owner: { onExit: () => undefined, note: () => undefined },
+    owner: { onExit: () => undefined, log: () => undefined },
     observedState: () => ({ ...facts, problems }),
     logEvent: (event) => void events.push(event),
     stopService: async () => undefined,

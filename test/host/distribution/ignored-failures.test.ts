@@ -59,7 +59,7 @@ it('a memory limit for the pods that cannot be written fails no poll', async () 
 
 it('an older k3s from a fallback boot is refused although the refusal cannot be recorded', () => {
   const guard = new FallbackGuard('k3s', join(root, 'missing'), true)
-  const own = { installedBinary: { path: 'k3s', version: 'v1.35.1+k3s1', identity: null }, problem: null }
+  const own = { installedBinary: { path: 'k3s', version: 'v1.35.1+k3s1', fileIdentity: null }, problem: null }
   const started = { role: 'server', name: 'ada', revision: 1, digest: '', target: null } as const
   const last = { ...started, k3s: 'v1.36.4+k3s1', artefacts: [], before: [] }
   expect(guard.replacementFor(own, undefined, last)).toMatchObject({

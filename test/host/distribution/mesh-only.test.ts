@@ -7,7 +7,7 @@ import { testDirectory } from '../../directories.ts'
 it('a kubeconfig request fails with datastore.no-kubernetes if the cluster runs only the mesh', async () => {
   const directory = testDirectory()
   const distribution = startDistribution({
-    expected: 'none',
+    expectedKind: 'none',
     directory,
     runDirectory: directory,
     onObservedState: () => undefined,
@@ -47,7 +47,7 @@ it('a machine that runs only the mesh tells the download cache that no Kubernete
   }
   const start = (expected: 'none' | 'k3s') =>
     startDistribution({
-      ...{ ...report, ...paths, expected },
+      ...{ ...report, ...paths, expectedKind: expected },
       kubernetes: { ...kubernetes, root: directory, content, drainTimeoutMs: 1, clusterName: 'test' },
     })
   const [meshOnly, waiting] = [start('none'), start('k3s')]

@@ -91,7 +91,7 @@ describe.each([
     await apiServer(works, API_PORT, ADDRESSES[2])
     const servers = new ServerToJoin(distro().isReachable)
     expect(await servers.choose(order, ADDRESSES[1], false, 0)).toBe(ADDRESSES[2])
-    expect(servers.unreachable).toEqual(['server-1', 'server-2'])
+    expect(servers.unreachableServers).toEqual(['server-1', 'server-2'])
   })
 
   it('does not start while all servers are down, and probes them again after five seconds', async () => {

@@ -18,11 +18,11 @@ async function switchFromK3s(systemctl: string) {
     ...reconcilerFor(null).owner,
     exitProblem: () => null,
   })
-  await service.start({ role: 'server', binary: '/opt/k3s', args: [], extra: [], environment: {} })
+  await service.start({ role: 'server', binary: '/opt/k3s', args: [], oneTimeArgs: [], environment: {} })
   putScript(tool, systemctl)
 
   const distribution = startDistribution({
-    expected: 'k3s',
+    expectedKind: 'k3s',
     directory: join(root, 'etcd'),
     runDirectory: join(root, 'run'),
     kubernetes: {

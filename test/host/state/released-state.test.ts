@@ -202,9 +202,9 @@ describe('given files written by an older muster (commit b34da5e0), the current 
   })
 
   it('reads the parameters with which k3s was last started', () => {
-    expect(readLastStartWithCa(join(server, 'k3s')).started).toMatchObject({ role: 'server', revision: 2 })
+    expect(readLastStartWithCa(join(server, 'k3s')).lastStart).toMatchObject({ role: 'server', revision: 2 })
     expect(readLastStartWithCa(join(agent, 'k3s'))).toMatchObject({
-      started: { role: 'agent', target: '10.86.0.1' },
+      lastStart: { role: 'agent', target: '10.86.0.1' },
       authority: expect.stringMatching(/^0ba42b00/),
     })
   })
@@ -223,7 +223,7 @@ describe('given files written by an older muster (commit 3613af61), the current 
   const first = 'fe760fdfa31192bc8a7f2ffc96c0faa0fd8d01867ad5855fb72822972cd8fc93'
 
   it('reads the parameters with which k3s was last started', () => {
-    expect(readLastStartWithCa(join(server, 'k3s')).started).toMatchObject({
+    expect(readLastStartWithCa(join(server, 'k3s')).lastStart).toMatchObject({
       role: 'server',
       artefacts: [first],
     })
@@ -247,11 +247,11 @@ describe('given files written by an older muster (commit ff7c959e), the current 
 
   it('reads the addresses of known peers and the parameters with which k3s was started', async () => {
     expect(readRememberedPeers(at('node-2'))).toMatchObject([{ addresses: ['/ip4/10.77.0.1/tcp/7946'] }])
-    expect(readLastStartWithCa(at('node-2/k3s')).started).toMatchObject({
+    expect(readLastStartWithCa(at('node-2/k3s')).lastStart).toMatchObject({
       role: 'server',
       k3s: 'v1.33.10+k3s1',
     })
-    expect(readLastStartWithCa(at('node-1/k3s')).started).toMatchObject({ role: 'agent' })
+    expect(readLastStartWithCa(at('node-1/k3s')).lastStart).toMatchObject({ role: 'agent' })
   })
 
   it('reads the snapshot, server password, k3s flags and manifest from a datastore backup', async () => {
@@ -344,7 +344,7 @@ describe('the current muster release', () => {
     (node) => {
       const baseline = JSON.parse(read(`${node}/serving-baseline.json`))
       expect(baselineSchema.parse(baseline)).toEqual(baseline)
-      const { started } = readLastStartWithCa(at(`${node}/k3s`))
+      const { lastStart: started } = readLastStartWithCa(at(`${node}/k3s`))
       expect({ version: 1, ...started }).toEqual(JSON.parse(read(`${node}/k3s/started.json`)))
     },
   )

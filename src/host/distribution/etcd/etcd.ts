@@ -101,7 +101,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
         find: () => findEtcdPid(etcdBinary, etcdDirectory(directory)),
         exitReason,
         withoutEtcd: null,
-        unusable: diagnoseUnusableEtcd,
+        unusableBinaryError: diagnoseUnusableEtcd,
       },
       {
         ...reconciler.owner,
@@ -137,7 +137,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     await this.#connect(spec)
 
     const resetOptions = {
-      data: { ...this.data, changed: this.data.path },
+      data: { ...this.data, modifiedPath: this.data.path },
       dataDirectory: etcdDirectory(directory),
       binary: etcdBinary,
       args: etcdArguments(this.#memberConfig(spec), this.#restartBootstrap(spec)),
@@ -231,7 +231,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
 
     const state = spec.action === 'initialise' && !hasLog ? 'new' : 'existing'
     const args = etcdArguments(config, { ...this.#restartBootstrap(spec), state, otherPeerUrls })
-    return { role: 'server', binary: etcdBinary, args, extra: [], environment: ETCD_ENVIRONMENT }
+    return { role: 'server', binary: etcdBinary, args, oneTimeArgs: [], environment: ETCD_ENVIRONMENT }
   }
 
   // --- Monitoring and membership ---
@@ -290,7 +290,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     // all unnamed learners whenever the list is not empty.
     const unstartedMs = evict.length > 0 ? EVICT_AFTER_MS : null
     const delays = { removalMs: 0, evictMs: EVICT_AFTER_MS, unstartedMs }
-    const plan = { known: [self, ...members], gone, evict }
+    const plan = { knownMembers: [self, ...members], gone, evict }
 
     const now = performance.now()
     const removed = await this.#orphans.remove(observed, plan, delays, { client, url }, now)

@@ -18,7 +18,7 @@ import { findEtcdPid } from './process.ts'
 export const FORCE_NEW_CLUSTER = '--force-new-cluster'
 
 export interface ForceNewClusterOptions extends Pick<Launch, 'binary' | 'args' | 'environment'> {
-  readonly data: { readonly path: string; readonly markerPath: string; readonly changed: string }
+  readonly data: { readonly path: string; readonly markerPath: string; readonly modifiedPath: string }
   readonly dataDirectory: string
   readonly log: string
   isAlone(): Promise<boolean>
@@ -43,7 +43,7 @@ export async function forceNewCluster(
   if (orphanPid !== null) await adoptDetached(orphanPid, log, ignoreExit)?.end(ETCD_STOP_GRACE_MS)
   loop.throwIfSuperseded(spec)
 
-  const copyPath = await makeSafetyCopy(data.changed, `${marker.epoch}-before-${spec.epoch}`)
+  const copyPath = await makeSafetyCopy(data.modifiedPath, `${marker.epoch}-before-${spec.epoch}`)
   if (copyPath !== null) logEvent('datastore.kept', { path: copyPath })
   loop.throwIfSuperseded(spec)
 

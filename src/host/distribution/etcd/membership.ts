@@ -97,7 +97,9 @@ export async function flushCommitIndex(etcd: Pick<EtcdClient, 'deleteAll'>, url:
   }
 }
 
-type PlannedMembers = Pick<MemberSpec, 'gone' | 'evict'> & { readonly known: readonly DatastoreMember[] }
+type PlannedMembers = Pick<MemberSpec, 'gone' | 'evict'> & {
+  readonly knownMembers: readonly DatastoreMember[]
+}
 
 export interface RemovalDelays {
   /** How long to wait for k3s or k0s to delete a removed machine's etcd member before muster deletes the member. */
@@ -150,7 +152,7 @@ export class OrphanedMembers {
 
 function decideRemoval(
   member: ObservedMember,
-  { known: knownMembers, gone, evict }: PlannedMembers,
+  { knownMembers, gone, evict }: PlannedMembers,
   { removalMs, evictMs, unstartedMs }: RemovalDelays,
 ): { event: RemovedMember['event']; delayMs: number } | null {
   const hosts = member.peerUrls.map(hostOf)

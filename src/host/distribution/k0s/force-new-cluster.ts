@@ -18,7 +18,7 @@ export function forceNewK0sCluster(
   resetContext: ResetContext,
 ): Promise<void> {
   const resetOptions = {
-    data: { path: paths.data, markerPath: paths.marker, changed: paths.etcd },
+    data: { path: paths.data, markerPath: paths.marker, modifiedPath: paths.etcd },
     dataDirectory: paths.etcd,
     binary: findEtcdBinary(paths),
     args: loopbackArguments(spec.self.name, paths),

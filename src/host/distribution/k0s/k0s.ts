@@ -147,7 +147,7 @@ class K0sDistro implements Distro {
     return {
       role: spec.role,
       args: k0sArguments(spec, this.paths, isNew),
-      extra: [],
+      oneTimeArgs: [],
       environment: withNoProxy(k0sEnvironment(spec, SEARCH_PATH), spec, machine),
     }
   }

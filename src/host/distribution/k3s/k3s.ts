@@ -170,7 +170,7 @@ class K3sDistro implements Distro {
     return {
       role: spec.role,
       args: k3sArguments(spec, this.paths, []),
-      extra: isNew ? ['--cluster-init'] : [],
+      oneTimeArgs: isNew ? ['--cluster-init'] : [],
       environment: {
         ...iptablesMode(this.#root),
         ...withNoProxy(k3sEnvironment(spec, SEARCH_PATH), spec, machine),

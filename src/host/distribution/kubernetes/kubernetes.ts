@@ -84,7 +84,7 @@ export interface KubernetesOptions {
   readonly drainGuard?: DrainGuard
   readonly clusterName: string
   /** Whether the machine has unexpectedly fallen back to an earlier OS image. */
-  readonly isStandIn?: boolean
+  readonly isFallbackBoot?: boolean
   readonly requestBinary?: RequestBinary | undefined
   /** Enables downloads of official k3s releases. Otherwise, muster downloads only files listed in the settings. */
   readonly releases?: SupplyOptions
@@ -168,7 +168,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
     this.#certificates = new InvalidCertificateWatch(paths.data)
     this.#wasReady = new ReadyMarker(paths.run)
-    this.#fallback = new FallbackGuard(this.kind, paths.state, options.isStandIn === true)
+    this.#fallback = new FallbackGuard(this.kind, paths.state, options.isFallbackBoot === true)
     this.#stalePods = new StalePods(paths.state)
     this.#restoredNodes = new RestoredNodes(distro.hasNode)
     this.#heartbeat = new RestartHeartbeat({
@@ -197,7 +197,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
         ? new K3sSupply(releases, { ...sources, store: content }, () => this.#currentSpec())
         : null
     this.#preparations = new Preparations(
-      { ...sources, supply: this.#supply?.find.bind(this.#supply) },
+      { ...sources, supplyBinary: this.#supply?.find.bind(this.#supply) },
       () => reconciler.loop.wake(),
       () => count('content.not-offered'),
     )
@@ -226,7 +226,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     const first = isFirst ? reason.text : (this.#firstExitMessage ?? reason.text)
     this.#firstExitMessage = first
     return this.#distro.exitProblem(
-      first === reason.text ? reason : { ...reason, first },
+      first === reason.text ? reason : { ...reason, firstError: first },
       exitStatus,
       failures,
       spec,
@@ -361,12 +361,12 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
       sinceReadyMs: now - this.#readyAt,
       isCutOff: this.#distro.isPodNetworkLost(),
       hasStalePods: this.#stalePods.exist(spec),
-      answers: (address) => this.#serverToJoin.answers(address),
+      isReachable: (address) => this.#serverToJoin.isReachable(address),
     })
     if (reason === null) return null
 
     await this.#distro.check(spec, machine)
-    await checkCgroups(spec, previousStart.started, installedBinary, this.#distro)
+    await checkCgroups(spec, previousStart.lastStart, installedBinary, this.#distro)
     if (spec.role === 'server') await this.#distro.renewToken(spec)
     return reason
   }
@@ -377,7 +377,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     const { loop } = this.#reconciler
     if (installedBinary === null) return null
 
-    if ((await fileIdentity(installedBinary.path)) !== installedBinary.identity) {
+    if ((await fileIdentity(installedBinary.path)) !== installedBinary.fileIdentity) {
       this.#preparations.reset()
       return null
     }
@@ -626,7 +626,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     return readLastStart(this.#paths.state)?.k3s ?? null
   }
 
-  recorded(): Pick<ObservedDistributionState, 'revision' | 'prepared' | 'snapshot'> {
+  recordedState(): Pick<ObservedDistributionState, 'revision' | 'prepared' | 'snapshot'> {
     const { state } = this.#paths
     return {
       revision: readLastStart(state)?.revision ?? null,
@@ -645,7 +645,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     return readinessProblems(spec, {
       observed,
       isRunning,
-      unreachable: this.#serverToJoin.unreachable,
+      unreachableServers: this.#serverToJoin.unreachableServers,
       reportedProblems: displayedProblems,
       hasNode,
     })
@@ -690,7 +690,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     if (
       installedBinary === null ||
       sha256 === null ||
-      (await fileIdentity(installedBinary.path)) !== installedBinary.identity
+      (await fileIdentity(installedBinary.path)) !== installedBinary.fileIdentity
     ) {
       return null
     }
@@ -833,7 +833,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     installedBinary: InstalledBinary,
   ): Promise<Launch> {
     const binary = await this.#install(spec, installedBinary)
-    return { ...this.#distro.launch(spec, { ...desired, isNew: false }), binary, extra: [] }
+    return { ...this.#distro.launch(spec, { ...desired, isNew: false }), binary, oneTimeArgs: [] }
   }
 
   async #maintainCluster(

@@ -10,7 +10,7 @@ import { noLongerReady, notReady, serverUnreachable } from './problems/kubernete
 interface Observations {
   readonly observed: ClusterObservation
   readonly isRunning: boolean
-  readonly unreachable: readonly string[]
+  readonly unreachableServers: readonly string[]
   readonly reportedProblems: readonly HostProblem[]
   readonly hasNode: boolean
 }
@@ -62,7 +62,7 @@ export function readinessProblems(spec: KubernetesSpec, observations: Observatio
 
 function notReadyProblems(
   spec: KubernetesSpec,
-  { observed, isRunning, unreachable: unreachableServers, reportedProblems, hasNode }: Observations,
+  { observed, isRunning, unreachableServers, reportedProblems, hasNode }: Observations,
 ): HostProblem[] {
   const isMember = spec.role === 'server' && spec.action === 'run' && !spec.settings.external
   // If most other servers are unreachable, report a lost quorum, because k3s then crash-loops with unhelpful errors.

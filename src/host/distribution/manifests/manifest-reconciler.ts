@@ -33,7 +33,7 @@ export interface ManifestReconcilerOptions {
    * Whether to assume k3s or k0s until the plan is known. muster needs this at startup to find and disable the possibly
    * outdated Kubernetes manifests that it wrote during its previous run.
    */
-  readonly expected: DistributionKind
+  readonly expectedKind: DistributionKind
   readonly dataDirectory: string | null
   readonly content: Pick<Content, 'ensure' | 'find' | 'hideFromAgents'>
   readonly log: WriteLog
@@ -62,7 +62,7 @@ export class ManifestReconciler {
 
   constructor(options: ManifestReconcilerOptions) {
     this.#options = options
-    const { expected: kind } = options
+    const { expectedKind: kind } = options
     this.#spec = isKubernetes(kind) ? noManifests(kind) : null
   }
 

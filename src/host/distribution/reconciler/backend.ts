@@ -18,7 +18,7 @@ export type MemberSpec = Exclude<DistributionSpec, { readonly kind: 'none' }>
 
 export interface ReconcilerHandle {
   readonly loop: Pick<ReconcileLoop, 'spec' | 'throwIfSuperseded' | 'addProblem' | 'wake' | 'stopped'>
-  readonly owner: Pick<ServiceOwner, 'onExit' | 'note'>
+  readonly owner: Pick<ServiceOwner, 'onExit' | 'log'>
   observedState(): ObservedDistributionState
   logEvent(event: string, fields: LogFields): void
   stopService(reason: string): Promise<void>
@@ -96,7 +96,7 @@ export interface DatastoreBackend<Spec extends MemberSpec, Desired> {
   isHealthy(spec: Spec, observed: ClusterObservation): boolean
   isReady(spec: Spec, observed: ClusterObservation): boolean
   version(): string | null
-  recorded?(): Pick<ObservedDistributionState, 'revision' | 'prepared' | 'snapshot'>
+  recordedState?(): Pick<ObservedDistributionState, 'revision' | 'prepared' | 'snapshot'>
   readinessProblems(
     spec: Spec,
     observed: ClusterObservation,

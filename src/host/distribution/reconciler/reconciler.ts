@@ -77,7 +77,7 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
       loop: this.#loop,
       owner: {
         onExit: () => this.#loop.wake(),
-        note: (level, event, fields) => this.#logEvent(event, fields, level),
+        log: (level, event, fields) => this.#logEvent(event, fields, level),
       },
       observedState: () => this.observedState(),
       logEvent: (event, fields) => this.#logEvent(event, fields),

@@ -9,7 +9,7 @@ import type { ClusterObservation } from './observation.ts'
 import { TransientProblems } from './transient-problems.ts'
 
 type StateWithoutProblems = Omit<ObservedDistributionState, 'problems'>
-type DiskReader = Pick<DatastoreBackend<MemberSpec, unknown>, 'readData' | 'recorded'>
+type DiskReader = Pick<DatastoreBackend<MemberSpec, unknown>, 'readData' | 'recordedState'>
 type StateReporter<Spec extends MemberSpec> = DiskReader &
   Pick<DatastoreBackend<Spec, unknown>, 'service' | 'version' | 'isHealthy' | 'isReady' | 'readinessProblems'>
 
@@ -32,7 +32,7 @@ export function observedStateFromDisk(backend: DiskReader): StateWithoutProblems
     prepared: null,
     snapshot: null,
     logIndex: null,
-    ...backend.recorded?.(),
+    ...backend.recordedState?.(),
   }
 }
 

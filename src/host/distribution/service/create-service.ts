@@ -28,7 +28,7 @@ export function createService(
         withoutEtcd,
         graceMs: KUBERNETES_STOP_GRACE_MS,
         find: () => pidByOutput({ path: log }),
-        unusable: async (binary: string, output: string) => unusableBinary(kind, binary, output),
+        unusableBinaryError: async (binary: string, output: string) => unusableBinary(kind, binary, output),
       }
       return detachedService(processOptions, owner)
     }

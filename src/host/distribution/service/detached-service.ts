@@ -16,7 +16,7 @@ export interface DetachedServiceOptions {
   exitReason(output: string): ExitReason
   readonly withoutEtcd: RegExp | null
   /** Builds the error that explains why the binary could not be executed. */
-  unusable(binary: string, output: string): Promise<DatastoreError>
+  unusableBinaryError(binary: string, output: string): Promise<DatastoreError>
 }
 
 export interface DetachedService extends Service {
@@ -29,7 +29,7 @@ export function detachedService(options: DetachedServiceOptions, owner: ServiceO
 
   const supervisedProcess: SupervisedProcess = {
     onExit: owner.onExit,
-    note: owner.note,
+    log: owner.log,
     async find(onExit) {
       const pid = await options.find()
       return pid === null ? null : adoptDetached(pid, log, onExit)
@@ -41,7 +41,7 @@ export function detachedService(options: DetachedServiceOptions, owner: ServiceO
       } catch (error) {
         // Rethrow errors that do not come from spawning the binary, such as a failure to open the log file.
         if (!errorText(error).includes('spawn ')) throw error
-        throw await options.unusable(launch.binary, errorText(error))
+        throw await options.unusableBinaryError(launch.binary, errorText(error))
       }
     },
     explainExit(endedProcess, failures) {
@@ -80,7 +80,7 @@ export function detachedService(options: DetachedServiceOptions, owner: ServiceO
     },
     async start(nextLaunch) {
       launch = nextLaunch
-      await supervisor.start([...nextLaunch.args, ...nextLaunch.extra])
+      await supervisor.start([...nextLaunch.args, ...nextLaunch.oneTimeArgs])
     },
     currentReason: async () => reasonWhileRunning(options, log.tail(supervisor.process?.logOffset ?? 0)),
     end: (reason) => supervisor.end(reason),

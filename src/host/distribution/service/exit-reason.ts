@@ -38,7 +38,7 @@ export interface ExitReason {
   /** The log line that best explains why the process exited, truncated to 300 characters. */
   readonly text: string
   /** The error from the first exit in a crash loop, if it differs from the latest. It may show the root cause. */
-  readonly first?: string
+  readonly firstError?: string
 }
 
 /**

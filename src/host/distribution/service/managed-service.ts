@@ -99,7 +99,7 @@ class ManagedService implements Service {
 
       this.#role = role
       this.#lastStatus = status
-      this.#owner.note('info', 'datastore.adopted', { unit: this.#unitName(role), pid: status.pid ?? 0 })
+      this.#owner.log('info', 'datastore.adopted', { unit: this.#unitName(role), pid: status.pid ?? 0 })
       return true
     }
     return false
@@ -143,7 +143,7 @@ class ManagedService implements Service {
     await manager.start(launch.role)
     this.#role = launch.role
     this.#lastStatus = await manager.status(this.#role)
-    this.#owner.note('info', 'datastore.started', {
+    this.#owner.log('info', 'datastore.started', {
       unit: this.#unitName(this.#role),
       failures: this.#failures,
     })
@@ -163,7 +163,7 @@ class ManagedService implements Service {
 
       const status = await this.#manager.status(role)
       if (status.isActive || status.pid !== null) {
-        this.#owner.note('info', 'datastore.ending', { unit: this.#unitName(role), why: reason })
+        this.#owner.log('info', 'datastore.ending', { unit: this.#unitName(role), why: reason })
         await this.#manager.stop(role)
       }
       await this.#removeUnit(role)
@@ -192,7 +192,7 @@ class ManagedService implements Service {
 
     this.#wasRemoved = reason.cause === 'removed'
     this.#failure = this.#owner.exitProblem(reason, exitStatus, this.#failures)
-    this.#owner.note('warn', 'datastore.exited', {
+    this.#owner.log('warn', 'datastore.exited', {
       how: exitStatus,
       said: reason.text,
       failures: this.#failures,
@@ -213,7 +213,7 @@ class ManagedService implements Service {
   }
 
   /** Writes the arguments for this start only, and then the `may-run` file that the unit waits for. */
-  async #permitStart({ extra: oneTimeArgs }: Launch): Promise<void> {
+  async #permitStart({ oneTimeArgs }: Launch): Promise<void> {
     await mkdir(this.#runDirectory, { recursive: true, mode: 0o700 })
 
     const startVariables = { [startVariable(this.#binaryInfo)]: oneTimeArgs.join(' ') }

@@ -36,7 +36,7 @@ export interface MachineMemory {
   readonly total: number
   readonly available: number
   /** The part of the available memory that the system keeps. */
-  readonly withheld: number
+  readonly systemReserved: number
   readonly usedByPods: number
   readonly memoryMin: number
 }
@@ -46,7 +46,7 @@ export interface MachineMemory {
  * pods already use more than the limit.
  */
 export function podMemoryLimit(machine: MachineMemory): number | null {
-  const { total, available, withheld: systemReserved, usedByPods, memoryMin } = machine
+  const { total, available, systemReserved, usedByPods, memoryMin } = machine
   const usedBySystem = total - available - usedByPods
   // Both reservations are capped by `memoryMin`, so a user who sets `MemoryMin` to 0 leaves all memory to the pods.
   // Together, they take at most one and a half times `memoryMin`.
@@ -73,7 +73,7 @@ export async function limitPodMemory(
 
   const limit = podMemoryLimit({
     memoryMin,
-    withheld: await version.withheldBytes(root),
+    systemReserved: await version.withheldBytes(root),
     total: totalmem(),
     available: freemem(),
     usedByPods: version.usedBytes(podsSlice(root)),

@@ -14,7 +14,7 @@ export interface Launch {
   /**
    * Arguments for this start only. Repeating one such as `--cluster-init` after a reboot could create a second cluster.
    */
-  readonly extra: readonly string[]
+  readonly oneTimeArgs: readonly string[]
   readonly environment: Readonly<Record<string, string>>
 }
 
@@ -42,7 +42,7 @@ export interface Service {
 export interface ServiceOwner {
   /** Called when the process has exited or may have exited. */
   onExit(): void
-  readonly note: WriteLog
+  readonly log: WriteLog
   /** Converts an exit into a problem for the status, or returns null if the exit is not worth reporting yet. */
   exitProblem(reason: ExitReason, exitStatus: string, failures: number): HostProblem | null
 }

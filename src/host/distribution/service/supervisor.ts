@@ -19,7 +19,7 @@ export interface SupervisedProcess {
   /** Determines why the process exited. `failures` is the number of consecutive exits. */
   explainExit(endedProcess: DetachedProcess, failures: number): ExitReport
   onExit(): void
-  readonly note: WriteLog
+  readonly log: WriteLog
 }
 
 export class Supervisor {
@@ -56,13 +56,13 @@ export class Supervisor {
   async adopt(): Promise<boolean> {
     this.#process = await this.#supervised.find(this.#supervised.onExit)
     if (this.#process === null) return false
-    this.#supervised.note('info', 'datastore.adopted', { pid: this.#process.pid })
+    this.#supervised.log('info', 'datastore.adopted', { pid: this.#process.pid })
     return true
   }
 
   async start(args: readonly string[]): Promise<void> {
     this.#process = await this.#supervised.start(args, this.#supervised.onExit)
-    this.#supervised.note('info', 'datastore.started', { pid: this.#process.pid, failures: this.#failures })
+    this.#supervised.log('info', 'datastore.started', { pid: this.#process.pid, failures: this.#failures })
   }
 
   checkExit(now: number): boolean {
@@ -76,7 +76,7 @@ export class Supervisor {
     const { lastMessage, wasRemoved, failure } = this.#supervised.explainExit(endedProcess, this.#failures)
     this.#wasRemoved = wasRemoved
     this.#failure = failure
-    this.#supervised.note('warn', 'datastore.exited', {
+    this.#supervised.log('warn', 'datastore.exited', {
       how: endedProcess.exitStatus(),
       said: lastMessage,
       failures: this.#failures,
@@ -87,7 +87,7 @@ export class Supervisor {
   async end(reason: string): Promise<void> {
     if (this.#process === null) return
 
-    this.#supervised.note('info', 'datastore.ending', { pid: this.#process.pid, why: reason })
+    this.#supervised.log('info', 'datastore.ending', { pid: this.#process.pid, why: reason })
     await this.#process.end(this.#graceMs)
     this.#process = null
     this.forgetFailures()

@@ -35,7 +35,7 @@ const RUNS = 'echo $$ >"$0.pid"; exec sleep 600'
 
 function recover(script: string, isAlone: () => Promise<boolean>): Promise<void> {
   const options: ForceNewClusterOptions = {
-    data: { path: dataDirectory(root), changed: dataDirectory(root), markerPath: markerPath(root) },
+    data: { path: dataDirectory(root), modifiedPath: dataDirectory(root), markerPath: markerPath(root) },
     dataDirectory: etcdDirectory(root),
     binary: putScript(binary, script),
     args: [],

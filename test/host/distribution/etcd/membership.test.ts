@@ -148,7 +148,7 @@ describe('the clean-up of stale etcd members', () => {
   /** Returns which members node-1, a voter, removes and when, given the member lists that it sees over time. */
   async function watch(
     seen: readonly (readonly [now: number, members: readonly EtcdMember[]])[],
-    plan: { gone?: string[]; evict?: string[]; known?: DatastoreMember[] },
+    plan: { gone?: string[]; evict?: string[]; knownMembers?: DatastoreMember[] },
     more: Partial<typeof timeouts> = {},
   ): Promise<string[]> {
     const orphans = new OrphanedMembers()
@@ -163,7 +163,7 @@ describe('the clean-up of stale etcd members', () => {
       }))
       const found = await orphans.remove(
         { members: observed },
-        { known, gone: [], evict: [], ...plan },
+        { knownMembers: known, gone: [], evict: [], ...plan },
         { ...timeouts, ...more },
         { client: api, url: 'https://10.86.0.1:2379' },
         now,
@@ -208,7 +208,7 @@ describe('the clean-up of stale etcd members', () => {
   it('removes the voter of a departed machine, but not a current machine’s voter with the same name', async () => {
     const others = [{ id: nodeId('id-2'), name: 'node-3', address: '10.86.0.2' }]
     const members = [member(1), member(2, { name: 'node-3' }), member(3), member(4)]
-    const removed = await watch([[0, members]], { gone: ['node-1', 'node-3'], known: others })
+    const removed = await watch([[0, members]], { gone: ['node-1', 'node-3'], knownMembers: others })
     expect(removed).toEqual(['datastore.removed node-3 at 0'])
   })
 })

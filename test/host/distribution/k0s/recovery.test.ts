@@ -38,7 +38,7 @@ it.each([
       serviceManager: 'own' as const,
       drainTimeoutMs: 0,
       clusterName: 'shop',
-      isStandIn: false,
+      isFallbackBoot: false,
       onFacts: () => undefined,
       log: () => undefined,
       count: () => undefined,

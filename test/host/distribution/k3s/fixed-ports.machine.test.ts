@@ -100,7 +100,12 @@ it('a k3s backup fails with an explanation while etcd is down', async () => {
   putFile(join(paths.server, 'tls/etcd/server-ca.crt'), CREDENTIALS.ca)
   putFile(join(paths.server, 'tls/etcd/client.crt'), CREDENTIALS.cert)
   putFile(join(paths.server, 'tls/etcd/client.key'), CREDENTIALS.key)
-  const saved = distro.save(k3sOrder(), { path: 'k3s', version: 'v1.35.1+k3s1', identity: null }, root, '')
+  const saved = distro.save(
+    k3sOrder(),
+    { path: 'k3s', version: 'v1.35.1+k3s1', fileIdentity: null },
+    root,
+    '',
+  )
   await expect(saved).rejects.toMatchObject(problem('datastore.not-saved', 'ECONNREFUSED'))
 })
 

@@ -63,7 +63,7 @@ function interruptedMachine(
     serviceManager: 'own' as const,
     drainTimeoutMs: 0,
     clusterName: name,
-    isStandIn,
+    isFallbackBoot: isStandIn,
     onObservedState: () => undefined,
     log: () => undefined,
     count: () => undefined,

@@ -38,7 +38,7 @@ describe('the Kubernetes health check of an agent', () => {
         observed: NOTHING_OBSERVED,
         reportedProblems: [],
         hasNode: true,
-        unreachable,
+        unreachableServers: unreachable,
       })
     expect(problemsWith(['bob', 'cy'])).toMatchObject([
       { code: 'k3s.server-unreachable', severity: 'warning', message: expect.stringContaining('10.86.0.3') },
@@ -55,7 +55,7 @@ describe('in the Kubernetes health check, a server', () => {
       for (const told of [[], [other]]) {
         const observations = { observed: { ...observed, isFull: true }, isRunning: true, hasNode: true }
         expect(
-          readinessProblems(order, { ...observations, reportedProblems: told, unreachable: [] })[0],
+          readinessProblems(order, { ...observations, reportedProblems: told, unreachableServers: [] })[0],
         ).toMatchObject({
           code: 'datastore.no-space',
           hint: expect.stringContaining('quota-backend-bytes'),
@@ -97,7 +97,13 @@ describe('in the Kubernetes health check, a server', () => {
 
   it('that has been ready reports a slow API, with a hint that does not mention startup', () => {
     const observed = { ...VOTER, unready: 'api' } as const
-    const observations = { observed, isRunning: true, hasNode: true, reportedProblems: [], unreachable: [] }
+    const observations = {
+      observed,
+      isRunning: true,
+      hasNode: true,
+      reportedProblems: [],
+      unreachableServers: [],
+    }
     expect(readinessProblems(k3sOrder({ clusterId: CA_HASH }), observations)).toMatchObject([
       {
         code: 'k3s.not-ready',

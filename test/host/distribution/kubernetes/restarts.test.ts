@@ -53,7 +53,7 @@ function runningK3s(order: KubernetesSpec, output = '') {
     version: null,
     started: { role: order.role, name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null },
     equivalentDigests: [],
-    installedBinary: { path: binary, version: 'v1.35.1+k3s1', identity: 'before an OS upgrade' },
+    installedBinary: { path: binary, version: 'v1.35.1+k3s1', fileIdentity: 'before an OS upgrade' },
     isSubstitute: false,
   }
   /** Returns the reason for a restart after a poll at this time. */
@@ -129,7 +129,7 @@ it('during a token rotation, a k3s server that exits because of its token gets t
     role: 'server',
     binary: wanted.installedBinary.path,
     args: [],
-    extra: [],
+    oneTimeArgs: [],
     environment: {},
   })
   await expect.poll(() => backend.service.checkExit(0)).toBe(true)
@@ -171,12 +171,12 @@ it.each([
   const { wanted } = runningK3s(order)
   const started = { ...wanted.started, k3s: wanted.installedBinary.version, artefacts: [], before: [] }
   const found = {
-    started,
+    lastStart: started,
     authority: null,
     hasLog: true,
     sinceReadyMs: 0,
     hasStalePods: false,
-    answers: () => true,
+    isReachable: () => true,
   }
   expect(restartReason(order, wanted, wanted.installedBinary, { ...found, isCutOff: true })).toBe(reason)
 })

@@ -50,7 +50,7 @@ async function server(
   const logged: string[] = []
   const reconciler = new ManifestReconciler({
     log: (_, event) => logged.push(event),
-    expected: kind,
+    expectedKind: kind,
     dataDirectory: made.root,
     content,
   })
@@ -94,7 +94,7 @@ describe('the manifest reconciler', () => {
     }
     const reconciler = new ManifestReconciler({
       log: () => undefined,
-      expected: 'k0s',
+      expectedKind: 'k0s',
       dataDirectory: root,
       content,
     })
@@ -309,7 +309,7 @@ test('the manifest reconciler leaves existing manifest files untouched on a mach
   write('shop', ONE)
   const reconciler = new ManifestReconciler({
     log: () => undefined,
-    expected: 'etcd',
+    expectedKind: 'etcd',
     dataDirectory: root,
     content,
   })
@@ -321,7 +321,7 @@ test('the manifest reconciler stops cleanly if the distribution has no manifest 
   const { content } = await server('k3s')
   const reconciler = new ManifestReconciler({
     log: () => undefined,
-    expected: 'none',
+    expectedKind: 'none',
     dataDirectory: null,
     content,
   })

@@ -11,13 +11,19 @@ import { pathsIn } from '../k3s/fixtures.ts'
 
 const root = useEmptyDirectory()
 const paths = pathsIn(root)
-const LAUNCH: Launch = { role: 'server', binary: '/opt/k3s', args: ['server'], extra: [], environment: {} }
+const LAUNCH: Launch = {
+  role: 'server',
+  binary: '/opt/k3s',
+  args: ['server'],
+  oneTimeArgs: [],
+  environment: {},
+}
 const FAILED = 'k3s.service-manager'
 
 const serviceOf = (manager: ServiceManager): Service =>
   createService(manager, paths, root, {
     onExit: () => undefined,
-    note: () => undefined,
+    log: () => undefined,
     exitProblem: () => null,
   })
 

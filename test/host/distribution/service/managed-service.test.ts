@@ -24,7 +24,7 @@ const LAUNCH: Launch = {
   role: 'server',
   binary: '/opt/k3s',
   args: ['server', '--config', '/etc/rancher/k3s/config.yaml'],
-  extra: ['--cluster-init'],
+  oneTimeArgs: ['--cluster-init'],
   environment: { HTTP_PROXY: 'http://proxy' },
 }
 
@@ -72,7 +72,7 @@ beforeEach(() => {
   }
   service = managedService(manager, run, {
     onExit: () => undefined,
-    note: () => undefined,
+    log: () => undefined,
     exitProblem: (_reason, how, failures) => ({
       code: 'k3s.keeps-failing',
       severity: 'error',

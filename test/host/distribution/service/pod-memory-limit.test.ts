@@ -20,7 +20,7 @@ describe('the memory limit for all pods', () => {
     ['is not lowered below the memory that the pods already use', 200, 3_000, null],
     ['is not changed if systemd’s MemoryMin setting cannot be read', 2_500, Number.NaN, null],
   ])('%s', (_, available, memoryMin, limit) => {
-    const machine = { total: 4_000 * MIB, usedByPods: 1_000 * MIB, withheld: 320 * MIB }
+    const machine = { total: 4_000 * MIB, usedByPods: 1_000 * MIB, systemReserved: 320 * MIB }
     expect(podMemoryLimit({ ...machine, available: available * MIB, memoryMin: memoryMin * MIB })).toBe(limit)
   })
 

@@ -29,7 +29,7 @@ const URGENT_RENEWAL_WINDOW_MS = 30 * DAY_MS
 const BINARIES = { k3s: K3S, k0s: K0S } as const
 
 export interface RenewalOptions {
-  readonly manager: ServiceManager
+  readonly serviceManager: ServiceManager
   readonly socketPath: string
   spec(): DistributionSpec | null
   dataDirectoryOf(kind: KubernetesKind): string
@@ -60,7 +60,7 @@ export class CertificateRenewal {
   }
 
   async reconcile(now = Date.now()): Promise<void> {
-    const { manager: serviceManager, dataDirectoryOf, log, run = runRestart } = this.#options
+    const { serviceManager, dataDirectoryOf, log, run = runRestart } = this.#options
     const spec = this.#options.spec()
     // Certificate renewal restarts a systemd or OpenRC service, so skip it if muster runs k3s or k0s directly.
     if (spec === null || serviceManager === 'own') return

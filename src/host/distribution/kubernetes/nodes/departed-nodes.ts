@@ -97,7 +97,7 @@ export class DepartedNodes {
     }
 
     if (clients.etcd === null) return events
-    const plan = { known: [spec.self, ...spec.members], gone: departedNames, evict: spec.evict }
+    const plan = { knownMembers: [spec.self, ...spec.members], gone: departedNames, evict: spec.evict }
     return [...events, ...(await this.#orphans.remove(observed, plan, this.#delays, clients.etcd, now))]
   }
 

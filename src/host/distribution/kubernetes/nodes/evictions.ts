@@ -56,7 +56,7 @@ export class Evictions {
     this.#throwIfOverdue(pods, passStartedAt)
 
     const isServing = (pod: Pod): boolean => pod.isReady && !pod.isTerminating
-    const holds = guard && pods.some(isServing) ? await guard.holds(signal) : NO_HOLDS
+    const holds = guard && pods.some(isServing) ? await guard.evictionHolds(signal) : NO_HOLDS
     signal.throwIfAborted()
     const decision = planDrainPass(holds, { machine, waitedMs: passStartedAt - this.#cordonedAt, timeoutMs })
     this.#report({ ...decision, warnings: [...decision.warnings, ...pods.flatMap(formatJobWarning)] })
@@ -94,7 +94,7 @@ export class Evictions {
     }
 
     const notes = waiting === null ? [...this.#warnings] : [waiting, ...this.#warnings]
-    this.#options.guard?.show(notes.length === 0 ? null : `the drain ${notes.join(', and ')}`)
+    this.#options.guard?.setStatusNote(notes.length === 0 ? null : `the drain ${notes.join(', and ')}`)
   }
 
   #throwIfOverdue(pods: readonly Pod[], now: number): void {
@@ -105,7 +105,7 @@ export class Evictions {
     if (overduePods.length === 0) return
 
     const reason = this.#firstRefusal(overduePods) ?? 'they need more time to terminate'
-    this.#options.guard?.show(null)
+    this.#options.guard?.setStatusNote(null)
     throw new PodsRemainError(
       `${formatPodNames(overduePods)} could not be evicted within ${Math.round(timeoutMs / 1_000)} s: ${reason}`,
       'run replicas on other machines, correct the pods’ PodDisruptionBudget, or increase os.drain_timeout',

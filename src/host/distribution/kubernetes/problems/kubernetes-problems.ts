@@ -375,7 +375,7 @@ const logsCommand = (name: string): string => `\`muster logs ${name} --k3s\``
 
 export function bootstrapDataMissing(
   kind: KubernetesKind,
-  { text, first }: ExitReason,
+  { text, firstError: first }: ExitReason,
   cluster: ServerAndPeers,
   action: KubernetesSpec['action'],
 ): HostProblem {
@@ -432,7 +432,7 @@ export const keepsFailing = (
   name: string,
   exitCount: number,
   exitStatus: string,
-  { text, first }: ExitReason,
+  { text, firstError: first }: ExitReason,
 ): HostProblem =>
   datastoreError(
     `${kind}.keeps-failing`,

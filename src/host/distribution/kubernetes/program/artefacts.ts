@@ -7,14 +7,14 @@ export interface NamedArtefacts {
   /** The expected SHA-256 of the k3s or k0s binary for this CPU architecture, or null if the settings list none. */
   readonly localBinary: string | null
   /** The SHA-256 of every k3s or k0s binary and image archive that the cluster settings list, for all architectures. */
-  readonly all: readonly string[]
+  readonly allChecksums: readonly string[]
 }
 
 export function artefactsOf({ artefacts, images }: KubernetesSettings): NamedArtefacts {
   const architecture = hostArchitecture()
   return {
     localBinary: artefacts.find(({ arch }) => arch === architecture)?.sha256 ?? null,
-    all: [...artefacts, ...images].map(({ sha256 }) => sha256),
+    allChecksums: [...artefacts, ...images].map(({ sha256 }) => sha256),
   }
 }
 
@@ -30,7 +30,7 @@ export function keptArtefacts(
   const manifests = settingsList.flatMap(manifestsOf).map(({ sha256 }) => sha256)
   return [
     ...new Set([
-      ...settingsList.flatMap((settings) => artefactsOf(settings).all),
+      ...settingsList.flatMap((settings) => artefactsOf(settings).allChecksums),
       ...manifests,
       ...usedChecksums,
     ]),
@@ -47,7 +47,7 @@ export function artefactsToRecord(
   downloadedSha256: string | null = null,
 ): Pick<LastStart, 'artefacts' | 'before'> {
   const artefacts = [
-    ...artefactsOf(settings).all,
+    ...artefactsOf(settings).allChecksums,
     ...(downloadedSha256 === null ? [] : [downloadedSha256]),
   ].sort()
   if (previousStart === null) return { artefacts, before: [] }

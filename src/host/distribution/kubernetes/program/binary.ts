@@ -42,7 +42,7 @@ export interface InstalledBinary {
   readonly path: string
   readonly version: string
   /** The file's device, inode, size and mtime, to detect that an OS upgrade has replaced it. */
-  readonly identity: string | null
+  readonly fileIdentity: string | null
 }
 
 export interface BinarySources {
@@ -53,7 +53,7 @@ export interface BinarySources {
   readonly searchPath: string
   readonly requestBinary?: RequestBinary | undefined
   /** Obtains k3s automatically if no usable k3s is installed and the cluster settings list no binary to download. */
-  readonly supply?:
+  readonly supplyBinary?:
     | ((
         version: string | null,
         arch: Architecture,
@@ -81,8 +81,8 @@ export async function findBinary(
     }
 
     return findLocal().catch(async (error: unknown) => {
-      if (sources.supply !== undefined && artefacts.length === 0) {
-        return sources.supply(version, architecture, error, fetchOptions)
+      if (sources.supplyBinary !== undefined && artefacts.length === 0) {
+        return sources.supplyBinary(version, architecture, error, fetchOptions)
       }
       const obtained =
         (await findDownloadedBinary(version, sources)) ??
@@ -292,7 +292,7 @@ async function verifyBinary(
   if (version !== null && reportedVersion !== version) {
     throw wrongVersion(kind, path, reportedVersion, version)
   }
-  return { path, version: reportedVersion, identity: await fileIdentity(path) }
+  return { path, version: reportedVersion, fileIdentity: await fileIdentity(path) }
 }
 
 export async function fileIdentity(path: string): Promise<string | null> {

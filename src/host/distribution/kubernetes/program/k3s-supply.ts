@@ -47,7 +47,11 @@ export interface SupplyOptions {
   readonly origin: OriginOptions
   readonly queryVersions: QueryVersions
   /** Lists the k3s binaries in the offline bundles loaded on this machine, newest first. */
-  bundled(): readonly { readonly version: string; readonly arch: string | null; readonly sha256: string }[]
+  bundledBinaries(): readonly {
+    readonly version: string
+    readonly arch: string | null
+    readonly sha256: string
+  }[]
 }
 
 /** How long to wait for other machines to report their k3s version. Reachable machines need only seconds. */
@@ -255,7 +259,7 @@ export class K3sSupply {
     // Report the k3s version that is running rather than the version on disk. They differ if the binary was replaced
     // and k3s has not restarted yet.
     if (localVersion !== null) return spec?.version === null ? (lastRunVersion ?? localVersion) : localVersion
-    return readDefaultVersion(state) ?? lastRunVersion ?? this.#options.bundled()[0]?.version ?? null
+    return readDefaultVersion(state) ?? lastRunVersion ?? this.#options.bundledBinaries()[0]?.version ?? null
   }
 
   #localVersion(): Promise<string | null> {
@@ -317,7 +321,7 @@ export class K3sSupply {
   #bundledChecksum({ version, arch }: ReleaseFile): string | null {
     return (
       this.#options
-        .bundled()
+        .bundledBinaries()
         .find((bundledFile) => bundledFile.version === version && bundledFile.arch === arch)?.sha256 ?? null
     )
   }

@@ -50,8 +50,8 @@ function readAuthority(stateDirectory: string): string | null {
 
 export const readLastStartWithCa = (
   stateDirectory: string,
-): { started: LastStart | null; authority: string | null } => ({
-  started: readLastStart(stateDirectory),
+): { lastStart: LastStart | null; authority: string | null } => ({
+  lastStart: readLastStart(stateDirectory),
   authority: readAuthority(stateDirectory),
 })
 

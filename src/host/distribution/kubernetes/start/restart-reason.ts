@@ -15,29 +15,21 @@ export interface DesiredStart extends StartContext {
 }
 
 interface RunningState {
-  readonly started: LastStart | null
+  readonly lastStart: LastStart | null
   readonly authority: string | null
   readonly hasLog: boolean
   /** The time since the node was last ready, or Infinity if it has not been ready since k3s or k0s started. */
   readonly sinceReadyMs: number
   readonly isCutOff: boolean
   readonly hasStalePods: boolean
-  answers(address: string): boolean
+  isReachable(address: string): boolean
 }
 
 export function restartReason(
   spec: KubernetesSpec,
   { started: desired, target, equivalentDigests }: DesiredStart,
   binary: InstalledBinary | null,
-  {
-    started: lastStart,
-    authority,
-    hasLog,
-    sinceReadyMs,
-    isCutOff,
-    hasStalePods,
-    answers: isReachable,
-  }: RunningState,
+  { lastStart, authority, hasLog, sinceReadyMs, isCutOff, hasStalePods, isReachable }: RunningState,
 ): string | null {
   if (lastStart !== null && lastStart.role !== spec.role) return 'its role has changed'
   if (spec.role === 'agent' && lastStart?.name != null && lastStart.name !== spec.self.name) {

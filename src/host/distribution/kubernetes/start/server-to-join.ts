@@ -21,11 +21,11 @@ export class ServerToJoin {
   }
 
   /** The names of the servers that did not respond to the last probe. */
-  get unreachable(): readonly string[] {
+  get unreachableServers(): readonly string[] {
     return this.#unreachable
   }
 
-  answers(address: string): boolean {
+  isReachable(address: string): boolean {
     return this.#reachableAddresses.has(address)
   }
 
@@ -38,7 +38,8 @@ export class ServerToJoin {
 
     // Delay the first start until the target server responds. Otherwise k3s or k0s would exit, and the restart backoff
     // would slow down the join.
-    if (isJoining && !hasLog && !spec.settings.external && !this.answers(target)) throw noServerAnswers(spec)
+    if (isJoining && !hasLog && !spec.settings.external && !this.isReachable(target))
+      throw noServerAnswers(spec)
   }
 
   /**
@@ -85,13 +86,15 @@ export class ServerToJoin {
         addresses.map(async (address) => ((await this.#probe(address, spec.role)) ? [address] : [])),
       )
       this.#reachableAddresses = new Set(reachable.flat())
-      this.#unreachable = spec.members.filter(({ address }) => !this.answers(address)).map(({ name }) => name)
+      this.#unreachable = spec.members
+        .filter(({ address }) => !this.isReachable(address))
+        .map(({ name }) => name)
     }
 
     this.#currentAddress =
-      currentAddress !== null && this.answers(currentAddress)
+      currentAddress !== null && this.isReachable(currentAddress)
         ? currentAddress
-        : (addresses.find((address) => this.answers(address)) ?? currentAddress ?? addresses[0] ?? null)
+        : (addresses.find((address) => this.isReachable(address)) ?? currentAddress ?? addresses[0] ?? null)
     return this.#currentAddress
   }
 }

@@ -28,7 +28,7 @@ async function start(file = 'server/tls/client-admin.crt'): Promise<void> {
 
 function renewalOf(order: DistributionSpec | null, manager: ServiceManager = 'systemd') {
   const renewal = new CertificateRenewal({
-    manager,
+    serviceManager: manager,
     socketPath: '/run/muster.sock',
     spec: () => order,
     dataDirectoryOf: () => data,
@@ -144,7 +144,7 @@ it('the hourly certificate renewal continues after an unreadable certificate and
 
   let logged = Promise.withResolvers<string>()
   const renewal = new CertificateRenewal({
-    manager: 'systemd',
+    serviceManager: 'systemd',
     socketPath: join(data, 'muster.sock'),
     spec: () => k3sOrder({ role: 'agent' }),
     dataDirectoryOf: () => data,

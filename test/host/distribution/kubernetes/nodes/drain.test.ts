@@ -156,13 +156,13 @@ describe('draining a Node', () => {
 
   test('keeps a last replica through an unanswered query, shows why, and evicts it once it is no longer needed', async () => {
     cluster.pods = [pod('web', { isReady: true }), pod('other', { isReady: true })]
-    const answers: Awaited<ReturnType<DrainGuard['holds']>>[] = [
+    const answers: Awaited<ReturnType<DrainGuard['evictionHolds']>>[] = [
       { state: 'known', value: [{ uid: 'web', app: 'default/web', cause: 'last-replica' }] },
       { state: 'unknown', reason: 'timeout' },
     ]
     const guard: DrainGuard = {
-      holds: async () => answers.shift() ?? { state: 'known', value: [] },
-      show: (note) => note !== null && cluster.calls.push(note),
+      evictionHolds: async () => answers.shift() ?? { state: 'known', value: [] },
+      setStatusNote: (note) => note !== null && cluster.calls.push(note),
     }
     await drainer({ guard }).drain(signal)
     expect(cluster.calls).toEqual([
@@ -179,7 +179,10 @@ describe('draining a Node', () => {
     const notes: (string | null)[] = []
     const logged: unknown[] = []
     await drainer({
-      guard: { holds: async () => ({ state: 'known', value: [] }), show: (note) => notes.push(note) },
+      guard: {
+        evictionHolds: async () => ({ state: 'known', value: [] }),
+        setStatusNote: (note) => notes.push(note),
+      },
       log: (level, _, fields) => level === 'warn' && logged.push(fields?.message),
     }).drain(signal)
 

@@ -200,7 +200,7 @@ describe('installing the k3s binary', () => {
   const fetched = (digit: string): InstalledBinary => ({
     path: put(join(dirname(paths.binary), `k3s-${digit.repeat(16)}`), script(VERSION)),
     version: VERSION,
-    identity: null,
+    fileIdentity: null,
   })
 
   it('points the k3s symlink to the new binary, and deletes only unused binaries that muster downloaded', async () => {
@@ -216,11 +216,11 @@ describe('installing the k3s binary', () => {
 
   it('leaves a preinstalled binary in place', async () => {
     const path = put(join(root, 'usr/k3s'), script(VERSION))
-    expect(await activateBinary({ path, version: VERSION, identity: null }, paths, new Set())).toBe(path)
+    expect(await activateBinary({ path, version: VERSION, fileIdentity: null }, paths, new Set())).toBe(path)
     const beside = put(join(dirname(paths.binary), 'k3s'), script(VERSION))
-    expect(await activateBinary({ path: beside, version: VERSION, identity: null }, paths, new Set())).toBe(
-      beside,
-    )
+    expect(
+      await activateBinary({ path: beside, version: VERSION, fileIdentity: null }, paths, new Set()),
+    ).toBe(beside)
     expect(readFileSync(beside, 'utf8')).toBe(script(VERSION))
   })
 })

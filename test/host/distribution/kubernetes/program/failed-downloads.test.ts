@@ -298,7 +298,7 @@ it('a machine reports its missing k3s if a server has the binary, but has not sh
     source: { address: null, tested: { version, sha256: {} } },
     origin: { caFile: null, env: {} },
     queryVersions: async () => [server],
-    bundled: () => [],
+    bundledBinaries: () => [],
   }
   const store = storeOf(K3S)
   const supply = new K3sSupply(

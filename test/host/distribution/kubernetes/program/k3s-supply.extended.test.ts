@@ -88,7 +88,7 @@ interface Machine {
   readonly root: string
   readonly supply: K3sSupply
   readonly sources: BinarySources
-  readonly bundled: ReturnType<SupplyOptions['bundled']>[number][]
+  readonly bundled: ReturnType<SupplyOptions['bundledBinaries']>[number][]
   order: KubernetesSpec
   isUnreachable: boolean
   program: InstalledBinary | null
@@ -125,7 +125,7 @@ async function machine(name: string, setup: MachineOptions = {}): Promise<Machin
       tested: { version: tested, sha256: { [ARCH]: sha256(binary(tested)) } },
     },
     origin: { caFile: null, env: {} },
-    bundled: () => made.bundled,
+    bundledBinaries: () => made.bundled,
     queryVersions: (request, recipients) =>
       Promise.all(
         others()
@@ -142,7 +142,7 @@ async function machine(name: string, setup: MachineOptions = {}): Promise<Machin
   const made: Machine = {
     root,
     supply,
-    sources: { ...plain, supply: supply.find.bind(supply) },
+    sources: { ...plain, supplyBinary: supply.find.bind(supply) },
     bundled: [],
     order: k3sOrder({ role, action: 'stop', self: member(name, '10.86.0.9') }),
     isUnreachable: false,

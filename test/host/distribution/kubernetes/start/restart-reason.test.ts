@@ -34,7 +34,13 @@ it('an agent restarts k3s after a restore changes the cluster CA', async () => {
       started: STARTED,
       equivalentDigests: [],
     }
-    const now = { hasLog: false, sinceReadyMs: 0, isCutOff: false, hasStalePods: false, answers: () => true }
+    const now = {
+      hasLog: false,
+      sinceReadyMs: 0,
+      isCutOff: false,
+      hasStalePods: false,
+      isReachable: () => true,
+    }
     const found = { ...readLastStartWithCa(state), ...now }
     return restartReason(k3sOrder({ role: 'agent', clusterId }), wanted, null, found)
   }
@@ -61,14 +67,14 @@ it.each([
     equivalentDigests: [],
   }
   const found = {
-    started: STARTED,
+    lastStart: STARTED,
     authority: null,
     hasLog: false,
     isCutOff: false,
     hasStalePods: false,
-    answers: () => true,
+    isReachable: () => true,
   }
-  const program = { path: '/usr/bin/k3s', version: STARTED.k3s, identity: '' }
+  const program = { path: '/usr/bin/k3s', version: STARTED.k3s, fileIdentity: '' }
   const order = k3sOrder({ role: 'agent', revision: STARTED.revision })
   expect(restartReason(order, wanted, program, { ...found, sinceReadyMs })).toBe(reason)
 })
@@ -82,15 +88,15 @@ it.each([
     const started = { ...STARTED, role: 'server' } as const
     const wanted = { machine: MACHINE, target: '10.86.0.3', version: null, started, equivalentDigests: [] }
     const found = {
-      started,
+      lastStart: started,
       authority: null,
       hasLog: false,
       sinceReadyMs: 60_000,
       isCutOff: false,
       hasStalePods: false,
-      answers: () => true,
+      isReachable: () => true,
     }
-    const program = { path: '/usr/bin/k3s', version: STARTED.k3s, identity: '' }
+    const program = { path: '/usr/bin/k3s', version: STARTED.k3s, fileIdentity: '' }
     const order = k3sOrder({ role: 'server', action, revision: STARTED.revision })
     expect(
       restartReason({ ...order, settings: { ...order.settings, external: true } }, wanted, program, found),
