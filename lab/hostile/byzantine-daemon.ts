@@ -61,7 +61,7 @@ const network: Network = await startNetwork({
   isMember: () => true,
   listen: ['0.0.0.0'],
   peers: peers.split(',').filter((peer) => peer !== ''),
-  remembered: [],
+  rememberedPeers: [],
   mdns: true,
   dht: true,
   isClusterInternal: () => false,

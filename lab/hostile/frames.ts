@@ -28,7 +28,7 @@ export async function breakFrames(peer: string, psk: Uint8Array): Promise<void> 
 async function attack(peer: string, psk: Uint8Array, bytes: Uint8Array): Promise<void> {
   const swarm = await createSwarm({
     privateKey: privateKeyToProtobuf(await generateKeyPair('Ed25519')),
-    gate: {
+    gatekeeper: {
       protector: encryptWithToken(new Keyring(psk)),
       isBlocked: () => false,
       isDenied: () => false,

@@ -25,7 +25,7 @@ export async function openNetwork(
     privateKey,
     listen: config.listen,
     meshPort: config.meshPort,
-    remembered: readRememberedPeers(config.stateDirectory),
+    rememberedPeers: readRememberedPeers(config.stateDirectory),
     isClusterInternal: isInside,
     rules: {
       validate: (key, value) => leaderRecordError(crypto, driver.generationRoot(), key, value),
@@ -33,7 +33,7 @@ export async function openNetwork(
     },
     isMember: driver.isMember,
     members: () => driver.members().length,
-    knownWhileForming: driver.bootstrapPeers,
+    bootstrapPeers: driver.bootstrapPeers,
     areAllConnected: () => driver.members().length > 0 && driver.members().every(({ alive }) => alive),
     isSitePublicIp: observedAddress.hasPublicIp,
     leader: () => driver.status().cluster.leader,
@@ -65,7 +65,7 @@ export async function openNetwork(
     network,
     status: driver.status,
     mesh,
-    outside: observedAddress,
+    observedAddress,
   })
   if (rendezvous === null) return
   cleanup.defer(() => rendezvous.stop())

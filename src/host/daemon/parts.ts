@@ -91,7 +91,7 @@ export function startMeshComponents({
   const sharedAddress = startSharedAddress({
     stateDirectory: config.stateDirectory,
     bundledTools: join(config.k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s, 'data/current/bin'),
-    expected: context.cluster.address ?? null,
+    expectedAddress: context.cluster.address ?? null,
     log: report.log,
     onObservedState: (observed) => core.report({ kind: 'address', facts: observed }),
   })

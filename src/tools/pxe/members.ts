@@ -71,7 +71,7 @@ export async function followMembers(token: Token, options: MemberCallbacks): Pro
     mdnsTag,
     listen: [],
     peers: [],
-    remembered: [],
+    rememberedPeers: [],
     mdns: true,
     dht: false,
     isClusterInternal: () => false,

@@ -42,7 +42,7 @@ interface NetworkProblemsOptions {
    */
   readonly labels: () => readonly string[]
   readonly multicast: MdnsDiscovery | null
-  readonly redial: Pick<Redial, 'failing'>
+  readonly redial: Pick<Redial, 'failingAddresses'>
   readonly onAddresses: NetworkCallbacks['onAddresses']
   readonly cluster: ExpectedMachines
   readonly onMoved: () => void
@@ -115,7 +115,7 @@ export function watchNetworkProblems(options: NetworkProblemsOptions): NetworkPr
       ...(mdnsProblem === null || performance.now() - mdnsProblemSince < UNREACHABLE_GRACE_MS
         ? []
         : [mdnsProblem]),
-      ...peerProblems(redial.failing(), cluster),
+      ...peerProblems(redial.failingAddresses(), cluster),
     ],
     refresh: () => checkSafely(true),
     stop: () => {

@@ -38,7 +38,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
   const formerTags = (options.formerKeys ?? []).map(({ mdnsTag }) => mdnsTag)
   const swarm = await createSwarm({
     ...options,
-    gate: gatekeeper,
+    gatekeeper,
     store: dhtStore,
     listen,
     rules: options.dht ? options.rules : null,
@@ -59,7 +59,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
   // only one port number. Skip the port that WireGuard already uses.
   const listeners = listen.map((listener) => withChosenPort(listener, confirmedListenAddresses(swarm)))
   await relay.listen(listeners.filter((listener) => portOf(listener) !== options.meshPort))
-  dialling.begin(configuredPeers, options.remembered)
+  dialling.begin(configuredPeers, options.rememberedPeers)
 
   const problems = startProblemWatch(swarm, services, options)
   cleanup.defer(problems.stop)
@@ -147,7 +147,7 @@ async function startConnectionServices(
     node: swarm,
     connections,
     callbacks: options,
-    requestConnection: dialling.want,
+    requestConnection: dialling.requestConnection,
     ping: (connection) => void roundTrips.pingNow(connection),
     blockPeer: (peer, reason) => {
       dialling.postpone(peer, BLOCK_DURATION_MS)
@@ -160,10 +160,10 @@ async function startConnectionServices(
   const relay = await startRelay({
     node: swarm,
     connections,
-    targets: dialling.peerStore,
+    peerStore: dialling.peerStore,
     count: options.count,
     isBlocked: gatekeeper.isBlocked,
-    isHandshakingWith: gatekeeper.strangers.isHandshaking,
+    isHandshakingWith: gatekeeper.handshakeTracker.isHandshaking,
     isOverTcp: (peer) => meshPathTo(peer)?.relay?.udp === false,
     roundTripOf: (connection) => roundTrips.cachedRttMs(connection, performance.now()),
   })
@@ -172,7 +172,7 @@ async function startConnectionServices(
   const self = swarm.peerId.toString()
   const leader = (): string | null => options.leader?.() ?? null
   cleanup.defer(limitConnections(swarm.services.connectionManager, memberCount))
-  cleanup.defer(closeIdleConnections({ self, connections, targets: dialling.peerStore, leader }))
+  cleanup.defer(closeIdleConnections({ self, connections, peerStore: dialling.peerStore, leader }))
 
   return { connections, revocation, dialling, messages, peers, relay }
 }
@@ -209,13 +209,13 @@ function createMdnsListener(
   { connections, dialling }: ConnectionServices,
   options: NetworkOptions,
 ): MdnsListener {
-  const { members: memberCount = () => 0, knownWhileForming: bootstrapPeers = () => null } = options
+  const { members: memberCount = () => 0, bootstrapPeers = () => null } = options
   return {
     onPeer: (peer, addresses) => {
       dialling.recordAnnouncement(peer, addresses)
       // Two large groups that each have enough connections would otherwise never meet, and would form two clusters.
       const isUnknown = bootstrapPeers()?.has(nodeId(peer)) === false
-      if (isUnknown && connections.peers().length >= TARGET_CONNECTIONS) dialling.want(peer)
+      if (isUnknown && connections.peers().length >= TARGET_CONNECTIONS) dialling.requestConnection(peer)
     },
     peerCount: () => connections.peers().length,
     isConnected: (peer) => connections.directConnectionTo(peer) !== null,

@@ -44,7 +44,7 @@ const CONNECTION_LIMITS = {
 
 export interface SwarmOptions {
   readonly privateKey: Uint8Array
-  readonly gate: Pick<Gatekeeper, 'protector' | 'isBlocked' | 'isDenied'>
+  readonly gatekeeper: Pick<Gatekeeper, 'protector' | 'isBlocked' | 'isDenied'>
   readonly listen: readonly Multiaddr[]
   readonly isClusterInternal: IsClusterInternal
   readonly store: DhtStore
@@ -86,7 +86,7 @@ export async function createSwarm(options: SwarmOptions): Promise<Swarm> {
     },
     datastore: options.store,
     transports: [tcp({ dialOpts: TCP_DIAL_OPTIONS })],
-    connectionProtector: withRemoteIp(options.gate.protector),
+    connectionProtector: withRemoteIp(options.gatekeeper.protector),
     connectionEncrypters: [noise()],
     streamMuxers: [createYamux()],
     connectionManager: CONNECTION_LIMITS,
@@ -112,10 +112,10 @@ function createConnectionGater(options: SwarmOptions): ConnectionGater {
   const isClusterInternal = (address: Multiaddr): boolean => options.isClusterInternal(ipOf(address) ?? '')
 
   const isDenied = (peer: { toString(): string }, connection: { readonly timeline: object }): boolean =>
-    options.gate.isDenied(peer.toString(), connection)
+    options.gatekeeper.isDenied(peer.toString(), connection)
 
   return {
-    denyDialPeer: (peer) => options.gate.isBlocked(peer.toString()),
+    denyDialPeer: (peer) => options.gatekeeper.isBlocked(peer.toString()),
     // Check the peer ID again after the handshake, because it may be unknown when a configured address is dialled.
     denyOutboundEncryptedConnection: isDenied,
     denyInboundEncryptedConnection: isDenied,

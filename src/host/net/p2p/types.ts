@@ -26,7 +26,7 @@ export interface NetworkOptions extends NetworkCallbacks {
   /** The addresses to listen on, each as `ip`, `ip:port` or a multiaddr. */
   readonly listen: readonly string[]
   readonly peers: readonly string[]
-  readonly remembered: readonly KnownPeer[]
+  readonly rememberedPeers: readonly KnownPeer[]
   readonly mdns: boolean
   readonly dht: boolean
   readonly meshPort?: number
@@ -37,7 +37,7 @@ export interface NetworkOptions extends NetworkCallbacks {
   isMember(peer: NodeId): boolean
   members?(): number
   /** The machines that gossip has found, or null unless this machine may still form a cluster. */
-  knownWhileForming?(): ReadonlySetLike<NodeId> | null
+  bootstrapPeers?(): ReadonlySetLike<NodeId> | null
   leader?(): string | null
   areAllConnected?(): boolean
   /** Whether the IP is this machine's public address, as other machines see it. */

@@ -25,7 +25,7 @@ export interface RangeConflict {
   readonly range: ClusterRange
   readonly use: AddressUse
   /** Whether the machine loses its network, the other members, or all servers of one role. */
-  readonly cutsOff: boolean
+  readonly breaksConnectivity: boolean
 }
 
 /**
@@ -51,7 +51,9 @@ export function findConflicts(
   }
 
   return ranges.flatMap((range) =>
-    uses.filter((use) => overlaps(range, use)).map((use) => ({ range, use, cutsOff: cutsOff(range, use) })),
+    uses
+      .filter((use) => overlaps(range, use))
+      .map((use) => ({ range, use, breaksConnectivity: cutsOff(range, use) })),
   )
 }
 

@@ -36,7 +36,7 @@ interface ObservedPortOptions {
     readonly connections: readonly string[]
     ports(mesh: Pick<Mesh, 'setBeacon'>): Promise<ReadonlyMap<string, string>>
   }
-  readonly outside: Pick<ObservedAddressWatch, 'recordObservations'>
+  readonly observedAddress: Pick<ObservedAddressWatch, 'recordObservations'>
 }
 
 /**
@@ -44,7 +44,7 @@ interface ObservedPortOptions {
  * It asks only while some peer is reachable solely through a rendezvous server's relay.
  */
 export async function watchObservedPort(
-  { mesh, network, relayGroups, outside: observedAddress }: ObservedPortOptions,
+  { mesh, network, relayGroups, observedAddress }: ObservedPortOptions,
   stopSignal: AbortSignal,
 ): Promise<void> {
   const isDiscoveryNeeded = (): boolean => {

@@ -62,7 +62,7 @@ export interface RendezvousOptions extends Pick<NetworkCallbacks, 'log' | 'count
     | 'routeTo'
   >
   readonly mesh: Pick<Mesh, 'setBeacon' | 'observedState'>
-  readonly outside: Pick<ObservedAddressWatch, 'setPublicIp' | 'recordObservations'>
+  readonly observedAddress: Pick<ObservedAddressWatch, 'setPublicIp' | 'recordObservations'>
   /** Returns the cluster status. Once it names a leader, the rendezvous client stops searching for the cluster. */
   readonly status: () => {
     readonly cluster: Pick<StatusDocument['cluster'], 'leader'>
@@ -178,7 +178,7 @@ class RendezvousDiscovery implements Rendezvous {
       isClusterInternal: this.#options.isClusterInternal,
       signal,
     })
-    if (result.observedIp !== null) this.#options.outside.setPublicIp(result.observedIp)
+    if (result.observedIp !== null) this.#options.observedAddress.setPublicIp(result.observedIp)
 
     const [directCount, relayedCount] = await Promise.all([
       dialDiscovered(network, result.discovered, signal),

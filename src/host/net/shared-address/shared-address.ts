@@ -34,7 +34,7 @@ interface SharedAddressOptions {
   /** The directory of the binaries that k3s bundles, which include `conntrack`. */
   readonly bundledTools: string
   /** The cluster's virtual IP according to the plan stored on disk, or null if there is none. */
-  readonly expected: string | null
+  readonly expectedAddress: string | null
   readonly log: WriteLog
   readonly onObservedState: (observed: ObservedAddressState) => void
 }
@@ -118,7 +118,7 @@ class AddressController implements SharedAddress {
   async #initialize(): Promise<Controller> {
     const leftover = this.#heldAddress.assigned
     // An earlier daemon run may have left a virtual IP on the interface. Remove it if the plan no longer specifies it.
-    if (leftover !== null && leftover.address !== this.#options.expected) {
+    if (leftover !== null && leftover.address !== this.#options.expectedAddress) {
       await this.#remove().catch(() => undefined)
     }
     return { isCoalesced: true, reconcile: () => this.#reconcileOnce().then(() => CHECK_INTERVAL_MS) }

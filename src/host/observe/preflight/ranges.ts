@@ -54,7 +54,7 @@ export async function newClusterRangeProblems(config: PreflightConfig): Promise<
       kind === 'k0s' && purpose !== 'mesh'
         ? 'k0s always uses this range: use k3s, or renumber the overlapping network'
         : `for a new cluster, set a different range on every machine, such as ${freeRangeSetting(purpose, ranges, uses)}, and restart muster. For an existing cluster, renumber the overlapping network instead`
-    if (!conflict.cutsOff) return conflictWarning(conflict, hint)
+    if (!conflict.breaksConnectivity) return conflictWarning(conflict, hint)
 
     const owner = purpose !== 'mesh' && isKubernetes(kind) ? kind : 'mesh'
     return { code: `${owner}.range-overlap`, severity: 'error', message: formatRangeConflict(conflict), hint }
@@ -74,7 +74,7 @@ export async function formedClusterRangeProblems(
   const unintended = conflicts.filter((conflict) => !isIntended(conflict, cluster, members))
 
   return worstOfEachRange(unintended).flatMap((conflict) => {
-    if (conflict.range.purpose !== 'mesh' || !conflict.cutsOff || conflict.use.kind === 'server') {
+    if (conflict.range.purpose !== 'mesh' || !conflict.breaksConnectivity || conflict.use.kind === 'server') {
       return conflictWarning(
         conflict,
         'give that host or network another address, because a cluster’s ranges cannot change',
@@ -111,8 +111,7 @@ const conflictWarning = (conflict: RangeConflict, hint: string): HostProblem => 
 const worstOfEachRange = (conflicts: readonly RangeConflict[]): RangeConflict[] =>
   [...Map.groupBy(conflicts, ({ range }) => range.purpose).values()].flatMap(
     (rangeConflicts) =>
-      rangeConflicts.find(({ cutsOff: breaksConnectivity }) => breaksConnectivity) ??
-      rangeConflicts.slice(0, 1),
+      rangeConflicts.find(({ breaksConnectivity }) => breaksConnectivity) ?? rangeConflicts.slice(0, 1),
   )
 
 /** The ranges that hints suggest. They differ by purpose, so that an operator can follow several hints at once. */

@@ -43,7 +43,7 @@ const connect = (key: string, peers: readonly string[]) =>
     mdnsTag: '_mesh._udp.local',
     listen: ['0.0.0.0:7946', '[::]:7946'],
     peers,
-    remembered: [],
+    rememberedPeers: [],
     mdns: false,
     dht: false,
     isClusterInternal: (ip) => ip.startsWith('10.86.'),

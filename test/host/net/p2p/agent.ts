@@ -32,7 +32,7 @@ async function start(command: AgentStart): Promise<Network> {
     mdnsTag: `_lab${command.token}._udp.local`,
     listen: command.listen,
     peers: command.peers,
-    remembered: [],
+    rememberedPeers: [],
     mdns: command.mdns,
     dht: true,
     isClusterInternal: () => false,

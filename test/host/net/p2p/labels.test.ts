@@ -16,7 +16,7 @@ it('a machine announces its addresses to peers again when its host name or netwo
       error: () => null,
       end: async () => undefined,
     },
-    redial: { failing: () => [] },
+    redial: { failingAddresses: () => [] },
     cluster: { isMember: () => false, areAllConnected: () => false, isSitePublicIp: () => false },
     onAddresses: () => void reported++,
     onMoved: () => undefined,

@@ -205,7 +205,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     const known = a.network.knownPeers()
     expect(known).toEqual([{ id: b.id, addresses: b.network.addresses().map(String) }])
     await a.network.stop()
-    const again = await peers.start({ remembered: known })
+    const again = await peers.start({ rememberedPeers: known })
     await vi.waitFor(() => expect(connectedTo(again)).toEqual(ids(b)), SOON)
     expect(again.network.knownPeers()).toEqual(known)
   })

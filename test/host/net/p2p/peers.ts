@@ -65,7 +65,7 @@ export function makePeers(): TestPeers {
         mdnsTag: `_test${token}._udp.local`,
         listen: ['127.0.0.1:0'],
         peers: [],
-        remembered: [],
+        rememberedPeers: [],
         mdns: false,
         dht: false,
         isClusterInternal: () => false,

@@ -23,7 +23,7 @@ const lookUp = (name: string): Promise<string[]> =>
 
 const verdict = (uses: readonly AddressUse[], cluster: 'new' | 'formed' = 'new'): string =>
   findConflicts(RANGES, uses, cluster)
-    .map(({ range, cutsOff }) => `${range.purpose} ${cutsOff ? 'error' : 'warning'}`)
+    .map(({ range, breaksConnectivity: cutsOff }) => `${range.purpose} ${cutsOff ? 'error' : 'warning'}`)
     .join(', ') || 'no conflict'
 
 it.each<[IpRoute, string]>([

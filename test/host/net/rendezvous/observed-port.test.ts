@@ -60,7 +60,7 @@ it('a machine asks for its public port with exponential backoff while no rendezv
       mesh: { setBeacon: async () => undefined, observedState: () => ({ up: true, peers, problems: [] }) },
       network: { addresses: () => [], routeTo: () => ({ via: RENDEZVOUS, rttMs: null }) },
       relayGroups: { ports, connections: ['first'] },
-      outside: { recordObservations: () => undefined },
+      observedAddress: { recordObservations: () => undefined },
     },
     ending.signal,
   )

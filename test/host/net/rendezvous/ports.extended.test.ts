@@ -59,7 +59,7 @@ it('a machine learns its public UDP port from the rendezvous that relays its tra
       for (const [by, endpoint] of all) seen.set(by, endpoint)
     },
   }
-  await lab.machine(token, rendezvous, { listen: [] }, { mesh: own.mesh, outside })
+  await lab.machine(token, rendezvous, { listen: [] }, { mesh: own.mesh, observedAddress: outside })
   const name = rendezvous[0]?.split('/').at(-1) ?? ''
   await eventually(() => expect(seen).toEqual(new Map([[name, `127.0.0.1:${own.port}`]])))
   expect(own.beacons.size).toBe(0)
@@ -86,7 +86,7 @@ it('a machine looks up its own public UDP port once per connection to a rendezvo
           return now.connections
         },
       },
-      outside: { recordObservations: () => undefined },
+      observedAddress: { recordObservations: () => undefined },
     },
     controller.signal,
   )

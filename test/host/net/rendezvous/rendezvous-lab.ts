@@ -37,7 +37,7 @@ export interface RendezvousLab {
     tokens: Token | RendezvousOptions['tokens'],
     addresses: readonly string[],
     options?: Parameters<TestPeers['start']>[0],
-    parts?: Partial<Pick<RendezvousOptions, 'mesh' | 'outside' | 'status' | 'log'>>,
+    parts?: Partial<Pick<RendezvousOptions, 'mesh' | 'observedAddress' | 'status' | 'log'>>,
   ): Promise<RendezvousMachine>
   end(): Promise<void>
 }
@@ -78,7 +78,7 @@ export function makeRendezvousServers(): RendezvousLab {
           setBeacon: async () => undefined,
           observedState: () => ({ up: false, peers: [], problems: [] }),
         },
-        outside: { setPublicIp: () => undefined, recordObservations: () => undefined },
+        observedAddress: { setPublicIp: () => undefined, recordObservations: () => undefined },
         status: () => ({ cluster: { leader: null }, nodes: [] }),
         log: () => undefined,
         count: () => undefined,

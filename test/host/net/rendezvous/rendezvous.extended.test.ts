@@ -124,7 +124,7 @@ it('a machine keeps looking for its cluster after a lookup and the following sta
   const events: string[] = []
   const token = makeToken(randomBytes(32), 3, 'shop-12', null)
   const lonely = await machine(token, [addressOf(await lab.open())], undefined, {
-    outside: { setPublicIp: seenAt, recordObservations: () => undefined },
+    observedAddress: { setPublicIp: seenAt, recordObservations: () => undefined },
     log: (_, event) => events.push(event),
     status: () => {
       checkStatus()

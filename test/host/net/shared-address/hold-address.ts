@@ -14,7 +14,7 @@ const RENEW_MS = 1_000
 const shared = startSharedAddress({
   stateDirectory,
   bundledTools: stateDirectory,
-  expected: null,
+  expectedAddress: null,
   log: () => undefined,
   onObservedState: (facts) => console.log(JSON.stringify(facts)),
 })

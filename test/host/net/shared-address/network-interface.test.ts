@@ -86,7 +86,7 @@ test('a permanent shared address that the daemon fails to remove stays recorded,
   const shared = startSharedAddress({
     stateDirectory,
     bundledTools: '',
-    expected: null,
+    expectedAddress: null,
     log: ignore,
     onObservedState: ignore,
   })

@@ -22,7 +22,7 @@ export interface AccessRevocation extends Pick<Network, 'setRevoked' | 'markToke
 }
 
 export function startAccessRevocation(
-  { keyring, blocked, formerToken, strangers: handshakeTracker, hasFormerToken }: Gatekeeper,
+  { keyring, blocked, formerToken, handshakeTracker, hasFormerToken }: Gatekeeper,
   swarm: Swarm,
   connections: Connections,
 ): AccessRevocation {

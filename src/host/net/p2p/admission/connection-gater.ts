@@ -17,7 +17,7 @@ export interface Gatekeeper {
   readonly keyring: Keyring
   readonly blocked: BlockedPeers
   readonly formerToken: FormerTokenDetector
-  readonly strangers: HandshakeTracker
+  readonly handshakeTracker: HandshakeTracker
   readonly protector: () => ConnectionProtector
   isBlocked(peer: string): boolean
   /** Whether the peer connected with an old token and is not a cluster member. */
@@ -55,7 +55,7 @@ export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
     keyring,
     blocked,
     formerToken,
-    strangers: handshakeTracker,
+    handshakeTracker,
     isBlocked,
     hasFormerToken,
     protector: handshakeTracker.watch(encryptWithToken(keyring)),

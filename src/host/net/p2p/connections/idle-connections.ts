@@ -22,14 +22,14 @@ const RELAYED_CONNECTIONS_MAX = 2 * TARGET_RELAYED_CONNECTIONS
 interface IdleConnectionsOptions {
   readonly self: string
   readonly connections: Pick<Connections, 'connectionTo' | 'peers'>
-  readonly targets: Pick<PeerStore, 'all'>
+  readonly peerStore: Pick<PeerStore, 'all'>
   readonly leader: () => string | null
 }
 
 export function closeIdleConnections({
   self,
   connections,
-  targets: peerStore,
+  peerStore,
   leader,
 }: IdleConnectionsOptions): () => void {
   const closeExcessConnections = (): void => {

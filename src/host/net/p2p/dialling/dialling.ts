@@ -12,7 +12,7 @@ const UNVERIFIED_DIAL_TIMEOUT_MS = 10_000
 
 export interface Dialling
   extends Pick<Network, 'dial' | 'dialUnverified' | 'knownPeers'>,
-    Pick<Redial, 'want' | 'postpone' | 'failing' | 'stop'> {
+    Pick<Redial, 'requestConnection' | 'postpone' | 'failingAddresses' | 'stop'> {
   readonly peerStore: PeerStore
   recordAnnouncement(peer: string, addresses: readonly string[]): void
   begin(
@@ -32,7 +32,7 @@ export function startDialling(
   const cloneDetector = startCloneDetector(swarm)
 
   swarm.addEventListener('peer:discovery', ({ detail }) => {
-    redial.learn(detail.id.toString(), detail.multiaddrs.map(String))
+    redial.addAddresses(detail.id.toString(), detail.multiaddrs.map(String))
   })
 
   swarm.addEventListener('peer:identify', ({ detail }) => {
@@ -40,30 +40,33 @@ export function startDialling(
     const { direct, direction, remoteAddr } = detail.connection
     const announcedAddresses = dialableAddresses(detail.listenAddrs, options.isClusterInternal).map(String)
     const reachedAddress = direct && direction === 'outbound' ? withoutPeerId(remoteAddr).toString() : null
-    redial.learn(peer, reachedAddress === null ? announcedAddresses : [reachedAddress, ...announcedAddresses])
+    redial.addAddresses(
+      peer,
+      reachedAddress === null ? announcedAddresses : [reachedAddress, ...announcedAddresses],
+    )
     if (reachedAddress !== null) peerStore.markProven(peer, reachedAddress)
   })
 
   return {
     peerStore,
-    want: redial.want,
+    requestConnection: redial.requestConnection,
     postpone: redial.postpone,
-    failing: redial.failing,
+    failingAddresses: redial.failingAddresses,
     recordAnnouncement: (peer, addresses) => {
       if (peer === self) cloneDetector.checkAddresses(addresses)
-      else redial.learn(peer, addresses, { answered: true })
+      else redial.addAddresses(peer, addresses, { hasJustAnnounced: true })
     },
     dial: (peer, addresses) => {
       if (peer === self) return cloneDetector.checkAddresses(addresses)
-      redial.learn(peer, addresses)
-      redial.want(peer)
+      redial.addAddresses(peer, addresses)
+      redial.requestConnection(peer)
     },
     dialUnverified: async (addresses, abortSignal) => {
       const multiaddrs = addresses.flatMap((text) => readMultiaddr(text) ?? [])
       try {
         const signal = AbortSignal.any([abortSignal, AbortSignal.timeout(UNVERIFIED_DIAL_TIMEOUT_MS)])
         const { remotePeer } = await swarm.dial(multiaddrs, { signal })
-        redial.learn(remotePeer.toString(), addresses)
+        redial.addAddresses(remotePeer.toString(), addresses)
         return true
       } catch {
         return false

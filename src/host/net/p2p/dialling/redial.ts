@@ -57,13 +57,17 @@ export interface FailingAddress {
 
 export interface Redial {
   /** Adds addresses for a peer. `answered` means that the peer has just announced itself, so dial it now. */
-  learn(peer: string, addresses: readonly string[], options?: { readonly answered?: boolean }): void
+  addAddresses(
+    peer: string,
+    addresses: readonly string[],
+    options?: { readonly hasJustAnnounced?: boolean },
+  ): void
   remember(knownPeer: KnownPeer): void
   /** Requests a connection to the peer, even if this node already has enough connections. */
-  want(peer: string): void
+  requestConnection(peer: string): void
   begin(): void
   postpone(peer: string, ms: number): void
-  failing(): FailingAddress[]
+  failingAddresses(): FailingAddress[]
   stop(): void
 }
 
@@ -107,7 +111,7 @@ class Redialler implements Redial {
     })
   }
 
-  readonly learn: Redial['learn'] = (peer, addresses, { answered: hasJustAnnounced = false } = {}) => {
+  readonly addAddresses: Redial['addAddresses'] = (peer, addresses, { hasJustAnnounced = false } = {}) => {
     if (this.#isStopped) return
     const learnt = this.#peerStore.learn(peer, addresses)
     if (learnt === null || !(learnt.isNew || hasJustAnnounced)) return
@@ -118,11 +122,11 @@ class Redialler implements Redial {
   }
 
   readonly remember = ({ id, addresses }: KnownPeer): void => {
-    this.learn(id, addresses)
+    this.addAddresses(id, addresses)
     for (const target of this.#peerStore.entriesOf(id)) target.seenAt ??= performance.now()
   }
 
-  readonly want = (peer: string): void => {
+  readonly requestConnection = (peer: string): void => {
     const now = performance.now()
     for (const target of this.#peerStore.requestConnection(peer, now + CONNECTION_REQUEST_TTL_MS)) {
       // Dial the peer at once, unless its last dial failed. An unreachable peer keeps its backoff, however often
@@ -138,7 +142,7 @@ class Redialler implements Redial {
     for (const target of this.#peerStore.entriesOf(peer)) target.nextDialAt = performance.now() + delayMs
   }
 
-  readonly failing = (): FailingAddress[] =>
+  readonly failingAddresses = (): FailingAddress[] =>
     this.#peerStore.all().flatMap((target) => {
       const { configuredAs: written, failure, failingSince: since } = target
       if (written === null || failure === null || since === null) return []

@@ -47,13 +47,13 @@ export interface RelayDialling {
 
 interface RelayDiallingOptions extends RelayNeighbours {
   readonly self: string
-  readonly targets: PeerStore
+  readonly peerStore: PeerStore
   readonly relay: Pick<Relay, 'connect' | 'hasRendezvous'>
   readonly isHandshakingWith: (ip: string) => boolean
 }
 
 export function startRelayDialling(options: RelayDiallingOptions): RelayDialling {
-  const { self, connections, targets: peerStore, relay, isBlocked, isHandshakingWith } = options
+  const { self, connections, peerStore, relay, isBlocked, isHandshakingWith } = options
   const nextAttemptAt = new Map<string, number>()
   let activeDials = 0
 

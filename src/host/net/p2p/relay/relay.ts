@@ -37,7 +37,7 @@ const UPGRADE_TIMEOUT_MS = 10_000
 
 interface RelayOptions extends RelayNeighbours {
   readonly node: Swarm
-  readonly targets: PeerStore
+  readonly peerStore: PeerStore
   readonly isHandshakingWith: (ip: string) => boolean
   readonly isOverTcp: (peer: string) => boolean
   readonly count: NetworkCallbacks['count']

@@ -36,7 +36,7 @@ it('after a dial has timed out, the next dial starts with the addresses that cam
   const { redial, dials } = startFailing('no answer')
   await vi.advanceTimersByTimeAsync(1_000)
   const addresses = [1, 2, 3].map(addressOf)
-  redial.learn(PEER, addresses)
+  redial.addAddresses(PEER, addresses)
 
   await vi.advanceTimersByTimeAsync(3_000)
   expect(dials.slice(0, 2)).toEqual([addresses, addresses.toReversed()])
@@ -45,7 +45,7 @@ it('after a dial has timed out, the next dial starts with the addresses that cam
 it('a discovered peer that never answers is forgotten after ten minutes, but a configured address is not', async () => {
   const { redial, targets, dials } = startFailing('no answer')
   targets.addConfigured('192.0.2.1', multiaddr(addressOf(1)))
-  redial.learn(PEER, [addressOf(2)])
+  redial.addAddresses(PEER, [addressOf(2)])
   const dialledDuring = async (minutes: number): Promise<string[]> => {
     dials.length = 0
     await vi.advanceTimersByTimeAsync(minutes * 60_000)

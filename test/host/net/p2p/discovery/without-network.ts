@@ -54,7 +54,7 @@ console.log(
     mdnsError,
     laterError: mdns.error(),
     laterQuery: query.questions[0]?.name,
-    failing: redial.failing().map(({ configuredAs: written }) => written),
+    failing: redial.failingAddresses().map(({ configuredAs: written }) => written),
     resolved: (await resolveHosts(hosts)).map(({ cidr }) => cidr),
   }),
 )

@@ -33,7 +33,7 @@ async function askedAfter(
       directConnectionTo: (peer) => (peer === 'r' ? relay : null),
       peers: () => ['r'],
     },
-    targets,
+    peerStore: targets,
     relay: {
       hasRendezvous: false,
       connect: async () => {
@@ -90,7 +90,7 @@ it('a machine tries each member and then the rendezvous as a relay, and repeats 
       directConnectionTo: (peer) => members.get(peer) ?? null,
       peers: () => [...members.keys()],
     },
-    targets,
+    peerStore: targets,
     relay: {
       hasRendezvous: true,
       connect: async (_, through) => {
