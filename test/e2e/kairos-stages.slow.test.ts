@@ -42,7 +42,7 @@ async function stages() {
 
 it('on Kairos, muster runs the before-upgrade and after-upgrade hooks on the host, and the after-upgrade-chroot hook inside the new OS image', async () => {
   const image = await imageWith(['echo "$*" >/said', '[ -e /proc/self/status ] && echo mounted >>/said'])
-  const { before, inside, after } = await stages()
+  const { runBefore: before, runInside: inside, runAfter: after } = await stages()
   await before()
   await inside(image)
   await after()
@@ -62,6 +62,6 @@ it('on Kairos, muster runs the before-upgrade and after-upgrade hooks on the hos
 
 it('staging an OS image on Kairos fails if the after-upgrade-chroot hook exits with an error', async () => {
   const image = await imageWith(['exit 3'])
-  await expect((await stages()).inside(image)).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_ADAPTER' })
+  await expect((await stages()).runInside(image)).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_ADAPTER' })
   await execa('e2fsck', ['-fn', image])
 })

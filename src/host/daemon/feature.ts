@@ -105,7 +105,7 @@ interface FeatureHooks {
     readonly arch: string | null
     readonly sha256: string
   }[]
-  readonly bundledSystem?: OfferOptions['bundled']
+  readonly bundledSystem?: OfferOptions['findBundledImage']
   readonly replicatedVolumes?: ReadReplicatedVolumes
   newestBackup?(): { readonly at: number | null } | null
   volumeAges?(): Promise<readonly VolumeAge[]>

@@ -271,7 +271,7 @@ export function startSystemComponents(
   const notesPath = notesPathOf(config)
   const slots = startOsUpdater({
     directory: join(config.stateDirectory, 'os'),
-    carried: carriedFileHooks(context),
+    embeddedCloudConfig: carriedFileHooks(context),
     root: '/',
     env,
     os: config.os,
@@ -283,11 +283,11 @@ export function startSystemComponents(
       askOnceStarted(context.peerClient),
       content,
     ),
-    bundled: async (name) =>
+    findBundledImage: async (name) =>
       (await Promise.all(features.map((feature) => feature.bundledSystem?.(name)))).find(Boolean) ?? null,
     isBroken: serving.wasBroken,
     isNew: durable === null && damaged === null,
-    level: () => levelOf(core.driver.status().cluster),
+    formatLevel: () => levelOf(core.driver.status().cluster),
     log: report.log,
     onObserved: (observed) =>
       core.report({ kind: 'os', facts: observed && redactor.observedOsState(observed) }),

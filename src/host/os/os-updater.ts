@@ -47,7 +47,7 @@ import type { UploadChunk, UploadRequest } from './sources/upload-requests.ts'
 import { Uploads } from './sources/uploads.ts'
 
 export interface OsUpdaterOptions {
-  readonly carried?: EmbeddedCloudConfig
+  readonly embeddedCloudConfig?: EmbeddedCloudConfig
   /** The updater's state directory, which persists across daemon restarts and reboots. */
   readonly directory: string
   readonly root: string
@@ -63,13 +63,13 @@ export interface OsUpdaterOptions {
   readonly isBroken?: () => boolean
   readonly content: Pick<Content, 'ensure' | 'adoptLocal' | 'adoptPart' | 'find' | 'keep'>
   readonly peers: ImagePeers
-  readonly bundled?: OfferOptions['bundled']
+  readonly findBundledImage?: OfferOptions['findBundledImage']
   /** Receives the OS status, or null if this machine has no supported A/B update mechanism. */
   onObserved(facts: ObservedOsState | null): void
   /** Whether this is the first time that muster runs on this machine. */
   readonly isNew?: boolean
   /** Returns the cluster's format level, which the muster version in a new image must support. */
-  level?(): number
+  formatLevel?(): number
   readonly retryDelayMs?: number
   readonly log: WriteLog
 }
@@ -168,7 +168,7 @@ class ImageStorage {
     return Uploads.open({
       directory,
       content,
-      similar: () => slotFiles(root),
+      similarFiles: () => slotFiles(root),
       keep: (sha256s) => this.#keep('uploads', sha256s),
     })
   }
@@ -355,7 +355,7 @@ class RunningOsUpdater implements OsUpdater {
   }
 
   #offerOptions(signal: AbortSignal): OfferOptions {
-    const { directory, env, os, content, bundled: findBundledImage } = this.#options
+    const { directory, env, os, content, findBundledImage } = this.#options
     const { conversions, layerCache } = this.#storage
 
     return {
@@ -367,8 +367,8 @@ class RunningOsUpdater implements OsUpdater {
       conversions,
       layerCache,
       signal,
-      ...(findBundledImage === undefined ? {} : { bundled: findBundledImage }),
-      uploaded: async (sha256) => (await this.#storage.uploads()).finishedFile(sha256, signal),
+      ...(findBundledImage === undefined ? {} : { findBundledImage }),
+      findUpload: async (sha256) => (await this.#storage.uploads()).finishedFile(sha256, signal),
       keys: parseSigningKeys(os),
       ...(COMMIT_BASED_KINDS.has(this.#slotKind) ? { pin: (ref) => pinBranch(this.#shell, ref) } : {}),
     }
@@ -392,7 +392,7 @@ function createSlotController(
   return new SlotController({
     engine,
     name: kind,
-    carried: options.carried,
+    embeddedCloudConfig: options.embeddedCloudConfig,
     isBroken: options.isBroken,
     levelsOf: trackSlotLevels(directory, options.isNew === true),
     directory,
@@ -409,8 +409,8 @@ function createSlotController(
     stagedImageError: () =>
       stagedImageError(engine, {
         shell,
-        point: join(options.markerDirectory, 'new-root'),
-        level: options.level?.(),
+        mountPoint: join(options.markerDirectory, 'new-root'),
+        level: options.formatLevel?.(),
         log,
       }),
     health: startHealthChecks({ ...os.health, env: outboundVariables(process.env) }),

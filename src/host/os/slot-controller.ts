@@ -189,7 +189,7 @@ export class SlotController {
       isOrdered: isTrial && state.isOrdered,
       isLeaving,
       trialForMs: isTrial ? Math.round(uptimeMs()) : 0,
-      failedCheck: health.failure() ?? ((isTrial && this.#options.carried?.check()) || null),
+      failedCheck: health.failure() ?? ((isTrial && this.#options.embeddedCloudConfig?.check()) || null),
       fallback:
         state.kind === 'refused' || state.kind === 'fallen'
           ? { attempt: state.attempt, reason: state.reason }

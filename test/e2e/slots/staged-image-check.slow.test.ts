@@ -57,7 +57,7 @@ async function check(
     {
       shell,
       level,
-      point: join(directory, 'point'),
+      mountPoint: join(directory, 'point'),
       log: (_, __, { message }) => void log.push(String(message)),
     },
   )

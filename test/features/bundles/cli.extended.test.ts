@@ -283,7 +283,7 @@ describe('muster bundle make', () => {
             name: 'os',
           }),
         },
-        bundled: bundles.system,
+        findBundledImage: bundles.system,
         signal: new AbortController().signal,
         arch: 'x64',
       },

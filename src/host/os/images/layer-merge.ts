@@ -17,7 +17,7 @@ export interface HardLink {
   readonly path: string
   readonly target: string
   /** The layer's earlier files with the target's base name. Through a symlink, one of them can be the target. */
-  readonly namesakes: readonly string[]
+  readonly sameNameFiles: readonly string[]
 }
 
 export interface ExtractedLayer {
@@ -37,10 +37,7 @@ export async function mergeLayer(layer: ExtractedLayer): Promise<void> {
   await mergeDirectory(layer, '/')
 }
 
-async function addHardLink(
-  layer: ExtractedLayer,
-  { path, target, namesakes: sameNameFiles }: HardLink,
-): Promise<void> {
+async function addHardLink(layer: ExtractedLayer, { path, target, sameNameFiles }: HardLink): Promise<void> {
   const { upper, lower } = layer
   const directory = mergedDirectory(layer, dirname(toByteString(target)))
   const targetInLayer = sameNameFiles

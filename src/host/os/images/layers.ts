@@ -87,7 +87,7 @@ async function listLayer(headers: AsyncIterable<TarHeader>): Promise<LayerListin
     }
 
     if (type === 'link' && !files.has(target)) {
-      links.set(path, { path, target, namesakes: [...(pathsByName.get(basename(target)) ?? [])] })
+      links.set(path, { path, target, sameNameFiles: [...(pathsByName.get(basename(target)) ?? [])] })
       skipped.push(name)
     } else if (basename(path).startsWith(WHITEOUT) && files.has(dirname(path))) {
       skipped.push(name)

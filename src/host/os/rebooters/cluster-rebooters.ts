@@ -9,13 +9,15 @@ import type { KubernetesApi } from '../../distribution/kubernetes/api.ts'
 const OPERATORS_BY_API_GROUP: Readonly<Record<string, RebootingProgram>> = {
   'operator.kairos.io': {
     unit: 'the Kairos operator',
-    does: 'upgrades and reboots machines for each NodeOpUpgrade, all at once by default',
-    off: 'kubectl delete -n operator-system deployment operator-kairos-operator; kubectl delete crd nodeops.operator.kairos.io nodeopupgrades.operator.kairos.io',
+    behaviour: 'upgrades and reboots machines for each NodeOpUpgrade, all at once by default',
+    disableCommand:
+      'kubectl delete -n operator-system deployment operator-kairos-operator; kubectl delete crd nodeops.operator.kairos.io nodeopupgrades.operator.kairos.io',
   },
   'upgrade.cattle.io': {
     unit: 'system-upgrade-controller',
-    does: 'upgrades and reboots machines for each Plan',
-    off: 'kubectl delete -n system-upgrade deployment system-upgrade-controller; kubectl delete crd plans.upgrade.cattle.io',
+    behaviour: 'upgrades and reboots machines for each Plan',
+    disableCommand:
+      'kubectl delete -n system-upgrade deployment system-upgrade-controller; kubectl delete crd plans.upgrade.cattle.io',
   },
 }
 
@@ -63,7 +65,7 @@ export async function findClusterRebooters(
     const disableCommand = `kubectl delete -n ${namespace} daemonset ${name}`
     return behaviours
       .slice(0, 1)
-      .map((behaviour) => ({ unit: `${namespace}/${name}`, does: behaviour, off: disableCommand }))
+      .map((behaviour) => ({ unit: `${namespace}/${name}`, behaviour, disableCommand }))
   })
 
   return [...groups.flatMap(({ name }) => OPERATORS_BY_API_GROUP[name] ?? []), ...daemonSetRebooters]
@@ -74,7 +76,7 @@ const shortImageName = (image: string): string => /([^/:@]+)(?::[^/:@]*)?(?:@[^/
 
 export interface ClusterRebooters {
   /** Returns the Kubernetes operators that reboot machines. Empty unless this server is the leader. */
-  found(): readonly RebootingProgram[]
+  rebootOperators(): readonly RebootingProgram[]
   stop(): Promise<void>
 }
 
@@ -110,14 +112,14 @@ export function watchClusterRebooters(
     },
   })
 
-  return { found: () => rebooters, stop: () => loop.stop() }
+  return { rebootOperators: () => rebooters, stop: () => loop.stop() }
 }
 
 export interface RebootingProgram {
   /** The name of the service or operator. */
   readonly unit: string
   /** What it does, as a phrase that follows its name. */
-  readonly does: string
+  readonly behaviour: string
   /** The command that turns it off. */
-  readonly off: string
+  readonly disableCommand: string
 }

@@ -31,14 +31,14 @@ const REBOOT_WHEN_STAGED: readonly Rebooter[] = [
     // locksmithd's configuration need not be checked, because the service exits if REBOOT_STRATEGY=off is set
     // (locksmith: locksmithctl/daemon.go).
     unit: 'locksmithd.service',
-    does: 'reboots as soon as a Flatcar update is installed',
-    off: maskCommand('locksmithd.service'),
+    behaviour: 'reboots as soon as a Flatcar update is installed',
+    disableCommand: maskCommand('locksmithd.service'),
   },
   {
     // This timer runs `bootc upgrade --apply`, which also reboots into an image that muster staged (bootc: cli.rs).
     unit: 'bootc-fetch-apply-updates.timer',
-    does: 'gets the newest image, then reboots',
-    off: maskCommand('bootc-fetch-apply-updates.timer'),
+    behaviour: 'gets the newest image, then reboots',
+    disableCommand: maskCommand('bootc-fetch-apply-updates.timer'),
   },
 ]
 
@@ -46,14 +46,14 @@ const REBOOTERS: readonly Rebooter[] = [
   ...REBOOT_WHEN_STAGED,
   {
     unit: 'transactional-update.timer',
-    does: 'updates this system every day, then requests a reboot',
-    off: maskCommand('transactional-update.timer'),
+    behaviour: 'updates this system every day, then requests a reboot',
+    disableCommand: maskCommand('transactional-update.timer'),
   },
   {
     unit: 'rebootmgr.service',
-    does: 'reboots in its own maintenance window when any program requests a reboot',
+    behaviour: 'reboots in its own maintenance window when any program requests a reboot',
     // Disable rebootmgr by masking its unit, because `rebootmgrctl set-strategy off` lasts only until a reboot.
-    off: maskCommand('rebootmgr.service'),
+    disableCommand: maskCommand('rebootmgr.service'),
     isHarmless: async (shell) => {
       const texts = await Promise.all(REBOOTMGR_FILES.map((path) => shell.read(path)))
       return texts.some((text) => /^\s*strategy\s*=\s*off\b/m.test(text ?? ''))
@@ -61,18 +61,18 @@ const REBOOTERS: readonly Rebooter[] = [
   },
   {
     unit: 'systemd-sysupdate-reboot.timer',
-    does: 'reboots every night after an update was written',
-    off: maskCommand('systemd-sysupdate-reboot.timer'),
+    behaviour: 'reboots every night after an update was written',
+    disableCommand: maskCommand('systemd-sysupdate-reboot.timer'),
   },
   {
     unit: 'os-update.timer',
-    does: 'updates this system every day, then reboots',
-    off: maskCommand('os-update.timer'),
+    behaviour: 'updates this system every day, then reboots',
+    disableCommand: maskCommand('os-update.timer'),
   },
   {
     unit: `${HAWKBIT}.service`,
-    does: 'reboots at once, without a shutdown, after an update from hawkBit',
-    off: `sed -i 's/^ *post_update_reboot *=.*/post_update_reboot = false/' ${HAWKBIT_FILE} && systemctl restart ${HAWKBIT}`,
+    behaviour: 'reboots at once, without a shutdown, after an update from hawkBit',
+    disableCommand: `sed -i 's/^ *post_update_reboot *=.*/post_update_reboot = false/' ${HAWKBIT_FILE} && systemctl restart ${HAWKBIT}`,
     isHarmless: async (shell) =>
       // rauc-hawkbit-updater reboots after an update if this setting is 1, yes or true (see its config-file.c).
       !/^\s*post_update_reboot\s*=\s*(1|yes|true)\s*$/im.test((await shell.read(HAWKBIT_FILE)) ?? ''),
@@ -80,14 +80,15 @@ const REBOOTERS: readonly Rebooter[] = [
   {
     // Flatcar's updater looks for updates a few minutes after each boot (update_engine: update_check_scheduler.cc).
     unit: 'update-engine.service',
-    does: 'writes Flatcar’s updates over this machine’s fallback partition, and the next reboot boots them',
-    off: `sed -i '/^SERVER=/d' ${FLATCAR_FILE}; echo SERVER=disabled >>${FLATCAR_FILE}`,
+    behaviour:
+      'writes Flatcar’s updates over this machine’s fallback partition, and the next reboot boots them',
+    disableCommand: `sed -i '/^SERVER=/d' ${FLATCAR_FILE}; echo SERVER=disabled >>${FLATCAR_FILE}`,
     isHarmless: async (shell) => /^SERVER=disabled$/m.test((await shell.read(FLATCAR_FILE)) ?? ''),
   },
   {
     unit: 'zincati.service',
-    does: 'updates this system, then reboots',
-    off: maskCommand('zincati.service'),
+    behaviour: 'updates this system, then reboots',
+    disableCommand: maskCommand('zincati.service'),
     // With updates disabled, Zincati stays active and reports that in its status (zincati: update_agent/actor.rs).
     isHarmless: (shell) =>
       outputMatches(
@@ -102,30 +103,30 @@ const REBOOTERS: readonly Rebooter[] = [
   },
   {
     unit: 'rpm-ostreed-automatic.timer',
-    does: 'updates this system, then reboots',
-    off: maskCommand('rpm-ostreed-automatic.timer'),
+    behaviour: 'updates this system, then reboots',
+    disableCommand: maskCommand('rpm-ostreed-automatic.timer'),
     isHarmless: async (shell) =>
       !/^\s*AutomaticUpdatePolicy\s*=\s*apply\b/m.test((await shell.read('/etc/rpm-ostreed.conf')) ?? ''),
   },
   {
     unit: 'apt-daily-upgrade.timer',
-    does: 'reboots after updates that require a reboot (unattended-upgrades)',
-    off: `echo 'Unattended-Upgrade::Automatic-Reboot "false";' >${APT_FILE}`,
+    behaviour: 'reboots after updates that require a reboot (unattended-upgrades)',
+    disableCommand: `echo 'Unattended-Upgrade::Automatic-Reboot "false";' >${APT_FILE}`,
     isHarmless: async (shell) =>
       !(await outputMatches(shell, /::Automatic-Reboot "(true|1|yes|on)"/i, 'apt-config', 'dump')),
   },
   ...['dnf-automatic.timer', 'dnf-automatic-install.timer', 'dnf5-automatic.timer'].map((unit) => ({
     unit,
-    does: 'reboots after updates',
-    off: `sed -i 's/^ *reboot *=.*/reboot = never/' ${DNF_FILE}`,
+    behaviour: 'reboots after updates',
+    disableCommand: `sed -i 's/^ *reboot *=.*/reboot = never/' ${DNF_FILE}`,
     isHarmless: async (shell: Shell) => !/^\s*reboot\s*=\s*when-/m.test((await shell.read(DNF_FILE)) ?? ''),
   })),
   {
     // kairos-agent starts this unit if the cloud-config has `phonehome:` (kairos-agent: internal/phonehome).
     unit: PHONE_HOME,
-    does: 'upgrades and reboots whenever its server requests it, possibly on all machines at once',
+    behaviour: 'upgrades and reboots whenever its server requests it, possibly on all machines at once',
     // `systemctl mask` fails if the unit file is in /etc, where kairos-agent writes it at each boot. Delete it first.
-    off: `rm -f /etc/systemd/system/${PHONE_HOME}; ${maskCommand(PHONE_HOME)}`,
+    disableCommand: `rm -f /etc/systemd/system/${PHONE_HOME}; ${maskCommand(PHONE_HOME)}`,
     isHarmless: async (shell) => {
       const args = ['config', 'get', 'phonehome.allowed_commands']
       const { exitCode, stdout } = await shell.run('kairos-agent', args).catch(() => NO_OUTPUT)
@@ -137,8 +138,8 @@ const REBOOTERS: readonly Rebooter[] = [
   },
   {
     unit: 'snapd.service',
-    does: 'refreshes the kernel and the base of Ubuntu Core, then reboots',
-    off: 'snap refresh --hold',
+    behaviour: 'refreshes the kernel and the base of Ubuntu Core, then reboots',
+    disableCommand: 'snap refresh --hold',
     isHarmless: async (shell) =>
       // snapd reboots the machine only on Ubuntu Core, which is recognised by these kernel parameters.
       !/\bsnapd_recovery_mode=|\bsnap_core=/.test((await shell.read('/proc/cmdline')) ?? '') ||
@@ -180,8 +181,8 @@ export async function rejectAutoRebooters(shell: Shell): Promise<void> {
   if (rebooter === undefined) return
   throw new SlotError(
     'MUSTER_E_SLOT_LATER',
-    `cannot install the OS image, because another service could reboot this machine before it is drained: ${rebooter.unit} ${rebooter.does}`,
-    `run \`${rebooter.off}\` here to disable that service, or set os.only_muster_reboots: true`,
+    `cannot install the OS image, because another service could reboot this machine before it is drained: ${rebooter.unit} ${rebooter.behaviour}`,
+    `run \`${rebooter.disableCommand}\` here to disable that service, or set os.only_muster_reboots: true`,
   )
 }
 
@@ -215,7 +216,7 @@ export function watchRebooters({ shell, mayDisable, log }: RebooterWatchOptions)
     rebooters = await findRebooters(shell)
     if (!mayDisable || rebooters.length === 0) return
 
-    for (const { unit, off: disableCommand } of rebooters) {
+    for (const { unit, disableCommand } of rebooters) {
       const { exitCode, stderr } = await shell.run('sh', ['-c', disableCommand])
       if (exitCode === 0) log('info', 'rebooter.off', { unit, by: disableCommand })
       else log('warn', 'rebooter.stays', { unit, message: stderr.trim().slice(0, 500) })
@@ -234,7 +235,7 @@ export function watchRebooters({ shell, mayDisable, log }: RebooterWatchOptions)
 
   return {
     problems: () => {
-      const clusterRebooters = clusterWatch?.found() ?? []
+      const clusterRebooters = clusterWatch?.rebootOperators() ?? []
       return rebooters.length + clusterRebooters.length === 0
         ? []
         : [buildProblem(rebooters, clusterRebooters, mayDisable)]
@@ -254,7 +255,7 @@ function buildProblem(
   mayDisable: boolean,
 ): HostProblem {
   const formatCommands = (programs: readonly RebootingProgram[]): string =>
-    `run ${programs.map(({ off: disableCommand }) => `\`${disableCommand}\``).join(' and ')}`
+    `run ${programs.map(({ disableCommand }) => `\`${disableCommand}\``).join(' and ')}`
 
   const automationNote = mayDisable
     ? ': muster tried this automatically and failed; see its log'
@@ -265,7 +266,7 @@ function buildProblem(
   ].flat()
   const affectedMachines = localRebooters.length === 0 ? 'the cluster’s machines' : 'this machine'
   const descriptions = [...localRebooters, ...clusterRebooters].map(
-    ({ unit, does: behaviour }) => `${unit} ${behaviour}`,
+    ({ unit, behaviour }) => `${unit} ${behaviour}`,
   )
 
   return {

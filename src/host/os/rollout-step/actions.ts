@@ -43,7 +43,7 @@ export interface RolloutStepActionsOptions extends RebootOptions {
   /** Returns why muster could not start in the staged image. Null if it can, or if the image cannot be inspected. */
   stagedImageError(): Promise<SlotError | null>
   /** Manages the cloud-config embedded in the running image, if there is one. */
-  readonly carried?: EmbeddedCloudConfig | undefined
+  readonly embeddedCloudConfig?: EmbeddedCloudConfig | undefined
 }
 
 export interface StepContext {
@@ -147,7 +147,8 @@ export class RolloutStepActions {
 
   /** Saves the running image's embedded cloud-config after the image is confirmed as the boot default. */
   #saveEmbeddedConfig({ trial, reversible, booted, next }: SlotStatus): void {
-    if (trial === null && reversible !== null && next.slot === booted.slot) this.#options.carried?.keep()
+    if (trial === null && reversible !== null && next.slot === booted.slot)
+      this.#options.embeddedCloudConfig?.keep()
   }
 
   /**
@@ -167,7 +168,7 @@ export class RolloutStepActions {
     }
 
     const image = (stageArms ? null : findImageInSlots(status, target)) ?? (await fetch(target))
-    if (image.path !== null) this.#options.carried?.admit(image.path)
+    if (image.path !== null) this.#options.embeddedCloudConfig?.admit(image.path)
     if (stageArms) {
       await engine.prefetch?.(image)
     } else {
@@ -282,7 +283,7 @@ export class RolloutStepActions {
 
   async #rollBack(attempt: number, undoneAttempt: number): Promise<boolean> {
     try {
-      this.#options.carried?.undo()
+      this.#options.embeddedCloudConfig?.undo()
       await this.#options.engine.rollback(undoneAttempt, 'all machines went back')
       return true
     } catch (error) {

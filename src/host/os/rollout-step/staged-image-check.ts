@@ -119,7 +119,7 @@ const DETAIL_LENGTH_MAX = 200
 export interface StagedImageCheckOptions {
   readonly shell: Shell
   /** The mount point, on tmpfs, at which the new OS image's root file system is assembled for the check. */
-  readonly point: string
+  readonly mountPoint: string
   /** The cluster's format level. */
   readonly level?: number | undefined
   readonly log: WriteLog
@@ -128,7 +128,7 @@ export interface StagedImageCheckOptions {
 /** Returns why muster could not start in the staged image. Null if it can, or if the image cannot be inspected. */
 export async function stagedImageError(
   engine: Pick<SlotEngine, 'stagedRoot'>,
-  { shell, point: mountPoint, level: formatLevel = FIRST_LEVEL, log }: StagedImageCheckOptions,
+  { shell, mountPoint, level: formatLevel = FIRST_LEVEL, log }: StagedImageCheckOptions,
 ): Promise<SlotError | null> {
   try {
     const root = (await engine.stagedRoot?.()) ?? null

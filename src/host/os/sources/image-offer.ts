@@ -44,11 +44,11 @@ export interface OfferOptions extends Omit<PrepareOptions, 'ensure'> {
   readonly kind: SlotKind
   readonly content: Pick<Content, 'adoptLocal'>
   readonly conversions: Conversions
-  bundled?(name: string): Promise<{
+  findBundledImage?(name: string): Promise<{
     readonly file: OfferedFile & { readonly what: string }
     readonly path: string
   } | null>
-  uploaded?(sha256: string): Promise<{ readonly path: string; readonly size: number }>
+  findUpload?(sha256: string): Promise<{ readonly path: string; readonly size: number }>
   /** Pins a mutable reference, such as a branch, to its current commit. Absent if the update tool cannot do so. */
   pin?(ref: string): Promise<string>
 }
@@ -77,8 +77,8 @@ export async function offerImage(request: OfferRequest, options: OfferOptions): 
   if (bundleName !== undefined) return await offerBundled(bundleName, request, options)
 
   const sha256 = uploadChecksumOf(request.source)
-  if (sha256 !== undefined && options.uploaded !== undefined) {
-    const { path, size } = await options.uploaded(sha256)
+  if (sha256 !== undefined && options.findUpload !== undefined) {
+    const { path, size } = await options.findUpload(sha256)
     const isContainer = (await readImageFormat(path)) === 'container'
     return await offerShared(
       { path, sha256, size, isContainer, arch: request.architectures[0] ?? null },
@@ -114,7 +114,7 @@ const unsupportedSource = (kind: SlotKind, source: string): SlotError =>
   )
 
 async function offerBundled(name: string, request: OfferRequest, options: OfferOptions): Promise<ImageOffer> {
-  const bundled = (await options.bundled?.(name)) ?? null
+  const bundled = (await options.findBundledImage?.(name)) ?? null
   if (bundled === null) {
     throw new SlotError(
       'MUSTER_E_SLOT_SOURCE',

@@ -50,7 +50,7 @@ export interface UploadsOptions {
   /** Protects the uploaded files with these checksums from garbage collection, and deletes the others. */
   keep(sha256s: readonly string[]): Promise<void>
   /** Returns the paths of installed images, whose blocks the client does not need to upload. */
-  readonly similar?: () => readonly string[]
+  readonly similarFiles?: () => readonly string[]
   readonly now?: () => number
   readonly freeBytes?: (directory: string) => Promise<number>
 }
@@ -148,7 +148,7 @@ export class Uploads {
       if ((await this.#options.content.find(sha256)) !== null) return { bytes: upload.size, lacks: '' }
 
       const part = await this.#openPartialFile(sha256)
-      const similarFiles = this.#options.similar?.() ?? []
+      const similarFiles = this.#options.similarFiles?.() ?? []
       if (similarFiles.length === 0) return { bytes: part.bytes, lacks: null }
       if (offset !== part.bytes) return { bytes: part.bytes, lacks: '' }
 

@@ -52,7 +52,7 @@ export function optInstallationTests(start: () => Promise<RealSystem>): void {
     const imageError = async () =>
       stagedImageError(await os.engine(), {
         shell: os.shell,
-        point: '/mnt',
+        mountPoint: '/mnt',
         log: (...words) => expect.fail(JSON.stringify(words)),
       })
 

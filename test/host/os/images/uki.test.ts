@@ -66,8 +66,9 @@ it('a new unified kernel image is rejected if muster is in the running image but
       has: async (program: string) => here.includes(program),
     }
     const engine = { stagedRoot: async () => ({ path, tool: 'kairos-agent' }) }
-    return (await stagedImageError(engine, { shell, point: join(directory, 'point'), log: () => undefined }))
-      ?.message
+    return (
+      await stagedImageError(engine, { shell, mountPoint: join(directory, 'point'), log: () => undefined })
+    )?.message
   }
   const both = ['/usr/bin/muster', '/usr/bin/agent-provider-muster']
   const bare = imageOf(['usr/bin/sh'])
@@ -92,7 +93,7 @@ it('a unified kernel image with a truncated initrd is not rejected, because it c
 
   const error = await stagedImageError(
     { stagedRoot: async () => ({ path, tool: null }) },
-    { shell, point: directory, log },
+    { shell, mountPoint: directory, log },
   )
 
   expect(error).toBeNull()

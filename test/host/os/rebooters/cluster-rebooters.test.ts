@@ -134,5 +134,5 @@ it('the leader logs a failed scan of the cluster, and scans again ten minutes la
 
   vi.advanceTimersByTime(10 * 60_000)
 
-  await eventually(() => expect(watching.found()).toMatchObject([{ unit: 'kube-system/kured' }]))
+  await eventually(() => expect(watching.rebootOperators()).toMatchObject([{ unit: 'kube-system/kured' }]))
 })

@@ -202,7 +202,7 @@ it.each([
     const copy = putFile(join(directory, 'file'), `${text}${kept}\n`)
     const files = (): Record<string, string> => ({ [path]: readFileSync(copy, 'utf8') })
     const [found] = await findRebooters(machineWith({ active: [unit], files: files() }).shell)
-    const [line = ''] = (found?.off ?? '').split(' && ')
+    const [line = ''] = (found?.disableCommand ?? '').split(' && ')
     execFileSync('sh', ['-c', line.replaceAll(path, copy)])
     expect(await unitsOf({ active: [unit], files: files() })).toEqual([])
     expect(files()[path]).toContain(kept)

@@ -322,7 +322,8 @@ describe('an OS container image from an offline bundle', () => {
     source: null,
   } as const
   const bundled = async () => ({ file: { ...file, sha256: 'a'.repeat(64), size: 5 }, path: '/x' }) as const
-  const offered = (kind: SlotKind) => offerImage(offerRequest('bundle:os-v2.tar'), options({ kind, bundled }))
+  const offered = (kind: SlotKind) =>
+    offerImage(offerRequest('bundle:os-v2.tar'), options({ kind, findBundledImage: bundled }))
 
   it.each<SlotKind>(['bootc', 'rpm-ostree', 'kairos-agent'])(
     'is distributed without conversion to a disk image if the OS update tool is %s',

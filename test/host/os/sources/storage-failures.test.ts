@@ -111,7 +111,7 @@ describe('an upload', () => {
 
   it('repeats a delta chunk if the daemon has restarted since it compared the blocks', async () => {
     const installed = putFile(join(directory, 'active.img'), BYTES.subarray(0, 4_096))
-    const options = { similar: () => [installed] }
+    const options = { similarFiles: () => [installed] }
     const chunk = { sha256: SHA256, offset: 0 }
     const missingBlocks = async (uploads: Uploads): Promise<Buffer> => {
       const { lacks } = await uploads.compare(chunk, zstdCompressSync(await computeBlockIds(BYTES)))

@@ -164,7 +164,7 @@ export class KairosEngine implements SlotEngine {
     })
 
     // Run the user's pre-upgrade hooks only now, so that retries of a failing disk space check do not repeat them.
-    await this.#stages.before()
+    await this.#stages.runBefore()
     await this.#disk.writable(async () => {
       if (needsLink) await this.#linkRunning(booted)
       else if (needsCopy) await this.#copyRunning(uuids.active ?? '')
@@ -197,14 +197,14 @@ export class KairosEngine implements SlotEngine {
     const peakBytes = needsCopy ? Math.max(active, active - passive + size) : size
 
     const needsLink =
-      mayLink && (await this.#disk.free(this.#layout.state)) < peakBytes + FREE_SPACE_MARGIN_BYTES
+      mayLink && (await this.#disk.freeBytes(this.#layout.state)) < peakBytes + FREE_SPACE_MARGIN_BYTES
     const freedByLink = needsCopy ? passive : active
     await this.#checkSpace(needsLink ? size - freedByLink : peakBytes)
     return needsLink
   }
 
   async #linkRunning({ slot }: BootedSlot): Promise<void> {
-    const { active, copy: temporaryCopy, passive } = this.#layout
+    const { active, temporaryCopy, passive } = this.#layout
     await this.#disk.link(slot === 'active' ? active : passive, temporaryCopy)
     await this.#disk.move(temporaryCopy, slot === 'active' ? passive : active)
   }
@@ -242,7 +242,7 @@ export class KairosEngine implements SlotEngine {
   async #discardStaged(record: SlotRecord): Promise<void> {
     if (record.staged !== null) await this.#writeRecord({ ...record, staged: null })
     await this.#disk.remove(this.#layout.transition)
-    await this.#disk.remove(this.#layout.copy)
+    await this.#disk.remove(this.#layout.temporaryCopy)
   }
 
   async #slotSizes(): Promise<readonly [number, number]> {
@@ -295,7 +295,7 @@ export class KairosEngine implements SlotEngine {
       await this.#writeRecord({ ...record, armed, ended: null, staged: null })
     })
 
-    if (installedTrial === null) await this.#stages.after()
+    if (installedTrial === null) await this.#stages.runAfter()
   }
 
   async confirm(attempt: number): Promise<void> {
@@ -435,12 +435,12 @@ export class KairosEngine implements SlotEngine {
 
     const { active, recovery } = this.#layout
     const isRenewed = await this.#disk.withRecovery(async () => {
-      await this.#disk.remove(recovery.copy)
+      await this.#disk.remove(recovery.temporaryCopy)
       const size = (await this.#disk.size(active)) ?? 0
-      await this.#checkSpace(size, dirname(recovery.copy))
-      await this.#disk.copy(active, recovery.copy)
-      await this.#disk.seal(recovery.copy, { label: SLOT_LABELS.recovery, uuid: image.uuid })
-      await this.#disk.move(recovery.copy, recovery.image)
+      await this.#checkSpace(size, dirname(recovery.temporaryCopy))
+      await this.#disk.copy(active, recovery.temporaryCopy)
+      await this.#disk.seal(recovery.temporaryCopy, { label: SLOT_LABELS.recovery, uuid: image.uuid })
+      await this.#disk.move(recovery.temporaryCopy, recovery.image)
       await this.#disk.remove(recovery.squashed)
       return true
     })
@@ -484,7 +484,7 @@ export class KairosEngine implements SlotEngine {
   /** Throws unless the partition has `bytes` of free space, plus a margin. */
   async #checkSpace(bytes: number, mountPoint = this.#layout.state): Promise<void> {
     const neededBytes = bytes + FREE_SPACE_MARGIN_BYTES
-    const availableBytes = await this.#disk.free(mountPoint)
+    const availableBytes = await this.#disk.freeBytes(mountPoint)
 
     if (availableBytes >= neededBytes) return
     throw new SlotError(
@@ -496,7 +496,7 @@ export class KairosEngine implements SlotEngine {
 
   /** Copies the running image to the passive slot, so that a fallback boots the last working system. */
   async #copyRunning(uuid: string): Promise<void> {
-    const { active, copy: temporaryCopy, passive } = this.#layout
+    const { active, temporaryCopy, passive } = this.#layout
     await this.#disk.copy(active, temporaryCopy)
     await this.#disk.seal(temporaryCopy, { label: SLOT_LABELS.passive, uuid })
     await this.#disk.move(temporaryCopy, passive)
@@ -514,7 +514,7 @@ export class KairosEngine implements SlotEngine {
       )
     }
 
-    await this.#stages.inside(transition)
+    await this.#stages.runInside(transition)
     const { digest, version } = image
     await this.#sealAndRecord({ uuid: uuidOfDigest(digest), digest, version })
   }

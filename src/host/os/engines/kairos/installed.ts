@@ -102,7 +102,7 @@ export function mountedOnDemand(disk: SlotDisk, withMount: WithMount): SlotDisk 
     read: cached(disk.read),
     size: cached(disk.size),
     superblock: cached(disk.superblock),
-    free: (path) => runMounted(() => disk.free(path)),
+    freeBytes: (path) => runMounted(() => disk.freeBytes(path)),
     capacity: (path) => runMounted(() => disk.capacity(path)),
     digest: (path) => runMounted(() => disk.digest(path)),
     writable: (action) =>

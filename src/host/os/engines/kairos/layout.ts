@@ -14,9 +14,9 @@ export interface KairosLayout {
   readonly passive: string
   readonly transition: string
   /** The temporary path to which the running OS image is copied before it atomically replaces the passive image. */
-  readonly copy: string
+  readonly temporaryCopy: string
   /** The files of the recovery system. GRUB boots the image or the installer's squashfs, whichever exists. */
-  readonly recovery: { readonly image: string; readonly squashed: string; readonly copy: string }
+  readonly recovery: { readonly image: string; readonly squashed: string; readonly temporaryCopy: string }
   readonly assessment: string
   /** The GRUB environment file that stores the default boot entry. */
   readonly grubenv: string
@@ -44,11 +44,11 @@ export function kairosLayoutOf({
     active: join(state, 'cOS/active.img'),
     passive: join(state, 'cOS/passive.img'),
     transition: join(state, 'cOS/transition.img'),
-    copy: join(state, 'cOS/passive.new.img'),
+    temporaryCopy: join(state, 'cOS/passive.new.img'),
     recovery: {
       image: join(recovery, 'cOS/recovery.img'),
       squashed: join(recovery, 'cOS/recovery.squashfs'),
-      copy: join(recovery, 'cOS/recovery.new.img'),
+      temporaryCopy: join(recovery, 'cOS/recovery.new.img'),
     },
     assessment: join(state, 'boot_assessment'),
     grubenv: join(oem, 'grubenv'),

@@ -16,7 +16,7 @@ import { readSuperblock, type Superblock } from './superblock.ts'
 export interface SlotDisk {
   read(path: string): Promise<Uint8Array | null>
   size(path: string): Promise<number | null>
-  free(path: string): Promise<number>
+  freeBytes(path: string): Promise<number>
   /** Returns the free space that the file system would have without any files. */
   capacity(path: string): Promise<number>
   superblock(path: string): Promise<Superblock | null>
@@ -59,7 +59,7 @@ export function createSlotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOpti
   return {
     read: (path) => nullIfMissing(readFile(path)),
     size: async (path) => (await nullIfMissing(stat(path)))?.size ?? null,
-    free: freeBytes,
+    freeBytes,
     capacity: async (path) => {
       const { blocks, bfree, bavail, bsize } = await statfs(path)
       return (blocks - bfree + bavail) * bsize

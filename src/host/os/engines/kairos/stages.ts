@@ -10,16 +10,16 @@ import { changeImage, imageHasPath } from '../../images/debugfs.ts'
 import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../../shell.ts'
 
 export interface KairosStages {
-  before(): Promise<void>
+  runBefore(): Promise<void>
   /** Runs the cloud-config's upgrade hooks in a chroot of the new image. The hooks may modify the image. */
-  inside(image: string): Promise<void>
-  after(): Promise<void>
+  runInside(image: string): Promise<void>
+  runAfter(): Promise<void>
 }
 
 export const NO_STAGES: KairosStages = {
-  before: async () => undefined,
-  inside: async () => undefined,
-  after: async () => undefined,
+  runBefore: async () => undefined,
+  runInside: async () => undefined,
+  runAfter: async () => undefined,
 }
 
 const AGENT = 'kairos-agent'
@@ -53,8 +53,8 @@ export async function kairosStages(shell: Shell, mountPoint: string): Promise<Ka
     runOrThrow(shell, AGENT, ['run-stage', stage], { timeoutMs: STAGE_TIMEOUT_MS })
 
   return {
-    before: async () => void (await runStage('before-upgrade')),
-    inside: async (image) => {
+    runBefore: async () => void (await runStage('before-upgrade')),
+    runInside: async (image) => {
       await addDirectories(image, await extraDirectories(shell))
       // An image without kairos-agent cannot run cloud-config stages.
       if (!(await hasAgent(image))) return
@@ -64,7 +64,7 @@ export async function kairosStages(shell: Shell, mountPoint: string): Promise<Ka
         timeoutMs: STAGE_TIMEOUT_MS,
       })
     },
-    after: async () => void (await runStage('after-upgrade')),
+    runAfter: async () => void (await runStage('after-upgrade')),
   }
 }
 

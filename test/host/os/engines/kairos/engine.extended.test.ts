@@ -173,7 +173,7 @@ describe('the Kairos upgrade backend', () => {
     const machine = await machineOn('kairos')
     // Staging is retried, and the user's hooks must not run on every attempt.
     const none = async (): Promise<void> => Promise.reject(new Error('a stage runs'))
-    const engine = machine.engine({ stages: { before: none, inside: none, after: none } })
+    const engine = machine.engine({ stages: { runBefore: none, runInside: none, runAfter: none } })
     await expect(engine.stage({ ...v2, size: 2 ** 50 })).rejects.toMatchObject({
       code: 'MUSTER_E_SLOT_SPACE',
     })
@@ -234,12 +234,12 @@ it('the Kairos cloud-config hooks for before, during and after an OS upgrade eac
   const machine = await machineOn('kairos')
   const calls: string[] = []
   const stages = {
-    before: async () => void calls.push('before'),
-    inside: async (image: string) => {
+    runBefore: async () => void calls.push('before'),
+    runInside: async (image: string) => {
       calls.push(image === machine.layout.transition ? 'inside' : image)
       appendFileSync(image, Buffer.alloc(1_024))
     },
-    after: async () => void calls.push('after'),
+    runAfter: async () => void calls.push('after'),
   }
   for (let i = 0; i < 2; i++) await machine.engine({ stages }).stage(v2)
   expect(calls).toEqual(['before', 'inside'])

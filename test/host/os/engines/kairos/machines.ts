@@ -231,8 +231,9 @@ export class KairosTestMachine {
     }
     return {
       ...disk,
-      free: async (path) =>
-        this.free ?? (this.capacity === null ? await disk.free(path) : this.capacity - this.#imageBytes()),
+      freeBytes: async (path) =>
+        this.free ??
+        (this.capacity === null ? await disk.freeBytes(path) : this.capacity - this.#imageBytes()),
       capacity: async (path) => this.capacity ?? (await disk.capacity(path)),
       link: (from, to) => step('link', () => disk.link(from, to)),
       withRecovery: (operation) => operation(),
