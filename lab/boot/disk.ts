@@ -200,7 +200,7 @@ export async function makeDisk(
     trees,
     sizes,
     bootLoaders: { arch: 'x64', signed: null, modules: new Map() },
-    work,
+    workDirectory: work,
   })
   return disk
 }

@@ -14,7 +14,7 @@ const shipped = async (): Promise<string> => readFileSync(join(ROOT, 'config/mus
 /** Returns the unit that the Kairos provider writes for an image without one. */
 async function written(): Promise<string> {
   const root = join(directory, 'kairos')
-  const machine = { root, muster: '/usr/bin/muster', version: '1', run: async () => 0 }
+  const machine = { root, musterPath: '/usr/bin/muster', version: '1', run: async () => 0 }
   const config = JSON.stringify({ config: 'muster: {token: x}' })
   await answerEvent('agent.bootstrap', JSON.stringify({ data: config }), machine)
   return readFileSync(join(root, 'run/systemd/system/muster.service'), 'utf8')

@@ -125,7 +125,12 @@ async function buildImage(file: string, options: BuildOptions, context: Context)
 
   const proxies = config.origin.proxies.reveal()
   const origin = { caFile: null, env: proxies }
-  const kubernetes = { cluster: config.settings.cluster, releases, origin, folder: dirname(resolve(file)) }
+  const kubernetes = {
+    cluster: config.settings.cluster,
+    releases,
+    origin,
+    binaryDirectory: dirname(resolve(file)),
+  }
   const systemOptions: CompleteOptions = {
     ...recipe,
     isEncrypted: disk.isEncrypted,

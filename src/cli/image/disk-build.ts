@@ -113,7 +113,7 @@ export class DiskBuild {
     const { config, blocks, otherTopKeys: others, files, oemFiles, manifests, checkManifests } = this.#disk
     const diskImage = await makeDisk(system, {
       output: this.output,
-      replaces,
+      overwrite: replaces,
       customize,
       arch: arch === null ? null : CPU_ARCHITECTURES[arch].node,
       cloudConfig: text,
@@ -127,7 +127,7 @@ export class DiskBuild {
       },
       requirements: {
         binary: findRequiredBinary(config),
-        blocks,
+        cloudConfig: blocks,
         otherKeys: others,
         machineErrors: [...this.#disk.machineErrors, ...this.#disk.review.warnings].map(formatIssueLine),
         files,

@@ -21,7 +21,7 @@ export interface GrubBuildOptions {
   /**
    * The GRUB commands that load the main configuration file. Unlike that file, they cannot be changed by an OS upgrade.
    */
-  readonly early: string
+  readonly embeddedConfig: string
   /** Additional GRUB modules to embed, separated by spaces. */
   readonly modules: string
 }
@@ -78,7 +78,7 @@ async function writeUefiFiles(
   // there. Otherwise GRUB would search all drives for the distribution's installer, and might boot that installer.
   const vendor = /\0\/EFI\/([\w-]+)\0/.exec(signed.grub.toString('latin1'))?.[1] ?? 'BOOT'
   await mkdir(join(folder, vendor), { recursive: true })
-  await writeFile(join(folder, vendor, 'grub.cfg'), grub.early)
+  await writeFile(join(folder, vendor, 'grub.cfg'), grub.embeddedConfig)
 }
 
 /** Builds an unsigned GRUB image. @param format a GRUB platform, or `i386-pc-pxe` */
@@ -90,7 +90,10 @@ export async function makeGrub(
 ): Promise<void> {
   const platform = format.replace(/-pxe$/, '')
   const configPath = `${path}.cfg`
-  await writeFile(configPath, `${platform === BIOS_PLATFORM ? SERIAL_CONSOLE_COMMANDS : ''}${grub.early}`)
+  await writeFile(
+    configPath,
+    `${platform === BIOS_PLATFORM ? SERIAL_CONSOLE_COMMANDS : ''}${grub.embeddedConfig}`,
+  )
 
   const modules = `${BASE_MODULES} ${platform === BIOS_PLATFORM ? 'biosdisk' : 'all_video'} ${grub.modules}`
     .trim()

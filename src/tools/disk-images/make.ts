@@ -47,7 +47,7 @@ const PERSISTENT_MIB = 256
 export interface MakeDiskOptions extends SourceOptions {
   readonly output: string
   /** Whether to replace an existing disk image at `output` once the new image is complete. */
-  readonly replaces: boolean
+  readonly overwrite: boolean
   /**
    * The target architecture, as Node.js names it. If null, it is detected from the OS image's kernel. For a container
    * image, the default is the build host's architecture.
@@ -82,7 +82,7 @@ export interface BuiltDisk {
  */
 export async function makeDisk(system: string, options: MakeDiskOptions): Promise<BuiltDisk> {
   const { output, signal, onStep } = options
-  const checkOutputIsFree = options.replaces ? refuseUnlessDiskImage : refuseExisting
+  const checkOutputIsFree = options.overwrite ? refuseUnlessDiskImage : refuseExisting
   await checkOutputIsFree(output)
   refuseWithoutRoot()
 
@@ -114,7 +114,7 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     const trees = await makePartitionTrees(workDirectory)
     await fillPartitions(trees, image, isGeneratedImage, options)
     const disk = join(workDirectory, 'disk.img')
-    await writeDiskImage(disk, { trees, sizes, bootLoaders, work: workDirectory, signal })
+    await writeDiskImage(disk, { trees, sizes, bootLoaders, workDirectory, signal })
 
     // Check the output path again, because a concurrent build may have created the file in the meantime.
     await checkOutputIsFree(output)

@@ -63,7 +63,7 @@ const JOURNAL_MIB: Readonly<Record<Ext4Partition, number>> = {
 const ONLINE_RESIZE_OPTION = `,resize=${2 ** 31}`
 
 const GRUB_OPTIONS: GrubBuildOptions = {
-  early: 'search --no-floppy --set=root --label COS_STATE\nconfigfile /grub.cfg\n',
+  embeddedConfig: 'search --no-floppy --set=root --label COS_STATE\nconfigfile /grub.cfg\n',
   modules: '',
 }
 
@@ -93,13 +93,13 @@ interface DiskContents {
   readonly trees: PartitionTrees
   readonly sizes: PartitionSizes
   readonly bootLoaders: BootLoaders
-  readonly work: string
+  readonly workDirectory: string
   readonly signal?: AbortSignal
 }
 
 export async function writeDiskImage(
   path: string,
-  { trees, sizes, bootLoaders, work: workDirectory, signal }: DiskContents,
+  { trees, sizes, bootLoaders, workDirectory, signal }: DiskContents,
 ): Promise<void> {
   const file = await open(path, 'wx', 0o600)
   await file.truncate(diskBytes(sizes)).finally(() => file.close())

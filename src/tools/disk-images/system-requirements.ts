@@ -30,7 +30,7 @@ export interface SystemRequirements {
    * unless the user configured one.
    */
   readonly binary: { readonly name: string; readonly path: string | null } | null
-  readonly blocks: CloudConfig
+  readonly cloudConfig: CloudConfig
   /** The cloud-config keys that are meant for other programs, such as `users`. */
   readonly otherKeys: readonly string[]
   /** Warnings about the OS settings in the cloud-config, such as `users`. They apply only to muster's Debian image. */
@@ -48,7 +48,7 @@ const PERSISTENT_MOUNT = '/usr/local/'
  */
 export async function checkSystemRequirements(
   image: string,
-  { binary, blocks: cloudConfig, otherKeys, machineErrors, files }: SystemRequirements,
+  { binary, cloudConfig, otherKeys, machineErrors, files }: SystemRequirements,
   arch: string = process.arch,
 ): Promise<readonly string[]> {
   const isKairos = await hasFile(image, '/etc/kairos-release')

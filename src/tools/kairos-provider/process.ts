@@ -7,7 +7,7 @@ export async function answerKairos(event: string, text: string, version: string)
   const response = await answerEvent(event, text, {
     root: '/',
     // The agent-provider-muster script sets MUSTER_LAUNCHER to the path of the muster command next to it.
-    muster: process.env.MUSTER_LAUNCHER ?? '/usr/local/bin/muster',
+    musterPath: process.env.MUSTER_LAUNCHER ?? '/usr/local/bin/muster',
     version,
     run: async (binary, args) =>
       // Discard the output, because stdout is reserved for the plugin's response.

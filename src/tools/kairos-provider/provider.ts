@@ -37,7 +37,7 @@ import {
 
 export interface ProviderMachine {
   readonly root: string
-  readonly muster: string
+  readonly musterPath: string
   readonly version: string
   /**
    * How long to keep trying to download the cloud-config from `config_url`, if no network token is available locally.
@@ -169,7 +169,7 @@ async function resolveConfigUrl(
 }
 
 async function startSystemd(machine: ProviderMachine): Promise<PluginResponse> {
-  const { root, muster: musterPath } = machine
+  const { root, musterPath } = machine
   const unit = UNIT_DIRECTORIES.map((directory) => join(root, directory, UNIT_NAME)).find((path) =>
     existsSync(path),
   )
@@ -197,7 +197,7 @@ async function startSystemd(machine: ProviderMachine): Promise<PluginResponse> {
 }
 
 async function startOpenRc(machine: ProviderMachine): Promise<PluginResponse> {
-  const { root, muster: musterPath } = machine
+  const { root, musterPath } = machine
   const service = 'etc/init.d/muster'
   const installedScript = await readTextOrNull(join(root, service))
   const shippedScript = await readTextOrNull(

@@ -54,7 +54,7 @@ export async function writeBootLoaders(
   const earlyConfig = `set root=(tftp,${network.nic.address})\nconfigfile /grub.cfg\n`
 
   const grubWith = (driver: string) => ({
-    early: earlyConfig,
+    embeddedConfig: earlyConfig,
     modules: `tftp ${driver} ${installerModules(arch)}`,
   })
 
@@ -100,14 +100,14 @@ interface GrubConfigOptions {
   readonly nic: BootInterface
   readonly url: string
   readonly wipe: readonly string[]
-  readonly mark: string
+  readonly volumeId: string
   readonly consoles: string
 }
 
 /** Writes the GRUB configuration to the TFTP root. The boot loaders must have been written first. */
 export async function writeGrubConfig(
   tftpRoot: string,
-  { image, nic, url, wipe, mark: volumeId, consoles }: GrubConfigOptions,
+  { image, nic, url, wipe, volumeId, consoles }: GrubConfigOptions,
 ): Promise<void> {
   const media = `(tftp,${nic.address})`
   await writeFile(join(tftpRoot, 'machines.cfg'), '# Machines that skip the installer.\n')

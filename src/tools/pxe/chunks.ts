@@ -5,7 +5,7 @@ import { MIB } from './disk-image.ts'
 
 /** A chunk of a disk image, with its offset and size in MiB. */
 export interface ImageChunk {
-  readonly at: number
+  readonly offset: number
   readonly size: number
   /** The chunk's checksum, or null if the chunk is all zeros. */
   readonly sha256: string | null
@@ -37,7 +37,7 @@ export async function splitIntoChunks(
   const closeChunk = (offsetMib: number): void => {
     if (openChunk !== null) {
       chunks.push({
-        at: openChunk.at,
+        offset: openChunk.at,
         size: offsetMib - openChunk.at,
         sha256: openChunk.hash?.digest('hex') ?? null,
       })

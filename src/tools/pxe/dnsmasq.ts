@@ -17,7 +17,7 @@ export interface BootEvent {
   readonly card: string | null
   readonly address: string | null
   /** For a PXE request, the client's architecture type. For a TFTP download, the file name. */
-  readonly what: string | null
+  readonly detail: string | null
 }
 
 export interface Dnsmasq {
@@ -31,7 +31,7 @@ interface DnsmasqOptions {
   readonly isDhcp: boolean
   readonly files: BootFiles
   /** An IP address that must not be leased to any machine. */
-  readonly reserved: string | null
+  readonly reservedAddress: string | null
   /** The file that keeps DHCP leases between runs, if `isDhcp` is set. */
   readonly leases: string
   /** The working directory, whose subdirectory `tftp` is the TFTP root. */
@@ -87,7 +87,7 @@ export function dnsmasqArguments({
   nic: { name, address, netmask },
   isDhcp,
   files,
-  reserved: reservedAddress,
+  reservedAddress,
   leases,
   directory,
 }: Omit<DnsmasqOptions, 'onBootEvent'>): string[] {
@@ -167,14 +167,14 @@ export function createDnsmasqLogParser(): (line: string) => BootEvent | null {
         kind: file === '' || file === 'proxy' ? 'asked' : 'offered',
         card: mac,
         address,
-        what: requestedType,
+        detail: requestedType,
       }
     }
 
     const [, address = null, mac = null] = /DHCPACK\(\S+\) (\S+) ([\da-f:]{17})/.exec(line) ?? []
-    if (mac !== null) return { kind: 'offered', card: mac, address, what: null }
+    if (mac !== null) return { kind: 'offered', card: mac, address, detail: null }
 
     const [, fileName = null, clientAddress = null] = /tftp.*: sent .*\/(\S+) to (\S+)$/.exec(line) ?? []
-    return fileName === null ? null : { kind: 'loaded', card: null, address: clientAddress, what: fileName }
+    return fileName === null ? null : { kind: 'loaded', card: null, address: clientAddress, detail: fileName }
   }
 }

@@ -87,7 +87,7 @@ async function handleRequest(
     MAC_ADDRESS.test(first) &&
     BOOT_ID.test(second)
   ) {
-    response.end(answerTo({ card: first, address, boot: second, text: await readBody(request) }))
+    response.end(answerTo({ card: first, address, bootId: second, text: await readBody(request) }))
   } else if (
     request.method === 'GET' &&
     resource === 'image' &&

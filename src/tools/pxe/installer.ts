@@ -30,7 +30,7 @@ export interface Installer {
    * A random FAT volume ID, such as 1A2B-3C4D, that the installer gives the EFI partition of each disk it writes. GRUB
    * skips the installer on machines that have this ID, so that --wipe does not reinstall them at every boot.
    */
-  readonly mark: string
+  readonly volumeId: string
   readonly bootLoaders: BootLoaders
   /** The OS image's `console=` kernel arguments, separated by spaces. The installer prompts on the same consoles. */
   readonly consoles: string
@@ -99,7 +99,7 @@ export async function makeInstaller(
     initrd,
     bootLoaders,
     consoles: kernelArguments.filter((arg) => /^console=[\w,]+$/.test(arg)).join(' '),
-    mark: mark.reverse().toString('hex').toUpperCase().replace(/^.{4}/, '$&-'),
+    volumeId: mark.reverse().toString('hex').toUpperCase().replace(/^.{4}/, '$&-'),
   }
 }
 
@@ -109,7 +109,7 @@ export async function makeInstaller(
  */
 function formatChunkRows(chunks: readonly ImageChunk[]): readonly string[] {
   let stickOffset = 0
-  return chunks.map(({ at: offset, size, sha256 }) => {
+  return chunks.map(({ offset, size, sha256 }) => {
     const row = `${offset} ${size} ${sha256 ?? 0} ${stickOffset}\n`
     if (sha256 !== null) stickOffset += size
     return row

@@ -139,7 +139,7 @@ export class MachineTracker {
     this.#onChange = onChange
   }
 
-  recordBootEvent({ kind, card, address, what: detail }: BootEvent, now: number): void {
+  recordBootEvent({ kind, card, address, detail }: BootEvent, now: number): void {
     const knownMac = card ?? [...this.all.values()].find((candidate) => candidate.address === address)?.card
     const mac = knownMac ?? findMacAddress(address)
     // Ignore ordinary DHCP clients.

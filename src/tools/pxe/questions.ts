@@ -12,7 +12,7 @@ export interface Question {
   readonly card: string
   readonly address: string
   /** The machine's random boot ID, which changes at each boot. */
-  readonly boot: string
+  readonly bootId: string
   /** The installer's prompt, such as "Windows on nvme0n1 (512 GB, S5GXNF0R). Delete it?" */
   readonly text: string
 }

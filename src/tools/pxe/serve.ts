@@ -90,7 +90,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
 
   options.onStep('reading the disk')
   const { offer, cluster, installer } = await prepareInstaller(image, directory, nic, options)
-  const { mark: volumeId, consoles } = installer
+  const { volumeId, consoles } = installer
   const { token = null, address = null } = cluster ?? {}
   const warning = address === null ? null : sharedAddressWarning(address, nic)
   if (warning !== null) options.onStep(warning)
@@ -112,13 +112,13 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
     answerTo: (question) => questions.answerTo(question, performance.now()),
   })
   cleanup.defer(() => server.stop())
-  await writeGrubConfig(tftpRoot, { image, nic, url: server.url, wipe, mark: volumeId, consoles })
+  await writeGrubConfig(tftpRoot, { image, nic, url: server.url, wipe, volumeId, consoles })
 
   const dnsmasq = startDnsmasq({
     nic,
     isDhcp,
     directory,
-    reserved: address,
+    reservedAddress: address,
     files: offer.files,
     leases: `${path}.leases`,
     onBootEvent: (event) => machines.recordBootEvent(event, performance.now()),

@@ -110,7 +110,7 @@ async function writeStick(
     core: SECTORS_PER_MIB,
     efi: { at: 2 * MIB, size: bootMib * MIB, label: VOLUME_LABEL },
   }
-  const grub = { early: EARLY_GRUB_CONFIG, modules: installerModules(installer.bootLoaders.arch) }
+  const grub = { embeddedConfig: EARLY_GRUB_CONFIG, modules: installerModules(installer.bootLoaders.arch) }
   await installGrub(path, workDirectory, grubLocations, installer.bootLoaders, grub)
 
   const configPath = join(workDirectory, 'grub.cfg')
@@ -124,7 +124,7 @@ async function writeStick(
 
 const buildGrubConfig = (
   { state }: DiskImage,
-  { mark: volumeId, consoles }: Installer,
+  { volumeId, consoles }: Installer,
   wipe: readonly string[],
 ): string =>
   [
@@ -147,7 +147,7 @@ async function copyChunks(
   await using source = await open(sourcePath)
   await using target = await open(targetPath, 'r+')
   let position = startOffset
-  for (const { at: offsetMib, size } of chunks) {
+  for (const { offset: offsetMib, size } of chunks) {
     // If the disk image ends in the middle of a MiB, the zero-filled buffer pads its last chunk.
     const { buffer } = await source.read(Buffer.alloc(size * MIB), 0, size * MIB, offsetMib * MIB)
     await target.write(buffer, 0, buffer.length, position)

@@ -13,7 +13,7 @@ import type { LimitName, Limits, ReportLimit } from './limits.ts'
 export interface RelayPolicy {
   readonly limits: Limits
   readonly quotas: RelayQuotas
-  readonly refuse: ReportLimit
+  readonly reportLimit: ReportLimit
   /** The keys from `--operator`. The servers that these keys connect to do not share limits with other servers. */
   readonly operators: readonly NodeId[]
 }

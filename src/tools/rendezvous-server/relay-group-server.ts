@@ -174,7 +174,7 @@ class RelayGroups {
     this.#members.delete(key)
     const limit = this.#limitExceededBy(member)
     if (limit !== null) {
-      await channel.send(JSON.stringify({ others: null, limit: this.#policy.refuse(limit) }))
+      await channel.send(JSON.stringify({ others: null, limit: this.#policy.reportLimit(limit) }))
       return await stream.close()
     }
 
@@ -192,7 +192,7 @@ class RelayGroups {
 
   /** Relays a member's stream to the member of the same group that it names, if the limits allow that. */
   async relay(stream: Stream, connection: Connection): Promise<void> {
-    const { quotas, refuse: reportLimit } = this.#policy
+    const { quotas, reportLimit } = this.#policy
 
     await relayStream(stream, (seat): RelayTarget | 'absent' | `full ${string}` => {
       const now = performance.now()

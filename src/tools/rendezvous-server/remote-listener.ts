@@ -62,7 +62,7 @@ export async function serveRemoteRelay(
     socket.on('error', () => undefined)
     const address = rateLimitKey(socket.remoteAddress ?? '')
     if (!mayConnect(address)) {
-      policy.refuse('maxConnectionRate')
+      policy.reportLimit('maxConnectionRate')
       socket.end(RATE_ALERT_RECORD).destroySoon()
       return
     }

@@ -122,7 +122,7 @@ export class RemoteRelay {
     const exceededLimit = pool.makeRoom(address, evict)
     const seenAt = performance.now()
     if (exceededLimit !== null) {
-      const limit = this.#policy.refuse(exceededLimit)
+      const limit = this.#policy.reportLimit(exceededLimit)
       this.#rememberOffline({ id, announcement, seenAt, limit })
       return answerAndClose(caller, { kind: 'limit', limit })
     }
@@ -273,7 +273,7 @@ export class RemoteRelay {
   }
 
   #refuse(caller: Caller, name: LimitName): void {
-    answerAndClose(caller, { kind: 'limit', limit: this.#policy.refuse(name) })
+    answerAndClose(caller, { kind: 'limit', limit: this.#policy.reportLimit(name) })
   }
 }
 

@@ -54,7 +54,7 @@ export async function startRendezvousServer(options: {
     limits,
     operators,
     quotas: new RelayQuotas(limits),
-    refuse: createLimitReporter(limits, options.warn),
+    reportLimit: createLimitReporter(limits, options.warn),
   }
 
   const listen = options.listen.map((address) => parseAddress(address, RENDEZVOUS_PORT))

@@ -16,7 +16,7 @@ import { canReuseRunningNode, provideNodeBinary } from './node.ts'
 /** The temporary space for a build: the root file system, downloaded packages, and copies of muster and k3s. */
 const WORK_DIRECTORY_BYTES = 2.5 * 1024 ** 3
 
-export interface SystemOptions extends Omit<DebianOptions, 'added'> {
+export interface SystemOptions extends Omit<DebianOptions, 'overlayDirectory'> {
   /** The path of the running muster entry script. */
   readonly entryScript: string
   /** Where to get k3s or k0s, or null if the cloud-config points to a binary in the image. */
@@ -53,7 +53,7 @@ export function withBuiltSystem<T>(options: SystemOptions, use: (root: string) =
     const addedFiles = join(workDirectory, 'added')
     // Download Kubernetes before the slow Debian build, so that a failed download is reported without a long wait.
     const binary =
-      kubernetes && (await fetchKubernetesBinary(arch, kubernetes, { ...options, work: workDirectory }))
+      kubernetes && (await fetchKubernetesBinary(arch, kubernetes, { ...options, workDirectory }))
     if (binary) await installBinary(binary, join(addedFiles, 'usr/bin', kubernetes.cluster.distribution))
 
     onStep(canReuseRunningNode(arch) ? 'taking muster from this computer' : `downloading Node for ${arch}`)
@@ -64,7 +64,7 @@ export function withBuiltSystem<T>(options: SystemOptions, use: (root: string) =
     await installMuster(options.entryScript, join(addedFiles, 'usr'), signal)
 
     const root = join(workDirectory, 'root')
-    await makeDebian(root, { ...options, added: addedFiles })
+    await makeDebian(root, { ...options, overlayDirectory: addedFiles })
     if (binary) await probeKubernetesVersion(root, kubernetes.cluster.distribution, signal)
 
     await rm(addedFiles, { recursive: true })
@@ -81,7 +81,7 @@ export function addKubernetes(
   const { distribution } = source.cluster
   // The download checks its own space.
   return withWorkDirectory(options.temporaryDirectory, 0, async (workDirectory) => {
-    const binary = await fetchKubernetesBinary(options.arch, source, { ...options, work: workDirectory })
+    const binary = await fetchKubernetesBinary(options.arch, source, { ...options, workDirectory })
     if (binary === null) return false
 
     await installBinary(binary, await prepareFileInImage(root, `/usr/bin/${distribution}`))

@@ -21,11 +21,11 @@ export interface KubernetesSource {
   readonly releases: ReleaseSource
   readonly origin: OriginOptions
   /** A directory in which the user may have placed the k3s or k0s binary, so that it need not be downloaded. */
-  readonly folder: string
+  readonly binaryDirectory: string
 }
 
 interface DownloadContext {
-  readonly work: string
+  readonly workDirectory: string
   readonly signal: AbortSignal
   onStep(text: string): void
   onBytes(bytes: number, size: number | null): void
@@ -38,8 +38,8 @@ interface DownloadContext {
  */
 export async function fetchKubernetesBinary(
   arch: DebianArchitecture,
-  { cluster, releases, origin, folder: binaryDirectory }: KubernetesSource,
-  { work: workDirectory, signal, onStep, onBytes }: DownloadContext,
+  { cluster, releases, origin, binaryDirectory }: KubernetesSource,
+  { workDirectory, signal, onStep, onBytes }: DownloadContext,
 ): Promise<string | null> {
   const { distribution: kind } = cluster
   const { k3s } =

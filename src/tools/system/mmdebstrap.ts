@@ -38,7 +38,7 @@ export interface DebianOptions extends BuildProgress {
   readonly packages: readonly string[]
   readonly isVirtual: boolean
   /** A directory tree with muster and k3s, which is copied into the new root file system before install.sh runs. */
-  readonly added: string
+  readonly overlayDirectory: string
   /** A directory with the user's files, which is copied into the image after the setup steps. */
   readonly files: string | null
   readonly proxies: Readonly<Record<string, string | undefined>>
@@ -101,7 +101,7 @@ function buildEnvironment({
   proxies,
   packages,
   isVirtual,
-  added: overlayDirectory,
+  overlayDirectory,
   files,
 }: DebianOptions): Record<string, string> {
   // apt reads only lower-case proxy variables and, like Go, ignores ALL_PROXY.

@@ -66,7 +66,7 @@ async function setUp(limits: Partial<Limits> = {}) {
     const stop = await serveRemoteRelay([at.host], at.port, {
       limits: all,
       quotas: new RelayQuotas(all),
-      refuse,
+      reportLimit: refuse,
       operators,
     })
     onTestFinished(stop)

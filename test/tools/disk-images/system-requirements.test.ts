@@ -10,7 +10,13 @@ import {
 } from '../../../src/tools/disk-images/system-requirements.ts'
 import { useEmptyDirectory } from '../../directories.ts'
 
-const NOTHING: SystemRequirements = { binary: null, blocks: {}, otherKeys: [], machineErrors: [], files: [] }
+const NOTHING: SystemRequirements = {
+  binary: null,
+  cloudConfig: {},
+  otherKeys: [],
+  machineErrors: [],
+  files: [],
+}
 const K3S: SystemRequirements = { ...NOTHING, binary: { name: 'k3s', path: null } }
 const HOOK = 'etc/initramfs-tools/scripts/slots'
 const SERVICE = 'etc/systemd/system/multi-user.target.wants/muster.service'
@@ -113,8 +119,10 @@ it.each([
 
 it('the OS image check rejects an image that contains Kairos’ own provider plugin if the cloud-config has a `p2p:` block', async () => {
   const image = await imageOf([...KAIROS, 'system/providers/agent-provider-kairos'])
-  expect(await checkSystemRequirements(image, { ...NOTHING, blocks: { muster: {} } })).toEqual([])
-  await expect(checkSystemRequirements(image, { ...NOTHING, blocks: { p2p: {} } })).rejects.toMatchObject({
+  expect(await checkSystemRequirements(image, { ...NOTHING, cloudConfig: { muster: {} } })).toEqual([])
+  await expect(
+    checkSystemRequirements(image, { ...NOTHING, cloudConfig: { p2p: {} } }),
+  ).rejects.toMatchObject({
     message: expect.stringContaining('/system/providers/agent-provider-kairos'),
     hint: expect.stringMatching(/use a \*core\* image/),
   })

@@ -36,7 +36,7 @@ async function boot(...fetched: string[]): Promise<PluginResponse> {
   const data = JSON.stringify({ config })
   return await answerEvent('agent.bootstrap', JSON.stringify({ name: 'agent.bootstrap', data }), {
     root,
-    muster: '/usr/bin/muster',
+    musterPath: '/usr/bin/muster',
     version: '1.2.3',
     retryTimeoutMs: 0,
     run: async () => 0,

@@ -26,7 +26,7 @@ beforeEach(() => {
 
 const machine = (): ProviderMachine => ({
   root,
-  muster: '/usr/bin/muster',
+  musterPath: '/usr/bin/muster',
   version: '1.2.3',
   run: async (program, args) => {
     ran.push([program, ...args].join(' '))

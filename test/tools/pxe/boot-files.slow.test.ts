@@ -65,7 +65,13 @@ it.each([
   ],
 ])('the PXE install server offers %s', async (_, files, isDhcp, why) => {
   const [tftp, any] = [join(directory, 'tftp'), join(directory, 'tree', KERNEL)]
-  const installer = { kernel: any, initrd: any, mark: '', consoles: '', bootLoaders: await programsOf(files) }
+  const installer = {
+    kernel: any,
+    initrd: any,
+    volumeId: '',
+    consoles: '',
+    bootLoaders: await programsOf(files),
+  }
   const offer = await writeBootLoaders(tftp, installer, { nic: NIC, isDhcp, isUnsigned: false })
   const offered = readFileSync(join(tftp, offer.files.get(7) ?? ''))
   expect(offer.unsignedBecause).toEqual(why === null ? null : expect.stringMatching(why))

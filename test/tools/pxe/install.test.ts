@@ -35,12 +35,12 @@ it('the install server splits a disk image into chunks, and computes a checksum 
       .update(bytes.subarray(at * MIB, (at + size) * MIB))
       .digest('hex')
   expect(await splitIntoChunks(path, 50, new AbortController().signal)).toEqual([
-    { at: 0, size: 1, sha256: sumOf(0, 1) },
-    { at: 1, size: 2, sha256: sumOf(1, 2) },
-    { at: 3, size: 37, sha256: null },
-    { at: 40, size: 1, sha256: sumOf(40, 1) },
-    { at: 41, size: 8, sha256: null },
-    { at: 49, size: 1, sha256: sumOf(49, 1) },
+    { offset: 0, size: 1, sha256: sumOf(0, 1) },
+    { offset: 1, size: 2, sha256: sumOf(1, 2) },
+    { offset: 3, size: 37, sha256: null },
+    { offset: 40, size: 1, sha256: sumOf(40, 1) },
+    { offset: 41, size: 8, sha256: null },
+    { offset: 49, size: 1, sha256: sumOf(49, 1) },
   ])
 })
 
@@ -82,7 +82,7 @@ it.each([
 
 it('the install server configures dnsmasq not to lease out the cluster’s shared address, and to use a persistent lease file', () => {
   const nic = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.0' }
-  const options = { nic, isDhcp: true, files: new Map(), directory: '/tmp', reserved: '192.0.2.10' }
+  const options = { nic, isDhcp: true, files: new Map(), directory: '/tmp', reservedAddress: '192.0.2.10' }
   const args = dnsmasqArguments({ ...options, leases: '/srv/shop.img.leases' })
   expect(args).toContain('--dhcp-host=02:00:00:00:00:00,192.0.2.10')
   expect(args).toContain('--dhcp-leasefile=/srv/shop.img.leases')

@@ -12,7 +12,7 @@ import { InstallPrompts, type Question } from '../../../src/tools/pxe/questions.
 const FIRST = {
   card: '52:54:00:00:00:07',
   address: '192.0.2.87',
-  boot: 'a',
+  bootId: 'a',
   text: 'Windows on sda. Delete it?',
 }
 const SECOND = { ...FIRST, card: '52:54:00:00:00:08', text: 'Photos on sda. Delete it?' }
@@ -55,7 +55,7 @@ it('the install server shows the disk erase prompts of several machines one at a
 
 it.each([
   ['prompt text', { text: 'Photos on sdb. Delete it?' }],
-  ['boot ID', { boot: 'b' }],
+  ['boot ID', { bootId: 'b' }],
   ['IP address', { address: '192.0.2.66' }],
   ['MAC address', { card: SECOND.card }],
 ])(

@@ -80,11 +80,11 @@ describe('the k3s binary for an OS image', () => {
       cluster: readDiskConfig(file, false, {}).config.settings.cluster,
       releases: { address: `http://127.0.0.1:${(mirror.address() as AddressInfo).port}`, tested },
       origin: { caFile: null, env: {} },
-      folder: directory,
+      binaryDirectory: directory,
     }
     const quiet = (): void => undefined
     const path = await fetchKubernetesBinary(arch, source, {
-      work: directory,
+      workDirectory: directory,
       signal,
       onStep: quiet,
       onBytes: quiet,
