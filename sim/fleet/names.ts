@@ -14,7 +14,7 @@ const PLANNED = 'shop-77'
 /** The checks read only the names of the contexts, so these need no addresses or keys. */
 const CONTEXTS: ClusterContexts = {
   current: null,
-  all: new Map(),
+  byName: new Map(),
   invalidEntries: new Map(SHOPS.map((name) => [name, new UsageError('simulated', '')])),
 }
 

@@ -248,7 +248,7 @@ async function waitForPermission(
 ): Promise<number> {
   const until = AbortSignal.any([request.context.io.timeout(request.timeoutMs), request.stop])
   const tryOnce = (): Promise<StartOutcome> => tryToStart(request, gatedProcess, reboots, until)
-  for await (const reply of pollDaemon(tryOnce, { intervalMs: LOCK_RETRY_INTERVAL_MS, until })) {
+  for await (const reply of pollDaemon(tryOnce, { intervalMs: LOCK_RETRY_INTERVAL_MS, stopSignal: until })) {
     if (reply.kind === 'too-old') throw tooOldError('run this command')
     if (reply.kind === 'cannot-tell') {
       ignoreDaemonAway(reply.error)
@@ -322,7 +322,7 @@ async function waitForLocalLock(
   const until = AbortSignal.any([deadline, AbortSignal.timeout(LOCK_VISIBLE_TIMEOUT_MS)])
   for await (const reply of pollDaemon(() => client.status(), {
     intervalMs: STATUS_POLL_INTERVAL_MS,
-    until,
+    stopSignal: until,
   })) {
     if (reply.kind !== 'answered') continue
     const { act: lock } = reply.value
@@ -393,7 +393,7 @@ async function waitUntilReleased(
   const until = AbortSignal.any([deadline, stop])
   for await (const reply of pollDaemon(() => client.status(), {
     intervalMs: STATUS_POLL_INTERVAL_MS,
-    until,
+    stopSignal: until,
   })) {
     if (reply.kind !== 'answered') continue
     const { nodes, act: lock } = reply.value

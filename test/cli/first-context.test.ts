@@ -32,7 +32,7 @@ async function adviceAfter(...members: readonly ConnectedMember[]): Promise<stri
   return (await first.connectionAdvice()).join('\n')
 }
 
-const site = () => readContexts(contexts).all.get('shop-12')
+const site = () => readContexts(contexts).byName.get('shop-12')
 
 it('`image serve` adds a machine to the CLI context only if the same run of the command installed that machine', async () => {
   await changeContexts(contexts, () => ({

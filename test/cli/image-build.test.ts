@@ -64,7 +64,7 @@ describe('`muster image build`', () => {
 
   it('creates an operator key and a CLI context that contains the shared address, and prints the paths of both files', async () => {
     const { keyFile, warnings } = await admitted(`${MUSTER}  address: 192.0.2.10\n`)
-    expect(readContexts(person.contextsPath).all.get('shop-12')).toMatchObject({
+    expect(readContexts(person.contextsPath).byName.get('shop-12')).toMatchObject({
       addresses: ['192.0.2.10:7948'],
       key: keyFile,
       members: {},

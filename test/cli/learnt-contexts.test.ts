@@ -10,7 +10,7 @@ it('the CLI writes a context’s newest values to contexts.yaml if the values ch
   const path = join(directory, 'contexts.yaml')
   const context = { addresses: ['192.0.2.10:7948'], key: join(directory, 'shop.pem') }
   await changeContexts(path, () => ({ sites: new Map([['shop', context]]) }))
-  const stored = () => readContexts(path).all.get('shop') ?? expect.unreachable()
+  const stored = () => readContexts(path).byName.get('shop') ?? expect.unreachable()
 
   const before = stored()
   let seen = '2026-01-01T00:00:00.000Z'

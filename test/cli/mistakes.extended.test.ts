@@ -21,7 +21,7 @@ async function shop() {
   const muster = (line: string) => here.type(line.split(' '))
   await muster(`context add shop ${member.address} --key ${own.file} --yes`)
   await muster('context use shop')
-  const saved = () => readContexts(here.contexts).all.get('shop') ?? expect.unreachable()
+  const saved = () => readContexts(here.contexts).byName.get('shop') ?? expect.unreachable()
   return { ...here, ...member, own, other, muster, saved }
 }
 

@@ -50,14 +50,16 @@ describe('pollDaemon', () => {
   })
 
   it('asks once even if the time is already over', async () => {
-    const replies = await Array.fromAsync(pollDaemon(status, { intervalMs: 1, until: AbortSignal.abort() }))
+    const replies = await Array.fromAsync(
+      pollDaemon(status, { intervalMs: 1, stopSignal: AbortSignal.abort() }),
+    )
     expect(replies).toMatchObject([{ kind: 'answered' }])
   })
 
   it('ends without an error if the time runs out during a request', async () => {
     const until = AbortSignal.abort()
     const request = () => connectToDaemon(lab().socket).status(until)
-    expect(await Array.fromAsync(pollDaemon(request, { intervalMs: 1, until }))).toEqual([])
+    expect(await Array.fromAsync(pollDaemon(request, { intervalMs: 1, stopSignal: until }))).toEqual([])
   })
 
   it('throws at once if the user has no permission', async () => {

@@ -53,7 +53,7 @@ export class Laptop {
 
   /** Returns the machines that each context trusts. */
   contexts(): [string, string][] {
-    return [...readContexts(this.#contexts).all].map(([name, { members }]) => [
+    return [...readContexts(this.#contexts).byName].map(([name, { members }]) => [
       `${name} context of ${this.#operator}`,
       Object.keys(members).join(),
     ])

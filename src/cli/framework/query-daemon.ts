@@ -26,7 +26,7 @@ export async function queryDaemon<T>(request: () => Promise<T>): Promise<DaemonR
 interface PollOptions {
   readonly intervalMs: number
   /** Ends the polling when it aborts. The first request is always made. */
-  readonly until?: AbortSignal | undefined
+  readonly stopSignal?: AbortSignal | undefined
 }
 
 /**
@@ -36,7 +36,7 @@ interface PollOptions {
  */
 export async function* pollDaemon<T>(
   request: () => Promise<T>,
-  { intervalMs, until }: PollOptions,
+  { intervalMs, stopSignal: until }: PollOptions,
 ): AsyncGenerator<DaemonReply<T>, void, undefined> {
   let consecutiveInternalErrors = 0
   do {

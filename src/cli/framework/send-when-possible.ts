@@ -23,7 +23,7 @@ export async function sendWhenPossible(
   // Poll the status instead of the command. A command whose answer is lost may have taken effect, and is not repeated.
   for await (const reply of pollDaemon(() => client.status(), {
     intervalMs: BUSY_RETRY_INTERVAL_MS,
-    until: deadline,
+    stopSignal: deadline,
   })) {
     if (answer.message !== lastMessage) {
       context.printNote(`Waiting (at most ${BUSY_TIMEOUT_MINUTES} min): ${answer.message}`)

@@ -50,7 +50,7 @@ export async function grantOperatorAccess(
   text: string,
 ): Promise<OperatorAccess> {
   const { network, cluster } = config.settings
-  const { all: contexts, invalidEntries } = readContexts(user.contextsPath)
+  const { byName: contexts, invalidEntries } = readContexts(user.contextsPath)
   const entryError = invalidEntries.get(network)
   if (entryError !== undefined) throw entryError
 

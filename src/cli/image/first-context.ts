@@ -149,7 +149,7 @@ export class FirstContext {
         : null
     if (key === null) return
 
-    await changeUserContexts(this.#user, ({ all: savedContexts }) => {
+    await changeUserContexts(this.#user, ({ byName: savedContexts }) => {
       const site = savedContexts.get(token.network)
       const trustedIds = Object.keys(site?.members ?? {})
       if (trustedIds.length > 0 && ![...this.#trustedMembers.keys()].some((id) => trustedIds.includes(id))) {
@@ -198,7 +198,7 @@ export class FirstContext {
 
   /** Reads this cluster's entry in contexts.yaml. Throws if the file or the entry is invalid. */
   #readSavedContext(): ClusterContext | undefined {
-    const { all: savedContexts, invalidEntries } = readContexts(this.#user.contextsPath)
+    const { byName: savedContexts, invalidEntries } = readContexts(this.#user.contextsPath)
     const entryError = invalidEntries.get(this.#cluster.token.network)
     if (entryError !== undefined) throw entryError
     return savedContexts.get(this.#cluster.token.network)
@@ -229,7 +229,7 @@ export async function saveRelayedContext(
   const { network } = token
   if (rendezvous.length === 0 || (keys.length === 0 && keyFile === undefined)) return null
 
-  const { all: savedContexts, invalidEntries } = readContexts(user.contextsPath)
+  const { byName: savedContexts, invalidEntries } = readContexts(user.contextsPath)
   if (invalidEntries.has(network)) throw invalidEntries.get(network)
   const savedContext = savedContexts.get(network)
 
@@ -275,7 +275,7 @@ function findKey(
   keys: readonly NodeId[],
 ): string | null {
   const directory = dirname(resolve(contexts))
-  const listedKeyFiles = [clusterContext, ...readContexts(contexts).all.values()].flatMap(
+  const listedKeyFiles = [clusterContext, ...readContexts(contexts).byName.values()].flatMap(
     (site) => site?.key ?? [],
   )
   const siblingKeyFiles = globSync('*.pem', { cwd: directory }).map((file) => join(directory, file))

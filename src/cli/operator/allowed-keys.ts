@@ -147,7 +147,14 @@ async function addKey(key: NodeId, options: AddOptions, context: Context): Promi
   const { revoked } = await fetchKeyRecords(context.connect(options))
   const reinstate = revoked.find((revokedKey) => revokedKey === key)
   if (reinstate) context.printNote('warning: this key was revoked, and adding it lifts the revocation')
-  await sendKeyChange({ before, after, labels, reinstate }, question, 'added', key, options, context)
+  await sendKeyChange(
+    { before, after, labels, keyToReinstate: reinstate },
+    question,
+    'added',
+    key,
+    options,
+    context,
+  )
 
   if (options.why !== undefined && labels === undefined && !(await planStoresLabels(options, context))) {
     context.printNote(
@@ -236,11 +243,11 @@ interface KeyChange {
   readonly before: AuthorizedKeys
   readonly after: AuthorizedKeys
   readonly labels?: KeyLabels | undefined
-  readonly reinstate?: NodeId | undefined
+  readonly keyToReinstate?: NodeId | undefined
 }
 
 async function sendKeyChange(
-  { before, after, labels, reinstate }: KeyChange,
+  { before, after, labels, keyToReinstate: reinstate }: KeyChange,
   question: string | null,
   action: string,
   key: NodeId,

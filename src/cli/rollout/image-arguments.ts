@@ -10,7 +10,7 @@ import type { StartOptions, UpgradeOptions } from './upgrade-options.ts'
 type Image = OsRelease['images'][number]
 
 export interface FileToSend {
-  readonly measured?: Awaited<ReturnType<typeof measureImage>>
+  readonly measurement?: Awaited<ReturnType<typeof measureImage>>
   readonly file: ImageFile
   readonly architectures: readonly string[]
   readonly signature: string | null

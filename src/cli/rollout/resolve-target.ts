@@ -66,7 +66,7 @@ export async function prepareTarget(
 }
 
 async function uploadImage(
-  { file, measured, ...imageRequest }: FileToSend,
+  { file, measurement: measured, ...imageRequest }: FileToSend,
   client: DaemonClient,
   options: StartOptions,
   context: Context,
@@ -119,7 +119,7 @@ async function printProgress(
   let lastStep: string | null = null
   for await (const reply of pollDaemon(() => client.imageProgress({ source }, until), {
     intervalMs: PROGRESS_INTERVAL_MS,
-    until,
+    stopSignal: until,
   })) {
     if (reply.kind === 'too-old' || until.aborted) return
     const step: string | null = reply.kind === 'answered' ? reply.value.step : lastStep

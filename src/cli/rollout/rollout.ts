@@ -148,7 +148,7 @@ async function printRolloutStatus(options: StatusOptions, context: Context): Pro
 const ROLLOUT_VIEW: WatchView = {
   text: (document, { terminal }) => rolloutText(document, terminal),
   comparableState: ({ rollout, act: lock }) => ({ rollout, act: lock?.attempt }),
-  isOver,
+  shouldStop: isOver,
 }
 
 const withOsRollout = (document: StatusDocument, isOs: boolean): StatusDocument =>
@@ -159,7 +159,7 @@ const withOsRollout = (document: StatusDocument, isOs: boolean): StatusDocument 
 const OS_ROLLOUT_VIEW: WatchView = {
   text: (document, context) => ROLLOUT_VIEW.text(withOsRollout(document, true), context),
   comparableState: (document) => ROLLOUT_VIEW.comparableState(withOsRollout(document, true)),
-  isOver: (document) => isOver(withOsRollout(document, true)),
+  shouldStop: (document) => isOver(withOsRollout(document, true)),
 }
 
 /** Whether watching should stop, because the rollout has ended or needs an operator. */

@@ -44,7 +44,7 @@ export async function waitUntilDone(
   let lastProgressAt = performance.now()
   let leaderSeenAt = performance.now()
 
-  for await (const reply of pollDaemon(() => client.status(), { intervalMs: 1_000, until: signal })) {
+  for await (const reply of pollDaemon(() => client.status(), { intervalMs: 1_000, stopSignal: signal })) {
     const now = performance.now()
     if (reply.kind === 'too-old') throw tooOldError('report its status')
     if (reply.kind === 'cannot-tell' && now - lastProgressAt > timeout) throw reply.error

@@ -63,7 +63,7 @@ export async function chooseCluster(
 
   // Import the contexts.yaml reader only here, so that commands for the local daemon do not load the YAML parser.
   const { CONTEXT_NAME_PATTERN, readContexts } = await import('./contexts-file.ts')
-  const { all: contexts, current, invalidEntries } = readContexts(file)
+  const { byName: contexts, current, invalidEntries } = readContexts(file)
   const name = requestedCluster ?? current
   if (name === null) return
 

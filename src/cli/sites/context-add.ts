@@ -198,7 +198,7 @@ async function addClusterContext(
 function entryToSave(
   name: string,
   site: ClusterContext,
-  { all: contexts, invalidEntries }: ClusterContexts,
+  { byName: contexts, invalidEntries }: ClusterContexts,
   { replace }: ContextAddOptions,
 ): ClusterContext {
   const saved = contexts.get(name)

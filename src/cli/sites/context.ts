@@ -53,7 +53,7 @@ export function addContext(program: Command, context: Context): Command {
 }
 
 function listContexts({ json }: JsonOption, { io, terminal, print, printJson, printNote }: Context): void {
-  const { current, all: contexts, invalidEntries } = readContexts(existingContextsPath(io))
+  const { current, byName: contexts, invalidEntries } = readContexts(existingContextsPath(io))
   for (const { message } of invalidEntries.values()) printNote(sanitizeText(message))
 
   const entries = [...contexts].map(([name, site]) => ({ name, isCurrent: name === current, ...site }))
@@ -67,7 +67,7 @@ function listContexts({ json }: JsonOption, { io, terminal, print, printJson, pr
 }
 
 function contextsTable(
-  contexts: ClusterContexts['all'],
+  contexts: ClusterContexts['byName'],
   current: ClusterContexts['current'],
   terminal: Terminal,
 ): string {
@@ -104,7 +104,7 @@ async function removeContext(name: string, { json }: JsonOption, context: Contex
   else context.print(sanitizeText(`${name} is no longer in the list`))
 }
 
-function requireContext(name: string, { all: contexts, invalidEntries }: ClusterContexts): void {
+function requireContext(name: string, { byName: contexts, invalidEntries }: ClusterContexts): void {
   if (contexts.has(name)) return
   const hint =
     contexts.size === 0 ? 'there are none yet' : didYouMeanHint(name, [...contexts.keys()], 'clusters')

@@ -120,8 +120,8 @@ const EXPECTED_FORMATS: Readonly<Record<string, string>> = {
 
 export interface ClusterContexts {
   readonly current: string | null
-  readonly all: ReadonlyMap<string, ClusterContext>
-  /** The errors of invalid entries. These entries are left out of `all`, so the other clusters remain usable. */
+  readonly byName: ReadonlyMap<string, ClusterContext>
+  /** The errors of invalid entries. These entries are left out of `byName`, so the other clusters remain usable. */
   readonly invalidEntries: ReadonlyMap<string, UsageError>
 }
 
@@ -156,7 +156,7 @@ function toClusterContexts({ document, current, sites, invalidEntries }: ParsedF
     const addresses = site.addresses.filter((_, index) => index !== sharedIndex)
     return [name, { ...site, addresses, shared: site.addresses[sharedIndex] ?? null }] as const
   })
-  return { current, all: new Map(contexts), invalidEntries }
+  return { current, byName: new Map(contexts), invalidEntries }
 }
 
 function findAddressList(entry: YAMLMap | undefined, document: Document): YAMLSeq | null {

@@ -305,7 +305,7 @@ export async function saveContextUpdates(
   }
 
   if (env.MUSTER_KEY_FILE) return warnUnsaved('is not updated while MUSTER_KEY_FILE is set')
-  await changeContexts(path, ({ all: contexts }) => ({
+  await changeContexts(path, ({ byName: contexts }) => ({
     sites: new Map(
       updates.flatMap(({ name, before, after }) => {
         const saved = contexts.get(name)

@@ -150,7 +150,7 @@ export async function summarizeSites(
   warn: (text: string) => void,
   outbound: Variables,
 ): Promise<SiteSummary[]> {
-  const { all: contexts, invalidEntries } = readContexts(path)
+  const { byName: contexts, invalidEntries } = readContexts(path)
   const contextUpdates: ContextUpdate[] = []
   const queue = [...contexts]
   const readKey = createKeyReader(outbound)

@@ -29,7 +29,7 @@ export async function waitForStage(
 
   for await (const reply of pollDaemon(() => client.status(deadline), {
     intervalMs: POLL_INTERVAL_MS,
-    until: deadline,
+    stopSignal: deadline,
   })) {
     if (reply.kind === 'too-old') throw tooOldError('report its status')
     if (reply.kind === 'cannot-tell') {

@@ -19,7 +19,7 @@ export interface WatchView {
    * Returns the data to compare between polls to detect a change. It must exclude elapsed times, which always change.
    */
   comparableState(status: StatusDocument): unknown
-  isOver(status: StatusDocument): boolean
+  shouldStop(status: StatusDocument): boolean
 }
 
 /** Displays the full status until Ctrl-C, and keeps polling while the daemon restarts. */
@@ -44,7 +44,7 @@ export async function watch(
     if (result instanceof Error) lastError = result
     else hasAnswered = true
     show(result)
-    if (!(result instanceof Error) && view.isOver(result)) return result
+    if (!(result instanceof Error) && view.shouldStop(result)) return result
     await sleep(POLL_INTERVAL_MS, undefined, { signal: stopSignal }).catch(() => undefined)
   }
 
@@ -105,7 +105,7 @@ const FULL_STATUS_VIEW: WatchView = {
   text: (status, { io, terminal, cluster }) =>
     statusText(status, io.now(), terminal, { health: null, isRemote: cluster() !== null }),
   comparableState: withoutAges,
-  isOver: () => false,
+  shouldStop: () => false,
 }
 
 export const timeText = (time: Date): string => `${time.toISOString().slice(0, 19).replace('T', ' ')}Z`

@@ -73,7 +73,7 @@ const POLL_INTERVAL_MS = 200
 const NEW_TOKEN_TIMEOUT_MS = 20_000
 
 async function waitForNewToken(generation: number, client: DaemonClient, { io }: Context): Promise<string> {
-  const pollOptions = { intervalMs: POLL_INTERVAL_MS, until: io.timeout(NEW_TOKEN_TIMEOUT_MS) }
+  const pollOptions = { intervalMs: POLL_INTERVAL_MS, stopSignal: io.timeout(NEW_TOKEN_TIMEOUT_MS) }
   let failure: RequestError | undefined
   for await (const reply of pollDaemon(() => client.networkToken(), pollOptions)) {
     if (reply.kind === 'too-old') throw tooOldError('print the new token')

@@ -102,7 +102,7 @@ async function setUp(limits: Partial<Limits> = {}) {
       return await readMessage(socket, answerSchema, 60_000)
     },
     stopRendezvous: await startRendezvous(limits),
-    context: () => readContexts(contexts).all.get('shop'),
+    context: () => readContexts(contexts).byName.get('shop'),
     status: () => type(['--cluster', 'shop', 'status']),
     connect: (server: NodeId) => connectRelayed(at, credentials, server, NEVER),
     async startServer(readers: NodeId[] = []) {

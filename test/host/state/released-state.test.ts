@@ -352,7 +352,7 @@ describe('the current muster release', () => {
   it('reads the remote access contexts that the earlier release 067b2902 saved', () => {
     cpSync(at('067b2902/contexts.yaml'), join(directory, 'contexts'))
     chmodSync(join(directory, 'contexts'), 0o600)
-    const { current, all } = readContexts(join(directory, 'contexts'))
+    const { current, byName: all } = readContexts(join(directory, 'contexts'))
     expect(all.get(current ?? '')).toMatchObject({
       ...{ addresses: ['10.77.0.1:7948'], shared: '10.77.0.100:7948', key: '/run/me.pem', site: SERVER },
       ...{ rendezvous: ['rendezvous.example:4002'], members: { [SERVER]: { name: 'node-1', server: true } } },

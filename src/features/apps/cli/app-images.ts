@@ -149,7 +149,10 @@ async function waitForImagesOnMachines(
   context: Context,
 ): Promise<void> {
   const routes = context.connect(options).routes(APP_ROUTES)
-  const polling = { intervalMs: POLL_INTERVAL_MS, until: context.io.timeout(parseDuration(options.timeout)) }
+  const polling = {
+    intervalMs: POLL_INTERVAL_MS,
+    stopSignal: context.io.timeout(parseDuration(options.timeout)),
+  }
   let lastLine = ''
   let lastError: RequestError | null = null
 

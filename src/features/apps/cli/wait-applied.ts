@@ -37,7 +37,7 @@ export async function waitUntilAppliedOrRefused(
   let lastError: RequestError | null = null
   const listApps = () => client.routes(APP_ROUTES).apps({}, deadline)
 
-  for await (const reply of pollDaemon(listApps, { intervalMs: POLL_INTERVAL_MS, until: deadline })) {
+  for await (const reply of pollDaemon(listApps, { intervalMs: POLL_INTERVAL_MS, stopSignal: deadline })) {
     if (reply.kind === 'too-old') throw tooOldError('report the state of apps')
     if (reply.kind === 'cannot-tell') {
       lastError = reply.error

@@ -32,7 +32,7 @@ export async function waitForNamespaces(
   const deadline = context.io.timeout(Math.min(DELETION_TIMEOUT_MS, parseDuration(options.timeout)))
   const request = () => routes.terminatingNamespaces({ names: names.join() }, deadline)
   let remaining: TerminatingNamespace[] | null = null
-  for await (const reply of pollDaemon(request, { intervalMs: POLL_INTERVAL_MS, until: deadline })) {
+  for await (const reply of pollDaemon(request, { intervalMs: POLL_INTERVAL_MS, stopSignal: deadline })) {
     if (reply.kind === 'too-old') break
     if (reply.kind === 'cannot-tell') continue
     remaining = reply.value.namespaces

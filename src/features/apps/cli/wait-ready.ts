@@ -41,7 +41,10 @@ export async function waitUntilAppReady(
 
   context.printNote(`Waiting for ${name} to become ready.`)
   const readReadiness = () => routes.readiness({ app: name }, deadline)
-  for await (const reply of pollDaemon(readReadiness, { intervalMs: POLL_INTERVAL_MS, until: deadline })) {
+  for await (const reply of pollDaemon(readReadiness, {
+    intervalMs: POLL_INTERVAL_MS,
+    stopSignal: deadline,
+  })) {
     if (reply.kind === 'too-old') {
       throw new CliError(
         'MUSTER_E_OLDER',

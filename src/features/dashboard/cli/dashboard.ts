@@ -63,7 +63,7 @@ async function serveDashboard(
   const interruptSignal = io.stopSignal()
   const isClusterNamed =
     (cluster ?? options.socket ?? (io.env.MUSTER_CLUSTER || io.env.MUSTER_SOCKET || undefined)) !== undefined
-  const contextCount = isClusterNamed ? 0 : readContexts(contextsPath(io)).all.size
+  const contextCount = isClusterNamed ? 0 : readContexts(contextsPath(io)).byName.size
   const showsList = await showsClusterList(contextCount, context.cluster(), () => context.connect(options))
 
   // Check the key and the daemon now, so that errors are reported before the user opens a browser.
@@ -118,7 +118,7 @@ function addClusterListRoutes(
 
   /** Builds a cluster's HTTP routes. contexts.yaml is read on every request, because it can change at any time. */
   const buildClusterRoutes = (name: string): Hono | null => {
-    const site = readContexts(contextsFile).all.get(name)
+    const site = readContexts(contextsFile).byName.get(name)
     if (site === undefined) return null
 
     const { client, key } = connectRemoteCluster(name, site, contextsFile, context.printNote, context.io.env)

@@ -286,16 +286,18 @@ async function loadSystemImage({ layers }: LayoutSite, reader: FolderReader): Pr
     const opened = await openFilesToSend(resolved, signatures, {})
     if (opened.some(({ file }) => file.form === 'container')) throw unknownDigestError()
     const files = await Promise.all(
-      opened.map(async (openedFile) => ({ ...openedFile, measured: await measureImage(openedFile.file) })),
+      opened.map(async (openedFile) => ({ ...openedFile, measurement: await measureImage(openedFile.file) })),
     )
 
-    const images = files.map(({ measured: { sha256, size }, architectures: [arch = null], signature }) => ({
-      digest: sha256,
-      size,
-      arch,
-      signature,
-      source: null,
-    }))
+    const images = files.map(
+      ({ measurement: { sha256, size }, architectures: [arch = null], signature }) => ({
+        digest: sha256,
+        size,
+        arch,
+        signature,
+        source: null,
+      }),
+    )
     return { release: namedOsRelease(name, images), files }
   })
 }

@@ -63,7 +63,7 @@ export async function initFolder(folder: string, options: JsonOption, context: C
   }
 
   const contextsPath = existingContextsPath(context.io)
-  const { all: validContexts, invalidEntries: invalidContexts } = readContexts(contextsPath)
+  const { byName: validContexts, invalidEntries: invalidContexts } = readContexts(contextsPath)
   const connections = new SiteConnections(context)
   const files = new FolderFiles()
 

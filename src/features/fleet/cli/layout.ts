@@ -35,7 +35,7 @@ type LayoutReader = Pick<FolderReader, 'file' | 'configError'>
 
 export function buildLayout(
   reader: LayoutReader,
-  { all: validContexts, invalidEntries: invalidContexts }: ClusterContexts,
+  { byName: validContexts, invalidEntries: invalidContexts }: ClusterContexts,
 ): Layout {
   const { fleet, written } = reader.file
   const contexts = [...validContexts.keys(), ...invalidContexts.keys()]
@@ -81,7 +81,7 @@ function noContextError(name: string, invalid: Error | undefined): CliError {
 export function checkLayout(
   layout: Layout,
   reader: LayoutReader,
-  { all: validContexts, invalidEntries: invalidContexts }: ClusterContexts,
+  { byName: validContexts, invalidEntries: invalidContexts }: ClusterContexts,
 ): string[] {
   const { waves, groups, unplaced } = layout
   const contexts = [...validContexts.keys(), ...invalidContexts.keys()]

@@ -41,7 +41,7 @@ export async function raiseLevels(
 ): Promise<void> {
   const { io } = context
   if (options.why !== undefined) validateReason(options.why)
-  const { all: validContexts, invalidEntries: invalidContexts } = readContexts(existingContextsPath(io))
+  const { byName: validContexts, invalidEntries: invalidContexts } = readContexts(existingContextsPath(io))
   const connections = new SiteConnections(context)
   const limit = limitConcurrency(CONCURRENT_READS_MAX)
 

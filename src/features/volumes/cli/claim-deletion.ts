@@ -163,7 +163,7 @@ export async function untilClaimsDeleted(
   let polls = 0
   for await (const reply of pollDaemon(() => routes.claims(deadline), {
     intervalMs: POLL_INTERVAL_MS,
-    until: deadline,
+    stopSignal: deadline,
   })) {
     // An older server makes no final backup, of which `withClaimBackups` has warned.
     if (reply.kind === 'too-old') return
