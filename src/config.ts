@@ -80,7 +80,8 @@ export interface ConfigInputs {
   readonly inImage?: ReadonlyMap<string, Uint8Array>
 }
 
-export interface ClusterFiles extends Pick<NodeConfig, 'omittedKeys' | 'manifests' | 'advice' | 'ignored'> {
+export interface ClusterFiles
+  extends Pick<NodeConfig, 'omittedKeys' | 'manifests' | 'advice' | 'ignoredKeyNotes'> {
   readonly cluster: ClusterSettings
   /** The network token, or null if the configuration files contain none. */
   readonly token: Pick<NodeConfig, 'token' | 'truncatedTokens'> | null
@@ -96,8 +97,15 @@ export function readClusterFiles(
   const cluster = config.token === null ? config.cluster : config.settings.cluster
   const advice = [...config.advice, ...decryptedSettingsAdvice(cluster)]
   if (config.token === null) return { ...config, advice }
-  const { token, truncatedTokens: formerTokens, omittedKeys, manifests, ignored } = config
-  return { cluster, token: { token, truncatedTokens: formerTokens }, omittedKeys, manifests, advice, ignored }
+  const { token, truncatedTokens: formerTokens, omittedKeys, manifests, ignoredKeyNotes: ignored } = config
+  return {
+    cluster,
+    token: { token, truncatedTokens: formerTokens },
+    omittedKeys,
+    manifests,
+    advice,
+    ignoredKeyNotes: ignored,
+  }
 }
 
 export const readConfig = (inputs: ConfigInputs): NodeConfig => readConfiguration(inputs, true)
@@ -152,7 +160,15 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
   const settings = skipsToken ? null : readSettings(settingsInputs)
   const cluster = skipsToken ? readCluster(settingsInputs) : null
   const optionalFiles = new OptionalFiles()
-  const host = readHostSettings({ ...settingsInputs, flags, env, machine, root, isForOthers, optionalFiles })
+  const host = readHostSettings({
+    ...settingsInputs,
+    flags,
+    env,
+    machine,
+    root,
+    isForOtherMachines: isForOthers,
+    optionalFiles,
+  })
   if (!mayBeMember || errors.length > 0) errors.push(...optionalFiles.errors())
   // A member's daemon takes these warnings from `optionalFiles`, so that they end when the file is fixed.
   if (!mayBeMember) warnings.push(...optionalFiles.warnings())
@@ -168,7 +184,7 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
       omittedKeys: unsetSettings(muster, kairos),
       manifests: localManifests,
       advice,
-      ignored,
+      ignoredKeyNotes: ignored,
     }
   }
 
@@ -187,8 +203,8 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
     optionalFiles,
     warnings: [...warnings, ...kairos.warnings, ...(mayBeMember ? [] : advice)],
     advice,
-    ignored,
-    newcomerErrors: prepareForDisplay(newcomerErrors, texts),
+    ignoredKeyNotes: ignored,
+    newMachineErrors: prepareForDisplay(newcomerErrors, texts),
     manifests: localManifests,
     // The settings that the configuration files leave unset are not compared with the cluster's settings. Treat a
     // list as unset if one of its files failed to load, or muster would report a false difference.

@@ -35,7 +35,7 @@ export function addCloudConfig(program: Command, context: Context): void {
         root: '/',
         usePreviousNetwork: lastNetwork,
         interfaces: (await readLinks()).filter(({ kind }) => kind === null),
-        isKnown: () => existsSync(join(findStateDirectory(context), 'identity')),
+        hasRunBefore: () => existsSync(join(findStateDirectory(context), 'identity')),
       }
 
       if (network) return applyNetwork(machine)

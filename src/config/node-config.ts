@@ -20,12 +20,12 @@ export interface NodeConfig extends HostSettings {
   /** Warnings about cluster-wide settings. The CLI shows them, but the daemon does not. */
   readonly advice: readonly HostProblem[]
   /** If the files are read for other machines: a sentence for each key that `muster config apply` would ignore. */
-  readonly ignored: readonly string[]
+  readonly ignoredKeyNotes: readonly string[]
   /**
    * Configuration errors that stop a new machine from starting, but not an existing cluster member. `readConfig`
    * returns them in this field if its `mayBeMember` option is set, and throws them otherwise.
    */
-  readonly newcomerErrors: readonly ConfigIssue[]
+  readonly newMachineErrors: readonly ConfigIssue[]
   readonly optionalFiles: OptionalFiles
   /** The local manifests that this machine serves to the other machines. */
   readonly manifests: readonly LocalManifest[]

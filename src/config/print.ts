@@ -33,7 +33,7 @@ export function printableConfig(config: NodeConfig): string {
       ...vpnKeys(cluster),
       interface: config.interfaceName,
       port: config.meshPort,
-      names: config.names,
+      names: config.writesHostNames,
     },
     distribution: {
       kind: cluster.distribution,
@@ -51,7 +51,7 @@ export function printableConfig(config: NodeConfig): string {
       rate: config.contentRate === null ? null : `${config.contentRate / 1_000}kB/s`,
     }),
     backups: backupKeys(config),
-    page: { port: config.page.port, listen: [...config.page.listen] },
+    page: { port: config.dashboard.port, listen: [...config.dashboard.listen] },
     remote: {
       port: config.remote.port,
       listen: [...config.remote.listen],

@@ -291,7 +291,7 @@ describe('validation of the configured k3s arguments', () => {
 
   it('rejects --with-node-id on a new machine, but still accepts the flag on an existing member', () => {
     const file = write('args: [--with-node-id]')
-    const { newcomerErrors, settings } = read([file], { mayBeMember: true })
+    const { newMachineErrors: newcomerErrors, settings } = read([file], { mayBeMember: true })
     expect(newcomerErrors.map(short)).toEqual([
       errorAt('4 muster.distribution.args.0', '--with-node-id cannot be set', 'plan'),
     ])
@@ -306,7 +306,7 @@ describe('validation of the configured k3s arguments', () => {
       'node-role.kubernetes.io/worker',
     )
     expect(errorsIn(line)).toEqual([error])
-    expect(read([write(line)], { mayBeMember: true }).newcomerErrors).toEqual([])
+    expect(read([write(line)], { mayBeMember: true }).newMachineErrors).toEqual([])
   })
 
   it('lets the owner remove one of two arguments that stop the kubelet', () => {

@@ -36,7 +36,12 @@ function withKey(key: string, value: string): string {
 
 /** Returns the settings that differ from those of a cloud-config with only the token. */
 function effect(key: string, value: string): Readonly<Record<string, unknown>> {
-  const flat = ({ settings, discovery, k3s, names }: NodeConfig): Record<string, unknown> => {
+  const flat = ({
+    settings,
+    discovery,
+    k3s,
+    writesHostNames: names,
+  }: NodeConfig): Record<string, unknown> => {
     const { network, expect: machines, serverPreference, cluster } = settings
     return {
       network,

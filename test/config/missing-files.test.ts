@@ -90,7 +90,7 @@ it.each(keysNeededBy('start', 'feature', 'bootstrap'))('the strict check refuses
 })
 
 it.each(keysNeededBy('feature', 'bootstrap'))('a new machine does not start without %s', (key) => {
-  expect(without(key).start().newcomerErrors).toMatchObject([{ kind: 'missing-file' }])
+  expect(without(key).start().newMachineErrors).toMatchObject([{ kind: 'missing-file' }])
 })
 
 describe('a cluster member', () => {

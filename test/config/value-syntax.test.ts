@@ -43,7 +43,7 @@ describe('the configured shared address', () => {
     'is rejected if it is inside the Kubernetes pod or service range, as in `%s`',
     ([keys, range]) => {
       expect(refusal(write(keys))).toContain(`muster.address: this address is in ${range}`)
-      expect(read([write(keys)], { mayBeMember: true }).newcomerErrors).toHaveLength(1)
+      expect(read([write(keys)], { mayBeMember: true }).newMachineErrors).toHaveLength(1)
     },
   )
 

@@ -66,7 +66,7 @@ export function addConfigApply(config: CliCommand, context: Context): void {
       const { result: clusterFiles, secrets } = withDecryption(context.io.env, () =>
         readClusterFiles(files, context.io.env),
       )
-      for (const warning of clusterFiles.ignored) context.printNote(`warning: ${warning}`)
+      for (const warning of clusterFiles.ignoredKeyNotes) context.printNote(`warning: ${warning}`)
       return retryIfOutdated(context, () => applyFiles(clusterFiles, { ...options, secrets }, context))
     })
 }

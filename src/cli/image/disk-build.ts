@@ -110,7 +110,15 @@ export class DiskBuild {
     system: string,
     { text, arch, shouldOverwrite: replaces, recovery, customize }: DiskSpec,
   ): Promise<BuiltDisk> {
-    const { config, blocks, otherTopKeys: others, files, oemFiles, manifests, checkManifests } = this.#disk
+    const {
+      config,
+      clusterBlocks: blocks,
+      otherTopKeys: others,
+      files,
+      oemFiles,
+      manifests,
+      checkManifests,
+    } = this.#disk
     const diskImage = await makeDisk(system, {
       output: this.output,
       overwrite: replaces,

@@ -350,7 +350,7 @@ export function readNodeRules({ muster, errors }: KubernetesInputs): KubernetesS
 /** The address ranges of the pods or of the services. */
 interface KubernetesRanges {
   readonly flag: string
-  readonly what: string
+  readonly description: string
   /** The location of the flag that sets the ranges, or null if the default of k3s applies. */
   readonly location: ConfigLocation | null
   readonly prefixes: readonly string[]
@@ -379,12 +379,12 @@ function readRanges({ muster, kairos }: KubernetesInputs, args: readonly string[
 
   return KUBERNETES_RANGES.map(({ flag, what, range }) => {
     const flagOccurrence = flagValue(args, flag)
-    if (flagOccurrence === null) return { flag, what, location: null, prefixes: [range] }
+    if (flagOccurrence === null) return { flag, description: what, location: null, prefixes: [range] }
 
     const location = hasMusterArgs
       ? muster.locationOf(`distribution.args.${flagOccurrence.index}`)
       : kairos.locationOf('k3s.args')
-    return { flag, what, location, prefixes: flagOccurrence.value.split(',') }
+    return { flag, description: what, location, prefixes: flagOccurrence.value.split(',') }
   })
 }
 
@@ -420,7 +420,7 @@ function checkMeshOverlap(
   ranges: readonly KubernetesRanges[],
   cidr: string,
 ): void {
-  for (const { what, location, prefixes } of ranges) {
+  for (const { description: what, location, prefixes } of ranges) {
     const range = prefixes.find((candidate) => rangesOverlap(candidate.trim(), cidr))
     if (range === undefined) continue
 

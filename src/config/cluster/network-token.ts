@@ -166,8 +166,8 @@ function warnAboutEdgevpnToken(edgevpnToken: EdgevpnToken, warn: TokenWarn): voi
     `use this token only for nodes that run muster, or ${NEW_TOKEN_HINT}`,
   )
 
-  if (edgevpnToken.missing.length > 0) {
-    const message = `parts of the token are missing (${edgevpnToken.missing.join(', ')}): it was cut off`
+  if (edgevpnToken.missingFields.length > 0) {
+    const message = `parts of the token are missing (${edgevpnToken.missingFields.join(', ')}): it was cut off`
     warn(
       'config.cut-token',
       message,
@@ -206,12 +206,12 @@ function convertEdgevpnToken(
   // original ID when deriving the token's secret, so that such networks still form separate clusters.
   const extraMaterial = networkId === null || network === networkId ? [] : [networkId]
 
-  const deriveToken = ({ material }: EdgevpnToken): Token =>
+  const deriveToken = ({ keyMaterial: material }: EdgevpnToken): Token =>
     tokenFromEdgeVpn([...material, ...extraMaterial], null, network)
 
   const truncatedTokens = [rawText.split('\n')[0]?.trim() ?? '', tokenAsWritten(rawText)]
     .flatMap((part) => readEdgevpnToken(part) ?? [])
-    .filter(({ material }) => !isDeepStrictEqual(material, edgevpnToken.material))
+    .filter(({ keyMaterial: material }) => !isDeepStrictEqual(material, edgevpnToken.keyMaterial))
   return {
     token: deriveToken(edgevpnToken),
     isForeign: true,

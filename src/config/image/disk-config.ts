@@ -18,7 +18,7 @@ interface DiskConfig {
   readonly config: NodeConfig
   readonly text: string
   /** The `muster:` block and the Kairos blocks that configure the cluster. */
-  readonly blocks: CloudConfig
+  readonly clusterBlocks: CloudConfig
   /** The top-level keys other than `muster:` and the Kairos blocks. */
   readonly otherTopKeys: readonly string[]
   /** Errors in the cloud-config's OS settings, such as unknown keys. They apply only to muster's own Debian image. */
@@ -104,7 +104,7 @@ export function readDiskConfig(
     config,
     text,
     oemFiles,
-    blocks: Object.fromEntries(CLUSTER_BLOCKS.map((key) => [key, document.block(key, [])])),
+    clusterBlocks: Object.fromEntries(CLUSTER_BLOCKS.map((key) => [key, document.block(key, [])])),
     otherTopKeys: document.topKeys().filter((key) => !clusterBlockNames.includes(key)),
     files: uncopiedFiles.map(({ file }) => file),
     manifests: uncopiedFiles.filter(({ keyPath }) => isManifest(keyPath)).map(({ file }) => file),

@@ -18,8 +18,8 @@ export const emptyKairosDraft = (): KairosDraft => ({
   servers: null,
   vpnMode: null,
   dht: null,
-  wantsInternet: false,
-  names: null,
+  isDhtExplicit: false,
+  writesHostNames: null,
   serverPreference: null,
   isAgent: false,
   k3s: {
@@ -166,12 +166,12 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
   ),
   booleanEntry('p2p.disable_dht', 'discovery.dht', (value, draft) => {
     draft.dht = value !== true
-    draft.wantsInternet = value === false
+    draft.isDhtExplicit = value === false
   }),
   booleanEntry('p2p.dht_enabled', 'discovery.dht', (value, draft) => {
     if (value === undefined) return
     draft.dht = value
-    draft.wantsInternet = value
+    draft.isDhtExplicit = value
   }),
   booleanEntry('p2p.vpn.create', 'vpn.mode', (value, draft) => {
     if (value === false) draft.vpnMode = 'none'
@@ -238,7 +238,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
   }),
   ignoredEntry('p2p.dynamic_roles', 'in muster, the servers agree on every change of role'),
   booleanEntry('p2p.dns', 'vpn.names', (value, draft) => {
-    draft.names = value ?? null
+    draft.writesHostNames = value ?? null
   }),
   ignoredEntry('p2p.loglevel', 'set the environment variable MUSTER_LOG instead, for example to debug'),
   ...DISTRIBUTION_BLOCKS.map(([block, kind]) =>

@@ -43,8 +43,8 @@ export interface KairosDraft {
   vpnMode: VpnMode | null
   dht: boolean | null
   /** Whether the file explicitly enables the DHT that Kairos uses to discover machines over the internet. */
-  wantsInternet: boolean
-  names: boolean | null
+  isDhtExplicit: boolean
+  writesHostNames: boolean | null
   serverPreference: 'prefer' | null
   isAgent: boolean
   readonly k3s: KairosK3s

@@ -39,7 +39,7 @@ export interface HostSettings {
   /** The UDP port of the WireGuard mesh. */
   readonly meshPort: number
   /** Whether to write machine names to /etc/hosts and, on servers, to the cluster DNS. */
-  readonly names: boolean
+  readonly writesHostNames: boolean
   readonly discovery: {
     readonly mdns: boolean
     readonly dht: boolean
@@ -53,7 +53,7 @@ export interface HostSettings {
   readonly contentRate: number | null
   readonly backups: BackupSettings
   /** Where the dashboard listens. */
-  readonly page: Listener
+  readonly dashboard: Listener
   readonly remote: Listener & { readonly rendezvous: readonly HostPort[] }
   readonly os: OsSettings
   readonly events: EventSettings | null
@@ -118,7 +118,7 @@ export const stateDirectoryOf = (
 /** Warns that muster needs a peer or rendezvous address to connect sites, whereas Kairos uses a public DHT. */
 function warnIfLanOnly({ muster, kairos, warnings }: HostInputs): void {
   const { peers = [], rendezvous = [] } = muster.values.discovery ?? {}
-  if (!kairos.draft.wantsInternet || peers.length + rendezvous.length > 0) return
+  if (!kairos.draft.isDhtExplicit || peers.length + rendezvous.length > 0) return
 
   const location = ['p2p.dht_enabled', 'p2p.disable_dht']
     .map(kairos.locationOf)
@@ -183,7 +183,7 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
         ? flags.listen
         : (listen ?? CONFIG_DEFAULTS.listen),
     meshPort: vpn?.port ?? CONFIG_DEFAULTS.vpn.port,
-    names: vpn?.names ?? kairos.draft.names ?? CONFIG_DEFAULTS.vpn.names,
+    writesHostNames: vpn?.names ?? kairos.draft.writesHostNames ?? CONFIG_DEFAULTS.vpn.names,
     discovery: {
       mdns: discovery?.mdns ?? CONFIG_DEFAULTS.discovery.mdns,
       dht: discovery?.dht ?? kairos.draft.dht ?? CONFIG_DEFAULTS.discovery.dht,
@@ -200,7 +200,7 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
     },
     contentRate: content?.rate ?? null,
     backups: readBackupSettings(inputs),
-    page: {
+    dashboard: {
       port: page?.port ?? CONFIG_DEFAULTS.page.port,
       listen: page?.listen ?? CONFIG_DEFAULTS.page.listen,
     },

@@ -11,7 +11,7 @@ import type { SectionInputs } from '../merging/merged-config.ts'
 export interface FileInputs extends SectionInputs {
   readonly optionalFiles: OptionalFiles
   /** Whether the configuration is meant for other machines. */
-  readonly isForOthers: boolean
+  readonly isForOtherMachines: boolean
 }
 
 export type FileFindings = Pick<SectionInputs, 'errors' | 'warnings'>

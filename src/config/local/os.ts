@@ -149,7 +149,7 @@ export function trackCaFile(
   path: string,
   location: ConfigLocation,
   purpose: string,
-  { optionalFiles, isForOthers }: FileInputs,
+  { optionalFiles, isForOtherMachines: isForOthers }: FileInputs,
 ): string | null {
   const trackedFile = optionalFiles.add(purpose, ({ errors }) => readCaCertificates(path, location, errors))
   return isForOthers ? trackedFile.current : path

@@ -53,7 +53,7 @@ export interface BootingMachine {
   readonly root: string
   readonly interfaces: readonly NetworkInterface[]
   /** Whether muster has run on this machine before, so that a cluster may already know its host name. */
-  isKnown(): boolean
+  hasRunBefore(): boolean
   /** If true, the network settings of the previous boot are used, because netplan rejected the current settings. */
   readonly usePreviousNetwork?: boolean | undefined
 }
@@ -211,7 +211,10 @@ function writePrivateYaml(path: string, content: object): void {
 }
 
 /** Sets the host name, but replaces only the name that the initrd generated, never a name that a user chose. */
-function applyHostname({ root, interfaces, isKnown }: BootingMachine, config: MachineConfig): void {
+function applyHostname(
+  { root, interfaces, hasRunBefore: isKnown }: BootingMachine,
+  config: MachineConfig,
+): void {
   const machineId = readFileSync(join(root, 'etc/machine-id'), 'utf8')
   const name = configuredHostname(config, machineId, interfaces)
   const isGenerated =

@@ -97,7 +97,7 @@ export interface NetworkEntry {
   /** The MAC address that this netplan interface definition matches, or null. */
   readonly mac: string | null
   /** The names of the underlying interfaces: the members of a bond or bridge, or the parent of a VLAN. */
-  readonly lower: readonly string[]
+  readonly lowerInterfaces: readonly string[]
   /** Whether the interface is local to the machine, such as loopback or a bridge without members. */
   readonly isInternal: boolean
 }
@@ -120,7 +120,7 @@ export const listNetworkEntries = (network: Network): NetworkEntry[] =>
           settings,
           addresses: addresses.map(cidrOfAddressItem),
           mac: match?.macaddress ?? null,
-          lower,
+          lowerInterfaces: lower,
           isInternal,
         }
       }),
@@ -141,7 +141,7 @@ export function interfaceNamesForMacs(
   const names = new Set<string>()
   for (let previousSize = -1; previousSize < names.size; ) {
     previousSize = names.size
-    for (const { name, mac, lower } of entries) {
+    for (const { name, mac, lowerInterfaces: lower } of entries) {
       const isOnMachine = mac === null ? lower.length === 0 : macs.includes(mac)
       if (isOnMachine || lower.some((lowerName) => names.has(lowerName))) names.add(name)
     }
@@ -152,7 +152,7 @@ export function interfaceNamesForMacs(
 
 function checkNames(entries: readonly NetworkEntry[], refuse: ReportIssue): void {
   const names = entries.map(({ name }) => name)
-  for (const [index, { section, name, mac, lower, settings }] of entries.entries()) {
+  for (const [index, { section, name, mac, lowerInterfaces: lower, settings }] of entries.entries()) {
     const earlierEntries = entries.slice(0, index)
     if (earlierEntries.some((other) => other.name === name)) {
       refuse([section, name], 'is also the name of another entry', 'give each entry a unique name')

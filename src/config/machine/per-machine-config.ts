@@ -58,7 +58,10 @@ export function buildNetplanConfig(network: Network, interfaces: readonly Networ
   )
 
   const sections: Record<string, Record<string, object>> = {}
-  for (const [index, { section, name, settings, lower, addresses, mac, isInternal }] of entries.entries()) {
+  for (const [
+    index,
+    { section, name, settings, lowerInterfaces: lower, addresses, mac, isInternal },
+  ] of entries.entries()) {
     const netplanName = netplanNames.get(name)
     if (netplanName === undefined) continue
 

@@ -178,7 +178,7 @@ function parseAndConvert(text: string, firstLine: number, file: string): ParseRe
   const reader = new ValueReader()
   try {
     const value = reader.read(document.contents)
-    const spellingWarnings = mistakes.map(({ offset, what, effect, hint }) => ({
+    const spellingWarnings = mistakes.map(({ offset, description: what, effect, hint }) => ({
       message: `${file} has ${what} at line ${lineAt(offset)}, ${effect}`,
       hint,
     }))

@@ -14,7 +14,7 @@ export interface Respelling {
 
 interface Mistake {
   readonly offset: number
-  readonly what: string
+  readonly description: string
   readonly effect: string
   readonly hint: string
 }
@@ -232,7 +232,7 @@ class Scanner {
     if (TYPOGRAPHIC.test(token)) {
       this.#warn({
         offset: this.#position,
-        what: 'a typographic quotation mark or dash',
+        description: 'a typographic quotation mark or dash',
         effect: 'which becomes part of the value',
         hint: 'retype it as a plain " or -, or put the whole value in plain quotes',
       })
@@ -316,11 +316,12 @@ class Scanner {
   }
 
   #reject(offset: number, what: string, hint: string): void {
-    this.#warn({ offset, what, effect: 'which Kubernetes and Helm reject', hint })
+    this.#warn({ offset, description: what, effect: 'which Kubernetes and Helm reject', hint })
   }
 
   #warn(mistake: Mistake): void {
-    if (!this.#mistakes.some(({ what }) => what === mistake.what)) this.#mistakes.push(mistake)
+    if (!this.#mistakes.some(({ description: what }) => what === mistake.description))
+      this.#mistakes.push(mistake)
   }
 }
 

@@ -24,11 +24,11 @@ const TOKEN_FIELDS = ['otp', 'room', 'rendezvous', 'mdns', 'max_message_size'] a
 
 export interface EdgevpnToken {
   /** The keys and other secret fields of the EdgeVPN token, from which muster derives its own secret. */
-  readonly material: readonly string[]
+  readonly keyMaterial: readonly string[]
   /** Whether the secret is too short or comes from a published example. */
   readonly isWeak: boolean
   /** The fields that EdgeVPN always generates but this token lacks, which means that it was truncated. */
-  readonly missing: readonly string[]
+  readonly missingFields: readonly string[]
 }
 
 export function readEdgevpnToken(text: string): EdgevpnToken | null {
@@ -43,11 +43,11 @@ export function readEdgevpnToken(text: string): EdgevpnToken | null {
 
   const joinedMaterial = material.join('')
   return {
-    material,
+    keyMaterial: material,
     isWeak:
       joinedMaterial.length < SECRET_LENGTH_MIN ||
       PUBLISHED_SECRETS.some((part) => joinedMaterial.includes(part)),
-    missing: otp ? TOKEN_FIELDS.filter((part) => fields[part] === undefined) : [],
+    missingFields: otp ? TOKEN_FIELDS.filter((part) => fields[part] === undefined) : [],
   }
 }
 

@@ -13,7 +13,7 @@ const WRAPPED_LINES_MAX = 64
 
 export function extractToken(text: string): string {
   const literalToken = tokenAsWritten(text)
-  if (text.length > PASTED_LENGTH_MAX || readEdgevpnToken(literalToken)?.missing.length === 0) {
+  if (text.length > PASTED_LENGTH_MAX || readEdgevpnToken(literalToken)?.missingFields.length === 0) {
     return literalToken
   }
   // Undo the quoted-printable encoding of email, which ends each wrapped line with = and writes a real = as =3D.
@@ -23,7 +23,7 @@ export function extractToken(text: string): string {
       .replaceAll('=3D', '=')
       .replace(/=(20|0[9AD])/g, ' '),
   )
-  return readEdgevpnToken(decoded)?.missing.length === 0 ? decoded : literalToken
+  return readEdgevpnToken(decoded)?.missingFields.length === 0 ? decoded : literalToken
 }
 
 /**
@@ -74,7 +74,7 @@ function findEdgevpnToken(text: string): string | null {
     text.replace(WHITESPACE, ''),
   ].flatMap((candidate) => {
     const token = readEdgevpnToken(candidate)
-    return token === null ? [] : [{ text: candidate, isWhole: token.missing.length === 0 }]
+    return token === null ? [] : [{ text: candidate, isWhole: token.missingFields.length === 0 }]
   })
   return (tokens.find(({ isWhole }) => isWhole) ?? tokens.at(-1))?.text ?? null
 }

@@ -22,7 +22,7 @@ export interface Entry {
   readonly start: number
   /** The value, with an alias resolved. */
   readonly value: Node
-  readonly written: Node
+  readonly writtenNode: Node
   readonly map: YAMLMap
 }
 
@@ -52,7 +52,7 @@ export function findEntry(
     map.items.flatMap(({ key: keyNode, value: writtenNode }) => {
       const value = resolveAlias(input, writtenNode) ?? writtenNode
       const isFound = isScalar(keyNode) && keyNode.value === name && isNode(writtenNode) && isNode(value)
-      return isFound ? { key, start: nodeStart(keyNode), value, written: writtenNode, map } : []
+      return isFound ? { key, start: nodeStart(keyNode), value, writtenNode, map } : []
     })
 
   const [entry, duplicate] = entriesNamed(key)
@@ -110,7 +110,7 @@ function blockEnd(input: CloudConfig, start: number, value: Node): number {
 }
 
 /** Returns where an entry is, and its text as a file of its own. */
-export function extractEntry(input: CloudConfig, { start, written: writtenNode, map }: Entry): TextSpan {
+export function extractEntry(input: CloudConfig, { start, writtenNode, map }: Entry): TextSpan {
   const { text } = input
   let end = valueEnd(writtenNode)
   if (map.flow) {
@@ -184,7 +184,7 @@ function canCopyList({ text, document }: CloudConfig, map: YAMLMap, alias: Node,
 /** Returns the edits that put `items` at the start of a list, without adding them to the aliases of that list. */
 function prependItems(input: CloudConfig, entry: Entry, items: readonly ListItem[]): TextSpan[] {
   const { text, document } = input
-  const { key, start, value, written: writtenNode, map } = entry
+  const { key, start, value, writtenNode, map } = entry
 
   const aliases = isAlias(writtenNode)
     ? [writtenNode]

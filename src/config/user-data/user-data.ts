@@ -133,7 +133,7 @@ function findMusterEntry(input: CloudConfig): Entry | null {
 const listItems = (input: CloudConfig, entry: Entry | null): unknown[] =>
   isSeq(entry?.value) ? entry.value.items.map((item) => resolveAlias(input, item)) : []
 
-function checkOtherKeys(input: CloudConfig, { map, start, written: writtenNode }: Entry): void {
+function checkOtherKeys(input: CloudConfig, { map, start, writtenNode }: Entry): void {
   const nodes = nodesIn(input.document)
   const musterNodes = new Set<unknown>(nodesIn(writtenNode))
   const anchors = new Set(nodesIn(writtenNode).map(({ anchor }) => anchor))

@@ -6,7 +6,7 @@ import { startDashboardServer } from './server.ts'
 
 export function dashboardFeature(context: FeatureContext): Feature {
   const onFailure = (error: unknown): void => context.log('error', 'api.failed', { message: stackOf(error) })
-  const server = startDashboardServer({ ...context, ...context.config.page, onFailure })
+  const server = startDashboardServer({ ...context, ...context.config.dashboard, onFailure })
   context.mesh.watchAddress(server.setMeshAddress)
   return { stop: server.close, problems: server.problems }
 }

@@ -117,7 +117,7 @@ export async function openDaemonContext(options: DaemonOptions): Promise<DaemonC
         ? asBootstrapped(options.config, durable?.genesis?.genesis.networkId ?? null)
         : withToken(options.config, tokenForRejoin)
     const isNew = (durable?.genesis ?? null) === null
-    if (isNew && config.newcomerErrors.length > 0) throw new ConfigError(config.newcomerErrors)
+    if (isNew && config.newMachineErrors.length > 0) throw new ConfigError(config.newMachineErrors)
 
     const identity = await loadOrCreateIdentity(store)
     const cluster = durable?.certified?.plan.settings ?? config.settings.cluster

@@ -140,7 +140,7 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
     saveBootstrapLevels: (levels) => BOOTSTRAP_LEVELS_FILE.save(stateDirectory, levels),
     applyMeshSpec: (spec) => {
       mesh.apply(spec)
-      names.update(config.names ? meshNames(spec) : [])
+      names.update(config.writesHostNames ? meshNames(spec) : [])
     },
     applyDistributionSpec: (spec) => distribution.apply(spec),
     applyManifestsSpec: (spec) => parts.manifests.apply(spec),

@@ -382,7 +382,8 @@ export function startControllers(
   // Start the controller that publishes machine names in CoreDNS even if that feature is disabled (`config.names`),
   // because the controller must then remove the DNS entries that it published earlier.
   cleanup.defer(
-    startPodNames({ ...controlPlane, isOn: config.names, names: names.current, log: log.write }).stop,
+    startPodNames({ ...controlPlane, isOn: config.writesHostNames, names: names.current, log: log.write })
+      .stop,
   )
 
   const conntrackTuner = shortenConntrackTimeout(

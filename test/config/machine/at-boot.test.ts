@@ -32,7 +32,7 @@ function boot(text: string | null, address = '52:54:00:00:00:02', isKnown = fals
   return applyCloudConfig({
     root: files.directory,
     interfaces: [{ name: 'wlp2s0', address }],
-    isKnown: () => isKnown,
+    hasRunBefore: () => isKnown,
     usePreviousNetwork: takesLastNetwork,
   })
 }

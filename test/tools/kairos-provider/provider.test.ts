@@ -146,7 +146,13 @@ describe('at boot, muster’s Kairos provider plugin', () => {
     const pinned = encodeToken(pinToken(parseToken(TOKEN), 'ab'.repeat(32)))
     make('system/providers/agent-provider-kairos')
     make('oem/90_custom.yaml', `#cloud-config\nmuster: {token: ${pinned}}\nk3s: {enabled: true}\n`)
-    const { newcomerErrors } = readConfig({ files: [], env: {}, flags: {}, root, mayBeMember: true })
+    const { newMachineErrors: newcomerErrors } = readConfig({
+      files: [],
+      env: {},
+      flags: {},
+      root,
+      mayBeMember: true,
+    })
     expect(newcomerErrors).toMatchObject([
       { key: 'k3s', message: expect.stringContaining('agent-provider-kairos') },
     ])

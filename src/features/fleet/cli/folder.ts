@@ -168,14 +168,14 @@ function withoutManifests(files: ClusterFiles): ClusterFiles {
   return {
     ...files,
     omittedKeys: [...files.omittedKeys, 'k3s.manifests'],
-    ignored: [...files.ignored, warning],
+    ignoredKeyNotes: [...files.ignoredKeyNotes, warning],
   }
 }
 
 function warnAboutSettings(siteSettings: readonly (ClusterFiles | null)[], context: Context): void {
   const advice = siteSettings.flatMap((files) => files?.advice ?? [])
   printConfigWarnings([...new Map(advice.map((entry) => [entry.message, entry])).values()], context)
-  for (const line of new Set(siteSettings.flatMap((files) => files?.ignored ?? []))) {
+  for (const line of new Set(siteSettings.flatMap((files) => files?.ignoredKeyNotes ?? []))) {
     context.printNote(`warning: ${line}`)
   }
 }
