@@ -670,7 +670,7 @@ function guardedCommandErrorNow(
   node: NodeId,
 ): CommandAnswer | null {
   const error = commandLockError(step, plan, command, node)
-  return error === null ? null : refusedAnswer(error.message, error.hint, error.later)
+  return error === null ? null : refusedAnswer(error.message, error.hint, error.isTemporary)
 }
 
 export function commandDeadlines({ commands }: NodeState): Deadline[] {

@@ -40,7 +40,7 @@ export interface DeparturePreview {
   /** The reachable members whose Nodes the command deletes. It is empty if the command can never be accepted. */
   readonly machines: readonly Member[]
   /** Set if the command must wait, for example for the disruption lock. No drain may start meanwhile. */
-  readonly busy: CommandAnswer | null
+  readonly busyAnswer: CommandAnswer | null
 }
 
 /** How long a machine stays drained after the last request. */
@@ -48,7 +48,7 @@ const DRAIN_TTL_MS = 20_000
 /** How long a machine stays drained while it waits for its new name, which an undeletable Node may withhold forever. */
 const RENAME_TIMEOUT_MS = 5 * 60_000
 
-const NO_DRAIN: DeparturePreview = { machines: [], busy: null }
+const NO_DRAIN: DeparturePreview = { machines: [], busyAnswer: null }
 
 /** Runs the leader's checks on this node's copy of the plan, so that a command that will be refused drains nothing. */
 export function previewDeparture(step: Step, request: DepartureCommand): DeparturePreview {
@@ -94,7 +94,9 @@ export function previewDeparture(step: Step, request: DepartureCommand): Departu
     plan.members.filter((member) => isAffected(member.id) && isAlive(state, member.id, now))
 
   const previewOfRefusal = (answer: CommandAnswer): DeparturePreview =>
-    answer.later ? { machines: reachableMembers((member) => member === target), busy: answer } : NO_DRAIN
+    answer.later
+      ? { machines: reachableMembers((member) => member === target), busyAnswer: answer }
+      : NO_DRAIN
 
   const obstacle = removalErrorNow(step, plan, command, target)
   if (obstacle !== null) return previewOfRefusal(obstacle)
@@ -106,7 +108,7 @@ export function previewDeparture(step: Step, request: DepartureCommand): Departu
   const isRenamed = (member: NodeId): boolean =>
     pendingName(nextPlan, member) !== null && pendingName(plan, member) === null
 
-  return { machines: reachableMembers((member) => member === target || isRenamed(member)), busy: null }
+  return { machines: reachableMembers((member) => member === target || isRenamed(member)), busyAnswer: null }
 }
 
 /**

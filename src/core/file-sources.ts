@@ -34,14 +34,14 @@ export interface FilePeer {
   readonly id: NodeId
   /** How many bytes the member has, counted from the start of the file. */
   readonly bytes: number
-  readonly isWhole: boolean
+  readonly hasWholeFile: boolean
   /** Whether the member needs the file. */
-  readonly wants: boolean
+  readonly needsFile: boolean
   /** Whether the member is downloading from the file's origin URL. */
-  readonly asks: boolean
+  readonly isFetchingFromOrigin: boolean
   /** Whether this peer is currently downloading the file from another peer. */
-  readonly follows: boolean
-  readonly failed: boolean
+  readonly isFetchingFromPeer: boolean
+  readonly hasFailed: boolean
   /** How many nodes are downloading the file from this peer, counting only those that started before the local node. */
   readonly followers: number
   /** Whether the member is at another site. */
@@ -66,7 +66,7 @@ export interface SourceView {
   /** The earliest time to download the file from its URL again after a failure. Null if the file has no URL. */
   readonly originAt: Millis | null
   /** The members that have reported their progress, except those that sent corrupt data. */
-  readonly others: readonly FilePeer[]
+  readonly peers: readonly FilePeer[]
   readonly isComplete: boolean
 }
 
@@ -99,21 +99,23 @@ export function downloadSequence(fileKey: string, nodes: readonly NodeId[]): Nod
  * Cycles cannot form, because a node picks only members with more bytes and never overtakes its source.
  */
 export function chooseSource(view: SourceView): FileSource {
-  const { now, bytes, source, others: peers, idleSince, originAt } = view
+  const { now, bytes, source, peers, idleSince, originAt } = view
   const isStalled = ({ movedAt }: FilePeer): boolean => now - movedAt >= CONTENT_STALL_TIMEOUT_MS
   const noSource = (reason: string): FileSource => ({ kind: 'none', why: reason })
 
   // List the peers to download from: those that have more of the file than this node, and the current source as long as
   // its own download is making progress.
   const peersAhead = peers.filter(
-    (peer) => peer.isWhole || peer.bytes > bytes || (peer.id === source && !isStalled(peer)),
+    (peer) => peer.hasWholeFile || peer.bytes > bytes || (peer.id === source && !isStalled(peer)),
   )
   const nearPeers = peersAhead.filter(({ isFar }) => !isFar)
   const hasFastNearPeer = nearPeers.some(({ isSlow }) => !isSlow)
   const bestPeer =
     selectBestPeer(hasFastNearPeer ? nearPeers : peersAhead, view) ??
     peersAhead.find(({ id }) => id === source)
-  const peersAtSameOffset = peers.filter((peer) => peer.wants && !peer.isWhole && peer.bytes === bytes)
+  const peersAtSameOffset = peers.filter(
+    (peer) => peer.needsFile && !peer.hasWholeFile && peer.bytes === bytes,
+  )
 
   if (bestPeer !== undefined) {
     if (bestPeer.followers > 0 && expectsIdleSource(view)) {
@@ -142,11 +144,11 @@ export function chooseSource(view: SourceView): FileSource {
   }
 
   // Avoid downloading the file from its URL twice. If a peer is already doing so, wait and copy the data from it.
-  if (peersAtSameOffset.some((peer) => peer.asks && !isStalled(peer))) {
+  if (peersAtSameOffset.some((peer) => peer.isFetchingFromOrigin && !isStalled(peer))) {
     return noSource('another machine is asking the origin')
   }
 
-  const rivals = peersAtSameOffset.filter(({ asks }) => !asks)
+  const rivals = peersAtSameOffset.filter(({ isFetchingFromOrigin: asks }) => !asks)
   return mayStartNow(view, rivals) ? { kind: 'origin' } : noSource('another machine asks the origin first')
 }
 
@@ -154,11 +156,15 @@ export function chooseSource(view: SourceView): FileSource {
  * Whether a peer that is not uploading to anyone will soon have more of the file than this node. Waiting to download
  * from that peer is faster than sharing the bandwidth of a peer that is already uploading.
  */
-function expectsIdleSource({ others: peers, bytes, size, now, isPatient }: SourceView): boolean {
+function expectsIdleSource({ peers, bytes, size, now, isPatient }: SourceView): boolean {
   const remainingBytes = size === null ? Number.POSITIVE_INFINITY : size - bytes
 
   const willSoonBeAhead = (peer: FilePeer): boolean =>
-    peer.follows && peer.followers === 0 && !peer.isFar && !peer.isSlow && bytes - peer.bytes < remainingBytes
+    peer.isFetchingFromPeer &&
+    peer.followers === 0 &&
+    !peer.isFar &&
+    !peer.isSlow &&
+    bytes - peer.bytes < remainingBytes
 
   return (
     isPatient && peers.some((peer) => willSoonBeAhead(peer) && now - peer.movedAt < CONTENT_STALL_TIMEOUT_MS)
@@ -174,7 +180,7 @@ function selectBestPeer(
     ({ id, followers }) => id === source || followers < DOWNLOADERS_PER_PEER_MAX,
   )
 
-  const rank = ({ isSlow, followers, isWhole }: FilePeer): number =>
+  const rank = ({ isSlow, followers, hasWholeFile: isWhole }: FilePeer): number =>
     (isSlow ? 4 : 0) + (followers > 0 ? 2 : 0) + (isWhole ? 0 : 1)
 
   const bestRank = Math.min(...availablePeers.map(rank))
@@ -195,7 +201,7 @@ function selectBestPeer(
  * DOWNLOAD_STAGGER_DELAY_MS apart, so that the later ones can download from the first.
  */
 function mayStartNow({ sha256, self, now, idleSince }: SourceView, rivals: readonly FilePeer[]): boolean {
-  const activeRivals = rivals.filter(({ failed }) => !failed).map(({ id }) => id)
+  const activeRivals = rivals.filter(({ hasFailed: failed }) => !failed).map(({ id }) => id)
   if (activeRivals.length === 0) return true
   const position = downloadSequence(sha256, [self, ...activeRivals]).indexOf(self)
   return now - idleSince >= position * DOWNLOAD_STAGGER_DELAY_MS

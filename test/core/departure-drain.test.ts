@@ -15,7 +15,11 @@ async function cluster() {
   const [follower, server] = followersOf(world).filter(({ id }) => isServer(planIn(leader).plan, id))
   const [agent, otherAgent] = world.actors.filter(({ id }) => !isServer(planIn(leader).plan, id))
   const preview = (command: Command, at: Actor = defined(follower)) => {
-    const { machines, busy } = previewDeparture(stepOf(world, at), { command, origin: at.id, operator: null })
+    const { machines, busyAnswer: busy } = previewDeparture(stepOf(world, at), {
+      command,
+      origin: at.id,
+      operator: null,
+    })
     return { drained: machines.map(({ id }) => id).sort(), isBusy: busy !== null }
   }
   return {

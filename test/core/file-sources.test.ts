@@ -23,18 +23,25 @@ const at = (position: number): NodeId => ORDER[position] ?? nodeId('none')
 const NOW = 100_000
 
 const peer = (position: number, fields: Partial<FilePeer> = {}): FilePeer => ({
-  ...{ id: at(position), bytes: 0, isWhole: false, wants: true, asks: false, follows: false },
-  ...{ failed: false, followers: 0, isFar: false, isSlow: false, movedAt: millis(NOW) },
+  ...{
+    id: at(position),
+    bytes: 0,
+    hasWholeFile: false,
+    needsFile: true,
+    isFetchingFromOrigin: false,
+    isFetchingFromPeer: false,
+  },
+  ...{ hasFailed: false, followers: 0, isFar: false, isSlow: false, movedAt: millis(NOW) },
   ...fields,
 })
 const completePeer = (position: number, fields: Partial<FilePeer> = {}): FilePeer =>
-  peer(position, { bytes: 1_000, isWhole: true, wants: false, ...fields })
+  peer(position, { bytes: 1_000, hasWholeFile: true, needsFile: false, ...fields })
 
 /** Chooses a source for the node at this position in the download order, just after it starts searching. */
 const choose = (position: number, others: readonly FilePeer[], more: Partial<SourceView> = {}): FileSource =>
   chooseSource({
     ...{ sha256: ARTEFACT, self: at(position), now: millis(NOW), bytes: 0, size: 1_000, source: null },
-    ...{ idleSince: millis(NOW), isPatient: true, originAt: millis(0), others, isComplete: true },
+    ...{ idleSince: millis(NOW), isPatient: true, originAt: millis(0), peers: others, isComplete: true },
     ...more,
   })
 const idleFor = (ms: number): Partial<SourceView> => ({ idleSince: millis(NOW - ms) })
@@ -56,7 +63,7 @@ describe('when choosing a peer to download a file from, a node', () => {
     const busy = completePeer(1, { followers: 1 })
     expect(choose(0, [busy])).toEqual(from(1, 1))
     expect(choose(0, [completePeer(1, { followers: DOWNLOADERS_PER_PEER_MAX })]).kind).toBe('none')
-    const next = peer(2, { bytes: 580, follows: true })
+    const next = peer(2, { bytes: 580, isFetchingFromPeer: true })
     const half = { bytes: 600, source: at(1) }
     expect(choose(0, [busy, next], half).kind).toBe('none')
     expect(choose(0, [busy, { ...next, bytes: 100 }], half), 'long before it would have').toEqual(from(1, 1))
@@ -64,7 +71,7 @@ describe('when choosing a peer to download a file from, a node', () => {
   })
 
   it('keeps its current peer even when both have the same amount of the file, unless the peer’s download has stalled', () => {
-    const source = peer(1, { bytes: 50, asks: true })
+    const source = peer(1, { bytes: 50, isFetchingFromOrigin: true })
     const following = { bytes: 50, source: at(1) }
     expect(choose(0, [source], following)).toEqual(from(1))
     const stalled = { ...source, movedAt: millis(NOW - CONTENT_STALL_TIMEOUT_MS) }
@@ -113,23 +120,27 @@ describe('in peer-to-peer file sharing, a node', () => {
   })
 
   it('downloads from the origin URL without waiting for a peer that does not need the file', () => {
-    expect(choose(1, [peer(0, { wants: false })])).toEqual({ kind: 'origin' })
+    expect(choose(1, [peer(0, { needsFile: false })])).toEqual({ kind: 'origin' })
   })
 
   it('does not download from the origin URL while a peer’s download from that URL makes progress', () => {
-    expect(choose(0, [peer(2, { asks: true })]).kind).toBe('none')
-    const stalled = peer(2, { asks: true, movedAt: millis(NOW - CONTENT_STALL_TIMEOUT_MS) })
+    expect(choose(0, [peer(2, { isFetchingFromOrigin: true })]).kind).toBe('none')
+    const stalled = peer(2, { isFetchingFromOrigin: true, movedAt: millis(NOW - CONTENT_STALL_TIMEOUT_MS) })
     expect(choose(0, [stalled])).toEqual({ kind: 'origin' })
   })
 
   it('downloads from the origin URL if a peer’s download from that URL has failed', () => {
-    expect(choose(1, [peer(0, { failed: true })])).toEqual({ kind: 'origin' })
+    expect(choose(1, [peer(0, { hasFailed: true })])).toEqual({ kind: 'origin' })
   })
 
   it('switches from the origin URL to a peer once that peer has more of the file', () => {
     const asking = { source: 'origin', bytes: 10 } as const
-    expect(choose(0, [peer(1, { bytes: 10, asks: true })], asking)).toEqual({ kind: 'origin' })
-    expect(choose(0, [peer(1, { bytes: 11, asks: true, followers: 1 })], asking)).toEqual(from(1, 1))
+    expect(choose(0, [peer(1, { bytes: 10, isFetchingFromOrigin: true })], asking)).toEqual({
+      kind: 'origin',
+    })
+    expect(choose(0, [peer(1, { bytes: 11, isFetchingFromOrigin: true, followers: 1 })], asking)).toEqual(
+      from(1, 1),
+    )
   })
 
   it('falls back to the origin URL if a peer has the whole file but stays too busy to serve it', () => {
@@ -208,8 +219,8 @@ class Model {
     return this.#nodes
       .filter(({ isUp }) => isUp)
       .map(({ id, bytes, source }) => ({
-        ...{ id, bytes, isWhole: bytes === this.#size, wants: bytes < this.#size, failed: false },
-        ...{ asks: source.kind === 'origin', follows: source.kind === 'member' },
+        ...{ id, bytes, hasWholeFile: bytes === this.#size, needsFile: bytes < this.#size, hasFailed: false },
+        ...{ isFetchingFromOrigin: source.kind === 'origin', isFetchingFromPeer: source.kind === 'member' },
         ...{ followers: this.#followersOf(id), isFar: false, isSlow: false },
         movedAt: before.get(id)?.bytes === bytes ? (before.get(id)?.movedAt ?? millis(0)) : millis(this.#now),
       }))
@@ -223,7 +234,11 @@ class Model {
       .map((other) => (other.id === now ? { ...other, followers: this.#followersOf(other.id, node) } : other))
     const choice = chooseSource({
       ...{ sha256: ARTEFACT, self: id, now: millis(this.#now), bytes, size: this.#size },
-      ...{ source: now, others, isPatient: this.#now - idleSince < CONTENT_STALL_TIMEOUT_MS || now !== null },
+      ...{
+        source: now,
+        peers: others,
+        isPatient: this.#now - idleSince < CONTENT_STALL_TIMEOUT_MS || now !== null,
+      },
       ...{ idleSince: millis(idleSince), originAt: millis(0), isComplete: this.#now > 500 },
     })
     // The source enforces its own limit on downloaders.

@@ -105,7 +105,7 @@ export function buildDistributionSpec(step: Step, mayRestart = false): Distribut
     ...commonSpec,
     ...(joinSettings === null
       ? {}
-      : { members: commonSpec.members.filter(({ id }) => joinSettings.through.includes(id)) }),
+      : { members: commonSpec.members.filter(({ id }) => joinSettings.compatibleServers.includes(id)) }),
     gone: removedNames,
     ...(checksNodes && { machines: plan.members.map(({ name }) => name) }),
     ...(isServerRole ? {} : { clusterId }),

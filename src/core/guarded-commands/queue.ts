@@ -41,7 +41,7 @@ export function commandLockError(
   const error = waitReason ?? leaderReason
 
   if (error === null) state.lockQueue.delete(node)
-  else if (error.later) state.lockQueue.set(node, { at: now, acceptDowntime })
+  else if (error.isTemporary) state.lockQueue.set(node, { at: now, acceptDowntime })
   if (leaderReason !== null) handOverLeadership(step, plan)
   return error
 }

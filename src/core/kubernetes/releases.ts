@@ -53,16 +53,24 @@ export function releasesWithMissingFeature(feature: ReleaseFeature, version: str
 
 interface BundledEtcd {
   /** For each minor version, the first k3s or k0s release whose etcd (3.5.26 or later) can be upgraded to etcd 3.6. */
-  readonly fixed: Readonly<Record<number, readonly [patch: number, release: number]>>
+  readonly firstUpgradable: Readonly<Record<number, readonly [patch: number, release: number]>>
   /** The first k3s or k0s release that may bundle etcd 3.6. All later minor versions bundle it. */
-  readonly newer: readonly [minor: number, patch: number]
+  readonly firstWithEtcd36: readonly [minor: number, patch: number]
   /** The k3s or k0s release to recommend as an intermediate step when upgrading from an old etcd 3.5 to etcd 3.6. */
-  readonly between: string
+  readonly intermediateRelease: string
 }
 
 const BUNDLED_ETCD: Readonly<Record<KubernetesKind, BundledEtcd>> = {
-  k3s: { fixed: { 32: [11, 3], 33: [7, 3] }, newer: [33, 11], between: 'v1.33.10+k3s1' },
-  k0s: { fixed: { 32: [12, 1], 33: [8, 1] }, newer: [34, 0], between: 'v1.33.13+k0s.1' },
+  k3s: {
+    firstUpgradable: { 32: [11, 3], 33: [7, 3] },
+    firstWithEtcd36: [33, 11],
+    intermediateRelease: 'v1.33.10+k3s1',
+  },
+  k0s: {
+    firstUpgradable: { 32: [12, 1], 33: [8, 1] },
+    firstWithEtcd36: [34, 0],
+    intermediateRelease: 'v1.33.13+k0s.1',
+  },
 }
 
 /** Compares two consecutive parts of a version, such as minor and patch, with a minimum. */
@@ -71,7 +79,7 @@ const isAtLeast = (high: number, low: number, [minHigh, minLow]: readonly [numbe
 
 /** Classifies the bundled etcd: `old` is before 3.5.26, `fixed` is 3.5.26 or a later 3.5, and `newer` is 3.6. */
 function classifyBundledEtcd({ kind, minor, patch, release }: K3sVersion): 'old' | 'fixed' | 'newer' {
-  const { fixed, newer } = BUNDLED_ETCD[kind]
+  const { firstUpgradable: fixed, firstWithEtcd36: newer } = BUNDLED_ETCD[kind]
   if (isAtLeast(minor, patch, newer)) return 'newer'
 
   const firstFixed = fixed[minor]
@@ -87,7 +95,7 @@ export function etcdUpgradeError(currentVersion: string, desiredVersion: string)
   // etcd 3.6 reads its members from a different store. Before 3.5.26, that store may still list removed members, or
   // voters as learners, so the datastore could lose its quorum.
   if (classifyBundledEtcd(from) === 'old' && classifyBundledEtcd(to) === 'newer') {
-    return `${desiredVersion} has etcd 3.6, which may bring back datastore members that were removed under ${currentVersion}: upgrade every server to ${BUNDLED_ETCD[to.kind].between} first`
+    return `${desiredVersion} has etcd 3.6, which may bring back datastore members that were removed under ${currentVersion}: upgrade every server to ${BUNDLED_ETCD[to.kind].intermediateRelease} first`
   }
 
   // Every release of k0s 1.36 has etcd 3.6.12 or later.

@@ -14,7 +14,7 @@ export interface JoinSettings {
   /**
    * The existing servers through which a new server can join, because their k3s settings are compatible with its own.
    */
-  readonly through: readonly NodeId[]
+  readonly compatibleServers: readonly NodeId[]
 }
 
 /**
@@ -39,7 +39,7 @@ export function joinSettingsOf(plan: Plan, isReachable: (member: NodeId) => bool
     (candidate) => usableRevisions.has(candidate.revision) && compatibleServers(candidate).length > 0,
   )
   const revision = joinable.find((candidate) => compatibleServers(candidate).some(isReachable)) ?? joinable[0]
-  return revision === undefined ? null : { revision, through: compatibleServers(revision) }
+  return revision === undefined ? null : { revision, compatibleServers: compatibleServers(revision) }
 }
 
 /** The flags that must match between k3s servers (`CriticalControlArgs`), except those that muster sets. */

@@ -76,7 +76,7 @@ export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollo
     servers,
     waitReasonOf: (id) => findWaitReason(view, plan, id, acceptDowntime),
     inProgress: [],
-    notReached: [],
+    unreachedNodes: [],
     stepTimeoutMs: plan.errand?.timeoutMs ?? 0,
     // The leader need not detect errors in `muster run --all`, because each machine reports its own result.
     errorOf: () => null,

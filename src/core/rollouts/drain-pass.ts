@@ -38,7 +38,7 @@ export interface DrainProgress {
 
 export interface DrainPass {
   readonly mayEvict: (uid: string) => boolean
-  readonly waiting: string | null
+  readonly waitReason: string | null
   /** Names the apps that this pass or a later one takes down. */
   readonly warnings: readonly string[]
 }
@@ -52,8 +52,8 @@ export function planDrainPass(
 
   if (holds.state === 'unknown') {
     return waitedMs < limitMs
-      ? { mayEvict: () => false, waiting: `${waitText} ${APPS_STATUS_TEXT}`, warnings: [] }
-      : { mayEvict: () => true, waiting: null, warnings: [`stopped waiting for ${APPS_STATUS_TEXT}`] }
+      ? { mayEvict: () => false, waitReason: `${waitText} ${APPS_STATUS_TEXT}`, warnings: [] }
+      : { mayEvict: () => true, waitReason: null, warnings: [`stopped waiting for ${APPS_STATUS_TEXT}`] }
   }
 
   const isActive = ({ cause }: EvictionHold): boolean =>
@@ -73,7 +73,7 @@ export function planDrainPass(
 
   return {
     mayEvict: (uid) => !activeHolds.some((hold) => hold.uid === uid),
-    waiting: awaitedApps === '' ? null : `${waitText} another ready replica of ${awaitedApps}`,
+    waitReason: awaitedApps === '' ? null : `${waitText} another ready replica of ${awaitedApps}`,
     warnings,
   }
 }

@@ -125,7 +125,7 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
     waitReasonOf,
     inProgress: os.under.map(({ node }) => node),
     // Machines that the rollout has not reached may already run the new OS image, for example after a reinstall.
-    notReached: waitingNodes.filter((id) => plan.act?.node !== id),
+    unreachedNodes: waitingNodes.filter((id) => plan.act?.node !== id),
     stepTimeoutMs: os.policy.healthDeadlineMs + OS_ROLLOUT_STEP_TIMEOUT_MS,
     // Count a fallback to the previous OS image as an error immediately. The machine reports the result of its upgrade
     // only once it is healthy again, which may never happen.

@@ -32,7 +32,7 @@ export interface RolloutStrategy {
   /** The agents whose rollout step is in progress, and whose outcome the leader is watching. */
   readonly inProgress: readonly NodeId[]
   /** The machines that the rollout has not reached yet. Any that turn out to be up to date are marked as done. */
-  readonly notReached: readonly NodeId[]
+  readonly unreachedNodes: readonly NodeId[]
   readonly stepTimeoutMs: number
   readonly errorOf: (id: NodeId) => string | null
   /** Returns the plan change that ends an agent's rollout step, or null while the step is in progress. */
@@ -101,7 +101,7 @@ export function resetRolloutStepTimes({ since: stepSince, errorSince }: RolloutS
 
 /** Checks the running rollout steps. Returns true if it proposed to end a step or to halt the rollout. */
 export function watchRolloutSteps(step: Step, plan: Plan, strategy: RolloutStrategy): boolean {
-  const { rollout, inProgress: nodesInStep, notReached: unreachedNodes, stepEndOf } = strategy
+  const { rollout, inProgress: nodesInStep, unreachedNodes, stepEndOf } = strategy
   const { holder } = rollout
   const { since: stepSince } = step.state.rollouts[rollout.kind]
   for (const id of stepSince.keys()) if (id !== holder && !nodesInStep.includes(id)) stepSince.delete(id)

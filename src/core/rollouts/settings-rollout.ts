@@ -79,7 +79,7 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
     },
     // Do not evaluate an agent during its OS upgrade, because its health then says nothing about the new settings.
     inProgress: nodesInStep.filter((id) => osRolloutStepOf(plan, id) === null),
-    notReached: [],
+    unreachedNodes: [],
     stepTimeoutMs: UPGRADE_HEALTH_TIMEOUT_MS,
     errorOf: (id) =>
       reportOf(id)?.prepared === number && !isUpdating(id) ? null : (reportOf(id)?.problem ?? null),

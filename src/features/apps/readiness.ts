@@ -341,7 +341,7 @@ function ingressNotReadyReason(
   index: WorkloadIndex,
 ): string | null {
   const group = ingressGroupsOf(index).find(({ ingresses }) => ingresses.some(isThisIngress))
-  if (!group?.isKnown) return null
+  if (!group?.isControllerKnown) return null
   if (group.controllers.length === 0) {
     return (
       traefikInstallation(index, group.className) ??

@@ -57,7 +57,7 @@ export function createDepartures(
       const members = servesClients() && driver.mayDrainForReset() ? (driver.plan()?.members ?? []) : []
       return drainThenExecute(cluster, {
         machines: members.filter(({ id }) => id === identity.id),
-        busy: null,
+        busyAnswer: null,
         mode: drain,
         signed: null,
         veto,

@@ -49,7 +49,7 @@ export async function drainThenExecute(
   cluster: DrainCaller,
   departure: PlannedDeparture,
 ): Promise<CommandAnswer> {
-  const { machines, busy: busyAnswer, mode, signed } = departure
+  const { machines, busyAnswer, mode, signed } = departure
   if (machines.length === 0) return await departure.execute()
 
   const deadline = performance.now() + DRAIN_WAIT_TIMEOUT_MS[mode]

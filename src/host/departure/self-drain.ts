@@ -107,7 +107,7 @@ export class SelfDrain {
     if (signed !== null) {
       const { command, signature, ...operatorFields } = signed
       const operator = { ...operatorFields, signature: new Uint8Array(Buffer.from(signature, 'base64')) }
-      const { machines, busy } = driver.previewDeparture({ command, origin: from, operator })
+      const { machines, busyAnswer: busy } = driver.previewDeparture({ command, origin: from, operator })
       if (machines.some(({ id }) => id === self) && (busy === null || action === 'keep')) return member
     }
     throw new PeerCallError(

@@ -85,7 +85,7 @@ export class Download {
 
     // Peers tell us if the file that they downloaded from its URL had the wrong checksum. That no longer matters once
     // any peer has a complete, verified copy, so ignore their reports in that case.
-    const anyPeerHasFile = (): boolean => this.#usablePeers().some(({ isWhole }) => isWhole)
+    const anyPeerHasFile = (): boolean => this.#usablePeers().some(({ hasWholeFile: isWhole }) => isWhole)
     this.#origin = new OriginRecord(artefact, () => (anyPeerHasFile() ? [] : this.#peers.wrongFileReports()))
   }
 
@@ -158,7 +158,7 @@ export class Download {
 
     const isStuckWithoutUrl =
       this.artefact.url === null && clock() - this.#lastProgressAt > NO_SOURCE_GRACE_MS
-    if (isStuckWithoutUrl && this.#usablePeers().every((peer) => !peer.isWhole && peer.bytes <= bytes)) {
+    if (isStuckWithoutUrl && this.#usablePeers().every((peer) => !peer.hasWholeFile && peer.bytes <= bytes)) {
       this.#reportProblem(noSourceError(this.artefact, this.#peers.hasOlderRelease))
     }
     this.poll()
@@ -220,7 +220,7 @@ export class Download {
       idleSince: this.#idleSince,
       isPatient: this.#waitsForIdleSource,
       originAt: hasOrigin ? this.#origin.retryAt : null,
-      others: usesOriginOnly ? [] : this.#usablePeers(),
+      peers: usesOriginOnly ? [] : this.#usablePeers(),
       isComplete: usesOriginOnly || this.#peers.hasEnoughAnswers,
     })
   }

@@ -707,7 +707,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: BugReporter, startOpti
     isMember: () => false,
     advertisedAddresses: () => [],
     targetsOf: () => [],
-    previewDeparture: () => ({ machines: [], busy: null }),
+    previewDeparture: () => ({ machines: [], busyAnswer: null }),
     mayDrainForReset: () => false,
     mayHaveManifests: () => false,
     beginGuardedCommand: async () => STOPPED_ANSWER,

@@ -59,7 +59,7 @@ test('a rollout waits before updating a server if etcd has a voting member that 
       waitingNodes: [goes],
       servers: [],
       inProgress: [],
-      notReached: [],
+      unreachedNodes: [],
       stepTimeoutMs: 1,
     },
     waitReasonOf: () => null,

@@ -113,11 +113,14 @@ describe('a server that joins k3s during a rollout', () => {
     const [first, second] = plan.datastore.members
     if (first === undefined || second === undefined || plan.rollout === null) throw new Error('no members')
     const onward = { ...plan, rollout: { ...plan.rollout, moved: [second] } }
-    expect(joinSettingsOf(onward, () => true)).toMatchObject({ revision: { revision: 1 }, through: [second] })
+    expect(joinSettingsOf(onward, () => true)).toMatchObject({
+      revision: { revision: 1 },
+      compatibleServers: [second],
+    })
     expect(joinSettingsOf(onward, (id) => id === first)).toMatchObject({
       revision: { revision: 0 },
-      through: [first],
+      compatibleServers: [first],
     })
-    expect(joinSettingsOf(onward, () => false)).toMatchObject({ through: [second] })
+    expect(joinSettingsOf(onward, () => false)).toMatchObject({ compatibleServers: [second] })
   })
 })

@@ -41,7 +41,7 @@ async function departingAgent() {
       handle: () => undefined,
       plan: () => plan,
       status: () => status,
-      previewDeparture: () => ({ machines: cluster.signedFor, busy: null }),
+      previewDeparture: () => ({ machines: cluster.signedFor, busyAnswer: null }),
     },
     drainer: {
       async drain(signal, onProgress) {
@@ -79,7 +79,7 @@ async function departingAgent() {
       steps.push('remove')
       return acceptedAnswer('removed')
     }
-    const departure = { machines: [member], busy: null, signed: null, veto: async () => null, execute }
+    const departure = { machines: [member], busyAnswer: null, signed: null, veto: async () => null, execute }
     const answer = drainThenExecute(caller, { ...departure, mode: 'wait', ...changes })
     let isAnswered = false
     void answer.finally(() => {
@@ -131,7 +131,7 @@ describe('the removal of a reachable machine', () => {
     const { steps, remove } = await departingAgent()
     const refusal = refusedAnswer('not now', 'wait')
     expect(await remove({ veto: async () => refusal })).toBe(refusal)
-    expect(await remove({ busy: refusal })).toBe(refusal)
+    expect(await remove({ busyAnswer: refusal })).toBe(refusal)
     expect(steps).toEqual([])
   })
 
@@ -141,7 +141,8 @@ describe('the removal of a reachable machine', () => {
     finishDrain()
     cluster.calls = 0
     const began = performance.now()
-    while (performance.now() - began < 60_000) await remove({ busy: refusedAnswer('not now', 'wait', true) })
+    while (performance.now() - began < 60_000)
+      await remove({ busyAnswer: refusedAnswer('not now', 'wait', true) })
     expect(cluster.calls).toBeLessThan(30)
     expect(steps).toEqual(['drain'])
   })

@@ -41,7 +41,7 @@ export function runAllError(
     return {
       message: `cannot start another \`muster run --all\`: the earlier command ${formatRedactedCommand(blockingRollout.words)} is ${blockingRollout.state === 'running' ? 'still being run on all machines' : blockingRollout.state}`,
       hint: blockingHint(plan, 'command'),
-      later: blockingRollout.state === 'running',
+      isTemporary: blockingRollout.state === 'running',
     }
   }
 
@@ -50,7 +50,7 @@ export function runAllError(
     return {
       message: `cannot start another \`muster run --all\`: ${earlierRollouts.length} earlier commands already wait for unreachable agents, the oldest for ${formatAgentNames(plan, oldestRollout.left)}`,
       hint: absentAgentsHint(plan, oldestRollout.left),
-      later: false,
+      isTemporary: false,
     }
   }
 
@@ -58,7 +58,7 @@ export function runAllError(
     return {
       message: 'cannot run a command on all machines while a rollout of new settings is under way',
       hint: blockingHint(plan, 'settings'),
-      later: true,
+      isTemporary: true,
     }
   }
 
@@ -68,7 +68,7 @@ export function runAllError(
     : {
         message: tooFewServersError,
         hint: 'accept the downtime with --accept-downtime, or add servers first',
-        later: false,
+        isTemporary: false,
       }
 }
 

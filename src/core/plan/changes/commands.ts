@@ -238,7 +238,7 @@ function executeOnNode(
       const error =
         guardedCommandError(plan, { node: id, origin: commandChange.ordered.origin, acceptDowntime }) ??
         leaderLockError(plan, id, leader)
-      if (error !== null) return refusal(error.message, error.hint, error.later)
+      if (error !== null) return refusal(error.message, error.hint, error.isTemporary)
       return { changes: grantCommandLock(plan, id, acceptDowntime), node: id, name: 'run' }
     }
     case 'restore':
@@ -270,7 +270,7 @@ const clusterWideOutcome = (historyName: string, changes: Partial<Plan> | Comman
 
 function runOnAll(plan: Plan, command: Extract<Command, { verb: 'run-all' }>, index: number): CommandOutcome {
   const error = runAllError(plan, command)
-  if (error !== null) return refusal(error.message, error.hint, error.later)
+  if (error !== null) return refusal(error.message, error.hint, error.isTemporary)
   return clusterWideOutcome('run-all', { errand: beginCommandRollout(plan, command, index) })
 }
 

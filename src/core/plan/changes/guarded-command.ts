@@ -13,19 +13,19 @@ import { lockLabel } from '../vocabulary.ts'
 
 export interface GuardedCommandError extends Explanation {
   /** True if the reason is temporary, so that a retry may succeed. */
-  readonly later: boolean
+  readonly isTemporary: boolean
 }
 
 export const temporaryCommandError = (message: string): GuardedCommandError => ({
   message,
   hint: 'wait, then try again; `muster run` retries automatically',
-  later: true,
+  isTemporary: true,
 })
 
 const permanentError = (message: string, hint: string): GuardedCommandError => ({
   message,
   hint,
-  later: false,
+  isTemporary: false,
 })
 
 interface GuardedCommand {

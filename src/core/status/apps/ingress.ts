@@ -25,7 +25,7 @@ export interface IngressGroup {
   /** The Ingress controllers that serve this IngressClass. Empty if none was found. */
   readonly controllers: readonly Workload[]
   /** False if the IngressClass names a controller that muster does not recognise. */
-  readonly isKnown: boolean
+  readonly isControllerKnown: boolean
   readonly apps: ReadonlySet<Workload>
 }
 
@@ -69,7 +69,7 @@ export function ingressGroupsOf(index: WorkloadIndex): IngressGroup[] {
       controllers: installedControllers.flatMap(({ ofClass: classPattern, found: controllerWorkloads }) =>
         matchesClass(classPattern) ? controllerWorkloads : [],
       ),
-      isKnown: matchingClasses.every(({ controller }) =>
+      isControllerKnown: matchingClasses.every(({ controller }) =>
         KNOWN_CONTROLLERS.some(({ ofClass: classPattern }) => classPattern.test(controller)),
       ),
       apps: new Set([...new Set(backends)].flatMap((service) => index.workloadsBehind(service))),

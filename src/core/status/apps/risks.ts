@@ -12,7 +12,7 @@ const LISTED_CAUSES_MAX = 5
 
 interface SinglePointOfFailure {
   readonly machine: string
-  readonly what: string
+  readonly description: string
   /** True for a service that other apps depend on, such as DNS or the Ingress controller. */
   readonly isShared: boolean
 }
@@ -27,7 +27,7 @@ export function risksOf(index: WorkloadIndex): string[] {
     isShared: boolean,
   ): SinglePointOfFailure[] => {
     const [machine, ...otherMachines] = index.machinesOf(workloads)
-    return machine === undefined || otherMachines.length > 0 ? [] : [{ machine, what: description, isShared }]
+    return machine === undefined || otherMachines.length > 0 ? [] : [{ machine, description, isShared }]
   }
 
   const { workloads } = index.snapshot
@@ -72,7 +72,7 @@ export function risksOf(index: WorkloadIndex): string[] {
       .slice(0, LISTED_MACHINES_MAX)
       .map(
         ([name, points]) =>
-          `${name} alone runs ${joinNames([...new Set(points.map(({ what: description }) => description))])}`,
+          `${name} alone runs ${joinNames([...new Set(points.map(({ description }) => description))])}`,
       ),
     ...(otherMachines.length === 0
       ? []

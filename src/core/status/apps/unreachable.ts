@@ -20,7 +20,7 @@ export function unreachableAppWarnings(
     wallMs - createdAt >= INSTALL_GRACE_MS
 
   const groupsWithoutController = ingressGroupsOf(index).filter(
-    ({ controllers, isKnown, ingresses }) =>
+    ({ controllers, isControllerKnown: isKnown, ingresses }) =>
       controllers.length === 0 && isKnown && ingresses.some(isPastGrace),
   )
 

@@ -130,7 +130,7 @@ describe('the drain of rack-1', () => {
 
   it('names the app while it waits, and when it stops waiting', async () => {
     const pods = [HERE, STARTING]
-    expect((await passAfter(0, { pods })).waiting).toBe(
+    expect((await passAfter(0, { pods })).waitReason).toBe(
       'waits up to 5 min for another ready replica of shop/till',
     )
     expect((await passAfter(300, { pods })).warnings).toEqual([

@@ -79,7 +79,7 @@ export class Evictions {
 
     const refusal = this.#firstRefusal(pods)
     const reason = refusal === undefined ? '' : `: ${refusal}`
-    this.waiting = decision.waiting ?? `waits for ${formatPodNames(pods)} to leave${reason}`
+    this.waiting = decision.waitReason ?? `waits for ${formatPodNames(pods)} to leave${reason}`
     return pods.length
   }
 
@@ -87,7 +87,7 @@ export class Evictions {
     return pods.flatMap(({ metadata }) => this.#evictionAttempts.get(metadata.uid)?.refusal ?? [])[0]
   }
 
-  #report({ waiting, warnings }: DrainPass): void {
+  #report({ waitReason: waiting, warnings }: DrainPass): void {
     for (const message of warnings) {
       if (!this.#warnings.has(message)) this.#options.log('warn', 'drain.app-at-risk', { message })
       this.#warnings.add(message)
