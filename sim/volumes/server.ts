@@ -141,9 +141,9 @@ export class SimulatedServer {
       isLeader,
       machines,
       removed: [],
-      everyMs,
+      backupIntervalMs: everyMs,
       now: this.#clock.now(),
-      external: [BUCKET],
+      offSiteLocations: [BUCKET],
       destinationsWithApp: this.#apps.destinationsWithApp,
     }
   }

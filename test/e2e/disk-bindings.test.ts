@@ -66,7 +66,7 @@ async function startTang() {
 const binderFor = (tang: UnlockServer[] | null) =>
   new Binder({
     ...{ paths: places, signal, clock: SYSTEM_CLOCK, log: () => undefined, tang: () => tang },
-    clusterView: () => ({ self: 'a', otherMembers: [], departed: [] }),
+    clusterView: () => ({ self: 'a', otherMembers: [], departedMembers: [] }),
     requestOffer: () => Promise.reject(new Error('there are no machines')),
   })
 const unlocks = () => unlockWithServers(places, null, AbortSignal.timeout(25_000))

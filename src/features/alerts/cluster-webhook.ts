@@ -95,7 +95,7 @@ export class ClusterWebhook {
     return webhook
   }
 
-  inEffect(): EffectiveSetting {
+  effectiveSetting(): EffectiveSetting {
     const webhook = this.current()
     if (webhook === null) return { source: 'none', value: null }
     return {

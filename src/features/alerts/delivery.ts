@@ -333,7 +333,7 @@ class EventDeliveryLoop implements EventDelivery {
       ...event,
       cluster: { id: cluster.id, network: cluster.network },
       machine: { id: self.id, name: self.name },
-      lost: this.#outbox.lost,
+      lost: this.#outbox.lostCount,
     }
   }
 }

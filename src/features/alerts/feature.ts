@@ -46,7 +46,7 @@ export function alertsFeature(
   })
   const outageWatch = startOutageWatch({
     ...context,
-    stored: delivery.storedOutages,
+    storedOutages: delivery.storedOutages,
     isQuiet: () => shutdown.suppressesAlerts('apps'),
   })
 
@@ -60,7 +60,7 @@ export function alertsFeature(
     localConfigKey: 'events.webhook',
     isForAgents: true,
     summaryOf: (value) => summarizeWebhook(webhook.webhookOf(value)),
-    inEffect: () => webhook.inEffect(),
+    effectiveSetting: () => webhook.effectiveSetting(),
     test: async (value) => [await sendTestEvent(webhook.webhookOf(value))],
   })
   const withReminder = remindOnRevoke(() => (webhook.setting.id() === null ? null : REVOKE_REMINDER))

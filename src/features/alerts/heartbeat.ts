@@ -50,7 +50,7 @@ export function heartbeatFeature(
     setting,
     isForAgents: false,
     summaryOf,
-    inEffect() {
+    effectiveSetting() {
       const value = setting.value()
       return { source: value === null ? 'none' : 'cluster', value: value && summaryOf(value) }
     },

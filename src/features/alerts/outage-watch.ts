@@ -21,7 +21,7 @@ import {
 export interface OutageWatchOptions
   extends Pick<FeatureContext, 'status' | 'members' | 'ask' | 'clock' | 'onBug'> {
   /** The outages that were recorded before this daemon started. */
-  readonly stored: readonly Outage[]
+  readonly storedOutages: readonly Outage[]
   /** True during a shutdown and the following start, when apps are expected to be down. */
   readonly isQuiet?: () => boolean
   readonly pollMs?: number
@@ -81,7 +81,7 @@ class OutageTracker {
 
   constructor(options: OutageWatchOptions) {
     this.#options = options
-    this.#state = initialOutageState(options.stored)
+    this.#state = initialOutageState(options.storedOutages)
   }
 
   get outages(): readonly Outage[] {

@@ -78,7 +78,7 @@ export class ClusterEventOutbox {
     return this.#content.entries
   }
 
-  get lost(): number {
+  get lostCount(): number {
     return this.#content.lost
   }
 

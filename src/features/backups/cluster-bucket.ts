@@ -68,7 +68,7 @@ export class ClusterBucket implements ServedSetting<Bucket> {
 
   summaryOf = (bucket: Bucket): SettingSummary => summaryOfTarget(toS3Target(bucket))
 
-  inEffect(): EffectiveSetting {
+  effectiveSetting(): EffectiveSetting {
     const target = this.target()
     if (target === null) return { source: 'none', value: null }
     return { source: target === this.#localTarget ? 'machine' : 'cluster', value: summaryOfTarget(target) }
@@ -97,7 +97,7 @@ export class ClusterBucket implements ServedSetting<Bucket> {
     }
   }
 
-  leftBehind(before: Bucket, after: Bucket | null): string[] {
+  leftoverNotes(before: Bucket, after: Bucket | null): string[] {
     if (before.url === after?.url) return []
     return [`The older backups remain in ${before.url}, where muster no longer reads or deletes them.`]
   }

@@ -68,7 +68,7 @@ export async function openForRestore(
     const setup = opened.settings?.setup ?? null
     const otherSettings = opened.settings?.other ?? {}
     if (kind === 'etcd' || k3s === null) {
-      return { ...checked, setup, other: otherSettings, lostImages: [], takeover: null }
+      return { ...checked, setup, otherSettings, lostImages: [], takeover: null }
     }
 
     if (options.settings.isDrill) await refuseKubeVip(setup)
@@ -78,7 +78,7 @@ export async function openForRestore(
       withSetup && opened.settings?.setup ? { ...opened.settings, args: null } : opened.settings
     const takeover = takeoverOf(
       savedSettings,
-      { kind, settings: k3s, isSame: about.cluster === cluster.id },
+      { kind, settings: k3s, isSameCluster: about.cluster === cluster.id },
       from,
     )
     await unpackManifests(savedSettings, takeover, unpackDirectory)
@@ -102,7 +102,7 @@ export async function openForRestore(
     return {
       ...checked,
       setup,
-      other: otherSettings,
+      otherSettings,
       lostImages,
       volumes: savedSettings?.volumes,
       takeover: { ...takeover, remarks: warnings },

@@ -45,8 +45,8 @@ export class PeerCopies {
   serve(streams: Streams): Promise<void> {
     return serveBackups(streams, {
       local: this.#locations.local,
-      pace: new ByteRateLimit(this.#options.bytesPerSecond),
-      mayHave: (peer) => {
+      rateLimit: new ByteRateLimit(this.#options.bytesPerSecond),
+      mayHaveBackups: (peer) => {
         const cluster = this.#options.cluster()
         return cluster !== null && isServer(cluster) && isServer(cluster, peer)
       },

@@ -40,8 +40,8 @@ const storedBackupSchema = z.object({
 
 interface BackupServingOptions {
   readonly local: BackupFolder
-  readonly pace: ByteRateLimit
-  mayHave(peer: NodeId): boolean
+  readonly rateLimit: ByteRateLimit
+  mayHaveBackups(peer: NodeId): boolean
   /** Fetches the backups that only other servers have. */
   catchUp(): Promise<void>
   isDaily(): boolean
@@ -49,7 +49,7 @@ interface BackupServingOptions {
 
 export async function serveBackups(
   streams: Streams,
-  { local, pace: rateLimit, mayHave, catchUp, isDaily }: BackupServingOptions,
+  { local, rateLimit, mayHaveBackups: mayHave, catchUp, isDaily }: BackupServingOptions,
 ): Promise<void> {
   const find = async (name: string): Promise<ServedFile | null> => {
     if (!BACKUP_NAME.test(name)) return null

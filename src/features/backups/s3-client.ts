@@ -35,7 +35,7 @@ export interface BucketPage {
   readonly objects: readonly BucketObject[]
   readonly folders: readonly string[]
   /** The continuation token, or null on the last page. */
-  readonly next: string | null
+  readonly continuationToken: string | null
 }
 
 /** A client for one S3 bucket. Its methods throw AWS SDK errors, which s3-errors.ts turns into messages for users. */
@@ -90,7 +90,7 @@ export function openBucket(options: BucketOptions): BucketClient {
       // Treat an empty continuation token as the end of the list, because some S3 servers send one with the last page.
       const nextToken = (page.IsTruncated !== false && page.NextContinuationToken) || null
       if (page.IsTruncated && nextToken === null) throw new Error('it lists only a part of its objects')
-      return { objects, folders, next: nextToken }
+      return { objects, folders, continuationToken: nextToken }
     },
     async read(Key, range) {
       const Range = range === undefined ? {} : { Range: `bytes=${range.from}-${range.to ?? ''}` }

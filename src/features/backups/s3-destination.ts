@@ -312,7 +312,7 @@ export class S3Destination implements BackupDestination {
       const listing = await bucket.list(`${this.#address.prefix}${path}`, after)
       if (listing === null) throw notListedError()
       yield listing
-      after = listing.next
+      after = listing.continuationToken
       if (after === null) return
     }
     throw new Error('the bucket has too many objects to list: use a dedicated prefix for the backups')

@@ -26,7 +26,7 @@ const CATCH_UP_INTERVAL_MS = 10 * 60_000
 const RETRY_DELAY_MS = 5 * 60_000
 
 interface ScheduleState {
-  readonly seen: readonly BackupSummary[]
+  readonly summaries: readonly BackupSummary[]
   /** The error of this server's last scheduled backup, or null if that backup did not fail. */
   readonly failure: string | null
   readonly schedule: BackupSchedule | null
@@ -80,7 +80,7 @@ export class ScheduledBackups {
     // being saved, because saving also retries the uploads.
     if (!this.#saver.isSaving) void this.#locations.external.retryMissing(cluster)
 
-    const { schedule, seen: summaries } = this.#updateState(
+    const { schedule, summaries } = this.#updateState(
       cluster,
       await this.#localSummaries(cluster),
       this.#state?.failure ?? null,
@@ -102,12 +102,12 @@ export class ScheduledBackups {
   }
 
   newest(): { readonly at: number | null } | null {
-    return this.#state && { at: newestBackup(this.#state.seen, this.#clock.now()) }
+    return this.#state && { at: newestBackup(this.#state.summaries, this.#clock.now()) }
   }
 
   problems(): HostProblem[] {
     if (this.#state === null) return []
-    const { schedule, seen: summaries, failure, isUnscheduled } = this.#state
+    const { schedule, summaries, failure, isUnscheduled } = this.#state
 
     // Report no overdue backup if the datastore has never been ready, because there was nothing to back up.
     const isTooEarly = !this.#wasReady && summaries.length === 0
@@ -174,7 +174,7 @@ export class ScheduledBackups {
       schedule === null &&
       hasQueriedPeers &&
       !summaries.some(({ isScheduled, occasion: trigger }) => isScheduled && trigger === undefined)
-    this.#state = { seen: summaries, failure, schedule, isUnscheduled }
+    this.#state = { summaries, failure, schedule, isUnscheduled }
     return this.#state
   }
 

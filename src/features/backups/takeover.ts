@@ -46,7 +46,7 @@ export interface RestoringCluster {
   readonly kind: 'k3s' | 'k0s'
   readonly settings: KubernetesSettings
   /** True if the backup was taken from this same cluster. */
-  readonly isSame: boolean
+  readonly isSameCluster: boolean
 }
 
 /** Compares a backup's settings with the cluster's. Throws a BackupError if an immutable k3s flag differs. */
@@ -55,7 +55,7 @@ export function takeoverOf(
   cluster: RestoringCluster,
   backupLabel: string,
 ): Takeover {
-  const needsFlagCheck = cluster.kind === 'k3s' && !cluster.isSame
+  const needsFlagCheck = cluster.kind === 'k3s' && !cluster.isSameCluster
   const unrecordedFlags = needsFlagCheck
     ? checkFixedFlags(saved?.fixed ?? {}, cluster.settings, backupLabel)
     : []

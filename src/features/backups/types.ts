@@ -64,7 +64,7 @@ export interface RestorableBackup extends CheckedBackup {
 export interface RecoverableBackup extends RestorableBackup {
   /** The cluster settings and list of uploaded images at the time of the backup. Null for backups of 0.3.0 or older. */
   readonly setup: ClusterSetup | null
-  readonly other: OtherSettings
+  readonly otherSettings: OtherSettings
   readonly volumes?: VolumeIndex | undefined
   /** The container image archives of the backup that could not be copied to this machine, each with the reason. */
   readonly lostImages: readonly (UploadedImage & { readonly why: string })[]

@@ -9,7 +9,12 @@ import { startBundles } from './loaded-bundles.ts'
 export function bundlesFeature(context: FeatureContext): Feature {
   const { config, driver } = context
   const planned = (): ClusterSettings | null => driver.settings()?.settings ?? null
-  const bundles = startBundles({ ...config, ...context, configured: config.settings.cluster, planned })
+  const bundles = startBundles({
+    ...config,
+    ...context,
+    configuredSettings: config.settings.cluster,
+    plannedSettings: planned,
+  })
   return {
     routes: bindRoutes(BUNDLE_ROUTES, {
       loadBundle: ({ path }, signal) => bundles.load(path, signal),

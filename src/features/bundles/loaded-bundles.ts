@@ -33,9 +33,9 @@ const retainedSchema = z.array(manifestSchema).max(RETAINED_BUNDLES_MAX)
 export interface BundlesOptions extends Pick<LogAndCount, 'log'> {
   readonly stateDirectory: string
   readonly content: Pick<Content, 'storeStream' | 'keep' | 'find' | 'ensure'>
-  readonly configured: ClusterSettings
+  readonly configuredSettings: ClusterSettings
   readonly etcd: EtcdArchives
-  planned(): ClusterSettings | null
+  plannedSettings(): ClusterSettings | null
   readonly requireSpace?: typeof assertFreeSpace
 }
 
@@ -169,7 +169,7 @@ class LoadedBundles implements Bundles {
   }
 
   #requireCompatible(path: string, manifest: BundleManifest): void {
-    const { configured, etcd, planned } = this.#options
+    const { configuredSettings: configured, etcd, plannedSettings: planned } = this.#options
     const settings = planned()
     const incompatibility = findIncompatibility(manifest, {
       settings: settings ?? configured,

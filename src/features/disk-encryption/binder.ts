@@ -40,7 +40,7 @@ interface BindResult {
   /** All bindings of the disk, including the new ones. */
   readonly bindings: readonly StoredBinding[]
   /** The tested bindings to the desired unlock servers. */
-  readonly working: readonly StoredBinding[]
+  readonly workingBindings: readonly StoredBinding[]
   /** The first error, or null. */
   readonly error: string | null
 }
@@ -69,12 +69,20 @@ export class Binder {
 
     await Promise.all(stored.map((binding) => this.#verify(binding)))
     const desiredServers = desiredUnlockServers({ ...clusterView(), tang }, stored)
-    const { bindings, working, error: firstError } = await this.#bindToAll(desiredServers, stored)
+    const {
+      bindings,
+      workingBindings: working,
+      error: firstError,
+    } = await this.#bindToAll(desiredServers, stored)
     signal.throwIfAborted()
 
     // Read the member list again, because an unlock server may have left the cluster during the unlock tests above.
     const disk = { bindings, hasClearKey: clearKey !== undefined }
-    const { hasClearKey, drop } = planHeaderUpdate({ ...clusterView(), tang }, disk, working)
+    const { hasClearKey, bindingsToRemove: drop } = planHeaderUpdate(
+      { ...clusterView(), tang },
+      disk,
+      working,
+    )
     await this.#changeKeySlots(drop, clearKey?.slot, hasClearKey)
 
     const remainingBindings = bindings.filter((binding) => !drop.includes(binding))
@@ -101,7 +109,7 @@ export class Binder {
         firstError ??= `${server.name}: ${errorText(error)}`.slice(0, 500)
       }
     }
-    return { bindings, working, error: firstError }
+    return { bindings, workingBindings: working, error: firstError }
   }
 
   /** Adds the clear key before it deletes any key slot, so that the disk still unlocks after a power cut. */

@@ -87,7 +87,7 @@ export class EncryptedDisk {
       const view = this.#clusterView()
       const membership = JSON.stringify([
         view.otherMembers.map(({ id, isAlive, isServer }) => [id, isAlive, isServer]),
-        view.departed,
+        view.departedMembers,
       ])
       if (membership !== lastMembership) {
         lastMembership = membership
@@ -225,7 +225,7 @@ export class EncryptedDisk {
           isUnencrypted: this.#unencrypted.has(id),
         }
       })
-    return { self, otherMembers, departed: plan()?.departed ?? [] }
+    return { self, otherMembers, departedMembers: plan()?.departed ?? [] }
   }
 
   #state(withKeys: boolean): { report: DiskReport | null; keeps: string[] } {

@@ -47,7 +47,7 @@ export interface FactoryResetOptions extends EngineContext {
    */
   resetMark(): string | null
   /** The network token in the cloud-config. */
-  readonly configured: Token
+  readonly configuredToken: Token
   /** Returns the cluster's ID and current network token, or null if this machine does not know both. */
   cluster(): { readonly id: string; readonly token: Token } | null
   reboot(): Promise<void>
@@ -194,7 +194,7 @@ class FactoryResetController implements FactoryReset {
 
   #buildRejoinConfig(): string | null {
     const cluster = this.#options.cluster()
-    return cluster && rejoinText(this.#options.configured, pinToken(cluster.token, cluster.id))
+    return cluster && rejoinText(this.#options.configuredToken, pinToken(cluster.token, cluster.id))
   }
 
   /** Keeps the copy on disk of the configuration with which the machine rejoins up to date. */

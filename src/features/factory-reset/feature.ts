@@ -23,7 +23,7 @@ export function factoryResetFeature(context: FeatureContext): Feature {
     shell,
     bootId: bootId() ?? '',
     resetMark: driver.resetMark,
-    configured: context.configuredToken,
+    configuredToken: context.configuredToken,
     cluster: () => {
       if (clusterId === null && driver.plan() !== null) {
         const { cluster, problems } = driver.status()

@@ -34,7 +34,7 @@ export function startSpreadingApps(context: FeatureContext, isEnabled: () => boo
 
   /** Uses watched lists only to find that there is nothing to do. Every action follows from a fresh read. */
   const readIndex = async ({ api, watchedList }: LocalApiClient): Promise<WorkloadIndex> => {
-    if (!isPulling && state.crowded.size === 0) {
+    if (!isPulling && state.crowdedSince.size === 0) {
       const index = new WorkloadIndex(await readWorkloads(api, false, watchedList), members(), clock.now())
       const now = clock.monotonic()
       const hasPull = nextPull(triedPulls, index, true, now).action.kind !== 'none'
@@ -83,7 +83,7 @@ export function startSpreadingApps(context: FeatureContext, isEnabled: () => boo
     async reconcile() {
       const startedAt = clock.monotonic()
       if (mayAct() || isPulling) await runPass(await getLocalApiClient(context))
-      else state = { ...state, crowded: new Map() }
+      else state = { ...state, crowdedSince: new Map() }
 
       const now = clock.monotonic()
       return Math.max(

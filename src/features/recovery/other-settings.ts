@@ -22,7 +22,7 @@ export interface NewCluster {
 
 interface Restored {
   readonly commands: Command[]
-  readonly missing: UnrestoredItem[]
+  readonly unrestoredItems: UnrestoredItem[]
 }
 
 export function restoreOtherSettings(saved: OtherSettings, cluster: NewCluster): Restored {
@@ -35,7 +35,7 @@ export function restoreOtherSettings(saved: OtherSettings, cluster: NewCluster):
   ]
   return {
     commands: parts.filter((part) => part !== null && 'verb' in part),
-    missing: parts.filter((part) => part !== null && 'why' in part),
+    unrestoredItems: parts.filter((part) => part !== null && 'why' in part),
   }
 }
 

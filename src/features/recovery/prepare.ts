@@ -64,7 +64,7 @@ export async function prepareRecovery(
     savedSetup === null
       ? { wanted: current.settings, missing: [NO_SETUP] }
       : mergeSettings({
-          saved: savedSetup,
+          savedSetup,
           current,
           unset: context.config.omittedKeys,
           isInPlace: about.cluster === cluster.id,
@@ -76,10 +76,10 @@ export async function prepareRecovery(
 
   const plan: NewCluster['plan'] = context.driver.plan() ?? {}
   // The cluster that made the backup may have lifted a revocation since.
-  const revokedKeys = about.cluster === cluster.id ? [] : (opened.other.revokedKeys ?? [])
+  const revokedKeys = about.cluster === cluster.id ? [] : (opened.otherSettings.revokedKeys ?? [])
   const desired = withoutKeys(merged, [...revokedKeys, ...(plan.revokedKeys ?? [])])
 
-  const savedOther = { ...opened.other, revokedKeys }
+  const savedOther = { ...opened.otherSettings, revokedKeys }
   const otherSettings = restoreOtherSettings(savedOther, {
     plan,
     webhook: backups.webhook,
@@ -88,7 +88,7 @@ export async function prepareRecovery(
     isDrill: context.config.backups.isDrill,
     keepsSettings: request.keepsSettings,
   })
-  missing.push(...otherSettings.missing)
+  missing.push(...otherSettings.unrestoredItems)
   notRecovered.previews.set(opened.id, missing)
 
   const volumes =

@@ -82,7 +82,7 @@ export function startRolloutController(options: RolloutControllerOptions): { sto
 interface ReconcileProgress extends StepOutcomes {
   readonly uid: string
   readonly generation: number
-  readonly isMaking: boolean
+  readonly isPreparingImage: boolean
   warnings?: string[]
 }
 
@@ -202,7 +202,7 @@ class LeaderTerm {
         this.#progress.set(name, { ...progress, answer })
         if (!answer.ok && answer.later) return
       } else if (nextStep?.kind === 'image') {
-        if (!progress.isMaking) this.#prepareImage(name, progress, nextStep.desiredImage)
+        if (!progress.isPreparingImage) this.#prepareImage(name, progress, nextStep.desiredImage)
         return
       } else if (isWritten) {
         return
@@ -213,13 +213,19 @@ class LeaderTerm {
   #progressOf({ metadata: { name, uid, generation } }: RolloutResource): ReconcileProgress {
     const existing = this.#progress.get(name)
     if (existing?.uid === uid && existing.generation === generation) return existing
-    const progress: ReconcileProgress = { uid, generation, image: null, answer: null, isMaking: false }
+    const progress: ReconcileProgress = {
+      uid,
+      generation,
+      image: null,
+      answer: null,
+      isPreparingImage: false,
+    }
     this.#progress.set(name, progress)
     return progress
   }
 
   #prepareImage(name: string, progress: ReconcileProgress, request: ImageRequest): void {
-    this.#progress.set(name, { ...progress, isMaking: true })
+    this.#progress.set(name, { ...progress, isPreparingImage: true })
 
     const prepareImage = async (): Promise<ImageAnswer> => {
       try {
@@ -232,7 +238,7 @@ class LeaderTerm {
     void prepareImage().then((image) => {
       const current = this.#progress.get(name)
       if (current?.uid === progress.uid && current.generation === progress.generation) {
-        this.#progress.set(name, { ...current, image, isMaking: false })
+        this.#progress.set(name, { ...current, image, isPreparingImage: false })
       }
     })
   }

@@ -18,14 +18,14 @@ export interface ServedSetting<Value> {
   readonly localConfigKey?: string
   readonly isForAgents: boolean
   summaryOf(value: Value): SettingSummary
-  inEffect(): EffectiveSetting
+  effectiveSetting(): EffectiveSetting
   /**
    * Tries a value out, and returns notes for the operator.
    * @throws HintedError if the value does not work
    */
   test(value: Value, signal: AbortSignal): Promise<string[]>
   /** Returns notes on what replacing or removing a value leaves behind. */
-  leftBehind?(before: Value, after: Value | null): string[]
+  leftoverNotes?(before: Value, after: Value | null): string[]
 }
 
 export class TestError extends HintedError {
@@ -95,14 +95,14 @@ export function serveSetting<Value>(
     const isSame = isDeepStrictEqual(before, value) && !setting.isUnreadable()
     // Build the change before the test, so that it replaces the value that the notes are about.
     const change = setting.changeTo(value)
-    const notes = before === null ? [] : (served.leftBehind?.(before, value) ?? [])
+    const notes = before === null ? [] : (served.leftoverNotes?.(before, value) ?? [])
     if (isTested && value !== null) notes.push(...(await served.test(value, signal)))
     if (isTested) notes.push(...(await overrideNotes()))
     return { ok: true as const, before: summaryOf(before), after: summaryOf(value), isSame, notes, change }
   }
 
   return {
-    peerCalls: [handleCall(inEffectCall, () => [served.inEffect()])],
+    peerCalls: [handleCall(inEffectCall, () => [served.effectiveSetting()])],
     routes: bindRoutes(sealedRoutes(name), {
       async show() {
         const error = serverError()

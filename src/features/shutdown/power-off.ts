@@ -6,7 +6,7 @@ import { serviceManager } from '../../host/distribution/service/service.ts'
 
 export interface PowerSwitch {
   /** Requests the power-off without waiting for it. Returns the error, or null if the request was accepted. */
-  off(withinMs: number): Promise<string | null>
+  powerOff(withinMs: number): Promise<string | null>
   /** Removes the temporary systemd timeouts after a failed shutdown. */
   undo(): Promise<void>
 }
@@ -36,7 +36,7 @@ export function powerSwitch(env: NodeJS.ProcessEnv, root = '/'): PowerSwitch {
 
   const customCommand = env.MUSTER_POWEROFF || null
   if (customCommand !== null || serviceManager(root) !== 'systemd') {
-    return { off: () => run(customCommand ?? 'poweroff'), undo: async () => undefined }
+    return { powerOff: () => run(customCommand ?? 'poweroff'), undo: async () => undefined }
   }
 
   const systemdRuntimePath = (name: string): string => join(root, 'run/systemd', name)
@@ -50,7 +50,7 @@ export function powerSwitch(env: NodeJS.ProcessEnv, root = '/'): PowerSwitch {
   }
 
   return {
-    async off(withinMs) {
+    async powerOff(withinMs) {
       // Shorten systemd's timeouts for stopping services. Ignore errors, because the machine must power off in any
       // case.
       await writeTimeLimits(withinMs).catch(() => undefined)

@@ -175,7 +175,7 @@ export class ShutdownSequence {
     const { power, clock, uptime } = this.#machine
     await Promise.race([this.#record.whenSaved(), clock.sleep(SAVE_TIMEOUT_MS)])
     for (let attempt = 1; !this.#ending.signal.aborted; attempt += 1) {
-      const error = await power.off(this.#record.current().until - uptime().now)
+      const error = await power.powerOff(this.#record.current().until - uptime().now)
       this.#isPoweringOff = error === null
       if (error === null || this.#ending.signal.aborted) return
       if (attempt === POWER_OFF_ATTEMPTS) {

@@ -24,7 +24,7 @@ const NEEDS_DISK_CALL = peerCall({
 
 function reasonsToStay(
   node: string,
-  { volumes, deleted }: Omit<Inventory, 'unsaved'>,
+  { volumes, deleted }: Omit<Inventory, 'skippedVolumes'>,
   view: ClusterView,
 ): Reason[] {
   const backupReason = backupsNeedingDisk(node, deleted, view)

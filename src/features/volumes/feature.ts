@@ -27,9 +27,9 @@ export function volumesFeature(
     settings: context.config.backups,
     bucket: backups.bucket,
     datastore: { ...backups, settings: () => savedSettings(context) },
-    rules: () => context.settings().k3s?.rules ?? [],
-    departed: () => context.driver.plan()?.departed ?? [],
-    everyMs: () => context.settings().volumeBackupsMs ?? null,
+    nodeRules: () => context.settings().k3s?.rules ?? [],
+    departedMembers: () => context.driver.plan()?.departed ?? [],
+    backupIntervalMs: () => context.settings().volumeBackupsMs ?? null,
   })
   const { ask } = context
   const finalBackups = new FinalBackups(context, volumes)

@@ -19,14 +19,14 @@ export interface Repository {
 /** The error for a listing in which restic skipped unreadable snapshots. */
 export class IncompleteListing extends VolumeError {
   override readonly name = 'IncompleteListing'
-  readonly readable: Snapshot[]
+  readonly readableSnapshots: Snapshot[]
 
   constructor(reason: string, readable: Snapshot[]) {
     super(
       `not all backups can be read: ${reason}`,
       'check the repository with `restic check` (docs/volumes.md)',
     )
-    this.readable = readable
+    this.readableSnapshots = readable
   }
 }
 

@@ -69,9 +69,9 @@ export interface VolumesOptions
   readonly origin: OriginOptions
   readonly datastore: DatastoreBackups
   readonly log: WriteLog
-  everyMs(): number | null
-  departed(): readonly DepartedMember[]
-  rules(): readonly K3sRule[]
+  backupIntervalMs(): number | null
+  departedMembers(): readonly DepartedMember[]
+  nodeRules(): readonly K3sRule[]
 }
 
 export class Volumes {
@@ -82,7 +82,7 @@ export class Volumes {
   readonly #stores: () => Pick<BackupServer, 'localStore' | 'offSiteStores'>
   readonly #keyReads = new SerialQueue()
   readonly #scheduler: Scheduler
-  #lastSeen: (Omit<Inventory, 'unsaved'> & { readonly view: ClusterView }) | null = null
+  #lastSeen: (Omit<Inventory, 'skippedVolumes'> & { readonly view: ClusterView }) | null = null
   /** True if this server has read the volumes from Kubernetes, and last found neither a volume nor a record of one. */
   hadNoVolumes = false
   readonly #apps: AppBackups
@@ -157,7 +157,7 @@ export class Volumes {
   /** Lists the volumes. `isBrief` omits hostPath volumes, because finding them requires reading all pods. */
   list(isBrief: boolean): Promise<VolumeListing> {
     return this.withServer(async ({ api }) => {
-      const { volumes, unsaved, deleted } = await readInventory(api)
+      const { volumes, skippedVolumes: unsaved, deleted } = await readInventory(api)
       const view = this.#view()
       this.#scheduler.volumes = volumes
       this.#scheduler.deleted = deleted
@@ -273,7 +273,7 @@ export class Volumes {
     const external = this.#stores().offSiteStores.map((store) => store.locationName())
     // The cluster's bucket is named by its URL. A former one no longer counts, because its owner may delete it.
     const isInUse = (location: string): boolean => !/^https?:/i.test(location) || external.includes(location)
-    const taintRules = this.#options.rules().filter(({ taints }) => taints.length > 0)
+    const taintRules = this.#options.nodeRules().filter(({ taints }) => taints.length > 0)
     return {
       cluster: cluster.id ?? '',
       self: self.id,
@@ -287,10 +287,10 @@ export class Volumes {
         isServer: role === 'server',
         isTainted: role === 'server' && taintRules.some((rule) => matchesRule(rule, name, role)),
       })),
-      removed: removedMachines(this.#options.departed(), this.#options.members()),
-      external: this.#options.datastore.isDrill() ? [] : external,
+      removed: removedMachines(this.#options.departedMembers(), this.#options.members()),
+      offSiteLocations: this.#options.datastore.isDrill() ? [] : external,
       destinationsWithApp: (volume) => this.#apps.destinationsWithApp(volume)?.filter(isInUse) ?? null,
-      everyMs: this.#options.everyMs(),
+      backupIntervalMs: this.#options.backupIntervalMs(),
       now: this.#options.clock.now(),
     }
   }

@@ -47,7 +47,7 @@ class Servers {
     })
     const watch = startOutageWatch({
       status,
-      stored: delivery.storedOutages,
+      storedOutages: delivery.storedOutages,
       onBug: rethrow,
       pollMs: 5,
       members: () => membersIn(ready),

@@ -34,7 +34,7 @@ const plan = (
 ): ObservedPlanApps => ({
   era: 'era',
   index,
-  unread: [],
+  unreadApps: [],
   archives,
   apps:
     image === null
@@ -78,7 +78,10 @@ describe('an uploaded container image', () => {
     ['its app was just removed', plan(6, null, UPLOADS.slice(1))],
     ['its app has not been applied yet', plan(6, 'f', [...UPLOADS.slice(1), upload('g')], { index: 5 })],
     ['its app’s Helm chart is not deployed yet', plan(6, 'g', UPLOADS, { images: null })],
-    ['the garbage collector cannot read the app’s manifest', { ...plan(6, null, UPLOADS), unread: ['shop'] }],
+    [
+      'the garbage collector cannot read the app’s manifest',
+      { ...plan(6, null, UPLOADS), unreadApps: ['shop'] },
+    ],
     ['the garbage collector has an outdated plan', plan(4, 'e', UPLOADS)],
     ['another app’s manifest refers to it', plan(6, 'a', UPLOADS, { name: 'till' })],
   ])('is not garbage-collected if %s', ([, seen]) => {

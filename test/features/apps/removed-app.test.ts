@@ -25,7 +25,7 @@ const appOf = (name: string, images: string[] = []): CurrentApp => ({
 test.each([31, 32])('a long-running app can be brought back after %i other apps came and went', (count) => {
   let history = EMPTY_APP_HISTORY
   const observe = (...apps: CurrentApp[]) => {
-    const seen = { era: 'first', index: history.index + 1, apps, unread: [], archives }
+    const seen = { era: 'first', index: history.index + 1, apps, unreadApps: [], archives }
     history = recordVersions(history, seen)
     return seen
   }

@@ -51,7 +51,7 @@ function record(text: string, outcome: Outcome, steadyMs = 0): void {
     why: null,
     images: new Set<string>(),
   }
-  history = recordVersions(history, { era: '', index, apps: [current], unread: [], archives: [] })
+  history = recordVersions(history, { era: '', index, apps: [current], unreadApps: [], archives: [] })
   history = recordOutcome(history, {
     name: 'till',
     number: versions().at(-1)?.number ?? 0,

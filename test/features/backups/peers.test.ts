@@ -37,8 +37,8 @@ beforeEach(async () => {
   server = new BackupPeer(one.id, 'rack-1', asking, SYSTEM_CLOCK)
   await serveBackups(one.network.streams, {
     local: new BackupFolder('here', directory, true),
-    pace: new ByteRateLimit(null),
-    mayHave: (peer) => servers.has(peer),
+    rateLimit: new ByteRateLimit(null),
+    mayHaveBackups: (peer) => servers.has(peer),
     catchUp: () => onCatchUp(),
     isDaily: () => isDaily,
   })

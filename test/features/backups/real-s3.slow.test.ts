@@ -64,7 +64,7 @@ function scenario(weed: string): void {
       },
       localStore: directoryStore('server', testDirectory(), () => 'a'),
       offSiteStores: [bucket],
-      view: () => ({ ...server.view(), external: [bucket.locationName()] }),
+      view: () => ({ ...server.view(), offSiteLocations: [bucket.locationName()] }),
     }
   }
 

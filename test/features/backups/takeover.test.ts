@@ -7,7 +7,7 @@ const saved = (...args: string[]): SavedSettings => ({ manifests: [], fixed: fix
 
 function cluster(...args: string[]): RestoringCluster {
   const plain = defaultKubernetesSettings()
-  return { kind: 'k3s', isSame: false, settings: { ...plain, server: { ...plain.server, args } } }
+  return { kind: 'k3s', isSameCluster: false, settings: { ...plain, server: { ...plain.server, args } } }
 }
 
 describe('restoring a datastore backup in another cluster', () => {
@@ -52,7 +52,7 @@ describe('restoring a datastore backup in another cluster', () => {
     expect(takeoverOf(null, cluster(), 'last').remarks).toEqual([
       expect.stringMatching(/--secrets-encryption=false$/),
     ])
-    expect(takeoverOf(null, { ...cluster(), isSame: true }, 'last').remarks).toEqual([])
+    expect(takeoverOf(null, { ...cluster(), isSameCluster: true }, 'last').remarks).toEqual([])
   })
 
   it('skips a manifest and warns if the backup has the manifest’s name but not its content', () => {

@@ -109,9 +109,9 @@ async function startMachine(config: string, isFormed = false): Promise<Bundles> 
   const bundles = startBundles({
     stateDirectory: lab().directory,
     content,
-    configured,
+    configuredSettings: configured,
     etcd,
-    planned: () => (isFormed ? configured : null),
+    plannedSettings: () => (isFormed ? configured : null),
     log: () => undefined,
   })
   lab().daemon.bundles = bundles

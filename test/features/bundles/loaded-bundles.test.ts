@@ -46,9 +46,9 @@ async function startSmall(
         return sum
       },
     },
-    configured: CLUSTER,
+    configuredSettings: CLUSTER,
     etcd: [],
-    planned: () => null,
+    plannedSettings: () => null,
   })
   return { directory, content, bundles }
 }

@@ -25,7 +25,7 @@ const member = (id: string, more = {}) => ({
 const around = (more: Partial<ClusterView> = {}): ClusterView => ({
   self: 'a',
   otherMembers: [member('b'), member('c')],
-  departed: [],
+  departedMembers: [],
   tang: [],
   ...more,
 })
@@ -36,7 +36,7 @@ const bound = (slot: number, id: string, owner = 'a'): Binding => ({
   key: `${slot}`,
 })
 const [B, C, ROUTER] = [bound(8, 'b'), bound(9, 'c'), bound(10, TANG.id)]
-const left = (id: string, why: 'revoked' | 'removed' | 'dead') => ({ departed: [{ id, why }] })
+const left = (id: string, why: 'revoked' | 'removed' | 'dead') => ({ departedMembers: [{ id, why }] })
 
 describe('an encrypted disk', () => {
   it('uses the cluster’s servers and up to three reachable agents as its unlock servers', () => {
@@ -123,7 +123,7 @@ describe('an encrypted disk', () => {
     ],
   ])('%s', (_, more, bindings, best, drop, hasClearKey) => {
     expect(planHeaderUpdate(around(more), { bindings, hasClearKey: false }, best)).toEqual({
-      drop,
+      bindingsToRemove: drop,
       hasClearKey,
     })
   })

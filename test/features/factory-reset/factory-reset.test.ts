@@ -64,7 +64,7 @@ async function start(
     bootId,
     status: () => ({ ...readyStatus(), act: null, turns: [] }),
     resetMark: () => removedWith,
-    configured: CONFIGURED,
+    configuredToken: CONFIGURED,
     // A removed server no longer knows the cluster's secrets.
     cluster: () => (removedWith === null ? { id: CLUSTER, token: ROTATED } : null),
     reboot: async () => void done.push('reboot'),

@@ -19,7 +19,7 @@ const setup = (configured: Some, settings: Some) => ({
 })
 const merge = (oldFile: Some, backup: Some, newFile: Some, more: Partial<MergeInputs> = {}) =>
   mergeSettings({
-    saved: setup(oldFile, backup),
+    savedSetup: setup(oldFile, backup),
     current: setup(newFile, newFile),
     unset: [],
     isInPlace: false,

@@ -133,7 +133,7 @@ describe('the preview of a recovery', () => {
       ...backup('lost', 1),
       setup: { settings, configured: settings, archives: [] },
       lostImages: [],
-      other: {},
+      otherSettings: {},
     }))
     const context = {
       ...(contextOf() as object),

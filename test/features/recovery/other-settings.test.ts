@@ -50,7 +50,7 @@ it.each<[string, Partial<NewCluster>, string[], string[]]>([
     ['the labels of the keys', 'the webhook'],
   ],
 ])('a recovery %s', (_, differences, verbs, lost) => {
-  const { commands, missing } = restoreOtherSettings(SAVED, { ...NEW, ...differences })
+  const { commands, unrestoredItems: missing } = restoreOtherSettings(SAVED, { ...NEW, ...differences })
   expect([commands.map(({ verb }) => verb), missing.map(({ what }) => what)]).toEqual([verbs, lost])
 })
 
@@ -62,6 +62,6 @@ it('a recovery restores the revoked keys and the heartbeat, or names them if the
   ])
   expect(restoreOtherSettings(saved, { ...NEW, plan: { level: 17 } })).toMatchObject({
     commands: [],
-    missing: [{ what: 'the list of revoked keys' }, { what: 'the heartbeat' }],
+    unrestoredItems: [{ what: 'the list of revoked keys' }, { what: 'the heartbeat' }],
   })
 })

@@ -92,7 +92,7 @@ function startDaemon(machine: Machine): void {
         machine.disk = record
       },
       power: {
-        async off() {
+        async powerOff() {
           if (machine.fault !== null) return machine.fault === 'ignored' ? null : machine.fault
           happened.push(nameOf(machine))
           setImmediate(() => stopDaemon(machine))

@@ -24,7 +24,7 @@ test('a claim stays while its only backup is in a repository that muster has fou
     const simulated = new SimulatedServer(world, host, servers)
     const { view, tools } = simulated.server
     // The default: no folder and no bucket.
-    simulated.server.view = () => ({ ...view(), external: [] })
+    simulated.server.view = () => ({ ...view(), offSiteLocations: [] })
     const readBack = async (_: unknown, percent: number): Promise<string> => {
       failedChecks.push(percent)
       throw new restic.DamagedRepository('repository contains errors')

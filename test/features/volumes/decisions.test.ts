@@ -44,9 +44,9 @@ const view = (self: string, unreachable = '', more: Partial<ClusterView> = {}): 
     alive: !unreachable.includes(id),
   })),
   removed: [],
-  everyMs: HOUR,
+  backupIntervalMs: HOUR,
   now: NOW,
-  external: [],
+  offSiteLocations: [],
   destinationsWithApp: () => null,
   ...more,
 })
@@ -120,13 +120,13 @@ describe('a volume backup', () => {
     expect(
       jobs(on('a', null, { [BACKUP_ANNOTATION]: 'none' })) +
         jobs(on('d'), 'd') +
-        jobs(on('a'), '', { everyMs: 0 }) +
-        jobs(on('a'), '', { everyMs: null }),
+        jobs(on('a'), '', { backupIntervalMs: 0 }) +
+        jobs(on('a'), '', { backupIntervalMs: null }),
     ).toBe('')
   })
 
   it('is not scheduled for a volume that is still waiting to be restored during disaster recovery', () => {
-    expect(jobs(on('a', { cluster: 'burnt' }), '', { everyMs: null })).toBe('a: recover')
+    expect(jobs(on('a', { cluster: 'burnt' }), '', { backupIntervalMs: null })).toBe('a: recover')
     expect(jobs(on('a', { cluster: 'burnt' }))).toBe('a: recover')
   })
 })
@@ -335,7 +335,7 @@ it('the status has a separate problem code for each kind of volume backup proble
     ['volume.unfit.shop/till'],
     [],
   ])
-  expect([codes(on('d'), { everyMs: null }), codes(on('d'), { everyMs: 0 })]).toEqual([
+  expect([codes(on('d'), { backupIntervalMs: null }), codes(on('d'), { backupIntervalMs: 0 })]).toEqual([
     ['volume.unscheduled'],
     [],
   ])
@@ -351,7 +351,7 @@ it('the status has a separate problem code for each kind of volume backup proble
   expect(saved({ copies: [{ ...copy, damage: 'rot' }] })).toEqual(['volume.damaged.shop/till'])
   expect(saved({ cluster: 'burnt', fault })).toEqual(['volume.not-restored.shop/till'])
   expect(codes(on('d', null, { [BACKUP_ANNOTATION]: 'lvie' }))).toEqual(['volume.annotation.shop/till'])
-  expect(volumeProblems([], view('a', '', { everyMs: null }))).toEqual([])
+  expect(volumeProblems([], view('a', '', { backupIntervalMs: null }))).toEqual([])
 })
 
 it('the status reports volume.not-off-site unless the same off-site destination holds intact backups of a volume and of the app that uses the volume', () => {

@@ -20,7 +20,7 @@ describe('the final backup of a deleted claim', () => {
   })
 
   it('keeps its server in the cluster if there is no off-site location', async () => {
-    const { deleteClaim, problems, protectedMachines } = await clusterWithApp('d', { external: [] })
+    const { deleteClaim, problems, protectedMachines } = await clusterWithApp('d', { offSiteLocations: [] })
     await deleteClaim()
     expect([problems(), protectedMachines()]).toEqual([[], ['a']])
   })
@@ -37,7 +37,7 @@ describe('the final backup of a deleted claim', () => {
   })
 
   it('is repeated on another server if only a damaged repository has it', async () => {
-    const { world, deleteClaim, placesWithLastWrite } = await clusterWithApp('d', { external: [] })
+    const { world, deleteClaim, placesWithLastWrite } = await clusterWithApp('d', { offSiteLocations: [] })
     world.damagedAt.set('a', world.now)
     await deleteClaim()
     expect([world.claim, placesWithLastWrite()]).toEqual([undefined, ['a', expect.stringMatching(/^[bc]$/)]])
@@ -104,7 +104,7 @@ it.each([
 })
 
 it('if no server can read the volumes, a server stays if it was last known to have the only backup of a deleted claim', async () => {
-  const { world, server, deleteClaim } = await clusterWithApp('d', { external: [] })
+  const { world, server, deleteClaim } = await clusterWithApp('d', { offSiteLocations: [] })
   await deleteClaim()
   const inventory = readInventory(server.api)
   await world.run(MINUTE)

@@ -101,7 +101,7 @@ export async function requireUploadsAccepted(
 }
 
 export async function distributeImages(
-  { name: app, uploads, reinstated }: AppChange,
+  { name: app, uploads, reinstatedArchives: reinstated }: AppChange,
   options: AppOptions,
   context: Context,
 ): Promise<void> {

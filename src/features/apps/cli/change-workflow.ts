@@ -58,8 +58,8 @@ export async function deploy(
     throw outdatedError === null ? error : refusedError(outdatedError)
   })
 
-  const { name, sha256, isSameManifest, hasNewImages, missing, added, deleted } = change
-  const claims = await claimsToBackUp(change.atRisk, options, context)
+  const { name, sha256, isSameManifest, hasNewImages, missingObjects: missing, added, deleted } = change
+  const claims = await claimsToBackUp(change.objectsAtRisk, options, context)
   const warnings = [...change.warnings, ...backupLines(claims, options)]
   const hints = await volumeHints(change, options, context)
   const changed = !isSameManifest || hasNewImages || missing.length > 0
@@ -134,7 +134,7 @@ export async function readChange(
   const target = await keepNeededNamespaces(present, requestedTarget, readCurrent)
   const rendered = target.chart ? target.chart.rendered : target.text
   const uploads = await openImageArchives(options.image ?? [], rendered, old !== undefined, options, context)
-  return computeChange(present, target, { uploads, stored })
+  return computeChange(present, target, { uploads, storedArchives: stored })
 }
 
 function manifestTarget(
@@ -155,7 +155,7 @@ function manifestTarget(
 }
 
 export function resultText(
-  { installedApp: old, target, isSameManifest, hasNewImages, missing }: AppChange,
+  { installedApp: old, target, isSameManifest, hasNewImages, missingObjects: missing }: AppChange,
   isPreview: boolean,
 ): string {
   const isChanged = !isSameManifest || hasNewImages

@@ -18,7 +18,7 @@ import type { AppTarget, InstalledAppState } from './types.ts'
 export interface ChangeImages {
   readonly uploads: readonly OpenedArchive[]
   /** The archives of the version to which a rollback returns. */
-  readonly stored: readonly Archive[]
+  readonly storedArchives: readonly Archive[]
 }
 
 export interface AppChange
@@ -29,14 +29,14 @@ export interface AppChange
   readonly isSameManifest: boolean
   readonly hasNewImages: boolean
   /** The stored archives that must take their tags back from newer ones. */
-  readonly reinstated: readonly Archive[]
+  readonly reinstatedArchives: readonly Archive[]
   /** The objects that someone has deleted since the app was applied. */
-  readonly missing: readonly AppObject[]
+  readonly missingObjects: readonly AppObject[]
   /** Null if unknown. */
   readonly added: readonly AppObject[] | null
   readonly deleted: readonly AppObject[] | null
   /** Everything that may be deleted, even if `deleted` is unknown. */
-  readonly atRisk: readonly AppObject[]
+  readonly objectsAtRisk: readonly AppObject[]
   /** What the user must confirm. */
   readonly warnings: readonly string[]
 }
@@ -52,7 +52,7 @@ export function computeChange(
   const existingObjects = objectsBefore(present, target, isSameManifest)
   const missing = straysOf(installedApp, 'deleted')
   const deletions = withChartDeletions(manifestDeletions(present, existingObjects, target), target)
-  const reinstated = archivesToReinstate(present, images.stored)
+  const reinstated = archivesToReinstate(present, images.storedArchives)
   const uploaded = images.uploads.map(({ archive }) => archive)
 
   return {
@@ -62,18 +62,18 @@ export function computeChange(
     sha256,
     isSameManifest,
     uploads: images.uploads,
-    reinstated,
-    missing,
+    reinstatedArchives: reinstated,
+    missingObjects: missing,
     hasNewImages: reinstated.length > 0 || !areInEffect(uploaded, present),
     added: addedObjects(existingObjects, missing, target),
     deleted: deletions.deleted,
-    atRisk: deletions.atRisk,
+    objectsAtRisk: deletions.objectsAtRisk,
     warnings: [
       ...deletions.lines,
       ...(isSameManifest ? [] : sharingWarnings(present, target)),
       ...(isSameManifest ? [] : (target.warnings ?? [])),
       ...chartWarnings(present, target),
-      ...lostImageWarnings(present, images.stored),
+      ...lostImageWarnings(present, images.storedArchives),
     ],
   }
 }
@@ -101,7 +101,7 @@ function addedObjects(
   return withoutObjects(objects, existing)
 }
 
-interface Deletions extends Pick<AppChange, 'deleted' | 'atRisk'> {
+interface Deletions extends Pick<AppChange, 'deleted' | 'objectsAtRisk'> {
   readonly lines: readonly string[]
 }
 
@@ -116,20 +116,21 @@ function manifestDeletions(
       hasLeftovers === false
         ? unknownDeletionsWarning(name)
         : leftoverDeletionsWarning(name, hasLeftovers === true)
-    return { deleted: null, atRisk: wholeAppPlaceholder(name), lines: [line] }
+    return { deleted: null, objectsAtRisk: wholeAppPlaceholder(name), lines: [line] }
   }
 
   const dropped = withoutObjects(existingObjects, target.objects)
   const { deleted, lines } = predictDeletions(dropped, installedApp, others, droppedObjectsHeading(name))
-  return { deleted, atRisk: deleted, lines }
+  return { deleted, objectsAtRisk: deleted, lines }
 }
 
 /** Adds what Helm deletes from the release. */
 function withChartDeletions(deletions: Deletions, { chart }: AppTarget): Deletions {
   if (chart === undefined) return deletions
-  const atRisk = [...deletions.atRisk, ...chart.atRisk]
-  if (deletions.deleted === null || chart.deleted === null) return { ...deletions, deleted: null, atRisk }
-  return { ...deletions, deleted: [...deletions.deleted, ...chart.deleted], atRisk }
+  const atRisk = [...deletions.objectsAtRisk, ...chart.objectsAtRisk]
+  if (deletions.deleted === null || chart.deleted === null)
+    return { ...deletions, deleted: null, objectsAtRisk: atRisk }
+  return { ...deletions, deleted: [...deletions.deleted, ...chart.deleted], objectsAtRisk: atRisk }
 }
 
 const sharingWarnings = ({ otherApps: others }: InstalledAppState, { objects }: AppTarget): string[] =>

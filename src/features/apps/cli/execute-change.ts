@@ -74,7 +74,7 @@ async function sendChange(
   options: DeployOptions,
   context: Context,
 ): Promise<void> {
-  const { name, target, isSameManifest, uploads, reinstated } = change
+  const { name, target, isSameManifest, uploads, reinstatedArchives: reinstated } = change
   // An unchanged manifest is sent too if it comes with images, because the servers then record a new version.
   const hasImages = uploads.length + reinstated.length > 0
   if (isSameManifest && !hasImages) return await requireCurrent(toBasis(change), options, context)
@@ -88,7 +88,7 @@ async function waitUntilManifestApplied(
   options: DeployOptions,
   context: Context,
 ): Promise<readonly AppObject[]> {
-  const { name, sha256, installedApp, target, isSameManifest, missing } = change
+  const { name, sha256, installedApp, target, isSameManifest, missingObjects: missing } = change
   if (!isSameManifest) context.printNote(`Waiting for Kubernetes to apply ${name}.`)
   else if (installedApp) await applyAgain(installedApp, options, context)
 
@@ -133,7 +133,7 @@ async function waitUntilChartDeployed(
 
 /** Replaces stuck StatefulSet pods, and restarts the workloads whose image tags have returned to an earlier build. */
 async function finishRollback(
-  { reinstated }: AppChange,
+  { reinstatedArchives: reinstated }: AppChange,
   objects: readonly AppObject[],
   options: AppOptions,
   context: Context,

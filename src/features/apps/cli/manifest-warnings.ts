@@ -30,7 +30,7 @@ import { fetchServedKinds, withEffectiveNamespace } from './namespace.ts'
 /** What a change of the manifests may delete, and the warnings that the user must confirm. */
 interface ManifestEffect {
   readonly warnings: string[]
-  readonly atRisk: AppObject[]
+  readonly objectsAtRisk: AppObject[]
 }
 
 export const manifestEffects: Required<CliFeature>['settingsEffects'] = async (
@@ -40,7 +40,7 @@ export const manifestEffects: Required<CliFeature>['settingsEffects'] = async (
   options,
   context,
 ) => {
-  const { warnings, atRisk } = await manifestWarnings(
+  const { warnings, objectsAtRisk: atRisk } = await manifestWarnings(
     current,
     desired,
     localManifests,
@@ -111,7 +111,7 @@ export async function manifestWarnings(
     )
     if (renamed !== undefined) {
       const hint = `If ${renamed.name} is the next version of ${name}, set \`name: ${name}\` in its entry.`
-      effects.push({ warnings: [hint], atRisk: [] })
+      effects.push({ warnings: [hint], objectsAtRisk: [] })
     }
   }
   return mergeEffects(effects)
@@ -119,7 +119,7 @@ export async function manifestWarnings(
 
 const mergeEffects = (effects: readonly ManifestEffect[]): ManifestEffect => ({
   warnings: effects.flatMap(({ warnings }) => warnings),
-  atRisk: effects.flatMap(({ atRisk }) => atRisk),
+  objectsAtRisk: effects.flatMap(({ objectsAtRisk: atRisk }) => atRisk),
 })
 
 /** A new manifest deletes the objects that an earlier app with the same name has left behind. */
@@ -134,7 +134,7 @@ async function leftoverEffects(
     if (hasLeftovers === false) continue
     effects.push({
       warnings: [leftoverDeletionsWarning(name, hasLeftovers === true)],
-      atRisk: wholeAppPlaceholder(name),
+      objectsAtRisk: wholeAppPlaceholder(name),
     })
   }
   return effects
@@ -157,13 +157,13 @@ async function chartUpgradeEffects(
     const warnings = [
       `Helm upgrades the release ${name}, and deletes the objects that its chart no longer has.`,
     ]
-    const atRisk = [...unknownPreview('', release).atRisk]
+    const atRisk = [...unknownPreview('', release).objectsAtRisk]
     if (release.hasValues && !hasValues(chartOfManifest(name, text)?.values ?? [])) {
       warnings.push(
         `The entry of ${name} has no values, so Helm keeps the previous ones. To reset them, set one value to its default.`,
       )
     }
-    effects.push({ warnings, atRisk })
+    effects.push({ warnings, objectsAtRisk: atRisk })
   }
   return effects
 }
@@ -177,16 +177,16 @@ function updateEffect(
   unchangedApps: readonly AppReport[],
 ): ManifestEffect {
   if (oldObjects === null) {
-    return { warnings: [unknownDeletionsWarning(name)], atRisk: wholeAppPlaceholder(name) }
+    return { warnings: [unknownDeletionsWarning(name)], objectsAtRisk: wholeAppPlaceholder(name) }
   }
   if (newObjects === null) {
     const warning = `Objects that are no longer in the manifest ${name} will be deleted, with their volumes.`
-    return { warnings: [warning], atRisk: [...oldObjects] }
+    return { warnings: [warning], objectsAtRisk: [...oldObjects] }
   }
 
   const dropped = withoutObjects(oldObjects, newObjects)
   const { deleted, lines } = predictDeletions(dropped, app, unchangedApps, droppedObjectsHeading(name))
-  return { warnings: lines, atRisk: deleted }
+  return { warnings: lines, objectsAtRisk: deleted }
 }
 
 /** k0s deletes the objects of a removed manifest, but k3s does not. */
@@ -198,13 +198,13 @@ function removalEffect(
 ): ManifestEffect {
   if (distribution !== 'k0s') {
     const warning = `The manifest ${name} is removed, and k3s leaves its objects. \`muster app remove ${name}\` would delete them.`
-    return { warnings: [warning], atRisk: [] }
+    return { warnings: [warning], objectsAtRisk: [] }
   }
 
   const heading = `The manifest ${name} is removed, and k0s deletes its objects${oldObjects === null ? ', with their volumes.' : ':'}`
   return {
     warnings: [heading, ...deletionLines(oldObjects ?? [], unchangedApps)],
-    atRisk: [...(oldObjects ?? wholeAppPlaceholder(name))],
+    objectsAtRisk: [...(oldObjects ?? wholeAppPlaceholder(name))],
   }
 }
 

@@ -84,7 +84,7 @@ export interface CurrentApp extends Pick<AppVersion, 'sha256' | 'content' | 'at'
 export interface ObservedPlanApps extends Pick<History, 'era' | 'index'> {
   readonly apps: readonly CurrentApp[]
   /** The apps whose manifest this server does not have yet. */
-  readonly unread: readonly string[]
+  readonly unreadApps: readonly string[]
   readonly archives: readonly AppArchive[]
 }
 
@@ -120,7 +120,7 @@ function recordApp(name: string, history: History, observed: ObservedPlanApps): 
 
   const current = observed.apps.find((observedApp) => observedApp.name === name)
   if (current === undefined) {
-    if (app.isRemoved || observed.unread.includes(name)) return app
+    if (app.isRemoved || observed.unreadApps.includes(name)) return app
     return { ...app, isRemoved: true, removalSequence: nextSequence(history), deletable: appChecksums }
   }
 
@@ -263,7 +263,7 @@ export function neededArchives(
   const inUse = archivesInUse(observed.archives, new Set([...podImages, ...appImages]))
 
   const undeployed = observed.apps.filter(({ images }) => images === null).map(({ name }) => name)
-  const unknownAppArchives = [...observed.unread, ...undeployed].flatMap((name) =>
+  const unknownAppArchives = [...observed.unreadApps, ...undeployed].flatMap((name) =>
     archivesUploadedFor(name, observed),
   )
   return new Set(checksumsOf([...versionArchives, ...inUse, ...unknownAppArchives]))

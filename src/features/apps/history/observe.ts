@@ -49,7 +49,7 @@ export function createPlanObserver(
     }
 
     cachedSummaries = summaries
-    return { era: generation, index: history.at(-1)?.index ?? 0, apps, unread, archives }
+    return { era: generation, index: history.at(-1)?.index ?? 0, apps, unreadApps: unread, archives }
   }
 }
 

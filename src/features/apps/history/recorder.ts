@@ -234,7 +234,7 @@ export class HistoryRecorder {
     })
   }
 
-  #nextPassDelayMs({ unread }: ObservedPlanApps, unchangedMs: number): number {
+  #nextPassDelayMs({ unreadApps: unread }: ObservedPlanApps, unchangedMs: number): number {
     if (unread.length > 0) return POLL_INTERVAL_MS
     const isObserving = unchangedMs < NEW_VERSION_WINDOW_MS && undecidedVersions(this.#history).length > 0
     return isObserving && leadsControlPlane(this.#context) ? OBSERVE_INTERVAL_MS : RECHECK_INTERVAL_MS

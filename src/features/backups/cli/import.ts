@@ -86,7 +86,7 @@ async function importK3s(
     onCopy: () => printNote('k3s is converting a copy of its data to etcd, which can take several minutes'),
   })
 
-  const { version, keys, needed: requiredSettings, files, renamed } = backup
+  const { version, keys, requiredSettings, files, renamedNodes: renamed } = backup
   if (options.json) context.printJson({ file, version, keys, distribution: requiredSettings, files, renamed })
   else context.print(nextSteps(file, join(dataDirectory, 'server'), backup))
 }
@@ -97,7 +97,7 @@ const plainLine = (line: string): string => `${/^ */.exec(line)?.[0] ?? ''}${san
 /** The maximum number of renamed nodes that are listed by name. */
 const RENAMED_NODES_MAX = 5
 
-function renamedLines({ renamed }: ExistingBackup): string[] {
+function renamedLines({ renamedNodes: renamed }: ExistingBackup): string[] {
   if (renamed.length === 0) return []
   const renames = renamed.slice(0, RENAMED_NODES_MAX).map(({ from, to }) => `${from} becomes ${to}`)
   const moreSuffix =
@@ -127,7 +127,7 @@ function fileLines({ files }: ExistingBackup, serverDirectory: string): string[]
 }
 
 function nextSteps(file: string, serverDirectory: string, backup: ExistingBackup): string {
-  const { bytes, version, keys, needed: requiredSettings, isComplete } = backup
+  const { bytes, version, keys, requiredSettings, isComplete } = backup
   const minor = parseK3sVersion(version)?.minor ?? null
   const releases = minor === null ? version : `v1.${minor} or v1.${minor + 1}`
   const settings =

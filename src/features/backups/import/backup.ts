@@ -11,7 +11,7 @@ import { fixedFlagsOf, type SavedSettings } from '../saved-settings.ts'
 import { type ExistingK3s, type K3sSnapshot, snapshotExistingK3s } from './existing-k3s.ts'
 import { filesNamedInArgs, type NeededSettings, neededSettings } from './node-args.ts'
 
-export interface ExistingBackupOptions extends Omit<ExistingK3s, 'work' | 'path'> {
+export interface ExistingBackupOptions extends Omit<ExistingK3s, 'workDirectory' | 'path'> {
   /** The output file. Temporary files are created next to it. */
   readonly file: string
   readonly name: string
@@ -24,7 +24,7 @@ export interface ExistingBackup extends Pick<K3sSnapshot, 'version'> {
   readonly bytes: number
   readonly keys: number
   /** The settings that the new cluster needs to use the imported datastore, or null if they are unknown. */
-  readonly needed: NeededSettings | null
+  readonly requiredSettings: NeededSettings | null
   /**
    * Whether the command-line arguments of the imported k3s server were found. Without them, the only setting that
    * muster can derive for the new cluster is whether Secrets are encrypted.
@@ -33,7 +33,7 @@ export interface ExistingBackup extends Pick<K3sSnapshot, 'version'> {
   /** The files that the imported k3s arguments refer to, such as an audit policy. */
   readonly files: readonly string[]
   /** The Nodes to which muster would give a different name. */
-  readonly renamed: readonly { readonly from: string; readonly to: string }[]
+  readonly renamedNodes: readonly { readonly from: string; readonly to: string }[]
 }
 
 const FORMER_NETWORK_NAME = 'its former cluster'
@@ -52,7 +52,7 @@ export async function backUpExistingK3s(options: ExistingBackupOptions): Promise
   }
 
   try {
-    const snapshot = await snapshotExistingK3s({ ...options, work: workDirectory, path: SEARCH_PATH })
+    const snapshot = await snapshotExistingK3s({ ...options, workDirectory, path: SEARCH_PATH })
     const { cluster, version, status, serverArguments, isEncrypted, nodes } = snapshot
 
     const isComplete = serverArguments !== null
@@ -84,10 +84,10 @@ export async function backUpExistingK3s(options: ExistingBackupOptions): Promise
       bytes,
       version,
       keys: status.keys,
-      needed: requiredSettings,
+      requiredSettings,
       isComplete,
       files: filesNamedInArgs(args),
-      renamed,
+      renamedNodes: renamed,
     }
   } catch (error) {
     throw error instanceof DatastoreError ? new BackupError(error.problem.message, error.problem.hint) : error

@@ -35,7 +35,7 @@ export interface ExistingK3s {
   readonly data: string
   /** The path of the k3s binary, or null to search the usual paths. */
   readonly binary: string | null
-  readonly work: string
+  readonly workDirectory: string
   readonly path: string
   /** Called before the data is copied and converted, which is slow. */
   onCopy(): void
@@ -64,7 +64,7 @@ const FIND_BINARY_TIMEOUT_MS = 60_000
 const STOP_GRACE_MS = 30_000
 
 export async function snapshotExistingK3s(existing: ExistingK3s): Promise<K3sSnapshot> {
-  const { data: dataDirectory, work: workDirectory } = existing
+  const { data: dataDirectory, workDirectory } = existing
   const paths = serverPaths(dataDirectory)
   const { server: serverDirectory } = paths
   await checkReadable(serverDirectory)
@@ -131,7 +131,7 @@ const noDatastoreError = (serverDirectory: string): BackupError =>
 
 function findK3sBinary({
   data: dataDirectory,
-  work: workDirectory,
+  workDirectory,
   binary,
   path,
 }: ExistingK3s): Promise<InstalledBinary> {

@@ -74,7 +74,7 @@ export async function makeBundle(
   try {
     for (const part of parts) {
       try {
-        const file = await obtainPart(part, { ...options, work: workDirectory, content })
+        const file = await obtainPart(part, { ...options, workDirectory, content })
         obtainedFiles.set(part, file)
         options.onPart(part, file.size)
       } catch (error) {
@@ -137,7 +137,7 @@ const RETRY_HINT =
   'fix this error, then run the same command again: files that were already downloaded are reused'
 
 interface BuildContext extends MakeBundleOptions {
-  readonly work: string
+  readonly workDirectory: string
   readonly content: Content
 }
 
@@ -147,7 +147,7 @@ async function obtainPart(part: BundlePart, options: BuildContext): Promise<Loca
     case 'path':
       return await describeFile(from.path)
     case 'installed': {
-      const path = join(options.work, part.file)
+      const path = join(options.workDirectory, part.file)
       const name = part.file.replace(/\.tar\.gz$/, '')
       await withDiskErrors(`cannot write ${path}`, () =>
         packInstalled(from.prefix, name, path, options.signal),
@@ -157,7 +157,7 @@ async function obtainPart(part: BundlePart, options: BuildContext): Promise<Loca
     case 'known':
       return (await findLocally(from, options)) ?? (await download(part, from, options))
     case 'registry': {
-      const { work: workDirectory, registries, origin, signal } = options
+      const { workDirectory, registries, origin, signal } = options
       const { reference, architectures } = from
       const layers = join(workDirectory, 'layers')
       const blobs = registryBlobs({ reference, registries, workDirectory: layers, env: origin.env, signal })

@@ -35,7 +35,7 @@ export type PartSource =
 export interface PlannedBundle {
   readonly parts: readonly BundlePart[]
   /** Warnings about files that the bundle will lack, because the configuration does not name them. */
-  readonly remarks: readonly string[]
+  readonly warnings: readonly string[]
 }
 
 /** @param architectures the architectures to include; empty means all those in the configuration */
@@ -45,7 +45,7 @@ export function planBundleParts(
   architectures: readonly string[],
 ): PlannedBundle {
   if (kind === 'etcd') return etcdParts(etcd, architectures)
-  if (k3s === null) return { parts: [], remarks: [] }
+  if (k3s === null) return { parts: [], warnings: [] }
 
   const { version, images, kubevip, manifests = [] } = k3s
   const binaries = selectBinaries(k3s.artefacts, architectures)
@@ -93,7 +93,7 @@ export function planBundleParts(
     // Manifests without a URL are not bundled, because they are distributed with the configuration.
     ...manifests.flatMap(({ name, sha256, url }) => (url === null ? [] : appPart(name, 'yaml', url, sha256))),
   ]
-  return { parts, remarks: warnings }
+  return { parts, warnings }
 }
 
 const appPart = (name: string, extension: string, url: string, sha256: string): BundlePart => ({
@@ -110,7 +110,7 @@ export const chartParts = (manifests: readonly LocalManifest[]): PlannedBundle =
   parts: manifests.flatMap(({ name, chart }) =>
     chart?.download ? appPart(name, 'tgz', chart.download.url, chart.download.sha256) : [],
   ),
-  remarks: manifests
+  warnings: manifests
     .filter(({ chart }) => chart?.isRemote)
     .map(
       ({ name }) =>
@@ -140,7 +140,7 @@ function etcdParts(etcd: EtcdArchives, architectures: readonly string[]): Planne
       from: { kind: 'known', sha256, url, names: [downloadName] },
     }
   })
-  return { parts, remarks: warnings }
+  return { parts, warnings }
 }
 
 /** Returns the default architectures for container images: those in the configuration, or else this computer's. */

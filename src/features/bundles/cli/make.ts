@@ -203,7 +203,7 @@ function partsToBundle(
   }
 
   if (allParts.length > 0) {
-    return { parts: allParts, remarks: [...configured.remarks, ...charts.remarks, ...muster.remarks] }
+    return { parts: allParts, remarks: [...configured.warnings, ...charts.warnings, ...muster.remarks] }
   }
   throw new UsageError(
     'there is nothing to put into a bundle: the configuration lists no downloads, and --os was not specified',

@@ -42,7 +42,7 @@ export interface ClusterView {
   readonly self: string
   /** The other members. Empty if this machine is not a member. */
   readonly otherMembers: readonly Neighbour[]
-  readonly departed: readonly { readonly id: string; readonly why: DepartedMember['why'] }[]
+  readonly departedMembers: readonly { readonly id: string; readonly why: DepartedMember['why'] }[]
   /** The external Tang servers. If any are configured, members are not used as unlock servers. */
   readonly tang: readonly UnlockServer[]
 }
@@ -58,11 +58,11 @@ const AGENTS_MAX = 3
  */
 const BINDINGS_MAX = 16
 
-const departureReason = ({ departed }: Pick<ClusterView, 'departed'>, id: string) =>
+const departureReason = ({ departedMembers: departed }: Pick<ClusterView, 'departedMembers'>, id: string) =>
   departed.find((member) => member.id === id)?.why
 
 /** A server that was replaced while unreachable (`dead`) rejoins automatically, so its departure is not permanent. */
-function hasLeftPermanently(view: Pick<ClusterView, 'departed'>, id: string): boolean {
+function hasLeftPermanently(view: Pick<ClusterView, 'departedMembers'>, id: string): boolean {
   const reason = departureReason(view, id)
   return reason != null && reason !== 'dead'
 }
@@ -91,7 +91,7 @@ export interface HeaderUpdate {
    * must write that key before it removes any key slot, so that the machine can boot after a crash in between.
    */
   readonly hasClearKey: boolean
-  readonly drop: readonly Binding[]
+  readonly bindingsToRemove: readonly Binding[]
 }
 
 /**
@@ -104,7 +104,7 @@ export function planHeaderUpdate(
   verified: readonly Binding[],
 ): HeaderUpdate {
   const { self, tang, otherMembers } = view
-  if (departureReason(view, self) === 'revoked') return { hasClearKey: false, drop: bindings }
+  if (departureReason(view, self) === 'revoked') return { hasClearKey: false, bindingsToRemove: bindings }
   const isMember = departureReason(view, self) === undefined
 
   // Whether a Clevis binding is obsolete because its unlock server has left the cluster. A machine that has itself left
@@ -130,7 +130,7 @@ export function planHeaderUpdate(
   // If no Clevis binding remains, the disk key must be stored unencrypted so that the machine can boot. Never do this
   // on a machine that has left the cluster, because its disk may be sold or discarded.
   const isLockedOut = drop.length === bindings.length && isMember
-  return { drop, hasClearKey: working.length === 0 && (hasClearKey || isLockedOut) }
+  return { bindingsToRemove: drop, hasClearKey: working.length === 0 && (hasClearKey || isLockedOut) }
 }
 
 /**
@@ -139,5 +139,7 @@ export function planHeaderUpdate(
  * - `owner` was revoked. A normal removal does not count, because `owner` must still boot to reset or rejoin.
  * - This machine has left the cluster permanently, so it would not learn of a later revocation.
  */
-export const mustDeleteTangKey = (view: Pick<ClusterView, 'self' | 'departed'>, owner: string): boolean =>
-  departureReason(view, owner) === 'revoked' || hasLeftPermanently(view, view.self)
+export const mustDeleteTangKey = (
+  view: Pick<ClusterView, 'self' | 'departedMembers'>,
+  owner: string,
+): boolean => departureReason(view, owner) === 'revoked' || hasLeftPermanently(view, view.self)

@@ -116,7 +116,14 @@ export const compareApp =
       },
     )
 
-    const { target, isSameManifest, missing, atRisk, deleted, warnings } = change
+    const {
+      target,
+      isSameManifest,
+      missingObjects: missing,
+      objectsAtRisk: atRisk,
+      deleted,
+      warnings,
+    } = change
     const objects = target.chart?.desiredObjects ?? target.objects
     const otherApps = otherAppsAfterRun(app, apps, site)
     const takenObjects = target.chart ? [] : takenFrom(change.installedApp)

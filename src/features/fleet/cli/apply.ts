@@ -107,7 +107,7 @@ class FleetRun {
     const progress = new Progress(context)
     this.#options = options
     this.#context = context
-    this.#contextsWithoutWave = folder.unplaced
+    this.#contextsWithoutWave = folder.unassignedContexts
 
     const connect = (desiredSite: DesiredSite): RemoteSite => {
       const { name, savedContext: saved } = desiredSite
@@ -159,7 +159,7 @@ class FleetRun {
     await Promise.all(this.#sites.map((site) => this.#limitReads(() => this.#inspect(site))))
 
     const mistakes = new Map(
-      this.#sites.flatMap((site) => site.mistakes.map((issue) => [issue.message, issue])),
+      this.#sites.flatMap((site) => site.configErrors.map((issue) => [issue.message, issue])),
     )
     if (mistakes.size > 0) throw new ConfigError([...mistakes.values()].slice(0, REPORTED_KEYS_MAX))
 
@@ -301,7 +301,7 @@ class FleetRun {
 
   #reportOf(site: RemoteSite, wave: string): SiteReport {
     const { name, phase, problem, oldFaults } = withOmissions(this.#runner.stateOf(site), [
-      ...site.omitted.values(),
+      ...site.omittedParts.values(),
     ])
     const { differences, notes } = site
     const state = phase === 'current' && differences.length > 0 ? 'differs' : phase

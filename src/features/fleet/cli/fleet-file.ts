@@ -122,7 +122,7 @@ const fleetSchema = mapSchema({
 export interface FleetFile {
   readonly fleet: z.infer<typeof fleetSchema>
   readonly document: ConfigDocument
-  readonly written: WrittenYaml
+  readonly writtenYaml: WrittenYaml
 }
 
 /** The keys that may be left without a value, for example because all their entries are commented out. */
@@ -151,7 +151,7 @@ export function parseFleetFile(source: ConfigFile): FleetFile {
   })
   const issues = fleet === undefined ? toConfigIssues(error, document) : nameIssues(fleet, document)
   if (fleet === undefined || issues.length > 0) throw new ConfigError(issues.slice(0, REPORTED_KEYS_MAX))
-  return { fleet, document, written: new WrittenYaml(source.text) }
+  return { fleet, document, writtenYaml: new WrittenYaml(source.text) }
 }
 
 function toConfigIssues({ issues }: z.ZodError, document: ConfigDocument): ConfigIssue[] {

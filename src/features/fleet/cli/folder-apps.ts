@@ -47,7 +47,7 @@ export async function loadSiteApps({ layers }: LayoutSite, reader: FolderReader)
   const retired = new Set<string>()
 
   for (const { entry: site, path: layerPath } of layers) {
-    for (const name of reader.file.written.keysAt([...layerPath, 'apps'])) {
+    for (const name of reader.file.writtenYaml.keysAt([...layerPath, 'apps'])) {
       const entry = site.apps[name]
       const path = [...layerPath, 'apps', name]
       if (entry) entries.set(name, [...(entries.get(name) ?? []), { entry, path }])
@@ -150,7 +150,7 @@ async function loadValues(
   origin: AppSource,
   reader: FolderReader,
 ): Promise<string[]> {
-  const { written } = reader.file
+  const { writtenYaml: written } = reader.file
   const texts: string[] = []
   for (const [index, item] of (entry.values ?? []).entries()) {
     const itemPath = written.itemPath([...path, 'values'], index)

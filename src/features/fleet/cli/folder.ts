@@ -134,7 +134,7 @@ const lastLayerWith = (layers: readonly Layer[], key: keyof SiteEntry): Layer | 
   layers.findLast(({ entry }) => entry[key] !== undefined)
 
 function loadSettings({ layers }: LayoutSite, reader: FolderReader): ClusterFiles | null {
-  const { document, written } = reader.file
+  const { document, writtenYaml: written } = reader.file
   const inlinePaths = new Map<string, KeyPath>()
   const files = layers.flatMap(({ entry, path: layerPath }) =>
     entry.settings.map((item, index) => {

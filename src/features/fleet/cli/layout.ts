@@ -28,7 +28,7 @@ export interface Layout {
   readonly waves: readonly Wave<LayoutSite>[]
   readonly groups: Groups
   /** The contexts that are in no wave. */
-  readonly unplaced: readonly string[]
+  readonly unassignedContexts: readonly string[]
 }
 
 type LayoutReader = Pick<FolderReader, 'file' | 'configError'>
@@ -37,7 +37,7 @@ export function buildLayout(
   reader: LayoutReader,
   { byName: validContexts, invalidEntries: invalidContexts }: ClusterContexts,
 ): Layout {
-  const { fleet, written } = reader.file
+  const { fleet, writtenYaml: written } = reader.file
   const contexts = [...validContexts.keys(), ...invalidContexts.keys()]
   const groups = new Map(Object.entries(fleet.groups))
   const selectors = fleet.waves.map(({ sites }) => sites)
@@ -66,7 +66,7 @@ export function buildLayout(
     allowance,
     sites: (names[index] ?? []).map(buildLayoutSite),
   }))
-  return { waves, groups, unplaced: contexts.filter((name) => !sitesInWaves.includes(name)) }
+  return { waves, groups, unassignedContexts: contexts.filter((name) => !sitesInWaves.includes(name)) }
 }
 
 function noContextError(name: string, invalid: Error | undefined): CliError {
@@ -83,13 +83,13 @@ export function checkLayout(
   reader: LayoutReader,
   { byName: validContexts, invalidEntries: invalidContexts }: ClusterContexts,
 ): string[] {
-  const { waves, groups, unplaced } = layout
+  const { waves, groups, unassignedContexts: unplaced } = layout
   const contexts = [...validContexts.keys(), ...invalidContexts.keys()]
   checkGroups(groups, contexts, reader)
   checkGroupMembers(groups, contexts, reader)
   checkWaveMembers(groups, contexts, reader)
 
-  const { fleet, written } = reader.file
+  const { fleet, writtenYaml: written } = reader.file
   const sitesInWaves = waves.flatMap(({ sites }) => sites.map(({ name }) => name))
   const selectors = new Set([...fleet.waves.map(({ sites }) => sites), ...groups.values()].flat())
   const unmatched = [...selectors].filter(
@@ -117,7 +117,7 @@ function checkGroups(groups: Groups, contexts: readonly string[], reader: Layout
     }
     const nestedGroupIndex = members.findIndex((member) => groups.has(member))
     if (nestedGroupIndex < 0) continue
-    const path = reader.file.written.itemPath(['groups', group], nestedGroupIndex)
+    const path = reader.file.writtenYaml.itemPath(['groups', group], nestedGroupIndex)
     throw reader.configError(path, 'a group cannot contain a group', 'list its sites')
   }
 }
@@ -130,7 +130,12 @@ function checkGroupMembers(groups: Groups, contexts: readonly string[], reader: 
       if (selectsAny(member, contexts, groups) || hasEntry(member, reader)) continue
       const suggestion = similarName(member, candidates)
       if (suggestion !== undefined || hasEntry(group, reader)) {
-        throw typoError(reader.file.written.itemPath(['groups', group], index), member, suggestion, reader)
+        throw typoError(
+          reader.file.writtenYaml.itemPath(['groups', group], index),
+          member,
+          suggestion,
+          reader,
+        )
       }
     }
   }
@@ -138,7 +143,7 @@ function checkGroupMembers(groups: Groups, contexts: readonly string[], reader: 
 
 /** A mistyped name would move the real site to another wave, or leave it without the release. */
 function checkWaveMembers(groups: Groups, contexts: readonly string[], reader: LayoutReader): void {
-  const { fleet, written } = reader.file
+  const { fleet, writtenYaml: written } = reader.file
   const listedNames = fleet.waves.flatMap(({ sites }) => sites)
   const candidates = [...contexts, ...groups.keys()].filter((name) => !listedNames.includes(name))
   const unusedGroups = candidates.filter((name) => groups.has(name) && !hasEntry(name, reader))

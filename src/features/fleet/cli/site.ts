@@ -67,11 +67,11 @@ export class RemoteSite implements SiteAccess {
   /** What the preview has found that a run neither changes nor fails for. */
   readonly notes = new Set<string>()
   /** The differences that the site cannot get now, and that do not hold up its other parts. */
-  readonly omitted = new Map<Part, SiteProblem>()
+  readonly omittedParts = new Map<Part, SiteProblem>()
   /** The changes whose receiver was busy. They wait until the waves have ended. */
   readonly #postponed = new Map<Part, Difference>()
   /** The mistakes in the folder that only this site could reveal. */
-  readonly mistakes: ConfigIssue[] = []
+  readonly configErrors: ConfigIssue[] = []
   /** Whether this run has begun to send a change. */
   isChanged = false
   /** The comparisons in the order in which the site gets the parts. */
@@ -85,7 +85,7 @@ export class RemoteSite implements SiteAccess {
     this.site = {
       ...site,
       note: (text) => this.notes.add(text),
-      omit: (part, problem) => this.omitted.set(part, problem),
+      omit: (part, problem) => this.omittedParts.set(part, problem),
     }
     this.isSkipped = isSkipped
     this.digests = computeDigests(this.site)
@@ -151,7 +151,8 @@ export class RemoteSite implements SiteAccess {
 
   async #compareAll(status: StatusDocument): Promise<Comparison> {
     const appParts = this.isSkipped ? [] : await this.#appsToCompare(status)
-    for (const part of this.omitted.keys()) if (!this.#postponed.has(part)) this.omitted.delete(part)
+    for (const part of this.omittedParts.keys())
+      if (!this.#postponed.has(part)) this.omittedParts.delete(part)
 
     const changes: SiteChange[] = []
     const lines: string[] = []
@@ -167,7 +168,7 @@ export class RemoteSite implements SiteAccess {
       }
 
       const { difference, error } = await this.#compareAndCheck(compare, status)
-      if (error instanceof ConfigError) this.mistakes.push(...error.faults)
+      if (error instanceof ConfigError) this.configErrors.push(...error.faults)
       const refusal = error === null ? null : problemOf(error, this.site)
       if (refusal !== null && needsRetryFlag(error)) {
         failedImage = { problem: refusal, record: (await this.readRecord()) ?? EMPTY_RELEASE_RECORD }
@@ -177,7 +178,7 @@ export class RemoteSite implements SiteAccess {
       }
     }
 
-    for (const { reason } of this.omitted.values()) lines.push(reason)
+    for (const { reason } of this.omittedParts.values()) lines.push(reason)
     const { rollout, faults } = clusterHealth(status)
     const unfinished = [rollout ?? [], faults.filter(({ part }) => part !== null)].flat()
     if (!this.#hasPreview) {
@@ -321,7 +322,7 @@ export class RemoteSite implements SiteAccess {
   #postponeIfBusy(part: Part, difference: Difference, error: unknown): null {
     if (retryAfterOf(error) === null) throw error
     this.#postponed.set(part, difference)
-    this.omitted.set(part, problemOf(error, this.site))
+    this.omittedParts.set(part, problemOf(error, this.site))
     this.site.context.printNote(`the ${part} is tested again after the waves, because its receiver is busy`)
     return null
   }
@@ -331,9 +332,9 @@ export class RemoteSite implements SiteAccess {
     for (const [part, { send }] of this.#postponed) {
       try {
         await retryIfBusy(this.site.context, send)
-        this.omitted.delete(part)
+        this.omittedParts.delete(part)
       } catch (error) {
-        this.omitted.set(part, problemOf(error, this.site))
+        this.omittedParts.set(part, problemOf(error, this.site))
         if (retryAfterOf(error) !== null) return false
       }
     }

@@ -293,7 +293,7 @@ export class WaveRunner {
     const scanResult = await this.#limitReads(() => site.scan())
     const previewed =
       scanResult.kind === 'compared' ? scanResult.changes.flatMap(({ sensitive }) => sensitive) : []
-    this.#setState(site, { ...afterScan(this.stateOf(site), scanResult), previewed })
+    this.#setState(site, { ...afterScan(this.stateOf(site), scanResult), previewedChanges: previewed })
   }
 
   /** Compares sites again, and marks those that are about to be changed. */
@@ -335,7 +335,7 @@ export class WaveRunner {
         faults: health.faults,
         record: (await site.readRecord()) ?? EMPTY_RELEASE_RECORD,
       }
-      state = { ...state, baseline: baselineOf(observedSite, rules.release) }
+      state = { ...state, baseline: baselineOf(observedSite, rules.releaseParts) }
     }
     this.#setState(site, afterHealthCheck(state, health, now, rules))
   }
@@ -414,7 +414,7 @@ export class WaveRunner {
       soakMs: wave.soakMs,
       allowance: wave.allowance,
       timeoutMs: this.#options.timeoutMs,
-      release: this.#release,
+      releaseParts: this.#release,
       hasChanges: this.#release.length > 0,
       waitsForWindow: waitsForWindows,
       isFirst: wave === this.#waves[0],
@@ -422,7 +422,7 @@ export class WaveRunner {
       followsSubstitute: this.#hasSubstitute && wave === this.#waves[1],
       laterParts: this.#pendingIn(laterWaves),
       holdsImage: this.#scheduledWave !== null,
-      unconfirmed: [...this.#unconfirmedMarks],
+      unconfirmedSites: [...this.#unconfirmedMarks],
       startedAt: this.#options.clock.monotonic(),
     }
   }

@@ -91,17 +91,17 @@ export interface SiteState {
   readonly absence: Unreachable | null
   /** The parts that the site is still to get in this run, in order. */
   readonly pending: readonly Part[]
-  readonly sent: readonly Part[]
+  readonly sentParts: readonly Part[]
   /** The parts that differ, but that the site does not get now. */
   readonly withheld: { readonly parts: readonly Part[]; readonly problem: SiteProblem } | null
   /** The sensitive changes that the run's preview has shown. */
-  readonly previewed: readonly string[]
+  readonly previewedChanges: readonly string[]
   readonly failedImage: Comparison['failedImage']
   readonly baseline: Baseline | null
   /** The faults that the site has now, and that are older than the release. */
   readonly oldFaults: readonly Fault[]
   /** The parts that an old fault keeps the site from testing. */
-  readonly untested: readonly Part[]
+  readonly untestedParts: readonly Part[]
   readonly rollout: OpenRollout | null
   /** When the site last made progress, and the reasons for which it has waited. A new reason counts as progress. */
   readonly progress: { readonly at: number; readonly reasons: readonly string[] }
@@ -111,7 +111,7 @@ export interface SiteState {
 
 export interface SiteRules extends SoakRules {
   /** The parts that differed at any site in the run's preview. */
-  readonly release: readonly Part[]
+  readonly releaseParts: readonly Part[]
   /** False while the run lets apps overtake images that wait for a maintenance window. */
   readonly waitsForWindow: boolean
 }
@@ -140,12 +140,12 @@ export const newSite = (name: string, digests: Digests): SiteState => ({
   absence: null,
   failedImage: null,
   pending: [],
-  sent: [],
+  sentParts: [],
   withheld: null,
-  previewed: [],
+  previewedChanges: [],
   baseline: null,
   oldFaults: [],
-  untested: [],
+  untestedParts: [],
   rollout: null,
   progress: { at: 0, reasons: [] },
   checkedAt: 0,
@@ -228,7 +228,7 @@ function withHealth(
   const untested = untestedParts(site, health, oldFaults, rules)
   // A rollout restarts pods, so the soak begins after it.
   const soak = rollout?.state === site.rollout?.state ? site.soak : NEW_SOAK
-  return { ...site, absence: null, rollout, oldFaults, untested, soak }
+  return { ...site, absence: null, rollout, oldFaults, untestedParts: untested, soak }
 }
 
 /** A stopped OS rollout fails the site, unless the run is about to replace its image. */
@@ -386,7 +386,7 @@ function afterFailedSoak(site: SiteState): SiteState {
 
 /** The site passes only if it runs every part of the release. */
 function afterPassedSoak(site: SiteState): SiteState {
-  const { rollout, withheld, oldFaults, untested } = site
+  const { rollout, withheld, oldFaults, untestedParts: untested } = site
   if (withheld !== null) {
     const phase = withheld.problem.cause === 'window' ? 'scheduled' : 'blocked'
     return { ...site, phase, problem: withheld.problem }
@@ -404,7 +404,7 @@ const LOST_HINT =
 
 function releaseProblem(site: SiteState, reason: string): SiteProblem {
   if (site.absence !== null) return { reason, hint: LOST_HINT }
-  const canRevert = site.sent.some(canCauseFault) || site.baseline?.hasRelease === true
+  const canRevert = site.sentParts.some(canCauseFault) || site.baseline?.hasRelease === true
   return { reason, hint: 'see `muster status` and `muster app list`', canRevert }
 }
 
@@ -423,8 +423,15 @@ export function afterChange(site: SiteState, result: ChangeResult, now: number, 
   if (result.kind === 'later') return waitOrTimeOut(site, result.why, rules)
 
   const [part, ...pending] = site.pending
-  const sent = result.kind === 'sent' && part !== undefined ? [...site.sent, part] : site.sent
-  return { ...site, pending, sent, progress: { at: now, reasons: [] }, checkedAt: now, soak: NEW_SOAK }
+  const sent = result.kind === 'sent' && part !== undefined ? [...site.sentParts, part] : site.sentParts
+  return {
+    ...site,
+    pending,
+    sentParts: sent,
+    progress: { at: now, reasons: [] },
+    checkedAt: now,
+    soak: NEW_SOAK,
+  }
 }
 
 /** A soak proves nothing about this folder if another run has replaced the release meanwhile. */

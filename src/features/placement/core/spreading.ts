@@ -23,12 +23,12 @@ export interface SpreadState {
   /**
    * For each app, the time since which all its pods have been on one machine although another machine was available.
    */
-  readonly crowded: ReadonlyMap<string, number>
+  readonly crowdedSince: ReadonlyMap<string, number>
   /** The evictions whose outcome is not known yet, keyed by app. */
-  readonly moves: ReadonlyMap<string, { readonly pod: AppPod; readonly at: number }>
+  readonly pendingEvictions: ReadonlyMap<string, { readonly pod: AppPod; readonly at: number }>
 }
 
-export const NOT_SPREADING: SpreadState = { crowded: new Map(), moves: new Map() }
+export const NOT_SPREADING: SpreadState = { crowdedSince: new Map(), pendingEvictions: new Map() }
 
 export interface SpreadAction {
   /**
@@ -65,14 +65,14 @@ export function spreadApps(
     const [pod] = servingPods.sort((a, b) => b.createdAt - a.createdAt)
     if (crowding === null || pod === undefined) continue
 
-    const move = previous.moves.get(key)
+    const move = previous.pendingEvictions.get(key)
     // Check whether an earlier eviction took effect. A PodDisruptionBudget may have kept the pod running.
     const hasLeft = move !== undefined && servingPods.every(({ uid }) => uid !== move.pod.uid)
     if (hasLeft && crowding.cause === 'short') moves.set(key, move)
     if (crowding.cause !== 'chance' && crowding.cause !== 'refused') continue
 
     if (hasLeft) actions.push({ kind: 'give-up', pod })
-    const since = previous.crowded.get(key) ?? now
+    const since = previous.crowdedSince.get(key) ?? now
     crowded.set(key, since)
     if (now - since >= EVICT_AFTER_MS) dueEvictions.push({ key, pod, since })
   }
@@ -87,10 +87,13 @@ export function spreadApps(
     actions.push({ kind: 'evict', pod: nextEviction.pod })
   }
 
-  return { state: { crowded, moves }, actions }
+  return { state: { crowdedSince: crowded, pendingEvictions: moves }, actions }
 }
 
 /** Whether a pod eviction for rebalancing is in progress or due. The caller polls more often while this is true. */
-export const isSpreading = ({ crowded, moves }: SpreadState, now: number): boolean =>
+export const isSpreading = (
+  { crowdedSince: crowded, pendingEvictions: moves }: SpreadState,
+  now: number,
+): boolean =>
   [...moves.values()].some(({ at }) => now - at < MOVE_TIMEOUT_MS) ||
   [...crowded.values()].some((since) => now - since >= EVICT_AFTER_MS)

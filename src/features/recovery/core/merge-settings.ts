@@ -17,7 +17,7 @@ export interface UnrestoredItem {
 }
 
 export interface MergeInputs {
-  readonly saved: ClusterSetup
+  readonly savedSetup: ClusterSetup
   readonly current: ClusterSetup
   /** The settings that this server's configuration files do not set. */
   readonly unset: readonly string[]
@@ -40,7 +40,7 @@ const NEVER_RESTORED: MergeInputs['obstacles'] = {
 }
 
 export function mergeSettings(inputs: MergeInputs): { wanted: ClusterSettings; missing: UnrestoredItem[] } {
-  const { saved, current } = inputs
+  const { savedSetup: saved, current } = inputs
   const { keys, missing } = mergeKeys(inputs)
   const { readers: _, ...otherFields } = current.settings
   let desired: ClusterSettings = { ...otherFields, ...parseAuthorizedKeys(keys) }
@@ -67,7 +67,7 @@ function obstacleTo(name: SettingName, inputs: MergeInputs): string | null {
   const isChosen =
     !inputs.isInPlace &&
     isExplicit(name, inputs) &&
-    !agreeOnSetting(name, inputs.current.settings, inputs.saved.configured)
+    !agreeOnSetting(name, inputs.current.settings, inputs.savedSetup.configured)
   return isChosen
     ? 'the new cluster was configured with a different value, which takes precedence'
     : (inputs.obstacles[name] ?? NEVER_RESTORED[name] ?? null)
@@ -77,7 +77,7 @@ const isExplicit = (name: SettingName, { unset, current }: MergeInputs): boolean
   !unset.includes(name) || !agreeOnSetting(name, current.settings, current.configured)
 
 function mergeKeys(inputs: MergeInputs) {
-  const { saved, current, isInPlace, mayBeOutdated } = inputs
+  const { savedSetup: saved, current, isInPlace, mayBeOutdated } = inputs
   const backupKeys = formatAuthorizedKeys(saved.settings)
   const currentKeys = formatAuthorizedKeys(current.settings)
   const inOldFile = formatAuthorizedKeys(saved.configured)

@@ -163,7 +163,7 @@ export async function copyOffSite(
   }
 
   for (const store of server.offSiteStores.filter(({ locationName: place }) =>
-    server.view().external.includes(place()),
+    server.view().offSiteLocations.includes(place()),
   )) {
     job.report(`copying it to ${store.locationName()}`)
     const copying = withDeadline(server, transferTimeoutMs(volume), job.signal, (deadline) =>

@@ -50,7 +50,7 @@ export async function listLocalBackups(
       } catch (error) {
         return {
           ...failedListing(store.locationName(), error),
-          backups: error instanceof IncompleteListing ? withLocation(error.readable) : [],
+          backups: error instanceof IncompleteListing ? withLocation(error.readableSnapshots) : [],
         }
       }
     },

@@ -18,7 +18,7 @@ const READ_BACK_PERCENT = 5
 
 /** Returns the snapshots that an incomplete listing could read, and rethrows any other error. */
 export function readableSnapshotsOf(error: unknown): Snapshot[] {
-  if (error instanceof IncompleteListing) return error.readable
+  if (error instanceof IncompleteListing) return error.readableSnapshots
   throw error
 }
 

@@ -43,7 +43,7 @@ export async function serveRepository<T>(
 
   // Disable the request timeout, because an upload may take a long time on a slow connection.
   const server = createServer({ requestTimeout: 0 }, (request, response) => {
-    session.answer(request, response).then(
+    session.handleRequest(request, response).then(
       (status) => status === null || response.writeHead(status).end(),
       (error: unknown) => {
         // If the disk is full, abort the backup now. restic would otherwise retry the upload for 15 minutes.
@@ -54,7 +54,7 @@ export async function serveRepository<T>(
   })
   server.maxConnections = CONNECTIONS_MAX
 
-  if (options.mayAppend) await makeDirectoryDurably(session.parts)
+  if (options.mayAppend) await makeDirectoryDurably(session.uploadDirectory)
   try {
     await listenWithSmallWindow(server, options.host)
     const host = options.host.includes(':') ? `[${options.host}]` : options.host
@@ -66,7 +66,7 @@ export async function serveRepository<T>(
     return { given: result, snapshot: await session.commit() }
   } finally {
     server.close().closeAllConnections()
-    if (options.mayAppend) await removeTree(session.parts)
+    if (options.mayAppend) await removeTree(session.uploadDirectory)
   }
 }
 
@@ -74,7 +74,7 @@ const sha256 = (text: string): Buffer => createHash('sha256').update(text).diges
 
 class RestSession {
   readonly secret = randomBytes(24).toString('hex')
-  readonly parts: string
+  readonly uploadDirectory: string
   readonly #directory: string
   readonly #options: RepositoryAccessOptions
   #snapshot: { readonly id: string; readonly part: string } | null = null
@@ -85,11 +85,11 @@ class RestSession {
   constructor(directory: string, options: RepositoryAccessOptions) {
     this.#directory = directory
     this.#options = options
-    this.parts = join(directory, 'parts')
+    this.uploadDirectory = join(directory, 'parts')
   }
 
   /** Handles a request. Returns the HTTP status to send, or null if the response has been sent. */
-  async answer(request: IncomingMessage, response: ServerResponse): Promise<number | null> {
+  async handleRequest(request: IncomingMessage, response: ServerResponse): Promise<number | null> {
     const { method, url = '', headers } = request
     if (
       !timingSafeEqual(sha256(headers.authorization ?? ''), sha256(`Basic ${btoa(`muster:${this.secret}`)}`))
@@ -171,7 +171,7 @@ class RestSession {
     const bytes = Number(request.headers['content-length'])
     if (!Number.isSafeInteger(bytes)) return 411
 
-    const partialPath = join(this.parts, randomBytes(8).toString('hex'))
+    const partialPath = join(this.uploadDirectory, randomBytes(8).toString('hex'))
     const hash = createHash('sha256')
     this.#pendingUploadBytes += bytes
     try {

@@ -37,7 +37,7 @@ export async function submitVolumeRequest(
   isAutomatic = false,
 ): Promise<PlannedOperation> {
   const { kind, claim } = request
-  const { volumes, unsaved, deleted } = await readInventory(server.api)
+  const { volumes, skippedVolumes: unsaved, deleted } = await readInventory(server.api)
   const volume = volumes.find((candidate) => candidate.claim === claim)
   if (volume === undefined) throw noLocalVolumeError(claim, unsaved)
 
@@ -94,7 +94,7 @@ export async function submitVolumeRequest(
   return planned
 }
 
-function noLocalVolumeError(claim: string, unsaved: Inventory['unsaved']): VolumeError {
+function noLocalVolumeError(claim: string, unsaved: Inventory['skippedVolumes']): VolumeError {
   const unsavedVolume = unsaved.find(({ name }) => name === claim)
   if (unsavedVolume === undefined) {
     return new VolumeError(

@@ -68,7 +68,7 @@ export function removedMachines(
  */
 export function awaitsFinalBackup(volume: LocalVolume, uid: string, view: ClusterView): boolean {
   const { policy, record, machine } = volume
-  if (!view.everyMs || policy.method === null) return false
+  if (!view.backupIntervalMs || policy.method === null) return false
   if (record?.order) return true
 
   const hasData = !awaitsRecovery(volume, view) && !view.removed.includes(machine)

@@ -49,7 +49,7 @@ function missingLocations(record: VolumeRecord, view: ClusterView): string[] {
   const failed = offSite.filter((copy) => !isHealthyCopy(copy)).map(({ place }) => place)
   // Servers can have different locations. Those of the backup server count, once it has recorded them.
   if (offSite.length > 0 && backupServer(record, view)?.id !== view.self) return failed
-  const untried = view.external.filter((name) => !offSite.some(({ place }) => place === name))
+  const untried = view.offSiteLocations.filter((name) => !offSite.some(({ place }) => place === name))
   return [...failed, ...untried]
 }
 

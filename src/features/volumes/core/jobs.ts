@@ -54,12 +54,16 @@ export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed
   const isResponsible = backupServerOf(volume, view)?.id === view.self
   const locations = locationsWithNewestBackup(record)
   const source = machineNamed(view, locations[0] ?? '')
-  const needsCopy = policy.method !== null && view.external.some((location) => !locations.includes(location))
+  const needsCopy =
+    policy.method !== null && view.offSiteLocations.some((location) => !locations.includes(location))
 
-  if (isResponsible && view.everyMs && policy.method !== null && isAlive(view, machine)) {
+  if (isResponsible && view.backupIntervalMs && policy.method !== null && isAlive(view, machine)) {
     const hasBackupServer = view.machines.some(({ id, isServer }) => isServer && id === record?.keeper)
     const isHealthy = hasBackupServer && record?.fault === null && (!needsCopy || source?.alive)
-    if (sinceLastAttemptMs >= (isHealthy ? view.everyMs : Math.min(view.everyMs, RETRY_DELAY_MS))) {
+    if (
+      sinceLastAttemptMs >=
+      (isHealthy ? view.backupIntervalMs : Math.min(view.backupIntervalMs, RETRY_DELAY_MS))
+    ) {
       return 'back up'
     }
     const isOtherMachine = machineNamed(view, machine)?.id !== view.self

@@ -118,7 +118,7 @@ export function toListedVolume(volume: LocalVolume, view: ClusterView): ListedVo
     machine,
     isAlive: isAlive(view, machine),
     path,
-    isScheduled: policy.method !== null && Boolean(view.everyMs),
+    isScheduled: policy.method !== null && Boolean(view.backupIntervalMs),
     backup: record?.backup ?? null,
     places: isAwaitingRestore ? [] : locationsWithNewestBackup(record),
     damage: damageOf(record),

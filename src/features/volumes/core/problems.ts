@@ -30,7 +30,9 @@ export const SPARSE_HINT =
 
 export function volumeProblems(volumes: readonly LocalVolume[], view: ClusterView): HostProblem[] {
   const allProblems = volumes.flatMap((volume) => problemsOfVolume(volume, view)).slice(0, PROBLEMS_MAX)
-  return view.everyMs === null && volumes.length > 0 ? [UNSCHEDULED_PROBLEM, ...allProblems] : allProblems
+  return view.backupIntervalMs === null && volumes.length > 0
+    ? [UNSCHEDULED_PROBLEM, ...allProblems]
+    : allProblems
 }
 
 const UNSCHEDULED_PROBLEM: HostProblem = {
@@ -44,7 +46,7 @@ const UNSCHEDULED_PROBLEM: HostProblem = {
  * Whether a backup is overdue. A backup dated far in the future also counts, so a wrong clock cannot hide missed
  * backups.
  */
-const isOverdue = (at: number, { everyMs, now }: ClusterView): boolean =>
+const isOverdue = (at: number, { backupIntervalMs: everyMs, now }: ClusterView): boolean =>
   Math.abs(now - at) > (everyMs || Number.POSITIVE_INFINITY) + OVERDUE_GRACE_MS
 
 export const isLate = ({ record, policy }: LocalVolume, view: ClusterView): boolean =>
@@ -115,7 +117,7 @@ function checkBackupServer(volume: LocalVolume, view: ClusterView, warn: AddWarn
     warn(
       `volume.same-machine.${claim}`,
       `no other server has the newest backup of ${claim}: it is on ${volume.machine}, like the volume`,
-      `check that another server is ready and has free disk space; ${view.everyMs ? 'muster then repeats the backup there within five minutes' : `then run ${saveCommand(claim)}`}`,
+      `check that another server is ready and has free disk space; ${view.backupIntervalMs ? 'muster then repeats the backup there within five minutes' : `then run ${saveCommand(claim)}`}`,
     )
   }
 }

@@ -167,13 +167,13 @@ export interface ClusterView {
   /**
    * The interval between volume backups. 0 disables them. Null if the cluster predates the `volume_backups` setting.
    */
-  readonly everyMs: number | null
+  readonly backupIntervalMs: number | null
   readonly now: number
   /**
    * The names of the off-site locations (a directory, an S3 bucket) to which this server copies backups. The list is
    * empty during a disaster recovery rehearsal (`backups.drill`), which must not write to the production backups.
    */
-  readonly external: readonly string[]
+  readonly offSiteLocations: readonly string[]
   /** Returns the locations with a datastore backup that contains the volume's app, or null if that is not tracked. */
   destinationsWithApp(volume: LocalVolume): readonly string[] | null
 }

@@ -12,7 +12,7 @@ import { readRecords, recordName } from './records.ts'
 
 export interface Inventory {
   readonly volumes: readonly LocalVolume[]
-  readonly unsaved: readonly NamedReason[]
+  readonly skippedVolumes: readonly NamedReason[]
   readonly deleted: readonly DeletedVolume[]
 }
 
@@ -78,7 +78,7 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
     configMap: recordName(name),
     isRetained: objects.has(name),
   }))
-  return { volumes: volumes.sort((a, b) => compareText(a.claim, b.claim)), unsaved, deleted }
+  return { volumes: volumes.sort((a, b) => compareText(a.claim, b.claim)), skippedVolumes: unsaved, deleted }
 }
 
 function unsupportedReason({ metadata, spec }: z.infer<typeof detailsSchema>): string | null {

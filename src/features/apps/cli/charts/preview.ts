@@ -16,7 +16,7 @@ export interface ChartPreview {
   readonly added: readonly AppObject[] | null
   readonly deleted: readonly AppObject[] | null
   /** Everything that Helm may delete, including what it then creates anew. */
-  readonly atRisk: readonly AppObject[]
+  readonly objectsAtRisk: readonly AppObject[]
   /** The warnings that the user must confirm. */
   readonly warnings: readonly string[]
 }
@@ -63,7 +63,7 @@ export const unchangedPreview = ({ isDeployed, rendered, objects }: ReleaseRepor
   desiredObjects: objects,
   added: [],
   deleted: [],
-  atRisk: [],
+  objectsAtRisk: [],
   warnings: [],
 })
 
@@ -72,7 +72,7 @@ export const unknownPreview = (reason: string, release: ReleaseReport): ChartPre
   desiredObjects: null,
   added: null,
   deleted: null,
-  atRisk: [
+  objectsAtRisk: [
     ...withoutObjects(release.objects, release.withData),
     ...hookClaims(release.rendered ?? '', release),
   ],
@@ -123,7 +123,7 @@ export function previewOf(
     added: excludeObjects(desiredObjects, release.objects),
     desiredObjects: desiredObjects.map(normalize),
     deleted,
-    atRisk: [...deleted, ...recreatedClaims],
+    objectsAtRisk: [...deleted, ...recreatedClaims],
     warnings: lines,
   }
 }
