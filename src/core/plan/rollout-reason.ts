@@ -4,7 +4,7 @@
  */
 
 /** Returns why a rollout has stopped at this machine, or null if the plan's reason is about another machine. */
-export const causeInRolloutReason = (reason: string | null, name: string): string | null =>
+export const parseRolloutStopReason = (reason: string | null, name: string): string | null =>
   reason?.startsWith(`${name}: `) ? reason.slice(`${name}: `.length) : null
 
 /** Returns the serving check that has halted a rollout. */

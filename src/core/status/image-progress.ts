@@ -7,7 +7,7 @@ import { isLeftoverTrial } from '../os/os-phase.ts'
 import { osTargetText } from '../os/os-problems.ts'
 import { bootsDesiredImage, type OsRollout, osRolloutStepOf } from '../plan/os.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
-import { causeInRolloutReason } from '../plan/rollout-reason.ts'
+import { parseRolloutStopReason } from '../plan/rollout-reason.ts'
 import { stageLabel } from '../plan/vocabulary.ts'
 import { nodeReport } from '../rollouts/node-reports.ts'
 
@@ -28,7 +28,7 @@ export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: Node
   }
   if (bootsDesiredImage(os, osReport)) return `runs ${osTargetText(os)}, ${stageLabel(stage, unready)}`
 
-  const cause = causeInRolloutReason(os.reason, nameOf(plan, id))
+  const cause = parseRolloutStopReason(os.reason, nameOf(plan, id))
   if (os.state === 'halted' && cause !== null) return cause
 
   const { window } = os.policy

@@ -10,7 +10,7 @@ import { formatRedactedCommand } from '../plan/command-rollout.ts'
 import { DEFERRABLE_KINDS, isDeferred } from '../plan/deferral.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import type { RolloutKind } from '../plan/rollout.ts'
-import { causeInRolloutReason } from '../plan/rollout-reason.ts'
+import { parseRolloutStopReason } from '../plan/rollout-reason.ts'
 import { isNodeReady, stageText } from '../rollouts/node-reports.ts'
 import { awaitsWindow } from '../rollouts/os-rollout.ts'
 import { nextRolloutNode, type RolloutStrategy, rolloutWaitReason } from '../rollouts/rollout-steps.ts'
@@ -120,7 +120,7 @@ function machineStatus(view: StateAt, plan: Plan, strategy: RolloutStrategy, id:
   // Strip the machine's name from the reason, because the status line already begins with it.
   const failure = failed.findLast(({ node }) => node === id)?.reason
   if (failure !== undefined) {
-    return { state: 'failed', detail: causeInRolloutReason(failure, nameOf(plan, id)) ?? failure }
+    return { state: 'failed', detail: parseRolloutStopReason(failure, nameOf(plan, id)) ?? failure }
   }
 
   if (!remainingNodes.includes(id)) return { state: 'done', detail: null }
