@@ -1,6 +1,6 @@
 /** Decides a server's next job for a volume, and where volumes and their backups are placed. */
 
-import { isBackupOnOwnMachine } from './protection.ts'
+import { isBackupOnSameMachine } from './protection.ts'
 import {
   awaitsRecovery,
   type ClusterView,
@@ -67,7 +67,7 @@ export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed
       return 'back up'
     }
     const isOtherMachine = machineNamed(view, machine)?.id !== view.self
-    if (isBackupOnOwnMachine(volume) && isOtherMachine && sinceLastAttemptMs >= RELOCATE_DELAY_MS) {
+    if (isBackupOnSameMachine(volume) && isOtherMachine && sinceLastAttemptMs >= RELOCATE_DELAY_MS) {
       return 'back up'
     }
   }

@@ -8,7 +8,7 @@ import {
   DUMP_FILE_ANNOTATION,
   PAUSE_ANNOTATION,
 } from './policy.ts'
-import { isBackupOnOwnMachine, offSiteOf } from './protection.ts'
+import { isBackupOnSameMachine, offSiteOf } from './protection.ts'
 import {
   awaitsRecovery,
   type ClusterView,
@@ -113,7 +113,7 @@ function checkLastAttempt(
 function checkBackupServer(volume: LocalVolume, view: ClusterView, warn: AddWarning): void {
   const { claim } = volume
   const hasOtherServer = view.machines.some(({ name, isServer }) => isServer && name !== volume.machine)
-  if (isBackupOnOwnMachine(volume) && hasOtherServer) {
+  if (isBackupOnSameMachine(volume) && hasOtherServer) {
     warn(
       `volume.same-machine.${claim}`,
       `no other server has the newest backup of ${claim}: it is on ${volume.machine}, like the volume`,

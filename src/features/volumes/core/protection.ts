@@ -30,7 +30,7 @@ export function otherServerOf(volume: LocalVolume, view: ClusterView): string | 
   return server?.isServer && server.alive ? copy.place : null
 }
 
-export const isBackupOnOwnMachine = ({ record, machine }: LocalVolume): boolean =>
+export const isBackupOnSameMachine = ({ record, machine }: LocalVolume): boolean =>
   record?.copies[0]?.place === machine
 
 /**

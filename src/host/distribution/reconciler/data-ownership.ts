@@ -32,7 +32,7 @@ type DatastoreSpec = ServerAndPeers &
  * Throws if the datastore's data is unexpectedly missing or belongs to another cluster, and moves obsolete data aside.
  * `isIncomplete` means that the data was left by an interrupted first start.
  */
-export async function ensureOwnData(
+export async function ensureDataOwnership(
   data: OwnedData,
   spec: DatastoreSpec,
   isMember = true,
@@ -49,7 +49,7 @@ export async function ensureOwnData(
   const mayQuarantine = isAbandoned && (!isMember || action !== 'run')
   if (isPresent && !isOurs && !mayQuarantine) {
     await data.end('its data belongs to another datastore')
-    if (await data.undoRestore()) return ensureOwnData(data, spec, isMember, isIncomplete)
+    if (await data.undoRestore()) return ensureDataOwnership(data, spec, isMember, isIncomplete)
     throw data.explainForeign() ?? foreignData(data.path, marker, desiredMarker)
   }
 

@@ -35,7 +35,7 @@ import {
   STOPPED_POLL_INTERVAL_MS,
 } from '../timing.ts'
 import type { DatastoreBackend, MemberSpec, ReconcilerHandle } from './backend.ts'
-import { ensureOwnData } from './data-ownership.ts'
+import { ensureDataOwnership } from './data-ownership.ts'
 import { type ClusterObservation, NOTHING_OBSERVED } from './observation.ts'
 import { ReconcileLoop } from './reconcile-loop.ts'
 import { buildObservedState, observedStateFromDisk, ReportedState } from './reported-state.ts'
@@ -227,7 +227,7 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
       throwIfSuperseded: () => this.#loop.throwIfSuperseded(spec),
     }
 
-    return ensureOwnData(data, spec, isMember(spec), isBootstrapBroken)
+    return ensureDataOwnership(data, spec, isMember(spec), isBootstrapBroken)
   }
 
   #isBootstrapBroken(spec: Spec): boolean {

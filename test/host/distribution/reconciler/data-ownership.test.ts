@@ -8,7 +8,7 @@ import {
   readMarker,
   writeMarker,
 } from '../../../../src/host/distribution/marker.ts'
-import { ensureOwnData } from '../../../../src/host/distribution/reconciler/data-ownership.ts'
+import { ensureDataOwnership } from '../../../../src/host/distribution/reconciler/data-ownership.ts'
 import { useSharedDirectory } from '../../../directories.ts'
 
 const MACHINES = { self: { name: 'a' }, members: [{ name: 'b' }] }
@@ -49,7 +49,12 @@ async function reconcile(
     throwIfSuperseded: () => undefined,
   }
   try {
-    await ensureOwnData(data, { action, genesis: OURS, epoch: 2, ...MACHINES }, isMember, isBootstrapBroken)
+    await ensureDataOwnership(
+      data,
+      { action, genesis: OURS, epoch: 2, ...MACHINES },
+      isMember,
+      isBootstrapBroken,
+    )
     return [...done, `epoch ${readMarker(markerPath)?.epoch ?? 'none'}`]
   } catch (error) {
     return [...done, (error as { problem: { code: string } }).problem.code]
