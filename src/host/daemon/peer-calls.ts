@@ -33,10 +33,10 @@ import {
 import { APP_WARNINGS_CALL, APPS_CALL, HEALTH_CALL } from '../observe/health/health-poller.ts'
 import { createLocalHealth } from '../observe/health/local-health.ts'
 import { daemonSecrets, passwordsInFiles } from '../observe/journal/daemon-secrets.ts'
+import { createDistributionLog, secretPathsOf } from '../observe/journal/distribution-logs.ts'
 import { startJournal } from '../observe/journal/journal.ts'
 import { currentSystemdUnit } from '../observe/journal/journald.ts'
 import { encodingsOfText, readSecretsIn } from '../observe/journal/known-secrets.ts'
-import { programLogOf, secretPathsOf } from '../observe/journal/program-logs.ts'
 import { Redactor } from '../observe/journal/redactor.ts'
 import { CHECKS_WHILE_RUNNING, reportCheck } from '../observe/preflight/checks.ts'
 import { type CheckResult, checkEnvironment } from '../observe/preflight/environment.ts'
@@ -124,7 +124,7 @@ function createDiagnosticHandlers(context: DaemonContext, parts: DaemonComponent
   const journal = startJournal({
     log: context.log,
     unit: currentSystemdUnit(process.env),
-    program: () => core.committedSettings() && programLogOf(core.settings().distribution, config),
+    program: () => core.committedSettings() && createDistributionLog(core.settings().distribution, config),
     secrets,
   })
   context.cleanup.defer(() => journal.stop())

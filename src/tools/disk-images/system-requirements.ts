@@ -13,8 +13,8 @@ import {
   listImageDirectory,
   readImageFileHead,
 } from '../../host/os/images/debugfs.ts'
-import { filesInImage, PROGRAM_DIRECTORIES } from '../../host/os/images/image-files.ts'
-import { programArchitecture } from '../../host/os/images/inspect-image.ts'
+import { filesInImage, IMAGE_BINARY_DIRECTORIES } from '../../host/os/images/image-files.ts'
+import { parseElfArchitecture } from '../../host/os/images/inspect-image.ts'
 import { fileWarnings } from '../../host/os/images/unused-content.ts'
 import {
   type CloudConfig,
@@ -154,13 +154,13 @@ async function requireKubernetesBinary(
   targetArch: string,
 ): Promise<string[]> {
   const candidatePaths =
-    path === null ? PROGRAM_DIRECTORIES.map((directory) => `${directory}/${name}`) : [path]
+    path === null ? IMAGE_BINARY_DIRECTORIES.map((directory) => `${directory}/${name}`) : [path]
   const inode = (await Promise.all(candidatePaths.map((candidate) => findInode(image, candidate)))).find(
     (match) => match !== null,
   )
 
   if (inode != null && path?.startsWith(PERSISTENT_MOUNT) !== true) {
-    const arch = programArchitecture(await readImageFileHead(image, inode.path))
+    const arch = parseElfArchitecture(await readImageFileHead(image, inode.path))
     if (arch === null || arch === targetArch) return []
     throw unusableImage(
       `${inode.path} is built for ${arch}, but the image is for ${targetArch}`,
@@ -168,7 +168,7 @@ async function requireKubernetesBinary(
     )
   }
 
-  const searchedPaths = path ?? `${PROGRAM_DIRECTORIES.join(', ')}`
+  const searchedPaths = path ?? `${IMAGE_BINARY_DIRECTORIES.join(', ')}`
   if (name === 'k3s' && path === null) {
     return [
       `this OS image has no k3s (${searchedPaths}), so the machines need internet access or an offline bundle to get k3s`,

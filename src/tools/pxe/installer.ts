@@ -6,7 +6,7 @@ import { runProgram } from '../../host/base/run-program.ts'
 import { readBootSettings } from '../../host/os/images/boot-settings.ts'
 import { findInode } from '../../host/os/images/debugfs.ts'
 import { filesInImage } from '../../host/os/images/image-files.ts'
-import { programArchitecture } from '../../host/os/images/inspect-image.ts'
+import { parseElfArchitecture } from '../../host/os/images/inspect-image.ts'
 import {
   type Architecture,
   type BootLoaders,
@@ -126,7 +126,7 @@ async function readBusybox(systemImage: string, arch: Architecture, workDirector
 
   const staticBusybox = candidates.find(
     (binary) =>
-      binary !== null && programArchitecture(binary) === arch && !binary.subarray(0, 4_096).includes('/ld-'),
+      binary !== null && parseElfArchitecture(binary) === arch && !binary.subarray(0, 4_096).includes('/ld-'),
   )
   if (staticBusybox != null) return staticBusybox
   throw new DiskError(

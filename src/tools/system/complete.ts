@@ -1,7 +1,7 @@
 /** Gives an operating system what the cloud-config asks for, whether muster or the owner's Dockerfile built it. */
-import { ENCRYPTION_PROGRAMS, missingPrograms } from '../../host/os/images/base-programs.ts'
+import { ENCRYPTION_BINARIES, findMissingBinaries } from '../../host/os/images/base-binaries.ts'
 import { type BootSettings, missingSettings, readBootSettings } from '../../host/os/images/boot-settings.ts'
-import { filesInRoot, findProgram } from '../../host/os/images/image-files.ts'
+import { filesInRoot, findBinaryInImage } from '../../host/os/images/image-files.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { UnpackedSystem } from '../disk-images/system-source.ts'
 import { addBootSettings } from './add-boot-settings.ts'
@@ -22,7 +22,7 @@ export async function completeSystem(
   const { boot, isEncrypted } = options
   const files = filesInRoot(root)
 
-  const missingBinaries = isEncrypted ? await missingPrograms(files, ENCRYPTION_PROGRAMS) : []
+  const missingBinaries = isEncrypted ? await findMissingBinaries(files, ENCRYPTION_BINARIES) : []
   if (missingBinaries.length > 0) {
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
@@ -58,7 +58,7 @@ async function completeKubernetes(
   if (!isFinal) return await addKubernetes(root, kubernetes, options)
 
   const { distribution } = kubernetes.cluster
-  if ((await findProgram(filesInRoot(root), distribution)) !== null) {
+  if ((await findBinaryInImage(filesInRoot(root), distribution)) !== null) {
     options.onWarning(
       `the system of a disk image is reused unchanged, and has another ${distribution} than the cloud-config names, so the machines must download it`,
     )

@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { readlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { runProgram } from '../../host/base/run-program.ts'
-import { INITRD_PROGRAMS, missingPrograms, SYSTEM_PROGRAMS } from '../../host/os/images/base-programs.ts'
+import { findMissingBinaries, INITRD_BINARIES, SYSTEM_BINARIES } from '../../host/os/images/base-binaries.ts'
 import type { BootSettings } from '../../host/os/images/boot-settings.ts'
 import { contentFindings } from '../../host/os/images/content-checks.ts'
 import { filesInRoot } from '../../host/os/images/image-files.ts'
@@ -75,7 +75,10 @@ export async function checkBaseImage(root: string): Promise<void> {
     )
   }
 
-  const missingBinaries = await missingPrograms(filesInRoot(root), [...INITRD_PROGRAMS, ...SYSTEM_PROGRAMS])
+  const missingBinaries = await findMissingBinaries(filesInRoot(root), [
+    ...INITRD_BINARIES,
+    ...SYSTEM_BINARIES,
+  ])
   if (missingBinaries.length > 0) {
     throw new DiskError(
       'MUSTER_E_DISK_TOOLS',

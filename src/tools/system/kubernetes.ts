@@ -11,7 +11,7 @@ import { parseBinaryVersion } from '../../host/distribution/kubernetes/program/b
 import { startContent } from '../../host/downloads/content.ts'
 import { ContentError } from '../../host/downloads/errors.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
-import { filesInRoot, findProgram } from '../../host/os/images/image-files.ts'
+import { filesInRoot, findBinaryInImage } from '../../host/os/images/image-files.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { DebianArchitecture } from './architectures.ts'
 import { withOfficialK3sRelease } from './k3s-release.ts'
@@ -117,7 +117,7 @@ export async function hasDesiredKubernetes(
   { distribution: kind, k3s }: ClusterSettings,
   signal: AbortSignal,
 ): Promise<boolean> {
-  const path = await findProgram(filesInRoot(root), kind)
+  const path = await findBinaryInImage(filesInRoot(root), kind)
   if (path === null) return false
 
   const artefact = k3s?.artefacts.find((candidate) => candidate.arch === arch)

@@ -3,7 +3,7 @@ import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { expect, it } from 'vitest'
 import { makeFileSystem } from '../../../src/host/os/images/file-system.ts'
-import { programArchitecture } from '../../../src/host/os/images/inspect-image.ts'
+import { parseElfArchitecture } from '../../../src/host/os/images/inspect-image.ts'
 import {
   checkSystemRequirements,
   type SystemRequirements,
@@ -136,7 +136,7 @@ it('the OS image check accepts a system without k3s, and notes that machines mus
 
 it('the OS image check rejects a k3s binary for another CPU architecture', async () => {
   const program = readFileSync(process.execPath).subarray(0, 4_096)
-  expect(programArchitecture(program)).toBe(process.arch)
+  expect(parseElfArchitecture(program)).toBe(process.arch)
   const [other, machine] = process.arch === 'arm64' ? ['x64', 62] : ['arm64', 183]
   program.writeUInt16LE(machine, 0x12)
   const image = await imageOf([...DEBIAN, 'usr/bin/k3s'], program)

@@ -2,7 +2,7 @@
 import { mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { missingPrograms, SYSTEM_PROGRAMS } from '../../../src/host/os/images/base-programs.ts'
+import { findMissingBinaries, SYSTEM_BINARIES } from '../../../src/host/os/images/base-binaries.ts'
 import {
   ALWAYS_PERSISTENT,
   readBootSettings,
@@ -156,7 +156,9 @@ it('an upgrade names the IDs that change, but not a new account with an unused I
 
 it('`image finish` accepts chrony instead of systemd-timesyncd', async () => {
   const timeServiceIn = async (root: string) =>
-    (await missingPrograms(filesInRoot(root), SYSTEM_PROGRAMS)).filter((name) => name.includes('timesyncd'))
+    (await findMissingBinaries(filesInRoot(root), SYSTEM_BINARIES)).filter((name) =>
+      name.includes('timesyncd'),
+    )
   expect(await timeServiceIn(rootWith('with-chrony', 'usr/sbin/chronyd'))).toEqual([])
   expect(await timeServiceIn(rootWith('without'))).toEqual(['/usr/lib/systemd/systemd-timesyncd or chronyd'])
 })

@@ -4,7 +4,7 @@ import { compareText } from '../../../core/base/ids.ts'
 import type { Log } from '../../base/log/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { journalReader } from './journald.ts'
-import { type LogLine, type ProgramLogSource, truncateLogText } from './log-line.ts'
+import { type DistributionLogSource, type LogLine, truncateLogText } from './log-line.ts'
 import { LINES_PER_YIELD, type LogReader, takeLast } from './log-reader.ts'
 import { startLogRingBuffer } from './log-ring-buffer.ts'
 import { outputReader } from './output-reader.ts'
@@ -13,8 +13,8 @@ import { Redactor } from './redactor.ts'
 /** How many lines are buffered for a slow client that follows a log. The client is told how many more were dropped. */
 const BUFFERED_LINES_MAX = 2_000
 
-export interface ProgramLog {
-  readonly source: ProgramLogSource
+export interface DistributionLog {
+  readonly source: DistributionLogSource
   readonly file: string
   /** The program's systemd units. Empty if the program does not log to the systemd journal. */
   readonly units: readonly string[]
@@ -31,7 +31,7 @@ export interface JournalOptions {
   readonly log: Pick<Log, 'subscribe'>
   /** muster's systemd unit, or null if muster does not log to the systemd journal. */
   readonly unit: string | null
-  readonly program: () => ProgramLog | null
+  readonly program: () => DistributionLog | null
   readonly secrets: () => Promise<readonly string[]>
 }
 

@@ -5,7 +5,7 @@ import { readTextOrNull } from '../../base/files/read.ts'
 import { textLines } from '../../base/files/text-lines.ts'
 import type { LogEvent } from '../../base/log/log.ts'
 import { runProgram, streamProgram } from '../../base/run-program.ts'
-import { type LogLine, type LogSource, lineOfEvent, lineOfProgram } from './log-line.ts'
+import { type LogLine, type LogSource, lineOfEvent, parseDistributionLogLine } from './log-line.ts'
 import { type LogReader, parseLogLines } from './log-reader.ts'
 
 /** The timeout for journalctl, long enough for slow SD cards. On a timeout, the partial output is used. */
@@ -79,7 +79,7 @@ function lineOfEntry(source: LogSource, entry: z.infer<typeof entrySchema>): Log
   const message = typeof raw === 'string' ? raw : Buffer.from(raw).toString('utf8')
   const event = source === 'muster' ? parseLogEvent(message) : null
   if (event !== null) return lineOfEvent(event)
-  return lineOfProgram(source, message, new Date(Number(microseconds) / 1_000).toISOString())
+  return parseDistributionLogLine(source, message, new Date(Number(microseconds) / 1_000).toISOString())
 }
 
 /** Parses one of muster's JSON log events. Returns null for other lines, such as a child process's output. */

@@ -4,7 +4,7 @@ import type { LogEvent } from '../../base/log/log.ts'
 
 export const LOG_SOURCES = ['muster', 'k3s', 'k0s', 'etcd'] as const
 export type LogSource = (typeof LOG_SOURCES)[number]
-export type ProgramLogSource = Exclude<LogSource, 'muster'>
+export type DistributionLogSource = Exclude<LogSource, 'muster'>
 
 /** The maximum number of lines in one query. */
 export const LOG_LINES_MAX = 10_000
@@ -35,7 +35,7 @@ export const lineOfEvent = ({ at, level, event, fields }: LogEvent): LogLine => 
   fields,
 })
 
-export function lineOfProgram(source: LogSource, text: string, at: string | null): LogLine {
+export function parseDistributionLogLine(source: LogSource, text: string, at: string | null): LogLine {
   return {
     at: at ?? parseTimestamp(text),
     source,

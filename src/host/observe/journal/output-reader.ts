@@ -1,6 +1,6 @@
 /** Tails a program's log file. Log rotation may copy the file to `.1` and truncate it at any time. */
 import { open, stat } from 'node:fs/promises'
-import { type LogLine, type LogSource, lineOfProgram } from './log-line.ts'
+import { type LogLine, type LogSource, parseDistributionLogLine } from './log-line.ts'
 import { type LogReader, parseLogLines, takeLast } from './log-reader.ts'
 
 const READ_BYTES_MAX = 2 * 1024 * 1024
@@ -13,7 +13,7 @@ export function outputReader(source: LogSource, path: string): LogReader {
 
   const parseLines = (bytes: Buffer): Promise<LogLine[]> =>
     parseLogLines(bytes.toString('utf8').split('\n'), (text) =>
-      text.trim() === '' ? null : lineOfProgram(source, text, null),
+      text.trim() === '' ? null : parseDistributionLogLine(source, text, null),
     )
 
   const readFrom = async (file: string, from: number): Promise<{ lines: LogLine[]; end: number }> => {

@@ -9,9 +9,9 @@ import {
   type SettingsWithPasswords,
   tokenEncodings,
 } from '../journal/daemon-secrets.ts'
+import { createDistributionLog, secretPathsOf } from '../journal/distribution-logs.ts'
 import { startJournal } from '../journal/journal.ts'
 import { readSecretsIn } from '../journal/known-secrets.ts'
-import { programLogOf, secretPathsOf } from '../journal/program-logs.ts'
 import { Redactor } from '../journal/redactor.ts'
 import type { DaemonPaths } from '../leftover-services.ts'
 import { CHECK_NAMES, reportCheck } from '../preflight/checks.ts'
@@ -48,7 +48,7 @@ export async function* offlineSupportFiles(
   const journal = startJournal({
     log: { subscribe: () => () => undefined },
     unit: 'muster.service',
-    program: () => (kind === undefined ? null : programLogOf(kind, config)),
+    program: () => (kind === undefined ? null : createDistributionLog(kind, config)),
     secrets: async () => secrets,
   })
 

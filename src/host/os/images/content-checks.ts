@@ -1,8 +1,8 @@
 /** The checks of an OS image's files that `muster image finish`, disk builds and upgrades share. */
 import type { Explanation } from '../../../core/base/problem.ts'
-import { missingPrograms, SYSTEM_PROGRAMS } from './base-programs.ts'
+import { findMissingBinaries, SYSTEM_BINARIES } from './base-binaries.ts'
 import { missingSettings, readBootSettings, SLOTS_SCRIPT } from './boot-settings.ts'
-import { filesUnder, findProgram, hasFile, type ImageFiles } from './image-files.ts'
+import { filesUnder, findBinaryInImage, hasFile, type ImageFiles } from './image-files.ts'
 import { accountWarnings, fileWarnings, LOCAL_DATA_DIRECTORIES } from './unused-content.ts'
 
 export const formatFinding = ({ message, hint }: Explanation): string => `${message}: ${hint}`
@@ -84,7 +84,9 @@ async function checkHiddenPrograms(files: ImageFiles): Promise<Explanation | nul
 const FINISHED_MARKER = '/etc/cos/set-up.sha256'
 
 async function checkRemovedPrograms(files: ImageFiles): Promise<Explanation | null> {
-  const missing = (await hasFile(files, FINISHED_MARKER)) ? await missingPrograms(files, SYSTEM_PROGRAMS) : []
+  const missing = (await hasFile(files, FINISHED_MARKER))
+    ? await findMissingBinaries(files, SYSTEM_BINARIES)
+    : []
   if (missing.length === 0) return null
   return {
     message: `the image lacks ${missing.join(', ')}, which muster’s services need`,
@@ -128,7 +130,7 @@ export async function upgradeWarnings(runningImage: ImageFiles, newImage: ImageF
   }
 
   for (const name of await detectDistributions(runningImage)) {
-    if ((await findProgram(newImage, name)) !== null) continue
+    if ((await findBinaryInImage(newImage, name)) !== null) continue
     warnings.push(
       `the running image contains ${name}, but the new image does not: to add ${name}, name the new image in \`image.from\`, and run \`muster image build\``,
     )

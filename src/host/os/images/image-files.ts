@@ -88,10 +88,10 @@ export async function* filesUnder(files: ImageFiles, path: string): AsyncGenerat
   for (const name of (await files.names(path)).toSorted()) yield* filesUnder(files, `${path}/${name}`)
 }
 
-export const PROGRAM_DIRECTORIES = ['/usr/bin', '/usr/sbin', '/opt/bin']
+export const IMAGE_BINARY_DIRECTORIES = ['/usr/bin', '/usr/sbin', '/opt/bin']
 
-export async function findProgram(files: ImageFiles, name: string): Promise<string | null> {
-  for (const directory of PROGRAM_DIRECTORIES) {
+export async function findBinaryInImage(files: ImageFiles, name: string): Promise<string | null> {
+  for (const directory of IMAGE_BINARY_DIRECTORIES) {
     const resolvedPath = await files.resolve(`${directory}/${name}`)
     if (resolvedPath !== null) return resolvedPath
   }

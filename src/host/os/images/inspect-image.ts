@@ -109,7 +109,7 @@ export function kernelArchitecture(head: Uint8Array): string | null {
 const ELF_MACHINES: Readonly<Record<number, string>> = { 3: 'ia32', 40: 'arm', 62: 'x64', 183: 'arm64' }
 
 /** Returns an ELF binary's architecture as a `process.arch` value, or null for other files such as scripts. */
-export function programArchitecture(head: Uint8Array): string | null {
+export function parseElfArchitecture(head: Uint8Array): string | null {
   const bytes = Buffer.from(head)
   if (bytes.length < 0x14 || bytes.readUInt32BE(0) !== 0x7f454c46) return null
   return ELF_MACHINES[bytes.readUInt16LE(0x12)] ?? 'another CPU architecture'

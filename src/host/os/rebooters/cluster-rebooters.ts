@@ -6,7 +6,7 @@ import type { WriteLog } from '../../base/log/log.ts'
 import { type LocalControlPlane, leadsControlPlane, withLocalApi } from '../../distribution/control-plane.ts'
 import type { KubernetesApi } from '../../distribution/kubernetes/api.ts'
 
-const OPERATORS_BY_API_GROUP: Readonly<Record<string, RebootingProgram>> = {
+const OPERATORS_BY_API_GROUP: Readonly<Record<string, ClusterRebooter>> = {
   'operator.kairos.io': {
     unit: 'the Kairos operator',
     behaviour: 'upgrades and reboots machines for each NodeOpUpgrade, all at once by default',
@@ -52,11 +52,11 @@ const daemonSetsSchema = z.object({
 
 export async function findClusterRebooters(
   api: Pick<KubernetesApi, 'request'>,
-): Promise<readonly RebootingProgram[]> {
+): Promise<readonly ClusterRebooter[]> {
   const { groups } = groupsSchema.parse(JSON.parse(await api.request('GET', '/apis')))
   const { items } = daemonSetsSchema.parse(JSON.parse(await api.request('GET', '/apis/apps/v1/daemonsets')))
 
-  const daemonSetRebooters = items.flatMap(({ metadata: { name, namespace }, spec }): RebootingProgram[] => {
+  const daemonSetRebooters = items.flatMap(({ metadata: { name, namespace }, spec }): ClusterRebooter[] => {
     const behaviours = spec.template.spec.containers.flatMap(({ image, command, args }) =>
       MUSTER_RUN_COMMAND.test([...command, ...args].join(' '))
         ? []
@@ -76,7 +76,7 @@ const shortImageName = (image: string): string => /([^/:@]+)(?::[^/:@]*)?(?:@[^/
 
 export interface ClusterRebooters {
   /** Returns the Kubernetes operators that reboot machines. Empty unless this server is the leader. */
-  rebootOperators(): readonly RebootingProgram[]
+  rebootOperators(): readonly ClusterRebooter[]
   stop(): Promise<void>
 }
 
@@ -91,7 +91,7 @@ const RESCAN_INTERVAL_MS = 10 * 60_000
 export function watchClusterRebooters(
   options: LocalControlPlane & { readonly log: WriteLog },
 ): ClusterRebooters {
-  let rebooters: readonly RebootingProgram[] = []
+  let rebooters: readonly ClusterRebooter[] = []
   let nextScanAt = 0
 
   const loop = new ControllerLoop({
@@ -115,7 +115,7 @@ export function watchClusterRebooters(
   return { rebootOperators: () => rebooters, stop: () => loop.stop() }
 }
 
-export interface RebootingProgram {
+export interface ClusterRebooter {
   /** The name of the service or operator. */
   readonly unit: string
   /** What it does, as a phrase that follows its name. */

@@ -8,9 +8,9 @@ import type { WriteLog } from '../../base/log/log.ts'
 import type { LocalControlPlane } from '../../distribution/control-plane.ts'
 import type { Shell } from '../shell.ts'
 import { SlotError } from '../slot-engine.ts'
-import { type ClusterRebooters, type RebootingProgram, watchClusterRebooters } from './cluster-rebooters.ts'
+import { type ClusterRebooter, type ClusterRebooters, watchClusterRebooters } from './cluster-rebooters.ts'
 
-interface Rebooter extends RebootingProgram {
+interface Rebooter extends ClusterRebooter {
   /** Returns true if the program is configured so that it never reboots the machine. */
   readonly isHarmless?: (shell: Shell) => Promise<boolean>
 }
@@ -250,11 +250,11 @@ export function watchRebooters({ shell, mayDisable, log }: RebooterWatchOptions)
 }
 
 function buildProblem(
-  localRebooters: readonly RebootingProgram[],
-  clusterRebooters: readonly RebootingProgram[],
+  localRebooters: readonly ClusterRebooter[],
+  clusterRebooters: readonly ClusterRebooter[],
   mayDisable: boolean,
 ): HostProblem {
-  const formatCommands = (programs: readonly RebootingProgram[]): string =>
+  const formatCommands = (programs: readonly ClusterRebooter[]): string =>
     `run ${programs.map(({ disableCommand }) => `\`${disableCommand}\``).join(' and ')}`
 
   const automationNote = mayDisable

@@ -1,10 +1,10 @@
 /** Lists the programs that muster's boot scripts and services need from the base of an OS image. */
-import { findProgram, hasFile, type ImageFiles } from './image-files.ts'
+import { findBinaryInImage, hasFile, type ImageFiles } from './image-files.ts'
 
 /** Each entry is a program or an absolute path. ` or ` separates alternatives. */
-export const INITRD_PROGRAMS: readonly string[] = ['/lib/modules', 'mkinitramfs or dracut', 'busybox']
+export const INITRD_BINARIES: readonly string[] = ['/lib/modules', 'mkinitramfs or dracut', 'busybox']
 
-export const SYSTEM_PROGRAMS: readonly string[] = [
+export const SYSTEM_BINARIES: readonly string[] = [
   ...['modprobe', 'udevadm', 'systemctl', 'init'],
   ...['networkd', 'resolved', 'timesyncd or chronyd'].map((name) => `/usr/lib/systemd/systemd-${name}`),
   ...['blkid', 'mount', 'partx', 'sfdisk', 'unshare'],
@@ -13,14 +13,14 @@ export const SYSTEM_PROGRAMS: readonly string[] = [
   ...['cloud-init', '/usr/libexec/netplan/generate', 'sshd', 'ssh-keygen', '/etc/ssh/sshd_config', 'sudo'],
 ]
 
-export const ENCRYPTION_PROGRAMS: readonly string[] = [
+export const ENCRYPTION_BINARIES: readonly string[] = [
   ...['/usr/lib/muster/disk', '/usr/libexec/tangd'],
   ...['clevis', 'cryptsetup', 'curl', 'dmsetup', 'jose'],
 ]
 
-export async function missingPrograms(files: ImageFiles, required: readonly string[]): Promise<string[]> {
+export async function findMissingBinaries(files: ImageFiles, required: readonly string[]): Promise<string[]> {
   const isPresent = async (name: string): Promise<boolean> =>
-    name.startsWith('/') ? await hasFile(files, name) : (await findProgram(files, name)) !== null
+    name.startsWith('/') ? await hasFile(files, name) : (await findBinaryInImage(files, name)) !== null
 
   const missing: string[] = []
   for (const entry of required) {

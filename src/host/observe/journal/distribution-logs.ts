@@ -7,15 +7,15 @@ import { DEFAULT_DATA_DIRECTORY } from '../../distribution/kubernetes/paths.ts'
 import type { BinaryInfo } from '../../distribution/kubernetes/program/binary-info.ts'
 import { type ServiceManager, serviceManager } from '../../distribution/service/service.ts'
 import { type DaemonPaths, distributionPaths } from '../leftover-services.ts'
-import type { ProgramLog } from './journal.ts'
+import type { DistributionLog } from './journal.ts'
 
 const PROGRAMS: Readonly<Record<KubernetesKind, BinaryInfo>> = { k3s: K3S, k0s: K0S }
 
-export function programLogOf(
+export function createDistributionLog(
   kind: DistributionKind,
   paths: DaemonPaths,
   manager: ServiceManager = serviceManager(),
-): ProgramLog | null {
+): DistributionLog | null {
   if (kind === 'none') return null
   const { directory, kubernetes } = distributionPaths(paths)
   if (kind === 'etcd') return { source: 'etcd', file: join(directory, 'etcd.log'), units: [] }
