@@ -36,7 +36,7 @@ export async function readSecretsIn(locations: readonly string[]): Promise<strin
     } else if (stats?.isFile() && stats.size <= FILE_BYTES_MAX && fileCount < FILES_MAX) {
       fileCount += 1
       const text = await readFile(path, 'utf8').catch(() => '')
-      for (const word of secretWords(text)) words.add(word)
+      for (const word of extractSecretStrings(text)) words.add(word)
     }
   }
 
@@ -49,7 +49,7 @@ const PRIVATE_KEY = /-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----([\s\S]*?)-----END/g
 /** Matches the kubeconfig fields that are not secret. */
 const PUBLIC_FIELDS = /^[\s-]*(?:certificate-authority-data|client-certificate-data|server): .*$/gm
 
-export function secretWords(text: string): string[] {
+export function extractSecretStrings(text: string): string[] {
   const keys = [...text.matchAll(PRIVATE_KEY)].map(([, body = '']) => body)
   const otherText = text.replace(CERTIFICATE, '').replace(PRIVATE_KEY, '').replace(PUBLIC_FIELDS, '')
   const plainWords = otherText
@@ -64,7 +64,7 @@ export function secretWords(text: string): string[] {
   return [
     ...keys.flatMap((body) => body.split('\n').filter((line) => line.length >= WORD_LENGTH_MIN)),
     ...plainWords.flatMap((word) => [word, Buffer.from(word).toString('base64').replace(/=+$/, '')]),
-    ...decodedKeys.flatMap(secretWords),
+    ...decodedKeys.flatMap(extractSecretStrings),
   ]
 }
 

@@ -7,8 +7,8 @@ import { passwordsInFiles } from '../../../../src/host/observe/journal/daemon-se
 import {
   encodingsOfBytes,
   encodingsOfText,
+  extractSecretStrings,
   readSecretsIn,
-  secretWords,
 } from '../../../../src/host/observe/journal/known-secrets.ts'
 import { Redactor } from '../../../../src/host/observe/journal/redactor.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
@@ -105,12 +105,12 @@ certificate-authority-data: ${Buffer.from('-----BEGIN CERTIFICATE-----').toStrin
 client-certificate: /var/lib/k0s/kubelet/pki/kubelet-client-current.pem
 user: my-long-machine-name-12
 client-key-data: ${Buffer.from(key).toString('base64')}`
-    const words = secretWords(kubeconfig)
+    const words = extractSecretStrings(kubeconfig)
     expect(words).toContain('MHcCAQEEIIrYSSNQFaA2Hwf1duRSxKtLYX5')
     expect(words).toContain(Buffer.from(key).toString('base64').replace(/=+$/, ''))
     for (const open of ['LS0tLS1CRUdJTiBDRVJU', 'kubelet-client', 'machine-name'])
       expect(words.join(' ')).not.toContain(open)
-    expect(secretWords(`K10${CA}::server:0123456789abcdef0123\n`)).toContain('0123456789abcdef0123')
+    expect(extractSecretStrings(`K10${CA}::server:0123456789abcdef0123\n`)).toContain('0123456789abcdef0123')
   })
 })
 
