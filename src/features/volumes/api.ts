@@ -27,7 +27,7 @@ const fileLineSchema = z.union([
 export type FileLine = Inferred<typeof fileLineSchema>
 
 export const copyRequestSchema = z.object({ machine: boundedText(253), path: boundedText(2_048) })
-export const setAsideSchema = copyRequestSchema.extend({ bytes: z.number() })
+export const quarantinedCopySchema = copyRequestSchema.extend({ bytes: z.number() })
 /** The machines and backup locations that could not be listed, each with the reason. */
 const unreachableSchema = z.array(namedReasonSchema)
 
@@ -66,7 +66,7 @@ export const VOLUME_ROUTES = {
     needsServer: true,
   }),
   setAsideCopies: get('/v1/volumes/set-aside', 'datastore', {
-    answer: outcomeSchemaOf(z.object({ copies: z.array(setAsideSchema), silent: unreachableSchema })),
+    answer: outcomeSchemaOf(z.object({ copies: z.array(quarantinedCopySchema), silent: unreachableSchema })),
     timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),

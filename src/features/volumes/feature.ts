@@ -13,7 +13,7 @@ import { departureHandler, departureVeto } from './departure-veto.ts'
 import { errorOf } from './errors.ts'
 import { CLAIMS_CALL, FinalBackups } from './final-backups.ts'
 import { getFile, serveRepositoryHandler } from './get-file.ts'
-import { deletedClaims, discardCopy, leftoverHandlers, setAsideCopies } from './leftovers.ts'
+import { deletedClaims, discardCopy, leftoverHandlers, listQuarantinedCopies } from './leftovers.ts'
 import { previewVolumes, type VolumePreviewer } from './recovery-preview.ts'
 import { Volumes, type VolumesOptions } from './volumes.ts'
 
@@ -58,7 +58,7 @@ export function volumesFeature(
       volumeBackups: ({ claim }, signal) => volumeAnswer(volumes.backups(claim, signal)),
       volumeFile: (request, signal) => jsonLines(getFile(volumes, ask, request, signal)),
       deletedClaims: () => volumeAnswer(volumes.withServer((server) => deletedClaims(server, ask))),
-      setAsideCopies: () => volumeAnswer(volumes.withServer((server) => setAsideCopies(server, ask))),
+      setAsideCopies: () => volumeAnswer(volumes.withServer((server) => listQuarantinedCopies(server, ask))),
       discardCopy: (copy, signal) =>
         volumeAnswer(volumes.withServer((server) => discardCopy(server, ask, copy, signal))),
       orderVolume: (request, signal) => volumeAnswer(volumes.submitRequest(request, signal)),

@@ -7,7 +7,7 @@ import * as z from 'zod'
 import { isWithin } from '../../host/base/files/mounts.ts'
 import { handleCall, type PeerCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
 import type { AskPeer } from '../../host/net/rpc/peers.ts'
-import { copyRequestSchema, setAsideSchema } from './api.ts'
+import { copyRequestSchema, quarantinedCopySchema } from './api.ts'
 import type { BackupServer } from './backup-server/backup-server.ts'
 import { type NamedReason, namedReasonSchema } from './core/listing.ts'
 import { claimSchema, type Machine } from './core/record.ts'
@@ -31,7 +31,7 @@ const LIST_CLAIMS_CALL = peerCall({
 const LIST_COPIES_CALL = peerCall({
   ...LISTING_OPTIONS,
   about: 'volume-copies',
-  item: setAsideSchema.omit({ machine: true }),
+  item: quarantinedCopySchema.omit({ machine: true }),
 })
 const DISCARD_CALL = peerCall({
   about: 'volume-discard',
@@ -112,7 +112,7 @@ export async function deletedClaims({ api, view }: BackupServer, ask: AskPeer) {
   return { claims: [...claims].sort(), silent }
 }
 
-export async function setAsideCopies({ view }: BackupServer, ask: AskPeer) {
+export async function listQuarantinedCopies({ view }: BackupServer, ask: AskPeer) {
   const { items, silent } = await callAllMachines(ask, view().machines, LIST_COPIES_CALL)
   return { copies: items.map(({ machine, item }) => ({ machine, ...item })), silent }
 }

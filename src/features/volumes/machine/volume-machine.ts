@@ -30,7 +30,7 @@ import { copyConsistently } from './consistent-copy.ts'
 import { requireDisks, requireNoMounts } from './mounted-disks.ts'
 import { readPaths } from './path-list.ts'
 import { thawRecordedPods } from './pause.ts'
-import { ASIDE_SUFFIX, restoreSetAsideCopy, SetAsideCopies } from './set-aside.ts'
+import { QUARANTINE_SUFFIX, QuarantinedCopies, restoreQuarantinedCopy } from './quarantined-copies.ts'
 import { Transfers } from './transfer.ts'
 import { writersOf } from './writers.ts'
 
@@ -41,7 +41,7 @@ const workPathOf = (path: string, ...parts: string[]): string =>
   join(dirname(path), '.muster', basename(path), ...parts)
 
 export class VolumeMachine {
-  readonly setAside: SetAsideCopies
+  readonly setAside: QuarantinedCopies
   /**
    * When a server last checked each volume's directory. A server does so just before it runs the app's dump command, so
    * a file that is older than this time cannot be the new dump.
@@ -69,7 +69,7 @@ export class VolumeMachine {
     this.#cgroups = cgroups
     this.#pauseRecordFile = join(directory, 'paused')
     this.#mirrorsFile = join(directory, 'mirrors')
-    this.setAside = new SetAsideCopies(join(directory, 'directories'))
+    this.setAside = new QuarantinedCopies(join(directory, 'directories'))
     void this.#copyQueue.run(() => thawRecordedPods(this.#pauseRecordFile)).catch(() => undefined)
   }
 
@@ -140,7 +140,7 @@ export class VolumeMachine {
    * Deletes a DIR.aside-TIME directory. It waits for a running directory swap of that volume, which may still need it.
    */
   discard(path: string, signal: AbortSignal): Promise<void> {
-    return this.#queueOf(path.replace(ASIDE_SUFFIX, '')).run(async () => {
+    return this.#queueOf(path.replace(QUARANTINE_SUFFIX, '')).run(async () => {
       if (!(await this.setAside.scan()).includes(path)) {
         throw new VolumeError(
           `${path} is not an old copy of a volume that muster set aside during a restore or move`,
@@ -278,7 +278,7 @@ export class VolumeMachine {
     } catch (error) {
       // The server restarts the app after an error, so the previous data must be back in its place.
       if (isInPlace) await rename(path, join(incoming, restored)).catch(() => undefined)
-      if (previousDataPath !== null) await restoreSetAsideCopy(previousDataPath, path, error)
+      if (previousDataPath !== null) await restoreQuarantinedCopy(previousDataPath, path, error)
       throw error
     }
     return previousDataPath

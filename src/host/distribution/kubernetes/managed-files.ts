@@ -7,7 +7,7 @@ import { errorCode } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
 import { makeDirectoryDurably, writeDurably } from '../../base/files/durable-file.ts'
-import { fileMovedAside } from './problems/kubernetes-problems.ts'
+import { movedFileProblem } from './problems/kubernetes-problems.ts'
 
 export async function writeIfChanged(path: string, text: string, mode = 0o600): Promise<boolean> {
   if ((await readIfExists(path)) === text) return false
@@ -26,7 +26,7 @@ const backupPathOf = (path: string): string => `${path}.before-muster`
 
 export async function movedFileWarnings(kind: KubernetesKind, path: string): Promise<HostProblem[]> {
   const backupPath = backupPathOf(path)
-  return (await readIfExists(backupPath)) === null ? [] : [fileMovedAside(kind, backupPath)]
+  return (await readIfExists(backupPath)) === null ? [] : [movedFileProblem(kind, backupPath)]
 }
 
 /** Deletes the file only if muster generated it. Returns whether the file was deleted. */

@@ -463,7 +463,7 @@ export const serviceFailed = (kind: KubernetesKind, operation: string, output: s
     `muster keeps trying; \`systemctl status ${kind === 'k3s' ? 'k3s k3s-agent' : 'k0scontroller k0sworker'}\` shows more`,
   )
 
-export const fileMovedAside = (kind: KubernetesKind, path: string): HostProblem => ({
+export const movedFileProblem = (kind: KubernetesKind, path: string): HostProblem => ({
   code: `${kind}.file-aside`,
   severity: 'info',
   message: `${path} was written before muster was installed, and ${kind} no longer reads the file`,

@@ -10,11 +10,11 @@ import { VolumeError } from '../errors.ts'
 import { isMountPoint } from './mounted-disks.ts'
 import { addPaths, readPaths } from './path-list.ts'
 
-export const ASIDE_SUFFIX = /\.aside-(\d{8}T\d{6}\.\d{3}Z)$/
+export const QUARANTINE_SUFFIX = /\.aside-(\d{8}T\d{6}\.\d{3}Z)$/
 const PROBLEMS_MAX = 16
-const timestampOf = (path: string): string => ASIDE_SUFFIX.exec(path)?.[1] ?? ''
+const timestampOf = (path: string): string => QUARANTINE_SUFFIX.exec(path)?.[1] ?? ''
 
-export class SetAsideCopies {
+export class QuarantinedCopies {
   readonly #file: string
   readonly #writes = new SerialQueue()
   #paths: readonly string[] = []
@@ -42,7 +42,7 @@ export class SetAsideCopies {
       throw error
     })
     await syncDirectory(dirname(volume)).catch(async (error: unknown) => {
-      await restoreSetAsideCopy(asidePath, volume, error)
+      await restoreQuarantinedCopy(asidePath, volume, error)
       throw error
     })
     return asidePath
@@ -57,7 +57,7 @@ export class SetAsideCopies {
     const paths: string[] = []
     for (const directory of (await readPaths(this.#file)).filter(existsSync)) {
       for (const entry of await readdir(directory, { withFileTypes: true })) {
-        if (entry.isDirectory() && ASIDE_SUFFIX.test(entry.name)) paths.push(join(directory, entry.name))
+        if (entry.isDirectory() && QUARANTINE_SUFFIX.test(entry.name)) paths.push(join(directory, entry.name))
       }
     }
     this.#paths = paths.sort((a, b) => timestampOf(a).localeCompare(timestampOf(b)))
@@ -90,7 +90,11 @@ export class SetAsideCopies {
 }
 
 /** Renames DIR.aside-TIME back to DIR after the error `cause`. If that fails too, the error says where the data is. */
-export async function restoreSetAsideCopy(asidePath: string, volume: string, cause: unknown): Promise<void> {
+export async function restoreQuarantinedCopy(
+  asidePath: string,
+  volume: string,
+  cause: unknown,
+): Promise<void> {
   await rename(asidePath, volume).catch(() => {
     throw new VolumeError(
       `the volume's previous data is now in ${asidePath}, and could not be moved back after this error: ${errorText(cause)}`,
