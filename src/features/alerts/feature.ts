@@ -8,7 +8,7 @@ import type { ClusterEvent } from '../../core/status/cluster-events.ts'
 import { type BoundRoute, bindRoutes, jsonLines } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
-import type { AskPeer } from '../../host/net/rpc/peers.ts'
+import type { QueryPeer } from '../../host/net/rpc/peers.ts'
 import { remindOnRevoke } from '../sealed-settings/revocation.ts'
 import { serveSetting, TestError } from '../sealed-settings/serve.ts'
 import type { Shutdown } from '../shutdown/shutdown.ts'
@@ -105,7 +105,7 @@ function testFailureAnswer(error: unknown): CommandAnswer {
   throw error
 }
 
-export const eventRoutes = (ask: AskPeer, sendTestEvent: () => Promise<CommandAnswer>): BoundRoute[] =>
+export const eventRoutes = (ask: QueryPeer, sendTestEvent: () => Promise<CommandAnswer>): BoundRoute[] =>
   bindRoutes(EVENT_ROUTES, {
     clusterEvents: ({ node, follow, apps }, signal) =>
       jsonLines(ask(node, EVENTS_CALL, { follow: follow === '1', apps: apps === '1' }, signal)),

@@ -9,7 +9,7 @@ import { percent } from '../../core/status/health.ts'
 import type { Clock } from '../../host/base/clock.ts'
 import { handleCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
 import { itemFrom } from '../../host/net/rpc/collect.ts'
-import type { AskPeer } from '../../host/net/rpc/peers.ts'
+import type { QueryPeer } from '../../host/net/rpc/peers.ts'
 import { volumePathSchema } from './calls.ts'
 import type { LocalVolume, Machine } from './core/record.ts'
 import { FREE_SPACE_RESERVES } from './free-space.ts'
@@ -70,7 +70,7 @@ export function diskUsageHandler(clock: Clock, signal: AbortSignal): PeerCallHan
 
 /** Returns a problem for each large volume on a nearly full disk. Machines that do not respond are left out. */
 export async function diskUsageProblems(
-  ask: AskPeer,
+  ask: QueryPeer,
   volumes: readonly LocalVolume[],
   machines: readonly Machine[],
 ): Promise<HostProblem[]> {

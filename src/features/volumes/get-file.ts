@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { handleCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
-import type { AskPeer } from '../../host/net/rpc/peers.ts'
+import type { QueryPeer } from '../../host/net/rpc/peers.ts'
 import type { FileLine, FileRequest } from './api.ts'
 import type { BackupServer } from './backup-server/backup-server.ts'
 import { findBackups } from './backup-server/find-backups.ts'
@@ -70,7 +70,7 @@ export const serveRepositoryHandler = (volumes: Volumes): PeerCallHandler =>
     await serving
   })
 
-async function openBackup(server: BackupServer, ask: AskPeer, request: FileRequest, signal: AbortSignal) {
+async function openBackup(server: BackupServer, ask: QueryPeer, request: FileRequest, signal: AbortSignal) {
   const { claim } = request
   const { self, cluster, now } = server.view()
   const { backups, silent: unlisted } = await findBackups(server, claim, signal)
@@ -103,7 +103,7 @@ async function openBackup(server: BackupServer, ask: AskPeer, request: FileReque
 
 export async function* getFile(
   volumes: Volumes,
-  ask: AskPeer,
+  ask: QueryPeer,
   request: FileRequest,
   disconnected: AbortSignal,
 ): AsyncGenerator<FileLine> {

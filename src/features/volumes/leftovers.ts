@@ -6,7 +6,7 @@
 import * as z from 'zod'
 import { isWithin } from '../../host/base/files/mounts.ts'
 import { handleCall, type PeerCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
-import type { AskPeer } from '../../host/net/rpc/peers.ts'
+import type { QueryPeer } from '../../host/net/rpc/peers.ts'
 import { copyRequestSchema, quarantinedCopySchema } from './api.ts'
 import type { BackupServer } from './backup-server/backup-server.ts'
 import { type NamedReason, namedReasonSchema } from './core/listing.ts'
@@ -68,7 +68,7 @@ async function listLocalClaims({
 
 /** Sends an RPC to all machines in parallel. Returns their items, and in `silent` the machines whose call failed. */
 async function callAllMachines<Item>(
-  ask: AskPeer,
+  ask: QueryPeer,
   machines: readonly Machine[],
   call: PeerCall<object, Item>,
 ) {
@@ -96,7 +96,7 @@ async function callAllMachines<Item>(
   return { items, silent }
 }
 
-export async function deletedClaims({ api, view }: BackupServer, ask: AskPeer) {
+export async function deletedClaims({ api, view }: BackupServer, ask: QueryPeer) {
   const { items, silent } = await callAllMachines(
     ask,
     view().machines.filter(({ isServer }) => isServer),
@@ -112,14 +112,14 @@ export async function deletedClaims({ api, view }: BackupServer, ask: AskPeer) {
   return { claims: [...claims].sort(), silent }
 }
 
-export async function listQuarantinedCopies({ view }: BackupServer, ask: AskPeer) {
+export async function listQuarantinedCopies({ view }: BackupServer, ask: QueryPeer) {
   const { items, silent } = await callAllMachines(ask, view().machines, LIST_COPIES_CALL)
   return { copies: items.map(({ machine, item }) => ({ machine, ...item })), silent }
 }
 
 export async function discardCopy(
   { api, log }: BackupServer,
-  ask: AskPeer,
+  ask: QueryPeer,
   { machine, path }: z.infer<typeof copyRequestSchema>,
   signal: AbortSignal,
 ): Promise<object> {

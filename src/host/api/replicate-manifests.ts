@@ -9,7 +9,7 @@ import type { Artefact } from '../../core/file-sources.ts'
 import { artefactSchema } from '../../core/file-sources.ts'
 import type { StatusNode } from '../../core/status/status.ts'
 import { peerCall } from '../net/rpc/call.ts'
-import type { AskPeer } from '../net/rpc/peers.ts'
+import type { QueryPeer } from '../net/rpc/peers.ts'
 import type { StoredFileAnswer } from './view.ts'
 
 /**
@@ -30,7 +30,7 @@ interface ReplicationContext {
     readonly self: Pick<StatusNode, 'id'>
     readonly nodes: readonly Pick<StatusNode, 'id' | 'name' | 'role'>[]
   }
-  readonly ask: AskPeer
+  readonly ask: QueryPeer
 }
 
 /**

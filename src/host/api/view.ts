@@ -8,7 +8,7 @@ import type { OsRelease } from '../../core/plan/os.ts'
 import type { ClusterHealth } from '../../core/status/health.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import type { LogEvent } from '../base/log/log.ts'
-import type { AskPeer } from '../net/rpc/peers.ts'
+import type { QueryPeer } from '../net/rpc/peers.ts'
 import type { ApiIssuer } from './request-schemas.ts'
 import type { AnswerOf, RequestOf } from './routes.ts'
 import type { BoundRoute } from './routing.ts'
@@ -38,7 +38,7 @@ export interface DaemonParts {
   order(command: Command, issuer: ApiIssuer): Promise<CommandAnswer>
   cancelGuardedCommand(lockId: number): void
   endGuardedCommand(process: string, code: number): void
-  readonly askPeer: AskPeer
+  readonly askPeer: QueryPeer
   featureRoutes(): readonly BoundRoute[]
   recover(generationId: Digest, operator: ClusterGeneration['operator']): Promise<CommandAnswer>
 }

@@ -21,7 +21,7 @@ import { type LocalApiServer, startLocalApi } from '../api/server.ts'
 import { stackOf } from '../base/as-error.ts'
 import { UPLOAD_RETENTION_MS } from '../downloads/content.ts'
 import { isOnAnotherMember } from '../downloads/file-call.ts'
-import type { AskPeer } from '../net/rpc/peers.ts'
+import type { QueryPeer } from '../net/rpc/peers.ts'
 import { startHealthPoller } from '../observe/health/health-poller.ts'
 import { Redactor } from '../observe/journal/redactor.ts'
 import { pastUpgrades } from '../os/failed-images.ts'
@@ -54,7 +54,11 @@ export async function startApiServers(context: DaemonContext, view: DaemonView):
   return localApi
 }
 
-export function createDaemonView(context: DaemonContext, parts: DaemonComponents, ask: AskPeer): DaemonView {
+export function createDaemonView(
+  context: DaemonContext,
+  parts: DaemonComponents,
+  ask: QueryPeer,
+): DaemonView {
   const { bugs, config, features, log, metrics, token, cleanup, keepServices, requestExit: end } = context
   const { mesh, distribution, driver } = parts
 
@@ -122,7 +126,7 @@ export function createDaemonView(context: DaemonContext, parts: DaemonComponents
 }
 
 /** The handlers for OS images, uploads and manifests. */
-function fileHandlers({ content, driver, slots }: DaemonComponents, ask: AskPeer) {
+function fileHandlers({ content, driver, slots }: DaemonComponents, ask: QueryPeer) {
   return {
     pastUpgrades: () => pastUpgrades(driver, ask),
     image: async (request, signal) =>

@@ -18,7 +18,7 @@ import {
 } from '../net/p2p/addresses/cluster-internal.ts'
 import { TokenHistory } from '../net/p2p/admission/token-history.ts'
 import { NetworkHandle } from '../net/p2p/network-handle.ts'
-import type { AskPeer } from '../net/rpc/peers.ts'
+import type { QueryPeer } from '../net/rpc/peers.ts'
 import { daemonSecrets } from '../observe/journal/daemon-secrets.ts'
 import { StatusRedactor } from '../observe/journal/status-redactor.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
@@ -67,7 +67,7 @@ export interface DaemonContext extends DaemonOptions {
   /** The cluster settings at startup: from the stored plan, or from the configuration on a new machine. */
   readonly cluster: ClusterSettings
   /** The peer RPC client. `ask` is null until `startPeerCalls` has run. */
-  readonly peerClient: { ask: AskPeer | null }
+  readonly peerClient: { ask: QueryPeer | null }
   /** The running features. The list is empty until the core state machine has started. */
   readonly features: Feature[]
   /** Functions that return each component's current problems, for the status. */

@@ -4,7 +4,7 @@ import { departureKindOf } from '../../core/membership/vetoes.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { ApiIssuer, DepartureOptions } from '../api/request-schemas.ts'
 import { type DrainCaller, drainThenExecute, signedRequest } from '../departure/drain-first.ts'
-import type { AskPeer } from '../net/rpc/peers.ts'
+import type { QueryPeer } from '../net/rpc/peers.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
 import { refusalToLeave, sendThroughFeatures } from './vetoes.ts'
@@ -18,7 +18,7 @@ export interface Departures {
 export function createDepartures(
   { features, identity }: DaemonContext,
   driver: CoreDriver,
-  ask: AskPeer,
+  ask: QueryPeer,
 ): Departures {
   const cluster: DrainCaller = { status: driver.status, ask, lastRequests: new Map() }
 

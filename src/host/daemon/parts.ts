@@ -34,7 +34,7 @@ import {
 import { ipOf, parseAddress } from '../net/p2p/addresses/addresses.ts'
 import { RemoteServerDetector } from '../net/p2p/addresses/other-sites.ts'
 import type { ClusterCaller } from '../net/rpc/collect.ts'
-import type { AskPeer } from '../net/rpc/peers.ts'
+import type { QueryPeer } from '../net/rpc/peers.ts'
 import { type SharedAddress, startSharedAddress } from '../net/shared-address/shared-address.ts'
 import { distributionPaths } from '../observe/leftover-services.ts'
 import { noexecProblems } from '../observe/preflight/storage.ts'
@@ -394,6 +394,6 @@ export function startControllers(
 }
 
 const askOnceStarted =
-  (peerClient: DaemonContext['peerClient']): AskPeer =>
+  (peerClient: DaemonContext['peerClient']): QueryPeer =>
   (...call) =>
     peerClient.ask?.(...call) ?? Promise.reject(new Error('the daemon is starting'))

@@ -4,7 +4,7 @@ import { artefactSchema } from '../../core/file-sources.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { peerCall } from '../net/rpc/call.ts'
 import { itemFrom } from '../net/rpc/collect.ts'
-import type { AskPeer } from '../net/rpc/peers.ts'
+import type { QueryPeer } from '../net/rpc/peers.ts'
 
 /** The RPC that asks a member whether it has the file with a given checksum. An empty response means no. */
 export const FILE_CALL = peerCall({
@@ -20,7 +20,7 @@ export const FILE_CALL = peerCall({
 export async function isOnAnotherMember(
   sha256: string,
   { self, nodes }: StatusDocument,
-  queryPeer: AskPeer,
+  queryPeer: QueryPeer,
 ): Promise<boolean> {
   const otherMembers = nodes.filter(({ id, alive, role }) => alive && id !== self.id && role !== 'pending')
 

@@ -17,7 +17,7 @@ import { readJsonFile } from '../base/files/json.ts'
 import { pollEvery } from '../base/shared-timer.ts'
 import { peerCall } from '../net/rpc/call.ts'
 import { itemsFrom, liveServers } from '../net/rpc/collect.ts'
-import type { AskPeer } from '../net/rpc/peers.ts'
+import type { QueryPeer } from '../net/rpc/peers.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 
 const POLL_INTERVAL_MS = 1_000
@@ -69,7 +69,7 @@ export function trackFailedImages(
 }
 
 /** Asks the servers too, because this machine may have been off or not yet a member when an image failed. */
-export async function pastUpgrades({ plan, status }: Cluster, askPeer: AskPeer): Promise<PastUpgrades> {
+export async function pastUpgrades({ plan, status }: Cluster, askPeer: QueryPeer): Promise<PastUpgrades> {
   const { self, nodes } = status()
   const peerIds = [self.id, ...liveServers(nodes, { except: self.id })]
   const lists = await Promise.all(peerIds.map((id) => itemsFrom(askPeer, id, FAILED_IMAGES_CALL, {})))

@@ -8,7 +8,7 @@ import { machinesInMaintenance } from '../../core/status/cluster-events.ts'
 import type { LocalControlPlane } from '../distribution/control-plane.ts'
 import { handleCall, type PeerCallHandler, peerCall } from '../net/rpc/call.ts'
 import { type ClusterCaller, itemsFromAnyServer, liveServers } from '../net/rpc/collect.ts'
-import type { AskPeer } from '../net/rpc/peers.ts'
+import type { QueryPeer } from '../net/rpc/peers.ts'
 import { PeerCallError } from '../net/rpc/protocol.ts'
 import { readForPeer } from '../observe/health/local-health.ts'
 import { readWorkloads } from '../observe/health/read-workloads.ts'
@@ -43,7 +43,7 @@ export async function queryDrainHolds(
 ): Promise<Observation<readonly EvictionHold[]>> {
   let outdatedServers = 0
 
-  const askAndCountOutdated: AskPeer = (...call) =>
+  const askAndCountOutdated: QueryPeer = (...call) =>
     ask(...call).catch((error: unknown) => {
       if (error instanceof PeerCallError && error.code === 'MUSTER_E_OLDER') outdatedServers += 1
       throw error

@@ -14,7 +14,7 @@ import {
   signedRequest,
 } from '../../../src/host/departure/drain-first.ts'
 import { SelfDrain } from '../../../src/host/departure/self-drain.ts'
-import type { AskPeer } from '../../../src/host/net/rpc/peers.ts'
+import type { QueryPeer } from '../../../src/host/net/rpc/peers.ts'
 import { PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
 import { leaderOf, planIn, statusIn } from '../../core/harness.ts'
 import { running } from '../../core/k3s-harness.ts'
@@ -64,7 +64,7 @@ async function departingAgent() {
     rmSync(directory, { recursive: true })
   })
 
-  const ask: AskPeer = async (_node, _call, request) => {
+  const ask: QueryPeer = async (_node, _call, request) => {
     cluster.calls += 1
     if (cluster.failure !== null) throw cluster.failure
     const report = await own.handleRequest(request as DrainRequest, server.id)

@@ -2,13 +2,13 @@
 
 import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
 import type { PeerCall } from './call.ts'
-import type { AskPeer } from './peers.ts'
+import type { QueryPeer } from './peers.ts'
 
 const DEFAULT_TIMEOUT_MS = 8_000
 
 /** Returns a member's whole response, or null after any failure, including a timeout and an unknown call. */
 export async function itemsFrom<Request extends object, Item>(
-  callPeer: AskPeer,
+  callPeer: QueryPeer,
   id: string,
   call: PeerCall<Request, Item>,
   request: NoInfer<Request>,
@@ -68,7 +68,7 @@ export const liveServers = (
 
 export interface ClusterCaller {
   status(): StatusDocument
-  readonly ask: AskPeer
+  readonly ask: QueryPeer
 }
 
 /** Returns the response of the first server that responds, trying this machine first. */

@@ -23,7 +23,7 @@ export interface PeersOptions extends PeerCallServerOptions {
  * releases reach API clients unchanged. For validated items, use collect.ts.
  * @param node a machine's name or ID prefix, or null for this machine
  */
-export type AskPeer = <Request extends object>(
+export type QueryPeer = <Request extends object>(
   node: string | null,
   call: PeerCall<Request, unknown>,
   request: NoInfer<Request>,
@@ -31,7 +31,7 @@ export type AskPeer = <Request extends object>(
 ) => Promise<AsyncIterable<unknown>>
 
 export interface PeerClient {
-  readonly ask: AskPeer
+  readonly ask: QueryPeer
   /**
    * Sends an RPC that has its own libp2p protocol. Rejects if the member is unreachable, refuses or does not support
    * it.

@@ -10,7 +10,7 @@ import type { Content } from '../../downloads/content.ts'
 import { isOnAnotherMember } from '../../downloads/file-call.ts'
 import { peerCall } from '../../net/rpc/call.ts'
 import { itemsFrom, liveServers } from '../../net/rpc/collect.ts'
-import type { AskPeer } from '../../net/rpc/peers.ts'
+import type { QueryPeer } from '../../net/rpc/peers.ts'
 import type { CoreDriver } from '../../state/core-driver.ts'
 import { pastUpgrades } from '../failed-images.ts'
 import { platformArchitecture } from '../images/oci.ts'
@@ -33,7 +33,7 @@ export interface ImagePeers {
 
 export function imagePeers(
   cluster: Pick<CoreDriver, 'plan' | 'status'>,
-  askPeer: AskPeer,
+  askPeer: QueryPeer,
   content: Pick<Content, 'find' | 'ensure'>,
 ): ImagePeers {
   return {

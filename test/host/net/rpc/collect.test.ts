@@ -3,7 +3,7 @@ import * as z from 'zod'
 import type { StatusDocument } from '../../../../src/core/status/status.ts'
 import { peerCall } from '../../../../src/host/net/rpc/call.ts'
 import { itemsFromAnyServer } from '../../../../src/host/net/rpc/collect.ts'
-import type { AskPeer } from '../../../../src/host/net/rpc/peers.ts'
+import type { QueryPeer } from '../../../../src/host/net/rpc/peers.ts'
 
 const NAMES = peerCall({
   about: 'names',
@@ -61,7 +61,7 @@ it.concurrent.for(FAILURES)(
   'a call goes to the next reachable server if the first %s',
   async ([, failing]) => {
     const asked: (string | null)[] = []
-    const ask: AskPeer = async (id, _call, _request, signal) => {
+    const ask: QueryPeer = async (id, _call, _request, signal) => {
       asked.push(id)
       return id === 'self' ? failing(signal) : working()
     }
@@ -72,6 +72,6 @@ it.concurrent.for(FAILURES)(
 )
 
 it('a call to any server returns null if no server answers', async () => {
-  const ask: AskPeer = () => Promise.reject(new Error('it does not answer'))
+  const ask: QueryPeer = () => Promise.reject(new Error('it does not answer'))
   expect(await itemsFromAnyServer({ status: () => STATUS, ask }, NAMES, {})).toBeNull()
 })

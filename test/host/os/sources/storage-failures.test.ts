@@ -8,7 +8,7 @@ import { zstdCompressSync } from 'node:zlib'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { computeBlockIds, selectMissingBlocks } from '../../../../src/host/downloads/blocks/blocks.ts'
 import type { Content } from '../../../../src/host/downloads/content.ts'
-import type { AskPeer } from '../../../../src/host/net/rpc/peers.ts'
+import type { QueryPeer } from '../../../../src/host/net/rpc/peers.ts'
 import { type OsUpdater, startOsUpdater } from '../../../../src/host/os/os-updater.ts'
 import { imagePeers } from '../../../../src/host/os/sources/image-peers.ts'
 import { KeptImages } from '../../../../src/host/os/sources/kept-images.ts'
@@ -247,9 +247,9 @@ describe('the layer cache only warns', () => {
 
 describe('asking the other members for a part of an OS image', () => {
   const cluster = { plan: () => null, status: readyStatus }
-  const unreachable: AskPeer = () => Promise.reject(new Error('connection refused'))
-  const hasFile: AskPeer = async () => Readable.from([SHA256])
-  const fetch = (ask: AskPeer, until = signal): Promise<string | null> =>
+  const unreachable: QueryPeer = () => Promise.reject(new Error('connection refused'))
+  const hasFile: QueryPeer = async () => Readable.from([SHA256])
+  const fetch = (ask: QueryPeer, until = signal): Promise<string | null> =>
     imagePeers(cluster, ask, content).fetch(SHA256, BYTES.length, until)
 
   it('finds nothing if all members are unreachable', async () => {

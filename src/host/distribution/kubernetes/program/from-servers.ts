@@ -7,7 +7,7 @@ import * as z from 'zod'
 import type { StatusDocument } from '../../../../core/status/status.ts'
 import { peerCall } from '../../../net/rpc/call.ts'
 import { firstResponse, itemFrom, liveServers } from '../../../net/rpc/collect.ts'
-import type { AskPeer } from '../../../net/rpc/peers.ts'
+import type { QueryPeer } from '../../../net/rpc/peers.ts'
 
 export const binaryRequestSchema = z.object({
   kind: z.enum(['k3s', 'k0s']),
@@ -36,7 +36,7 @@ export const BINARY_CALL = peerCall({
 })
 
 export function requestBinaryFromServers(
-  { status: { self, nodes, cluster }, ask }: { readonly status: StatusDocument; readonly ask: AskPeer },
+  { status: { self, nodes, cluster }, ask }: { readonly status: StatusDocument; readonly ask: QueryPeer },
   request: BinaryRequest,
   signal: AbortSignal,
 ): Promise<BinaryOffer | null> {
