@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { CLUSTER } from '../../sim/engine/defaults.ts'
 import { rolloutText } from '../../src/cli/rollout/rollout-text.ts'
-import { terminalOf } from '../../src/cli/terminal/terminal.ts'
+import { detectTerminal } from '../../src/cli/terminal/terminal.ts'
 import { OS_ROLLOUT_STEP_TIMEOUT_MS } from '../../src/core/base/timing.ts'
 import type { StatusDocument, StatusRollout } from '../../src/core/status/status.ts'
 import { defined } from '../defined.ts'
@@ -37,7 +37,7 @@ const withRollout = (changes: Partial<StatusRollout>): StatusDocument => ({
 })
 
 const shown = (document: StatusDocument): string =>
-  `\n${rolloutText(document, terminalOf(new Screen(), {}))}\n`
+  `\n${rolloutText(document, detectTerminal(new Screen(), {}))}\n`
 
 describe('the output of `muster rollout status`', () => {
   it('shows what each machine is doing or waiting for, and how long the current reboot has taken', () => {

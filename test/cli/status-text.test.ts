@@ -1,13 +1,13 @@
 import { describe, expect, it } from 'vitest'
 import { statusText } from '../../src/cli/status/status-text.ts'
-import { terminalOf } from '../../src/cli/terminal/terminal.ts'
+import { detectTerminal } from '../../src/cli/terminal/terminal.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { formingStatus, node, readyStatus } from '../host/api/fixtures.ts'
 import { healthOf, STOCK, TILL_DOWN } from '../host/observe/health/fixtures.ts'
 import { NOW, Screen } from './run.ts'
 
 const shown = (status: StatusDocument, screen = new Screen(), env: Record<string, string> = {}): string =>
-  `\n${statusText(status, NOW, terminalOf(screen, env))}\n`
+  `\n${statusText(status, NOW, detectTerminal(screen, env))}\n`
 
 const ago = (seconds: number): string => new Date(NOW.getTime() - seconds * 1_000).toISOString()
 
@@ -113,7 +113,7 @@ plan       14 of term 2, cluster 4f1d9a0c4f1d
 
   it('shows unavailable apps with reasons, overloaded machines, and the age of the last backup', () => {
     const health = healthOf(TILL_DOWN, STOCK)
-    const text = statusText(readyStatus(), NOW, terminalOf(new Screen(), {}), { health, isRemote: false })
+    const text = statusText(readyStatus(), NOW, detectTerminal(new Screen(), {}), { health, isRemote: false })
     expect(text).toContain(`
 apps up      1 of 2
 last backup  3 h ago
@@ -131,7 +131,7 @@ overloaded   rack-1: disk /var is 97 % full`)
       ...healthOf({ ...STOCK, isUnreachable: true, why: 'its Ingress does not answer' }),
       remarks,
     }
-    const text = statusText(readyStatus(), NOW, terminalOf(new Screen(), {}), { health, isRemote: false })
+    const text = statusText(readyStatus(), NOW, detectTerminal(new Screen(), {}), { health, isRemote: false })
     expect(text).toContain(`
 apps up            0 of 1
 last backup        3 h ago
@@ -148,7 +148,7 @@ at risk            rack-2 alone runs shop/stock`)
       statusText(
         { ...ready, distribution: { ...ready.distribution, kind } },
         NOW,
-        terminalOf(new Screen(), {}),
+        detectTerminal(new Screen(), {}),
         beside,
       )
     expect(textWith('k3s')).toMatch(/^apps up +unknown/m)
@@ -156,7 +156,7 @@ at risk            rack-2 alone runs shop/stock`)
   })
 
   it('says "connected to NAME" instead of "this machine" if the status comes from a remote member', () => {
-    const text = statusText(readyStatus(), NOW, terminalOf(new Screen(), {}), {
+    const text = statusText(readyStatus(), NOW, detectTerminal(new Screen(), {}), {
       health: null,
       isRemote: true,
     })

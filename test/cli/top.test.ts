@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest'
-import { terminalOf, widthOf } from '../../src/cli/terminal/terminal.ts'
+import { detectTerminal, displayWidth } from '../../src/cli/terminal/terminal.ts'
 import { INITIAL_STATE, stateAfterKey, type TopState } from '../../src/cli/top/keys.ts'
 import { type ScreenSize, screenLines, scrollRange } from '../../src/cli/top/screen.ts'
-import { ratesOf, type TopData } from '../../src/cli/top/top-data.ts'
+import { computeRates, type TopData } from '../../src/cli/top/top-data.ts'
 import { nodeId } from '../../src/core/base/ids.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { eventually } from '../eventually.ts'
@@ -26,7 +26,7 @@ const seen = (status: StatusDocument = readyStatus(), more: Partial<TopData> = {
 })
 const screenSize = (rows = 30, columns = 100, env = {}): ScreenSize => ({
   rows,
-  terminal: terminalOf({ isTTY: true, columns, write: () => true }, env),
+  terminal: detectTerminal({ isTTY: true, columns, write: () => true }, env),
   now: new Date('2026-01-02T03:06:05.678Z'),
 })
 const plainScreen = (rows?: number, columns?: number) => screenSize(rows, columns, { NO_COLOR: '1' })
@@ -84,7 +84,7 @@ describe('the screen of muster top', () => {
     for (const keys of [[], ['end'], ['down', 'down']]) {
       const lines = shown(busy, screenSize(rows, columns), ...keys).split('\n')
       expect(lines).toHaveLength(rows)
-      for (const line of lines) expect(widthOf(line)).toBeLessThanOrEqual(columns)
+      for (const line of lines) expect(displayWidth(line)).toBeLessThanOrEqual(columns)
       expect(lines.some((line) => line.includes('> rack-'))).toBe(true)
     }
   })
@@ -104,7 +104,11 @@ describe('the screen of muster top', () => {
     const peer = (id: string, receivedBytes: number) => ({
       ...{ id: nodeId(id), handshakeS: null, receivedBytes, sentBytes: 0 },
     })
-    const rates = ratesOf([peer('a', 100), peer('b', 900)], [peer('a', 300), peer('b', 10), peer('c', 5)], 2)
+    const rates = computeRates(
+      [peer('a', 100), peer('b', 900)],
+      [peer('a', 300), peer('b', 10), peer('c', 5)],
+      2,
+    )
     expect([...rates]).toEqual([['a', { received: 100, sent: 0 }]])
   })
 })

@@ -11,7 +11,7 @@ import {
   remoteSiteTopology,
 } from '../../lab/machines/remote-site.ts'
 import { grantOperatorAccess } from '../../src/cli/image/access.ts'
-import { FirstContext, remoteAccessOf, saveRelayedContext } from '../../src/cli/image/first-context.ts'
+import { buildRemoteAccess, FirstContext, saveRelayedContext } from '../../src/cli/image/first-context.ts'
 import { readClusterAccess } from '../../src/cli/image/serve.ts'
 import { readDiskConfig } from '../../src/config/image/disk-config.ts'
 import { createCluster, startAll, untilReady, untilSeen } from './cluster.ts'
@@ -30,7 +30,7 @@ async function prepareInOffice(lab: Lab) {
   lab.share('muster.yaml', `#cloud-config\n${readFileSync(file, 'utf8')}`)
   const { config, text } = readDiskConfig(file, false, {})
   const admitted = await grantOperatorAccess(built, config, text)
-  await saveRelayedContext(built, remoteAccessOf(config), admitted.keyFile)
+  await saveRelayedContext(built, buildRemoteAccess(config), admitted.keyFile)
   lab.share('muster.yaml', admitted.text)
   const access = readClusterAccess(file, expect.unreachable)
   assert(access)

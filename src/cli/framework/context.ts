@@ -10,7 +10,7 @@ import type { OperatorKey } from '../operator/operator-key.ts'
 import type { RemoteCluster } from '../sites/remote-cluster.ts'
 import type { Io } from '../terminal/io.ts'
 import { jsonText, sanitizeText } from '../terminal/sanitize.ts'
-import { type Terminal, terminalOf } from '../terminal/terminal.ts'
+import { detectTerminal, type Terminal } from '../terminal/terminal.ts'
 import { withClusterOption } from './cluster-hints.ts'
 
 export interface Context {
@@ -111,7 +111,7 @@ export function createContext(
     version: build.replace(/\+.*/, ''),
     build,
     setExitCode: end,
-    terminal: terminalOf(io.stdout, io.env),
+    terminal: detectTerminal(io.stdout, io.env),
     print: (text) => printData(withClusterOption(text, cluster())),
     printData,
     printJson: (document) => void io.stdout.write(`${jsonText(document)}\n`),

@@ -22,7 +22,7 @@ const SPECIAL_EXIT_CODES: Partial<Record<CliErrorCode, number>> = {
 }
 
 /** Converts an expected error to a failure. Returns null for an unexpected error, which indicates a bug. */
-export function failureOf(error: unknown): Failure | null {
+export function toFailure(error: unknown): Failure | null {
   if (error instanceof CliError) {
     return buildFailure(SPECIAL_EXIT_CODES[error.code] ?? toExitCode(error), error, error.data)
   }
@@ -37,7 +37,7 @@ export function failureOf(error: unknown): Failure | null {
   }
 
   if (error instanceof OnTrialError) {
-    const { explanations = [] } = failureOf(error.cause) ?? {}
+    const { explanations = [] } = toFailure(error.cause) ?? {}
     const trialFailure = buildFailure(EXIT.failed, error)
     return { ...trialFailure, explanations: [...explanations, ...trialFailure.explanations] }
   }

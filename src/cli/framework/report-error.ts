@@ -7,11 +7,11 @@ import { sanitizeText } from '../terminal/sanitize.ts'
 import { withClusterOption } from './cluster-hints.ts'
 import type { Context } from './context.ts'
 import { EXIT, UsageError } from './errors.ts'
-import { type Failure, failureOf } from './failure.ts'
+import { type Failure, toFailure } from './failure.ts'
 
 /** Prints the error on stderr, and with `isJson` also as JSON on stdout. Returns the exit code. */
 export function reportError(error: unknown, helpCommand: string, isJson: boolean, context: Context): number {
-  const failure = failureOf(withUsageError(error, helpCommand)) ?? unexpectedFailure(error)
+  const failure = toFailure(withUsageError(error, helpCommand)) ?? unexpectedFailure(error)
   const { exitCode, code, message, hint, data, explanations } = failure
   const cluster = context.cluster()
   if (isJson) context.printJson({ error: { code, message, hint: withClusterOption(hint, cluster) }, ...data })

@@ -23,7 +23,7 @@ import { chownToUser, findInvokingUser } from '../sites/invoking-user.ts'
 import { sizeText } from '../terminal/size.ts'
 import { grantOperatorAccess, hasOperators, lockoutWarning } from './access.ts'
 import { DiskBuild, type DiskOptions, withDiskOptions } from './disk-build.ts'
-import { remoteAccessOf, saveRelayedContext } from './first-context.ts'
+import { buildRemoteAccess, saveRelayedContext } from './first-context.ts'
 import { obtainRecoveryKey } from './recovery-key.ts'
 
 const HELP = `
@@ -121,7 +121,7 @@ async function buildImage(file: string, options: BuildOptions, context: Context)
   const operatorAccess = hasOperators(config) ? null : await grantOperatorAccess(user, config, disk.text)
   if (operatorAccess === null) run.warn(lockoutWarning(config, disk.hasLogin))
   for (const warning of operatorAccess?.warnings ?? []) run.warn(warning)
-  run.warn(await saveRelayedContext(user, remoteAccessOf(config), operatorAccess?.keyFile))
+  run.warn(await saveRelayedContext(user, buildRemoteAccess(config), operatorAccess?.keyFile))
 
   const proxies = config.origin.proxies.reveal()
   const origin = { caFile: null, env: proxies }

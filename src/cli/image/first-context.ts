@@ -33,7 +33,7 @@ export interface ClusterAccess extends ClusterOnDisk {
   readonly rendezvous: readonly string[]
 }
 
-export const remoteAccessOf = ({ token, settings: { cluster }, remote }: NodeConfig): ClusterAccess => ({
+export const buildRemoteAccess = ({ token, settings: { cluster }, remote }: NodeConfig): ClusterAccess => ({
   token,
   address: cluster.address ?? null,
   keys: [...cluster.operators, ...(cluster.readers ?? [])],

@@ -9,7 +9,7 @@ import type { Context } from '../framework/context.ts'
 import { findInvokingUser } from '../sites/invoking-user.ts'
 import { QuestionLine } from '../terminal/question-line.ts'
 import { jsonText, sanitizeDeep, sanitizeText } from '../terminal/sanitize.ts'
-import { type ClusterAccess, FirstContext, remoteAccessOf } from './first-context.ts'
+import { buildRemoteAccess, type ClusterAccess, FirstContext } from './first-context.ts'
 import { addWipeTarget, WIPE_HELP } from './wipe-option.ts'
 
 interface ServeOptions {
@@ -138,7 +138,7 @@ export function readClusterAccess(
   printNote: (text: string) => void,
 ): ClusterAccess | null {
   try {
-    return remoteAccessOf(
+    return buildRemoteAccess(
       readConfig({ files: [cloudConfig], env: {}, flags: {}, isForOthers: true, inImage: new Map() }),
     )
   } catch (error) {

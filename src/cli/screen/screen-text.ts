@@ -9,7 +9,7 @@ import type { Link } from '../network-interfaces.ts'
 import { formatClusterSummary, formatLocalNode, problemLines } from '../status/status-text.ts'
 import { timeText } from '../status/watch.ts'
 import { sanitizeText } from '../terminal/sanitize.ts'
-import { type Terminal, terminalOf, truncateText, wrapText } from '../terminal/terminal.ts'
+import { detectTerminal, type Terminal, truncateText, wrapText } from '../terminal/terminal.ts'
 
 export interface ScreenInfo {
   readonly name: string
@@ -36,7 +36,7 @@ const KUBERNETES_INTERFACE_PATTERN = /^(cni|kube|docker)/
 /** Renders the text in the format of /etc/issue. Backslashes are escaped, because agetty interprets them. */
 export function screenText(rawInfo: ScreenInfo, now: Date): string {
   const info = mapTexts(rawInfo, (text) => forConsole(redactMusterMessage(sanitizeText(text))))
-  const terminal = terminalOf({ isTTY: true, columns: CONSOLE_WIDTH, write: () => undefined }, {})
+  const terminal = detectTerminal({ isTTY: true, columns: CONSOLE_WIDTH, write: () => undefined }, {})
   const { name, links, muster, cloudConfig } = info
 
   const blocks = [

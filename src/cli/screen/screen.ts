@@ -13,7 +13,7 @@ import { asError } from '../../host/base/as-error.ts'
 import { jsonOrNull } from '../../host/base/files/json.ts'
 import { runProgram } from '../../host/base/run-program.ts'
 import { type Context, type SocketOption, withSocket } from '../framework/context.ts'
-import { failureOf } from '../framework/failure.ts'
+import { toFailure } from '../framework/failure.ts'
 import { readLinks } from '../network-interfaces.ts'
 import { type ScreenInfo, screenText } from './screen-text.ts'
 
@@ -59,7 +59,7 @@ async function readDaemonState(client: DaemonClient, stopSignal: AbortSignal): P
     return { kind: 'running', status: await client.status(stopSignal) }
   } catch (error) {
     if (error instanceof NoDaemonError) return readServiceState()
-    const { message, hint } = failureOf(error) ?? { message: asError(error).message, hint: '' }
+    const { message, hint } = toFailure(error) ?? { message: asError(error).message, hint: '' }
     return { kind: 'unresponsive', why: { message, hint } }
   }
 }

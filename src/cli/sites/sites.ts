@@ -15,7 +15,7 @@ import { ageText, durationText } from '../../host/api/status-text.ts'
 import type { Variables } from '../../host/base/outbound/settings.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
-import { failureOf } from '../framework/failure.ts'
+import { toFailure } from '../framework/failure.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { createScreenRedrawer } from '../status/watch.ts'
 import { parseDuration } from '../terminal/duration.ts'
@@ -177,10 +177,10 @@ export async function summarizeSites(
       } catch (error) {
         const errorMessage = signal.aborted
           ? `no answer within ${QUERY_TIMEOUT_MS / 1_000} s`
-          : (failureOf(error)?.message ?? String(error))
+          : (toFailure(error)?.message ?? String(error))
         summaries.push({
           ...unreachableSummary(name, site, errorMessage),
-          errorCode: failureOf(error)?.code,
+          errorCode: toFailure(error)?.code,
           offlineMs: readOfflineMs(error),
         })
       }

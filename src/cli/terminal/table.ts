@@ -1,6 +1,6 @@
 /** Formats text tables. */
 
-import { type Terminal, widthOf } from './terminal.ts'
+import { displayWidth, type Terminal } from './terminal.ts'
 
 /** Aligns the cells in columns, and omits columns that are empty in every row. */
 export function formatTable(header: readonly string[], rows: readonly (readonly string[])[]): string[] {
@@ -9,7 +9,9 @@ export function formatTable(header: readonly string[], rows: readonly (readonly 
 
   const toCells = (row: readonly string[]): string[] => columns.map((column) => row[column] ?? '')
   const lines = [header, ...rows].map(toCells)
-  const widths = columns.map((_, column) => Math.max(...lines.map((cells) => widthOf(cells[column] ?? ''))))
+  const widths = columns.map((_, column) =>
+    Math.max(...lines.map((cells) => displayWidth(cells[column] ?? ''))),
+  )
 
   return lines.map((cells) =>
     cells
@@ -25,4 +27,5 @@ export function tableText(header: readonly string[], rows: readonly string[][], 
   return [terminal.faint(headerLine), ...lines].join('\n')
 }
 
-const padCell = (cell: string, width: number): string => cell + ' '.repeat(Math.max(0, width - widthOf(cell)))
+const padCell = (cell: string, width: number): string =>
+  cell + ' '.repeat(Math.max(0, width - displayWidth(cell)))

@@ -19,7 +19,7 @@ export interface Terminal {
 const MIN_WIDTH = 40
 
 /** Detects the width and colour support of an output. NO_COLOR disables colours (no-color.org). */
-export function terminalOf(output: Output, env: Io['env']): Terminal {
+export function detectTerminal(output: Output, env: Io['env']): Terminal {
   const isTerminal = output.isTTY === true
   const useColours = isTerminal && (env.NO_COLOR ?? '') === '' && env.TERM !== 'dumb'
 
@@ -42,11 +42,11 @@ export function terminalOf(output: Output, env: Io['env']): Terminal {
   }
 }
 
-export const widthOf = (text: string): number => [...stripVTControlCharacters(text)].length
+export const displayWidth = (text: string): number => [...stripVTControlCharacters(text)].length
 
 /** Truncates text to a width. All colour codes are kept, so that colours are still reset. */
 export function truncateText(text: string, width: number): string {
-  if (widthOf(text) <= width) return text
+  if (displayWidth(text) <= width) return text
 
   let remainingWidth = Math.max(0, width - 1)
   const parts = text.split(COLOUR_CODE_PATTERN).map((part, index) => {
@@ -62,13 +62,13 @@ const COLOUR_CODE_PATTERN = /(\p{Cc}\[[\d;]*m)/u
 
 /** Wraps `text` after `prefix`, and indents continuation lines by the width of the prefix. */
 export function wrapText(prefix: string, text: string, width: number): string[] {
-  const indent = ' '.repeat(widthOf(prefix))
+  const indent = ' '.repeat(displayWidth(prefix))
   const lines: string[] = []
   let line = prefix
   let isLineStart = true
 
   for (const word of text.split(' ')) {
-    if (!isLineStart && widthOf(line) + 1 + widthOf(word) > width) {
+    if (!isLineStart && displayWidth(line) + 1 + displayWidth(word) > width) {
       lines.push(line)
       line = indent
       isLineStart = true

@@ -90,7 +90,7 @@ export function stateAfterKey(state: TopState, key: KeyName, range: ScrollRange)
   const nextState = { ...state, view: view === state.view ? 'cluster' : view, scroll: 0 }
   if (state.view !== 'cluster') return nextState
   // Remember the machine by ID, so that it stays selected when the list changes.
-  const machine = selectedNodeOf(state, range.listedNodes)?.id
+  const machine = findSelectedNode(state, range.listedNodes)?.id
   if (machine !== undefined) return { ...nextState, machine }
   return view === 'machine' || view === 'log' ? state : nextState
 }
@@ -114,14 +114,14 @@ function moveBy(state: TopState, offset: number, { listedNodes, maxScroll }: Scr
     return { ...state, scroll: clamp(state.scroll + (isFromEnd ? -offset : offset), maxScroll) }
   }
 
-  const selectedIndex = listedNodes.findIndex(({ id }) => id === selectedNodeOf(state, listedNodes)?.id)
+  const selectedIndex = listedNodes.findIndex(({ id }) => id === findSelectedNode(state, listedNodes)?.id)
   return { ...state, machine: listedNodes[clamp(selectedIndex + offset, listedNodes.length - 1)]?.id ?? null }
 }
 
 const clamp = (value: number, max: number): number => Math.max(0, Math.min(max, value))
 
 /** Returns the selected machine, or the first machine if the selection is no longer listed. */
-export const selectedNodeOf = (
+export const findSelectedNode = (
   { machine }: Pick<TopState, 'machine'>,
   listedNodes: readonly StatusNode[],
 ): StatusNode | undefined => listedNodes.find(({ id }) => id === machine) ?? listedNodes[0]

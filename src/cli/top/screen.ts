@@ -22,7 +22,7 @@ import { timeText } from '../status/watch.ts'
 import { sizeText } from '../terminal/size.ts'
 import { formatTable } from '../terminal/table.ts'
 import { type Terminal, truncateText, wrapText } from '../terminal/terminal.ts'
-import { KEY_HELP, type ScrollRange, selectedNodeOf, type TopState } from './keys.ts'
+import { findSelectedNode, KEY_HELP, type ScrollRange, type TopState } from './keys.ts'
 import type { TopData, TrafficRate } from './top-data.ts'
 
 export interface ScreenSize {
@@ -209,7 +209,7 @@ function linesAroundSelection(
   const listedNodes = filterNodes(data, state, terminal)
   const selectedIndex = Math.max(
     0,
-    listedNodes.findIndex(({ id }) => id === selectedNodeOf(state, listedNodes)?.id),
+    listedNodes.findIndex(({ id }) => id === findSelectedNode(state, listedNodes)?.id),
   )
 
   const availableRows = Math.max(1, rows - 1)
@@ -267,7 +267,7 @@ function pageLines(data: TopData, state: TopState, size: ScreenSize): string[] {
 }
 
 function formatTitle(data: TopData, state: TopState): string {
-  const name = selectedNodeOf(state, data.status.nodes)?.name ?? 'no machine'
+  const name = findSelectedNode(state, data.status.nodes)?.name ?? 'no machine'
   const titles: Readonly<Record<TopState['view'], string>> = {
     cluster: data.status.cluster.network,
     machine: name,
@@ -303,7 +303,7 @@ function detailPageLines(data: TopData, state: TopState, size: ScreenSize): stri
 }
 
 function machineDetails(data: TopData, state: TopState, now: Date, terminal: Terminal): string[] {
-  const node = selectedNodeOf(state, data.status.nodes)
+  const node = findSelectedNode(state, data.status.nodes)
   if (node === undefined) return ['no machines discovered']
 
   const { status, history } = data

@@ -22,7 +22,7 @@ export interface TopData extends StatusExtras {
 }
 
 /** Computes traffic rates from two samples. Machines whose counters were reset are left out. */
-export function ratesOf(
+export function computeRates(
   previousSample: TrafficCounters,
   currentSample: TrafficCounters,
   seconds: number,

@@ -13,10 +13,10 @@ import { formatLogLine } from '../logs.ts'
 import { statusOrUnavailable } from '../status/daemon-unavailable.ts'
 import { withoutAges } from '../status/watch.ts'
 import { sanitizeDeep, sanitizeText } from '../terminal/sanitize.ts'
-import { terminalOf } from '../terminal/terminal.ts'
-import { INITIAL_STATE, KEY_HELP, selectedNodeOf, stateAfterKey, type TopState } from './keys.ts'
+import { detectTerminal } from '../terminal/terminal.ts'
+import { findSelectedNode, INITIAL_STATE, KEY_HELP, stateAfterKey, type TopState } from './keys.ts'
 import { type ScreenSize, screenLines, scrollRange } from './screen.ts'
-import { ratesOf, type TopData, type TrafficCounters } from './top-data.ts'
+import { computeRates, type TopData, type TrafficCounters } from './top-data.ts'
 
 const POLL_INTERVAL_MS = 1_000
 const LOG_LINES_MAX = 2_000
@@ -116,7 +116,7 @@ class TopSession {
   #screenSize(): ScreenSize {
     const { stdout, env, now } = this.#io
     // A terminal that does not know its size reports 0 rows.
-    return { rows: stdout.rows || 24, terminal: terminalOf(stdout, env), now: now() }
+    return { rows: stdout.rows || 24, terminal: detectTerminal(stdout, env), now: now() }
   }
 
   #redraw(): void {
@@ -169,7 +169,7 @@ class TopSession {
     const rates =
       previousSample === null
         ? new Map()
-        : ratesOf(previousSample.traffic, traffic, (atMs - previousSample.atMs) / 1_000)
+        : computeRates(previousSample.traffic, traffic, (atMs - previousSample.atMs) / 1_000)
     return { atMs, traffic, rates }
   }
 
@@ -198,7 +198,7 @@ class TopSession {
 
   #followLog(): void {
     const { nodes } = this.#data.status
-    const id = this.#state.view === 'log' ? selectedNodeOf(this.#state, nodes)?.id : undefined
+    const id = this.#state.view === 'log' ? findSelectedNode(this.#state, nodes)?.id : undefined
     if (id === this.#followedLog?.id) return
 
     this.#followedLog?.end.abort()

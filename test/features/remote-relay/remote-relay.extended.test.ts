@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { connect as connectTls, createServer } from 'node:tls'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { freePort } from '../../../lab/machines/free-port.ts'
-import { FirstContext, remoteAccessOf, saveRelayedContext } from '../../../src/cli/image/first-context.ts'
+import { buildRemoteAccess, FirstContext, saveRelayedContext } from '../../../src/cli/image/first-context.ts'
 import { readOperatorKey } from '../../../src/cli/operator/operator-key.ts'
 import { changeContexts, readContexts } from '../../../src/cli/sites/contexts-file.ts'
 import { parseMemberAddress } from '../../../src/cli/sites/member-address.ts'
@@ -79,7 +79,7 @@ async function setUp(limits: Partial<Limits> = {}) {
   writeFileSync(file, `#cloud-config\nmuster: ${JSON.stringify(muster)}\n`, { mode: 0o600 })
   const [person, access] = [
     { sudoAccount: null, contextsPath: contexts },
-    remoteAccessOf(readDiskConfig(file, false, {}).config),
+    buildRemoteAccess(readDiskConfig(file, false, {}).config),
   ]
   await saveRelayedContext(person, access)
   const token = new TokenHistory(TOKEN, deriveKeys(TOKEN).networkId, directory)

@@ -4,7 +4,7 @@ import type { Hono } from 'hono'
 import { html } from 'hono/html'
 import { HTTPException } from 'hono/http-exception'
 import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
-import { failureOf } from '../../../cli/framework/failure.ts'
+import { toFailure } from '../../../cli/framework/failure.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { Asset } from '../assets.ts'
@@ -59,7 +59,7 @@ export function addErrorPages(routes: Hono, base: string, cluster: string | null
 }
 
 export function errorHtml(error: unknown, cluster: string | null = null): Html {
-  const knownExplanations = failureOf(error)?.explanations
+  const knownExplanations = toFailure(error)?.explanations
   const explanations = knownExplanations ?? [{ message: errorText(error), hint: '' }]
   return html`<div role="alert">${explanations.map(
     ({ message, hint }) =>

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path'
 import { Document, isCollection, stringify, visit } from 'yaml'
 import type { Context, JsonOption } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
-import { failureOf } from '../../../cli/framework/failure.ts'
+import { toFailure } from '../../../cli/framework/failure.ts'
 import { SiteConnections } from '../../../cli/sites/connections.ts'
 import { readContexts } from '../../../cli/sites/contexts-file.ts'
 import { existingContextsPath } from '../../../cli/sites/contexts-path.ts'
@@ -74,7 +74,7 @@ export async function initFolder(folder: string, options: JsonOption, context: C
     try {
       return await limit(() => snapshotSite(name, files, connections.contextOf(name, saved, warn)))
     } catch (error) {
-      if (failureOf(error) === null) throw error
+      if (toFailure(error) === null) throw error
       warnings.push(`${name} is left out: ${errorText(error)}`)
       return []
     }

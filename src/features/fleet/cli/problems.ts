@@ -1,6 +1,6 @@
 /** Turns the errors of one site into values, so that the run can continue with the other sites. */
 import { EXIT } from '../../../cli/framework/errors.ts'
-import { failureOf } from '../../../cli/framework/failure.ts'
+import { toFailure } from '../../../cli/framework/failure.ts'
 import { isNoAccess } from '../../../cli/sites/site-problems.ts'
 import { RelayError } from '../../../host/api/remote/relay-client.ts'
 import type { SiteProblem } from '../core/site-state.ts'
@@ -9,7 +9,7 @@ import { withKeyNames } from './folder-reader.ts'
 
 /** Rethrows an unexpected error. */
 export function problemOf(error: unknown, { options }: Pick<Site, 'options'>): SiteProblem {
-  const failure = failureOf(error)
+  const failure = toFailure(error)
   if (failure === null) throw error
 
   const reason = withKeyNames(failure.explanations[0]?.message ?? failure.message)
@@ -23,12 +23,12 @@ export function problemOf(error: unknown, { options }: Pick<Site, 'options'>): S
   return { reason, hint, cause: failure.data.isMissing === true ? 'no-context' : 'no-access' }
 }
 
-export const isSiteUnreachable = (error: unknown): boolean => failureOf(error)?.exitCode === EXIT.noDaemon
+export const isSiteUnreachable = (error: unknown): boolean => toFailure(error)?.exitCode === EXIT.noDaemon
 
-export const needsRetryFlag = (error: unknown): boolean => failureOf(error)?.data.needsRetry === true
+export const needsRetryFlag = (error: unknown): boolean => toFailure(error)?.data.needsRetry === true
 
 /** Whether a guard refused only because the site could not tell what the change would delete. */
-export const isUncertain = (error: unknown): boolean => failureOf(error)?.data.isUncertain === true
+export const isUncertain = (error: unknown): boolean => toFailure(error)?.data.isUncertain === true
 
 export const relayAnswerIn = (error: unknown): RelayError['answer'] =>
   error instanceof Error && error.cause instanceof RelayError ? error.cause.answer : null

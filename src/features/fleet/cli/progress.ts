@@ -2,7 +2,7 @@
 import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
-import { terminalOf, truncateText } from '../../../cli/terminal/terminal.ts'
+import { detectTerminal, truncateText } from '../../../cli/terminal/terminal.ts'
 import { durationText } from '../../../host/api/status-text.ts'
 import type { SiteState } from '../core/site-state.ts'
 
@@ -75,7 +75,9 @@ export class Progress {
     const { stderr, env } = this.#io
     const isLive = stderr.isTTY === true && env.TERM !== 'dumb'
     stderr.write(
-      isLive ? `\r\x1b[K${lines}${truncateText(this.#summary(), terminalOf(stderr, env).width - 1)}` : lines,
+      isLive
+        ? `\r\x1b[K${lines}${truncateText(this.#summary(), detectTerminal(stderr, env).width - 1)}`
+        : lines,
     )
   }
 }

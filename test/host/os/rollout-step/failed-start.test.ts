@@ -1,5 +1,5 @@
 import { beforeEach, expect, test } from 'vitest'
-import { failureOf } from '../../../../src/cli/framework/failure.ts'
+import { toFailure } from '../../../../src/cli/framework/failure.ts'
 import { ConfigError, NO_LOCATION } from '../../../../src/config/config-error.ts'
 import { DEFAULT_ROLLOUT_POLICY } from '../../../../src/core/plan/os.ts'
 import { handleFailedStartOnTrial } from '../../../../src/host/os/rollout-step/failed-start.ts'
@@ -26,7 +26,7 @@ const judge = (upMs: number, engine = async (): Promise<TwoSlotMachine | null> =
 test('an invalid configuration during a trial boot makes the daemon exit with code 1 and print the trial boot’s time limit', async () => {
   const judged = await judge(LATE_MS - 1)
   expect(machine.calls).toEqual([])
-  const failure = failureOf(judged)
+  const failure = toFailure(judged)
   // With exit code 2 the service would not restart.
   expect(failure?.exitCode).toBe(1)
   expect(failure?.explanations.map(({ message }) => message)).toEqual([
@@ -52,6 +52,6 @@ test('a failed daemon start causes no OS rollback if the machine is not in a tri
 
 test('a failed daemon start ends with exit code 1 and no OS rollback if the OS slots cannot be read', async () => {
   const judged = await judge(LATE_MS, () => Promise.reject(new Error('the service starts')))
-  expect(failureOf(judged)?.exitCode).toBe(1)
+  expect(toFailure(judged)?.exitCode).toBe(1)
   expect(machine.calls).toEqual([])
 })
