@@ -41,7 +41,7 @@ import { KAIROS_CLOUD_CONFIG } from './host/os/kairos/cloud-config.ts'
 
 export { ConfigError, type ConfigIssue } from './config/config-error.ts'
 export { configuredHosts } from './config/local/configured-hosts.ts'
-export { originOptionsOf } from './config/local/host-settings.ts'
+export { buildOriginOptions } from './config/local/host-settings.ts'
 export { readDiskEncryptionSetting, updateUnencryptedCopy } from './config/machine/at-boot.ts'
 export {
   commitEmbeddedSettings,

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Command } from 'commander'
 import { ConfigError } from '../config/config-error.ts'
-import { stateDirectoryOf } from '../config/local/host-settings.ts'
+import { resolveStateDirectory } from '../config/local/host-settings.ts'
 import { appliesCloudConfig, applyCloudConfig, applyNetwork } from '../config/machine/at-boot.ts'
 import { readConfig } from '../config.ts'
 import type { Context } from './framework/context.ts'
@@ -51,6 +51,6 @@ function findStateDirectory({ io }: Context): string {
     return readConfig(inputs).stateDirectory
   } catch {
     // An invalid configuration is ignored here, because the daemon reports it when it starts.
-    return stateDirectoryOf(inputs)
+    return resolveStateDirectory(inputs)
   }
 }

@@ -5,7 +5,7 @@ import { hostname } from 'node:os'
 import { join } from 'node:path'
 import type { Command } from 'commander'
 import { formatLocation } from '../config/config-error.ts'
-import { ConfigError, configuredHosts, type NodeConfig, originOptionsOf, readConfig } from '../config.ts'
+import { buildOriginOptions, ConfigError, configuredHosts, type NodeConfig, readConfig } from '../config.ts'
 import type { HostProblem, ReportedProblem } from '../core/base/problem.ts'
 import { namesInOldProblem } from '../core/old-formats/legacy-text.ts'
 import { fillingDiskProblems } from '../core/status/filling-disks.ts'
@@ -195,7 +195,7 @@ async function machineChecks(config: NodeConfig, isRunning: boolean): Promise<Ch
     await checkFirewalls(machine),
     // A running daemon already reports whether the configured peers are reachable.
     await checkEnvironment({ cluster, peers: isRunning ? [] : config.discovery.peers }),
-    await checkRendezvous({ ...config.discovery, ...originOptionsOf(config) }),
+    await checkRendezvous({ ...config.discovery, ...buildOriginOptions(config) }),
   )
 }
 

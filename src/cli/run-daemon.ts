@@ -1,5 +1,5 @@
 /** Runs the daemon for `muster up`. A failed start counts against an OS image that is on trial. */
-import { stateDirectoryOf } from '../config/local/host-settings.ts'
+import { resolveStateDirectory } from '../config/local/host-settings.ts'
 import type { ConfigInputs } from '../config.ts'
 import { afterFailedStart } from '../host/os/rollout-step/failed-start.ts'
 
@@ -11,6 +11,6 @@ export async function runDaemonOrRollBack(inputs: ConfigInputs, version: string)
     const { runDaemon } = await loadDaemon()
     return await runDaemon(inputs, version)
   } catch (error) {
-    throw await afterFailedStart(error, inputs.env, stateDirectoryOf(inputs))
+    throw await afterFailedStart(error, inputs.env, resolveStateDirectory(inputs))
   }
 }

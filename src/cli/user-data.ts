@@ -2,7 +2,7 @@
 
 import type { Command } from 'commander'
 import { ConfigError, type ConfigIssue, NO_LOCATION } from '../config/config-error.ts'
-import { fileNameOf, readChecksum } from '../config/reading/checksums.ts'
+import { fileNameFromUrl, readChecksum } from '../config/reading/checksums.ts'
 import { makeUserData } from '../config/user-data/user-data.ts'
 import { type Context, type JsonOption, withJson } from './framework/context.ts'
 import { UsageError } from './framework/errors.ts'
@@ -59,7 +59,7 @@ function printUserData(file: string, options: UserDataOptions, context: Context)
   const errors: ConfigIssue[] = []
   const sha256 = readChecksum(
     options.checksum,
-    fileNameOf(url),
+    fileNameFromUrl(url),
     { ...NO_LOCATION, key: '--checksum' },
     errors,
   )

@@ -5,7 +5,7 @@
  *     configuration ─▶ disk, keys ─▶ mesh, files, datastore, system ─▶ core ─▶ features ─▶ API ─▶ network
  */
 
-import { type ConfigInputs, isKairos, originOptionsOf, readConfig } from '../config.ts'
+import { buildOriginOptions, type ConfigInputs, isKairos, readConfig } from '../config.ts'
 import { startFeatures } from '../features/daemon.ts'
 import { readMachineEnvironment } from './base/environment/machine-environment.ts'
 import { createLog, parseLogOptions } from './base/log/log.ts'
@@ -64,7 +64,7 @@ async function startDaemon(options: DaemonOptions): Promise<Daemon> {
 
   const { cleanup, keepServices, log, identity } = context
   try {
-    cleanup.defer(maintainCaBundle(originOptionsOf(context.config).env, log.write))
+    cleanup.defer(maintainCaBundle(buildOriginOptions(context.config).env, log.write))
     const meshParts = startMeshComponents(context)
     const startupChecks = await runStartupChecks(context)
     const fileParts = await startFileComponents(context)

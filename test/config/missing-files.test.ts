@@ -2,7 +2,7 @@
 import { readFileSync, rmSync } from 'node:fs'
 import { describe, expect, it, vi } from 'vitest'
 import { stringify } from 'yaml'
-import { type NodeConfig, originOptionsOf } from '../../src/config.ts'
+import { buildOriginOptions, type NodeConfig } from '../../src/config.ts'
 import { maintainCaBundle } from '../../src/host/base/outbound/ca-bundle.ts'
 import { errorsOf, read, TOKEN, testFiles } from './config-files.ts'
 import { FILE_KEYS, namingEveryFile, SIGNING_KEY } from './named-files.ts'
@@ -136,7 +136,7 @@ describe('a cluster member', () => {
 
   it('keeps the CA in containerd’s bundle while origin.ca_file is missing', () => {
     const { files, start, restore } = without('origin.ca_file')
-    const { env } = originOptionsOf(start())
+    const { env } = buildOriginOptions(start())
     restore()
     maintainCaBundle(env, vi.fn())()
     rmSync(files.path('origin.ca_file'))

@@ -4,9 +4,9 @@
  */
 
 import type { SettingEdit } from '../../config/cluster/cluster-edits.ts'
-import { fileNameOf } from '../../config/reading/checksums.ts'
+import { fileNameFromUrl } from '../../config/reading/checksums.ts'
 import { defaultFiles } from '../../config/reading/config-files.ts'
-import { originOptionsOf, readConfig } from '../../config.ts'
+import { buildOriginOptions, readConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { type KubernetesSettings, parseK3sVersion } from '../../core/kubernetes/settings.ts'
@@ -116,7 +116,7 @@ class ReleaseFiles {
           return { name, ...(url && { url }), checksum: sha256 }
         }
 
-        const arch = ['arm64', 'arm'].find((candidate) => fileNameOf(url).includes(candidate)) ?? 'amd64'
+        const arch = ['arm64', 'arm'].find((candidate) => fileNameFromUrl(url).includes(candidate)) ?? 'amd64'
         const file = await this.resolveFile(url, arch)
         // In the file names of image archives, the `+` of a version is written as `-`.
         const toFileNameVersion = (version: string): string => version.replace('+', '-')
@@ -139,10 +139,10 @@ class ReleaseFiles {
     const listText = this.#checksumLists.get(listUrl) ?? this.#fetchChecksumList(listUrl)
     this.#checksumLists.set(listUrl, listText)
 
-    const entry = findChecksum(await listText, fileNameOf(url))
+    const entry = findChecksum(await listText, fileNameFromUrl(url))
     if ('sha256' in entry) return entry.sha256
     throw this.#downloadError(
-      `the list of checksums of ${this.#newVersion} ${entry.error} for ${JSON.stringify(fileNameOf(url))}`,
+      `the list of checksums of ${this.#newVersion} ${entry.error} for ${JSON.stringify(fileNameFromUrl(url))}`,
     )
   }
 
@@ -176,7 +176,7 @@ const CHECKSUM_FETCH_TIMEOUT_MS = 60_000
 /** Returns the proxy and CA settings for downloads from this machine. */
 export function readDownloadOptions({ io: { env } }: Context): Parameters<typeof fetchText>[1] {
   try {
-    return originOptionsOf(readConfig({ files: [], env, flags: {}, mayBeMember: true }))
+    return buildOriginOptions(readConfig({ files: [], env, flags: {}, mayBeMember: true }))
   } catch {
     // A machine's proxy also applies while its configuration has an error.
     const { local: localFiles, cloud: cloudFiles } = defaultFiles('/')

@@ -15,7 +15,7 @@ import { ConfigDocument, preserveNumberSpelling } from '../reading/document.ts'
 import { suggestKey } from '../reading/suggestion.ts'
 import { clusterKeys } from './cluster-keys.ts'
 import { editList, parseSettingValue, refuseEdit } from './edit-values.ts'
-import { BOOTSTRAP_KEYS, separateCommandFor } from './ignored-keys.ts'
+import { BOOTSTRAP_KEYS, findSeparateCommand } from './ignored-keys.ts'
 import type { LocalManifest } from './manifests.ts'
 import { readCluster } from './settings.ts'
 
@@ -221,7 +221,7 @@ function localKeyError(key: string): Pick<ConfigIssue, 'message' | 'hint'> {
     return { message, hint: '`muster token rotate` gives the cluster a new token' }
   }
 
-  const command = separateCommandFor(key)
+  const command = findSeparateCommand(key)
   if (command !== null) return { message: 'has a command of its own', hint: command }
   if (BOOTSTRAP_KEYS.includes(topLevelKey)) {
     return {

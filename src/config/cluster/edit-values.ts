@@ -3,7 +3,7 @@ import { basename } from 'node:path'
 import { isAlias, isMap, isScalar, isSeq, type Node, parseDocument, Scalar, visit, YAMLSeq } from 'yaml'
 import { ConfigError, describeValue, NO_LOCATION } from '../config-error.ts'
 import { musterSchema } from '../merging/schema.ts'
-import { fileNameOf } from '../reading/checksums.ts'
+import { fileNameFromUrl } from '../reading/checksums.ts'
 import { normalizeManifestName } from './manifests.ts'
 
 export function refuseEdit(key: string, message: string, hint: string): never {
@@ -97,6 +97,6 @@ function itemName(key: string, item: Node): string {
   const source = isMap(item)
     ? String(item.get('name') ?? item.get('url') ?? item.get('file') ?? item.get('chart') ?? '')
     : itemText(item)
-  const name = /^https?:/.test(source) && URL.canParse(source) ? fileNameOf(source) : basename(source)
+  const name = /^https?:/.test(source) && URL.canParse(source) ? fileNameFromUrl(source) : basename(source)
   return isManifest ? normalizeManifestName(name) : name
 }

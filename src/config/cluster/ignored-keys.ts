@@ -11,7 +11,7 @@ const TOKEN_KEYS = ['token', 'token_file']
 export const BOOTSTRAP_KEYS = ['expect', 'founders', 'settle']
 
 /** Returns how to set a key for the whole cluster, if a separate command does that. */
-export function separateCommandFor(key: string): string | null {
+export function findSeparateCommand(key: string): string | null {
   if (key.startsWith('backups.s3')) {
     return 'set the bucket for the whole cluster with `muster snapshot bucket set`'
   }
@@ -25,7 +25,7 @@ function howToSet(key: string): string {
   if (BOOTSTRAP_KEYS.includes(key)) return 'it applies only while a cluster forms'
   if (key === 'distribution.bin') return '`muster k3s upgrade FILE` installs a binary on all machines'
 
-  const command = separateCommandFor(key)
+  const command = findSeparateCommand(key)
   if (command === null) return 'set it in each machine’s own configuration, and restart muster there'
   return `${command}, or with \`${key.startsWith('events.') ? 'webhook' : 'bucket'}\` in fleet.yaml`
 }

@@ -21,7 +21,7 @@ import {
 } from '../config-error.ts'
 import type { KairosArguments } from '../kairos/types.ts'
 import { listenAddressError } from '../local/addresses.ts'
-import { fileNameOf, readChecksum } from '../reading/checksums.ts'
+import { fileNameFromUrl, readChecksum } from '../reading/checksums.ts'
 import {
   type ArgumentLocations,
   flagValue,
@@ -233,7 +233,7 @@ export function readArtefacts(
     if (url === undefined && checksum === undefined) return []
     if (checksum === undefined) return missingChecksum(muster.locationOf(`${key}.url`), errors)
 
-    const name = url === undefined ? releaseName(arch) : fileNameOf(url)
+    const name = url === undefined ? releaseName(arch) : fileNameFromUrl(url)
     const sha256 = readChecksum(checksum, name, muster.locationOf(`${key}.checksum`), bootstrapErrors)
     return sha256 === null ? [] : [{ arch, url: url ?? null, sha256 }]
   })
@@ -247,7 +247,7 @@ export function readImageArchives({
   const images = muster.values.distribution?.images ?? []
   const archives = images.flatMap(({ url, checksum, name }, index) => {
     const key = `distribution.images.${index}`
-    const fileName = name ?? (url === undefined ? undefined : fileNameOf(url))
+    const fileName = name ?? (url === undefined ? undefined : fileNameFromUrl(url))
     if (fileName === undefined) {
       const message = 'has neither url nor name'
       errors.push({ ...muster.locationOf(key), message, hint: 'set the archive’s url or name' })

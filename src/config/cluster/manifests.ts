@@ -17,7 +17,7 @@ import {
   secretExposureWarnings,
 } from '../manifest/read-manifest.ts'
 import type { MergedConfig, SectionInputs } from '../merging/merged-config.ts'
-import { fileNameOf, readChecksum } from '../reading/checksums.ts'
+import { fileNameFromUrl, readChecksum } from '../reading/checksums.ts'
 import { readLimitedFile, resolveRelativeToFile } from '../reading/config-files.ts'
 import { decryptedSoFar, decryptIfEncrypted } from '../reading/decrypting.ts'
 import { isChartEntry, readChartEntry } from './charts.ts'
@@ -108,7 +108,7 @@ function nameEntry(entry: Entry, errors: ConfigIssue[]): NamedEntry | null {
 }
 
 function sourceName({ item }: Entry): string | undefined {
-  if (item.url !== undefined) return fileNameOf(item.url)
+  if (item.url !== undefined) return fileNameFromUrl(item.url)
   const path = item.file ?? item.chart
   return path === undefined ? undefined : basename(path)
 }

@@ -72,7 +72,7 @@ export interface OriginSettings {
 }
 
 /** Returns the CA file and the proxy variables in the form that the download functions accept. */
-export const originOptionsOf = ({ origin, stateDirectory }: HostSettings) => ({
+export const buildOriginOptions = ({ origin, stateDirectory }: HostSettings) => ({
   caFile: origin.caFile,
   env: {
     ...origin.proxies.reveal(),
@@ -104,7 +104,7 @@ export interface HostInputs extends FileInputs {
   readonly kairos: ParsedKairosConfig
 }
 
-export const stateDirectoryOf = (
+export const resolveStateDirectory = (
   { flags, env, root = '/' }: Pick<HostInputs, 'flags' | 'env'> & { readonly root?: string },
   configured?: string,
 ): string =>
@@ -175,7 +175,7 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
   if (machine !== null) inputs.warnings.push(...machine.warnings, ...proxyWarnings(machine))
 
   return {
-    stateDirectory: stateDirectoryOf(inputs, state),
+    stateDirectory: resolveStateDirectory(inputs, state),
     socketPath,
     interfaceName: flags.interfaceName ?? vpn?.interface ?? CONFIG_DEFAULTS.vpn.interface,
     listen:

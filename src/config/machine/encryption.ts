@@ -1,6 +1,6 @@
 /** Defines the key `disk_encryption`: true to unlock disks through other machines, or a list of Tang servers. */
 import * as z from 'zod'
-import { flag, listOf, textMatching, textOr, validatedText } from './values.ts'
+import { flag, listSchema, textMatching, textOr, validatedText } from './values.ts'
 
 const TANG_SERVERS_MAX = 8
 
@@ -28,7 +28,7 @@ const server = textOr(
   ),
 ).transform(({ url: id, ...otherFields }) => ({ id, name: id, ...otherFields }))
 
-const servers = listOf(server)
+const servers = listSchema(server)
   .min(1, 'names no server')
   .max(TANG_SERVERS_MAX, `names more than ${TANG_SERVERS_MAX} servers`)
 

@@ -26,12 +26,12 @@ import {
   flag,
   integerBetween,
   issueReporter,
-  listOf,
+  listSchema,
   macAddressSchema,
-  mapOf,
+  mapSchema,
   misspellingHint,
+  namedMapSchema,
   type ReportIssue,
-  recordOf,
   text,
   textMatching,
   textOr,
@@ -48,9 +48,9 @@ const sshKey = textMatching(
 )
 
 const oneOrMore = <Item extends z.ZodType>(item: Item) =>
-  z.preprocess((value) => (typeof value === 'string' ? [value] : (value ?? [])), listOf(item))
+  z.preprocess((value) => (typeof value === 'string' ? [value] : (value ?? [])), listSchema(item))
 
-const account = mapOf({
+const account = mapSchema({
   name: text,
   gecos: text.optional(),
   groups: oneOrMore(text).optional(),
@@ -86,7 +86,7 @@ function normalizeUser(value: unknown): unknown {
   return Object.fromEntries(Object.entries(value).map(([key, value]) => [key.replaceAll('-', '_'), value]))
 }
 
-const accounts = listOf(z.preprocess(normalizeUser, account.nullable())).transform((users) =>
+const accounts = listSchema(z.preprocess(normalizeUser, account.nullable())).transform((users) =>
   users.filter((user) => user !== null),
 )
 
@@ -99,7 +99,7 @@ const hostName = textMatching(
   'use at most 58 lower-case letters, digits and dashes, and no dots',
 )
 const commonName = text.transform((value) => value.replace(KAIROS_SUFFIX, '')).pipe(hostName)
-const namesByInterface = recordOf(macAddressSchema, hostName).superRefine((names, context) => {
+const namesByInterface = namedMapSchema(macAddressSchema, hostName).superRefine((names, context) => {
   const entries = Object.entries(names)
   for (const [index, [mac, name]] of entries.entries()) {
     if (entries.findIndex(([, other]) => other === name) < index) {
@@ -126,7 +126,7 @@ const WRITABLE_DIRECTORIES = [
   '/var',
 ]
 
-const writtenFile = mapOf({
+const writtenFile = mapSchema({
   path: validatedText(
     (value) => WRITABLE_DIRECTORIES.some((directory) => posix.normalize(value).startsWith(`${directory}/`)),
     'is not in a writable directory',
@@ -151,8 +151,8 @@ const writtenFile = mapOf({
 /** Whether the `permissions` of a `write_files` entry deny read access to other users. */
 export const isPrivateMode = (permissions = '0644'): boolean => Number(permissions.at(-1)) < 4
 
-const commands = listOf(
-  z.union([text, listOf(text)], 'is not a command: if it has a colon and a space, put it in quotes'),
+const commands = listSchema(
+  z.union([text, listSchema(text)], 'is not a command: if it has a colon and a space, put it in quotes'),
 )
 
 const MACHINE_KEY_SCHEMAS = {
@@ -163,9 +163,9 @@ const MACHINE_KEY_SCHEMAS = {
   groups: z.unknown(),
   chpasswd: chpasswdSchema,
   timezone: text,
-  ntp: mapOf({}),
-  ca_certs: mapOf({}),
-  write_files: listOf(writtenFile),
+  ntp: mapSchema({}),
+  ca_certs: mapSchema({}),
+  write_files: listSchema(writtenFile),
   bootcmd: commands,
   runcmd: commands,
   network: networkSchema,

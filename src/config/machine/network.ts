@@ -8,11 +8,11 @@ import * as z from 'zod'
 import {
   flag,
   issueReporter,
-  listOf,
+  listSchema,
   macAddressSchema,
-  openMapOf,
+  namedMapSchema,
+  openMapSchema,
   type ReportIssue,
-  recordOf,
   text,
   textMatching,
   validatedText,
@@ -46,21 +46,21 @@ const withoutRenderer = <Inner extends z.ZodType>(innerSchema: Inner) =>
   }, innerSchema)
 
 const entrySchema = withoutRenderer(
-  openMapOf({
-    match: openMapOf({ macaddress: macAddressSchema }),
+  openMapSchema({
+    match: openMapSchema({ macaddress: macAddressSchema }),
     'set-name': linkName,
-    interfaces: listOf(text),
+    interfaces: listSchema(text),
     link: text,
-    parameters: openMapOf({ primary: text }),
+    parameters: openMapSchema({ primary: text }),
     dhcp4: flag,
-    addresses: listOf(addressItemSchema),
+    addresses: listSchema(addressItemSchema),
     gateway4: text,
-    routes: listOf(openMapOf({ to: text, via: text, 'on-link': flag })),
+    routes: listSchema(openMapSchema({ to: text, via: text, 'on-link': flag })),
   }),
 )
 
-const devicesSchema = withoutRenderer(recordOf(text, entrySchema))
-const virtualLinksSchema = withoutRenderer(recordOf(linkName, entrySchema))
+const devicesSchema = withoutRenderer(namedMapSchema(text, entrySchema))
+const virtualLinksSchema = withoutRenderer(namedMapSchema(linkName, entrySchema))
 const SECTIONS = {
   ethernets: devicesSchema,
   wifis: devicesSchema,
@@ -72,7 +72,7 @@ const SECTIONS = {
   'dummy-devices': virtualLinksSchema,
 }
 
-const sectionsSchema = openMapOf({
+const sectionsSchema = openMapSchema({
   ...SECTIONS,
   version: validatedText(
     (value) => value !== '1',

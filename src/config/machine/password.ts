@@ -1,6 +1,6 @@
 /** Parses account passwords. As in Kairos, `passwd` may be clear text, although cloud-init accepts only a hash. */
 import * as z from 'zod'
-import { flag, issueReporter, listOf, mapOf, type ReportIssue, text, textMatching } from './values.ts'
+import { flag, issueReporter, listSchema, mapSchema, type ReportIssue, text, textMatching } from './values.ts'
 
 interface PasswordKeys {
   readonly passwd?: string | undefined
@@ -96,10 +96,10 @@ const chpasswdLineSchema = textMatching(/:/, 'has no colon', 'write NAME:PASSWOR
  * Converts `chpasswd.list` to `chpasswd.users`. In `chpasswd.list`, cloud-init would mistake the lock marker `*` or a
  * yescrypt hash for a clear-text password.
  */
-export const chpasswdSchema = mapOf({
+export const chpasswdSchema = mapSchema({
   expire: flag.optional(),
-  users: listOf(chpasswdUserSchema).nullish(),
-  list: z.preprocess(asLines, listOf(chpasswdLineSchema).nullish()),
+  users: listSchema(chpasswdUserSchema).nullish(),
+  list: z.preprocess(asLines, listSchema(chpasswdLineSchema).nullish()),
 }).transform(({ users, list, ...otherKeys }) => ({
   ...otherKeys,
   users: [...(users ?? []), ...(list ?? [])],

@@ -44,17 +44,18 @@ export const macAddressSchema = textMatching(
   'write six pairs with colons, such as "52:54:00:12:34:56": `muster image serve` and the machine’s screen show it',
 ).transform((input) => input.toLowerCase())
 
-export const listOf = <Item extends z.ZodType>(item: Item) => z.array(item, mustBe('a list, such as [a, b]'))
+export const listSchema = <Item extends z.ZodType>(item: Item) =>
+  z.array(item, mustBe('a list, such as [a, b]'))
 
-export const recordOf = <Value extends z.ZodType>(name: z.ZodType<string, string>, value: Value) =>
+export const namedMapSchema = <Value extends z.ZodType>(name: z.ZodType<string, string>, value: Value) =>
   z.record(name, value, mustBe('a map'))
 
 /** A schema for a netplan map. All keys are optional, and unknown keys are passed to netplan unchanged. */
-export const openMapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
+export const openMapSchema = <Shape extends z.ZodRawShape>(shape: Shape) =>
   z.looseObject(shape, mustBe('a map')).partial()
 
 /** A schema for a cloud-init map. Likely typos of known keys are rejected, and cloud-init validates other keys. */
-export const mapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
+export const mapSchema = <Shape extends z.ZodRawShape>(shape: Shape) =>
   z
     .object(shape, mustBe('a map'))
     .catchall(z.unknown().transform((input): unknown => flag.safeParse(input).data ?? input))

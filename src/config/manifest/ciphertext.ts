@@ -24,7 +24,7 @@ const ENCRYPTED_VALUES: readonly (readonly [value: RegExp, tool: EncryptionTool]
 ]
 
 /** Returns the strings and numbers in a parsed document, except in objects that the cluster decrypts itself. */
-export function scalarsIn(document: unknown): string[] {
+export function listScalars(document: unknown): string[] {
   // A set also iterates over the members that are added meanwhile, and visits an aliased value only once.
   const values = new Set([document])
   for (const value of values) {
@@ -43,7 +43,7 @@ export function ciphertextError(value: unknown, text: string, file: string): Man
     return ENCRYPTED_VALUES.find(([pattern]) => pattern.test(scalar))?.[1]
   }
 
-  const tool = [...scalarsIn(value), ...decodedData(value).map(String)]
+  const tool = [...listScalars(value), ...decodedData(value).map(String)]
     .map(detectEncryptionTool)
     .find((candidate) => candidate !== undefined)
   if (tool === undefined) return null
@@ -54,14 +54,14 @@ export function ciphertextError(value: unknown, text: string, file: string): Man
 function decodedData(value: unknown): Buffer[] {
   if (!isRecord(value)) return []
   const encoded = value.kind === 'Secret' ? value.data : value.binaryData
-  return scalarsIn(encoded).map((base64Text) => Buffer.from(base64Text, 'base64'))
+  return listScalars(encoded).map((base64Text) => Buffer.from(base64Text, 'base64'))
 }
 
 /** Warns about an encrypted file inside a Secret or ConfigMap. It is no error, because the app may decrypt the file. */
 export function embeddedFileWarnings(value: unknown, file: string): ManifestIssue[] {
   if (!isRecord(value) || (value.kind !== 'Secret' && value.kind !== 'ConfigMap')) return []
 
-  const texts = scalarsIn(value.kind === 'Secret' ? value.stringData : value.data)
+  const texts = listScalars(value.kind === 'Secret' ? value.stringData : value.data)
   const contents = [...decodedData(value), ...texts.map((text) => Buffer.from(text))]
   const tool = contents.map(encryptionOf).find((candidate) => candidate !== null)
   if (tool === undefined) return []
@@ -75,17 +75,17 @@ export function embeddedFileWarnings(value: unknown, file: string): ManifestIssu
 }
 
 /** Returns the values in a YAML text. In a file of another format, each line counts, without a leading `NAME=`. */
-export function valuesIn(text: string): string[] {
+export function listValues(text: string): string[] {
   const documents = [...yamlDocuments(text)]
   const isYaml = documents.every((document) => 'value' in document && typeof document.value === 'object')
-  if (isYaml) return documents.flatMap((document) => ('value' in document ? scalarsIn(document.value) : []))
+  if (isYaml) return documents.flatMap((document) => ('value' in document ? listScalars(document.value) : []))
   return text.split('\n').map((line) => line.replace(/^[\w.-]+ *= *(?=[^=])/, '').trim())
 }
 
 /** Returns the values of a decrypted file that its encrypted form hides. */
 export function decryptedValues(encrypted: string, decrypted: string): string[] {
-  const visibleValues = new Set(valuesIn(encrypted))
-  return [...new Set(valuesIn(decrypted))].filter((value) => value !== '' && !visibleValues.has(value))
+  const visibleValues = new Set(listValues(encrypted))
+  return [...new Set(listValues(decrypted))].filter((value) => value !== '' && !visibleValues.has(value))
 }
 
 /** A shorter value is redacted only in quotes, because it could also be part of an ordinary word. */

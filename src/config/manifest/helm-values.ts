@@ -1,6 +1,6 @@
 /** Checks Helm values files, and keeps track of those that muster has decrypted. */
 import { isRecord } from '../../host/base/files/json.ts'
-import { ciphertextError, redactValues, valuesIn } from './ciphertext.ts'
+import { ciphertextError, listValues, redactValues } from './ciphertext.ts'
 import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
 import { MANIFEST_WARNINGS_MAX, pasteError } from './read-manifest.ts'
 
@@ -50,9 +50,9 @@ export const markDecrypted = (text: string): string =>
 
 export const isDecrypted = (text: string): boolean => text.endsWith(DECRYPTED_MARKER)
 
-export const decryptedValuesIn = (files: readonly string[]): string[] =>
-  files.filter(isDecrypted).flatMap(valuesIn)
+export const listDecryptedValues = (files: readonly string[]): string[] =>
+  files.filter(isDecrypted).flatMap(listValues)
 
 /** Redacts an error of Helm, which can quote the values in these files. */
 export const redactDecryptedValues = (message: string, files: readonly string[]): string =>
-  redactValues(message, decryptedValuesIn(files))
+  redactValues(message, listDecryptedValues(files))

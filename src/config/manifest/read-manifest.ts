@@ -4,7 +4,7 @@ import { decodeYaml } from '../../host/base/files/text-encoding.ts'
 import { describeNonTextFile } from '../reading/config-files.ts'
 import { CODE_FENCE, UNICODE_SPACE } from '../reading/document.ts'
 import { pasteMistakeHint } from '../reading/pasted-text.ts'
-import { ciphertextError, embeddedFileWarnings, scalarsIn } from './ciphertext.ts'
+import { ciphertextError, embeddedFileWarnings, listScalars } from './ciphertext.ts'
 import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
 import { objectWarnings, valueAtPath } from './object-checks.ts'
 
@@ -113,7 +113,7 @@ export function secretExposureWarnings(
   const exposingObjects = parseManifestValues(text).flatMap((value) => {
     const { apiVersion: _, kind, metadata, ...content } = isRecord(value) ? value : {}
     const readableFields = kind === 'Secret' ? [] : [content, valueAtPath(metadata, 'annotations')]
-    if (!scalarsIn(readableFields).some((scalar) => secretValues.has(scalar))) return []
+    if (!listScalars(readableFields).some((scalar) => secretValues.has(scalar))) return []
     return `${kind} ${valueAtPath(metadata, 'name')}`
   })
 

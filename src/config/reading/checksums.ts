@@ -50,6 +50,6 @@ function readChecksumFile(value: string, location: ConfigLocation, errors: Confi
   return readConfigFile(file, false, errors, location, CHECKSUM_FILE_BYTES_MAX)?.text ?? null
 }
 
-export function fileNameOf(url: string): string {
+export function fileNameFromUrl(url: string): string {
   return percentDecoded(new URL(url).pathname.split('/').at(-1) ?? '')
 }

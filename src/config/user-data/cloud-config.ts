@@ -40,7 +40,7 @@ export function refuseUserData(
   throw new ConfigError([{ file, line: lineAtOffset(text, offset), key, message, hint }])
 }
 
-export function nodesIn(root: Document | Node): Node[] {
+export function listNodes(root: Document | Node): Node[] {
   const nodes: Node[] = []
   visit(root, { Node: (_, node) => void nodes.push(node) })
   return nodes
@@ -55,7 +55,7 @@ export function parseCloudConfig(file: string, text: string): CloudConfig {
   let input: CloudConfig = { file, isPasted: false, ...parseLikePyYaml(text) }
   const isBroken =
     input.document.errors.length > 0 ||
-    nodesIn(input.document).some((node) => PASTED_START.test(plainSource(node)))
+    listNodes(input.document).some((node) => PASTED_START.test(plainSource(node)))
   if (isBroken && removePasteArtifacts(text) !== text) {
     input = { file, isPasted: true, ...parseLikePyYaml(removePasteArtifacts(text)) }
   }

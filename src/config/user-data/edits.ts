@@ -10,7 +10,7 @@ import {
   type YAMLMap,
   type YAMLSeq,
 } from 'yaml'
-import { type CloudConfig, nodeStart, nodesIn, refuseUserData } from './cloud-config.ts'
+import { type CloudConfig, listNodes, nodeStart, refuseUserData } from './cloud-config.ts'
 import { countOpenStatements, PLACEHOLDER, STATEMENT_LINE, VALUE_LINE } from './placeholders.ts'
 
 /** A command or a file. A file's last field must be a single line, or the user's next lines could become part of it. */
@@ -71,7 +71,7 @@ const indentAt = (text: string, offset: number): string => ' '.repeat(offset - l
 
 /** The end of a value, without the comments that follow it. */
 const valueEnd = (value: Node): number =>
-  nodesIn(value).reduce(
+  listNodes(value).reduce(
     (end, node) => (isCollection(node) && !node.flow ? end : Math.max(end, node.range?.[1] ?? 0)),
     0,
   )
@@ -85,7 +85,7 @@ function blockEnd(input: CloudConfig, start: number, value: Node): number {
   const { text, document } = input
   let end = nextLine(text, valueEnd(value) - 1)
   const nextNodeStart =
-    nodesIn(document)
+    listNodes(document)
       .map(nodeStart)
       .find((offset) => offset >= end) ?? text.length
 
@@ -177,7 +177,7 @@ function canCopyList({ text, document }: CloudConfig, map: YAMLMap, alias: Node,
   const isAliasInMap = map.items.some((pair) => pair.value === alias)
   const startsItsLine = text.slice(lineStart(text, nodeStart(list)), nodeStart(list)).trim() === ''
   const hasCopyableLayout = list.flow === true || (map === document.contents && startsItsLine)
-  const hasInnerAnchors = nodesIn(list).some((node) => node !== list && node.anchor !== undefined)
+  const hasInnerAnchors = listNodes(list).some((node) => node !== list && node.anchor !== undefined)
   return isAliasInMap && hasCopyableLayout && !hasInnerAnchors
 }
 
@@ -188,7 +188,7 @@ function prependItems(input: CloudConfig, entry: Entry, items: readonly ListItem
 
   const aliases = isAlias(writtenNode)
     ? [writtenNode]
-    : nodesIn(document).filter((node) => isAlias(node) && node.source === value.anchor)
+    : listNodes(document).filter((node) => isAlias(node) && node.source === value.anchor)
   const copies = aliases.map((alias) => {
     if (!isSeq(value) || !canCopyList(input, map, alias, value)) {
       refuseUserData(

@@ -12,7 +12,7 @@ import {
   type CloudConfig,
   checkCloudInitCanRead,
   lineAtOffset,
-  nodesIn,
+  listNodes,
   parseCloudConfig,
   refuseUserData,
 } from './cloud-config.ts'
@@ -134,9 +134,9 @@ const listItems = (input: CloudConfig, entry: Entry | null): unknown[] =>
   isSeq(entry?.value) ? entry.value.items.map((item) => resolveAlias(input, item)) : []
 
 function checkOtherKeys(input: CloudConfig, { map, start, writtenNode }: Entry): void {
-  const nodes = nodesIn(input.document)
-  const musterNodes = new Set<unknown>(nodesIn(writtenNode))
-  const anchors = new Set(nodesIn(writtenNode).map(({ anchor }) => anchor))
+  const nodes = listNodes(input.document)
+  const musterNodes = new Set<unknown>(listNodes(writtenNode))
+  const anchors = new Set(listNodes(writtenNode).map(({ anchor }) => anchor))
   if (nodes.some((node) => isAlias(node) && musterNodes.has(node) !== anchors.has(node.source))) {
     refuseUserData(
       input,

@@ -1,6 +1,6 @@
 /** Starts the libp2p network, connects it to the core and other components, and then starts the rendezvous client. */
 
-import { originOptionsOf } from '../../config.ts'
+import { buildOriginOptions } from '../../config.ts'
 import { leaderRecordError, newestLeaderRecord } from '../../core/consensus/leader-record.ts'
 import { keepPeersFile, readRememberedPeers } from '../net/p2p/discovery/remembered-peers.ts'
 import { startNetwork } from '../net/p2p/network.ts'
@@ -58,7 +58,7 @@ export async function openNetwork(
   const rendezvous = await startRendezvousIfConfigured({
     ...report,
     ...config.discovery,
-    outbound: originOptionsOf(config).env,
+    outbound: buildOriginOptions(config).env,
     privateKey,
     tokens: () => token.all(),
     isClusterInternal: isInside,

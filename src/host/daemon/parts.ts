@@ -2,9 +2,9 @@
 
 import { join } from 'node:path'
 import {
+  buildOriginOptions,
   commitEmbeddedSettings,
   embeddedNetworkError,
-  originOptionsOf,
   revertEmbeddedSettings,
   updateUnencryptedCopy,
 } from '../../config.ts'
@@ -120,7 +120,7 @@ export async function startFileComponents(context: DaemonContext): Promise<FileC
     ...report,
     directory: join(config.stateDirectory, 'content'),
     bytesPerSecond: config.contentRate,
-    origin: originOptionsOf(config),
+    origin: buildOriginOptions(config),
   })
   cleanup.defer(() => content.stop())
   network.onOpen((openedNetwork) => {
@@ -171,10 +171,10 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
       requestBinary: async (request, signal) =>
         peerClient.ask &&
         requestBinaryFromServers({ status: core.driver.status(), ask: peerClient.ask }, request, signal),
-      outbound: originOptionsOf(config).env,
+      outbound: buildOriginOptions(config).env,
       releases: {
         source: config.origin.k3s.reveal(),
-        origin: originOptionsOf(config),
+        origin: buildOriginOptions(config),
         queryVersions: k3sVersionQuerier(cluster),
         bundledBinaries: () => context.features.flatMap((feature) => feature.bundledK3s?.() ?? []),
       },
@@ -267,7 +267,7 @@ export function startSystemComponents(
     uncordon: () => distribution.drainer.uncordon(),
   }
 
-  const { env } = originOptionsOf(config)
+  const { env } = buildOriginOptions(config)
   const notesPath = notesPathOf(config)
   const slots = startOsUpdater({
     directory: join(config.stateDirectory, 'os'),

@@ -1,6 +1,6 @@
 /** Starts the features, and connects them to the daemon. */
 
-import { originOptionsOf } from '../../config.ts'
+import { buildOriginOptions } from '../../config.ts'
 import type { DaemonView } from '../api/handlers.ts'
 import { createTlsCredentials } from '../api/remote/certificate.ts'
 import { SYSTEM_CLOCK } from '../base/clock.ts'
@@ -32,7 +32,7 @@ export function runFeatures(
     ask,
     send,
     onBug: daemon.bugs.report,
-    origin: originOptionsOf(config),
+    origin: buildOriginOptions(config),
     settings: () => daemon.core.settings(),
     credentials: () => createTlsCredentials(signingKeyOf(daemon.identity)),
     withoutSecrets: (text) => daemon.redactor.text(text),

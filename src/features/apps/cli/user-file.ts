@@ -7,7 +7,7 @@ import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import type { ConfigIssue } from '../../../config/config-error.ts'
 import { decryptedValues } from '../../../config/manifest/ciphertext.ts'
 import { MANIFEST_BYTES_MAX } from '../../../config/manifest/read-manifest.ts'
-import { fileNameOf, readChecksum } from '../../../config/reading/checksums.ts'
+import { fileNameFromUrl, readChecksum } from '../../../config/reading/checksums.ts'
 import { type DecryptOptions, decrypt } from '../../../config/reading/sops.ts'
 import { errorCode, errorText } from '../../../core/base/error-text.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
@@ -76,7 +76,7 @@ export function verifyChecksum({ label, bytes }: StoredFile, fileName: string, o
 
 export function fileNameIn(source: FileSource): string | null {
   if (source.form === 'stdin') return null
-  return source.form === 'url' ? fileNameOf(source.url) : basename(source.path)
+  return source.form === 'url' ? fileNameFromUrl(source.url) : basename(source.path)
 }
 
 /** Omits a URL's credentials and query, which may contain secrets. Throws if the URL cannot be downloaded safely. */

@@ -8,7 +8,7 @@ import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { RELEASE_ARCHITECTURES } from '../../../config/cluster/k3s.ts'
 import { manualPath } from '../../../config/manual.ts'
-import { type NodeConfig, originOptionsOf, readConfig } from '../../../config.ts'
+import { buildOriginOptions, type NodeConfig, readConfig } from '../../../config.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import type { ReleaseArchitecture } from '../../../core/kubernetes/k3s-release.ts'
 import { withOfficialK3sRelease } from '../../../tools/system/k3s-release.ts'
@@ -85,7 +85,7 @@ async function make(files: readonly string[], options: Options, context: Context
   const { io, printNote, terminal, setExitCode: end } = context
   const config = readConfig({ files, env: io.env, flags: {}, isForOthers: true })
   const { network } = config.settings
-  const origin = originOptionsOf(config)
+  const origin = buildOriginOptions(config)
   const architectures = parseArchitectures(options)
   const interrupted = io.stopSignal()
 

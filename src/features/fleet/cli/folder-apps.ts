@@ -1,7 +1,7 @@
 /** Reads the apps that fleet.yaml gives one site. */
 import type { ConfigLocation } from '../../../config/config-error.ts'
 import { chartManifest } from '../../../config/manifest/chart-manifest.ts'
-import { valuesIn } from '../../../config/manifest/ciphertext.ts'
+import { listValues } from '../../../config/manifest/ciphertext.ts'
 import { markDecrypted } from '../../../config/manifest/helm-values.ts'
 import type { KeyPath } from '../../../config/reading/written-yaml.ts'
 import { withoutUndefined } from '../../../core/base/without-undefined.ts'
@@ -164,7 +164,9 @@ async function loadValues(
 
     if (typeof item !== 'string') {
       const text = `${written.textAt(itemPath)}\n`
-      texts.push(valuesIn(text).some((value) => reader.secrets.includes(value)) ? markDecrypted(text) : text)
+      texts.push(
+        listValues(text).some((value) => reader.secrets.includes(value)) ? markDecrypted(text) : text,
+      )
       continue
     }
 

@@ -4,7 +4,7 @@ import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
 import { parseDuration } from '../../../../cli/terminal/duration.ts'
 import { CHARTS_NEED_K3S, chartManifest } from '../../../../config/manifest/chart-manifest.ts'
 import { ciphertextError } from '../../../../config/manifest/ciphertext.ts'
-import { decryptedValuesIn, hasValues } from '../../../../config/manifest/helm-values.ts'
+import { hasValues, listDecryptedValues } from '../../../../config/manifest/helm-values.ts'
 import { parseManifestValues, secretExposureWarnings } from '../../../../config/manifest/read-manifest.ts'
 import { errorText } from '../../../../core/base/error-text.ts'
 import { sha256Hex } from '../../../../host/base/files/checksum.ts'
@@ -106,7 +106,7 @@ function checkRendered(rendered: string, values: readonly string[], context: Con
   }
   for (const { message, hint } of secretExposureWarnings(
     rendered,
-    decryptedValuesIn(values),
+    listDecryptedValues(values),
     'the chart’s output',
   )) {
     context.printNote(`warning: ${message} (${hint})`)
