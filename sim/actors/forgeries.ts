@@ -4,7 +4,7 @@ import { statement } from '../../src/core/base/codec.ts'
 import { compareText, type Digest, digest, type NodeId, type Term, term } from '../../src/core/base/ids.ts'
 import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import type { NodeRecord } from '../../src/core/base/record.ts'
-import { type Genesis, genesisIdOf, genesisWithoutSecrets } from '../../src/core/plan/genesis.ts'
+import { computeGenesisId, type Genesis, genesisWithoutSecrets } from '../../src/core/plan/genesis.ts'
 import type { CommittedPlan } from '../../src/core/plan/plan.ts'
 import type { Proposal } from '../../src/core/protocol.ts'
 import type { Keys } from '../engine/crypto.ts'
@@ -74,7 +74,7 @@ export function inventProposal(
     ...content,
     secrets: content.voters.map((node) => ({ node, sealed: randomBytes(random, 16) })),
   }
-  const bytes = statement('proposal', network, expect, inTerm, genesisIdOf(keys.crypto, genesis))
+  const bytes = statement('proposal', network, expect, inTerm, computeGenesisId(keys.crypto, genesis))
   return {
     genesis,
     layers: [{ term: inTerm, candidate: keys.id, promises, signature: keys.crypto.sign(bytes) }],

@@ -6,7 +6,7 @@ import { hash } from 'node:crypto'
 import { generateKeyPairFromSeed, privateKeyToProtobuf } from '@libp2p/crypto/keys'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { x25519 } from '@noble/curves/ed25519.js'
-import { bytesOf, sameBytes } from '../../src/core/base/codec.ts'
+import { sameBytes, toSignedBytes } from '../../src/core/base/codec.ts'
 import type { Crypto, Statement } from '../../src/core/base/crypto.ts'
 import { type Digest, digest, type NodeId, nodeId } from '../../src/core/base/ids.ts'
 import { Secret } from '../../src/core/base/secret.ts'
@@ -84,7 +84,7 @@ const payloadHash = (payload: Statement | Uint8Array): Content =>
 const symbolicHash = (payload: Statement | Uint8Array): Digest =>
   payload instanceof Uint8Array ||
   payload.parts.every((part) => typeof part !== 'object' || part instanceof Uint8Array)
-    ? sha256(bytesOf(payload))
+    ? sha256(toSignedBytes(payload))
     : digest(hexOf(payloadHash(payload)).repeat(4))
 
 const contextTag = (context: string): Uint8Array => hash('sha256', context, 'buffer').subarray(0, 8)

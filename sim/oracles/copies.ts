@@ -4,7 +4,7 @@
  * something older than what it has forgotten.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
-import { type CommittedPlan, type Plan, planHashOf } from '../../src/core/plan/plan.ts'
+import { type CommittedPlan, computePlanHash, type Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { Counters } from '../engine/counters.ts'
@@ -170,7 +170,7 @@ export function createCopies(violate: Violate, world: () => World): Copies {
       if (
         isThere &&
         forgottenPlan !== null &&
-        planHashOf(machine.keys.crypto, forgottenPlan) !== message.plan
+        computePlanHash(machine.keys.crypto, forgottenPlan) !== message.plan
       ) {
         markEquivocation()
         entry.forgotten = NOWHERE

@@ -7,7 +7,7 @@ import type { NodeId } from '../../src/core/base/ids.ts'
 import { type DisruptionLock, memberOf, type Plan } from '../../src/core/plan/plan.ts'
 import { rolloutDowntimeError } from '../../src/core/plan/revisions.ts'
 import { type RolloutKind, rolloutOf } from '../../src/core/plan/rollout.ts'
-import { stageOf } from '../../src/core/rollouts/node-stage.ts'
+import { computeStage } from '../../src/core/rollouts/node-stage.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
 import { differs, includesByzantineVoter } from './agreement.ts'
@@ -36,7 +36,7 @@ export function whyNotReady(world: World, machine: Machine, up: ReadonlyMap<stri
   const isSpared = voters.length > 2 || errand?.acceptDowntime === true
   if (isRequired && isSpared && isDue('command')) return 'the command has not run everywhere'
   if (isDue('image') && mustFinishUpgrade(world, certified.plan)) return 'the upgrade is not over'
-  if (stageOf(state, machine.clock()) !== 'ready') return 'its status says otherwise'
+  if (computeStage(state, machine.clock()) !== 'ready') return 'its status says otherwise'
   if (state.replication.leader === null) {
     // A Byzantine voter can repeatedly pose as the leader, although it cannot certify anything.
     if (!includesByzantineVoter(world, certified.plan)) return 'it knows no leader'

@@ -62,7 +62,7 @@ import { settingsError } from './rollouts/settings-check.ts'
 import type { CommandState, NodeState, PendingCommand } from './state.ts'
 import { commandConfirmationText } from './status/command-text.ts'
 import { latencyText } from './status/latency-problems.ts'
-import { rolloutsOf } from './status/rollout-status.ts'
+import { buildRolloutStatuses } from './status/rollout-status.ts'
 
 type CommandEvent = Extract<Event, { kind: 'command' }>
 
@@ -387,7 +387,7 @@ function displayedRollout(step: Step, plan: Plan, command: Command): Pick<Comman
   const isBareAbort = command.verb === 'rollout' && command.to === 'abort' && command.kind === undefined
   if (!isBareAbort || !isDeferred(plan, 'command')) return {}
 
-  const { rollout } = rolloutsOf(step, plan)
+  const { rollout } = buildRolloutStatuses(step, plan)
   if (rollout === null || rollout.command !== undefined) return {}
   return { shown: rollout.kind === 'os' ? 'image' : 'settings' }
 }

@@ -110,7 +110,7 @@ export function commandTargets(
   return resolved
 }
 
-export function targetsOf(state: NodeState, command: Command): NodeId[] {
+export function listTargets(state: NodeState, command: Command): NodeId[] {
   const plan = planOf(state)
   const resolved = plan && commandTargets(state, plan, resolveHostNames(state, plan, command))
   return resolved !== null && 'targets' in resolved ? resolved.targets : []

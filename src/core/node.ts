@@ -110,14 +110,14 @@ import { buildOsReport, reportedDownloadProgress } from './os/os-report.ts'
 import { handleObservedOsState, osDeadlines, tickOsRolloutStep } from './os/os-rollout-step.ts'
 import { signedLockResult } from './plan/change-schema.ts'
 import { hasDamagedData } from './plan/datastore-alarms.ts'
-import { genesisIdOf } from './plan/genesis.ts'
+import { computeGenesisId } from './plan/genesis.ts'
 import { genesisRoot } from './plan/plan.ts'
 import type { NodeStatusReport } from './protocol.ts'
 import { handleMessage, recordPeerSeen } from './receive.ts'
 import { appsWaitDeadlines, handleAppsStatus, tickAppsWait } from './rollouts/apps-wait.ts'
 import { declineDeadlines, tickDecline } from './rollouts/decline.ts'
 import { heldLockDeadlines, tickHeldLock } from './rollouts/held-lock.ts'
-import { stageOf } from './rollouts/node-stage.ts'
+import { computeStage } from './rollouts/node-stage.ts'
 import { tickPriorities } from './rollouts/priorities.ts'
 import { initialRolloutStepTimes } from './rollouts/rollout-steps.ts'
 import { tickServingSpec } from './rollouts/serving-spec.ts'
@@ -178,7 +178,7 @@ function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): No
     endpoints: [],
     addressesText: '',
     durable,
-    genesisId: durable.genesis === null ? null : genesisIdOf(crypto, durable.genesis.genesis),
+    genesisId: durable.genesis === null ? null : computeGenesisId(crypto, durable.genesis.genesis),
     ...initialStateOfGeneration(now, rootOnDisk(crypto, durable)),
     blocked: null,
     shutdown: startInfo.shutdown ?? null,
@@ -471,7 +471,7 @@ function enterCluster(step: Step): void {
   const { hasAccepted } = state.founding
   if (genesis === null || committed !== null || state.blocked !== null) return
 
-  const genesisId = genesisIdOf(crypto, genesis.genesis)
+  const genesisId = computeGenesisId(crypto, genesis.genesis)
   state.genesisId = genesisId
   state.root = genesisRoot(crypto, genesis.genesis, genesisId)
   persist(step, { certified: state.root.first })
@@ -539,7 +539,7 @@ function buildLocalStatus(step: Step): NodeStatusReport {
   const { unready } = state.distribution
 
   return {
-    stage: stageOf(state, now),
+    stage: computeStage(state, now),
     ...(unready && { unready }),
     mesh: state.mesh.up,
     ...(state.architecture !== null && { architecture: state.architecture }),
@@ -566,7 +566,7 @@ const LOCAL_STATUS: LocalStatusBuilder = {
   buildFull: buildLocalStatus,
   buildUrgent: (step) => {
     const { result } = step.state.locks
-    const stage = stageOf(step.state, step.now)
+    const stage = computeStage(step.state, step.now)
     return result === null ? stage : `${stage} ${result.kind} ${signedLockResult(result).attempt}`
   },
 }

@@ -2,7 +2,7 @@ import { verify } from 'node:crypto'
 import { chmodSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { bytesOf } from '../../src/core/base/codec.ts'
+import { toSignedBytes } from '../../src/core/base/codec.ts'
 import { digest, nodeId } from '../../src/core/base/ids.ts'
 import { type Command, commandStatement } from '../../src/core/plan/commands.ts'
 import { publicKeyOf } from '../../src/host/state/identity/peer-id.ts'
@@ -24,7 +24,7 @@ async function newKey(name = 'operator.pem'): Promise<{ readonly path: string; r
 function isSigned(operator: string, command: Command, index: number, signature: Uint8Array): boolean {
   const key = publicKeyOf(nodeId(operator))
   const era = digest(readyStatus().cluster.era ?? '')
-  return key !== null && verify(null, bytesOf(commandStatement(era, command, index)), key, signature)
+  return key !== null && verify(null, toSignedBytes(commandStatement(era, command, index)), key, signature)
 }
 
 describe('operator key files', () => {

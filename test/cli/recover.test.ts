@@ -1,7 +1,7 @@
 import { verify } from 'node:crypto'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { bytesOf } from '../../src/core/base/codec.ts'
+import { toSignedBytes } from '../../src/core/base/codec.ts'
 import { digest, nodeId } from '../../src/core/base/ids.ts'
 import { generationStatement } from '../../src/core/generations/generation.ts'
 import type { RecoveryScan } from '../../src/core/generations/recovery-scan.ts'
@@ -105,9 +105,9 @@ describe('muster recover', () => {
     expect(given?.operator?.operator).toBe(operator)
     const publicKey = publicKeyOf(nodeId(operator))
     const signature = given?.operator?.signature ?? new Uint8Array()
-    expect(publicKey !== null && verify(null, bytesOf(generationStatement(ERA)), publicKey, signature)).toBe(
-      true,
-    )
+    expect(
+      publicKey !== null && verify(null, toSignedBytes(generationStatement(ERA)), publicKey, signature),
+    ).toBe(true)
   })
 
   it('exits with 2 if run non-interactively without --yes, and with 3 if no daemon is running', async () => {

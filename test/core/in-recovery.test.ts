@@ -6,7 +6,7 @@ import {
   restrictEffectsInRecovery,
 } from '../../src/core/in-recovery.ts'
 import type { FallbackBoot } from '../../src/core/state.ts'
-import { clusterEventsOf, PROBLEM_EVENT_DELAY_MS } from '../../src/core/status/cluster-events.ts'
+import { buildClusterEvents, PROBLEM_EVENT_DELAY_MS } from '../../src/core/status/cluster-events.ts'
 import { handleSharedProblem } from '../../src/core/status/shared-problems.ts'
 import { copyOf } from './detached-node.ts'
 import {
@@ -55,7 +55,7 @@ const codesOn = (world: TestWorld, actor: Actor): string[] =>
 
 function eventsOn(world: TestWorld, actor: Actor): string[] {
   world.pass(PROBLEM_EVENT_DELAY_MS + 10_000)
-  const { events } = clusterEventsOf(null, statusIn(world, actor), [], 1_700_000_000_000 + world.now)
+  const { events } = buildClusterEvents(null, statusIn(world, actor), [], 1_700_000_000_000 + world.now)
   return events.map(({ event, message }) => `${event}: ${message}`)
 }
 

@@ -6,7 +6,7 @@ import type { NodeStart } from '../../src/core/events.ts'
 import { mayTakePartInBootstrap } from '../../src/core/gossip/gossip.ts'
 import { type HardwareIds, NO_HARDWARE_IDS } from '../../src/core/membership/hardware-ids.ts'
 import { start, step } from '../../src/core/node.ts'
-import { stageOf } from '../../src/core/rollouts/node-stage.ts'
+import { computeStage } from '../../src/core/rollouts/node-stage.ts'
 import { atLeast } from '../defined.ts'
 import { type Actor, createWorld, FIRST_START, formed, sent, statusIn, type TestWorld } from './harness.ts'
 
@@ -29,7 +29,7 @@ describe('a muster node', () => {
     const world = await createWorld({ count: 3, off: () => true })
     const seen: string[] = []
     const recordStage = (): void => {
-      const now = stageOf(world.actor(0).state, world.now)
+      const now = computeStage(world.actor(0).state, world.now)
       if (seen.at(-1) !== now) seen.push(now)
     }
     world.switchOn(world.actor(0))

@@ -7,7 +7,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { findDowngrade } from '../../core/kubernetes/version-change.ts'
 import { isMinorDowngrade } from '../../core/plan/revisions.ts'
-import { serverVersionsIn, settingsRolloutOf } from '../../core/status/status.ts'
+import { listServerVersions, settingsRolloutOf } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { CliError } from '../framework/errors.ts'
 
@@ -37,7 +37,7 @@ export async function checkVersionChange(
   const isRolloutInProgress = rollout !== null && rollout.state !== 'done'
 
   // An agent may run a newer version than the servers, but it has no datastore that a downgrade could harm.
-  const newestServerVersion = status.self.role === 'agent' ? serverVersionsIn(status).at(-1) : undefined
+  const newestServerVersion = status.self.role === 'agent' ? listServerVersions(status).at(-1) : undefined
   // If Kubernetes has never started, lowering the configured version is not a downgrade. The user may be fixing a typo.
   const hasKubernetesStarted = distribution.version !== null || distribution.members.length > 0
   const runningVersions = [

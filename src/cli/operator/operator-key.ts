@@ -5,7 +5,7 @@
 import { createPrivateKey, generateKeyPairSync, type KeyObject, sign as signBytes } from 'node:crypto'
 import { closeSync, fstatSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { bytesOf } from '../../core/base/codec.ts'
+import { toSignedBytes } from '../../core/base/codec.ts'
 import { errorCode } from '../../core/base/error-text.ts'
 import type { Digest, NodeId } from '../../core/base/ids.ts'
 import { type ClusterGeneration, generationStatement } from '../../core/generations/generation.ts'
@@ -99,12 +99,12 @@ function createOperatorKey(privateKey: KeyObject, operator: NodeId): OperatorKey
     sign: (generation, command, index) => {
       // Round-trip the command through JSON, so that the signature covers exactly what the daemon parses.
       const parsedCommand = commandSchema.parse(JSON.parse(JSON.stringify(command)))
-      const bytes = bytesOf(commandStatement(generation, parsedCommand, index))
+      const bytes = toSignedBytes(commandStatement(generation, parsedCommand, index))
       return { operator, index, signature: new Uint8Array(signBytes(null, bytes, privateKey)) }
     },
     signGeneration: (id) => ({
       operator,
-      signature: new Uint8Array(signBytes(null, bytesOf(generationStatement(id)), privateKey)),
+      signature: new Uint8Array(signBytes(null, toSignedBytes(generationStatement(id)), privateKey)),
     }),
     credentials: () => {
       credentials ??= createTlsCredentials(privateKey)

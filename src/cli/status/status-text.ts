@@ -12,11 +12,11 @@ import {
 import {
   countDone,
   hasKubernetes,
+  listServerVersions,
   type StatusDocument,
   type StatusNode,
   type StatusProblem,
   type StatusRollout,
-  serverVersionsIn,
 } from '../../core/status/status.ts'
 import {
   ageText,
@@ -301,7 +301,7 @@ function formatRollout(rollout: StatusRollout, terminal: Terminal): string {
 function formatDatastore(status: StatusDocument, terminal: Terminal): string {
   const { cluster, distribution, nodes } = status
   const { kind, healthy, members } = distribution
-  const version = serverVersionsIn(status).join(' and ') || distribution.version
+  const version = listServerVersions(status).join(' and ') || distribution.version
   if (kind === 'none') return 'none, mesh only'
 
   if (!healthy && members.length === 0) {

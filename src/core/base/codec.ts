@@ -11,10 +11,10 @@ export const decode = (bytes: Uint8Array): unknown => decodeCbor(bytes)
 /** Builds the data to sign or hash. The label keeps a signature from being valid for another purpose. */
 export const statement = (label: string, ...parts: readonly unknown[]): Statement => ({ label, parts })
 
-export const bytesOf = (data: Statement | Uint8Array): Uint8Array =>
+export const toSignedBytes = (data: Statement | Uint8Array): Uint8Array =>
   data instanceof Uint8Array ? data : encode([`muster ${data.label}`, ...data.parts])
 
-export const hashOf = (crypto: Crypto, label: string, value: unknown): Digest =>
+export const computeHash = (crypto: Crypto, label: string, value: unknown): Digest =>
   crypto.hash(statement(label, value))
 
 export function sameBytes(a: Uint8Array, b: Uint8Array): boolean {

@@ -33,7 +33,7 @@ import {
 import { latencyKnownAt } from '../consensus/latencies.ts'
 import { isRecordFresh, mayTakePartInBootstrap } from '../gossip/gossip.ts'
 import type { KnownRecord } from '../gossip/state.ts'
-import { acceptanceStatement, bootstrapQuorum, genesisIdOf } from '../plan/genesis.ts'
+import { acceptanceStatement, bootstrapQuorum, computeGenesisId } from '../plan/genesis.ts'
 import type { BootstrapPromise, MessageOf, Proposal, ProposalLayer } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { recordCandidacy, recordRetransmission, rivalCandidateDeadline, termToExceed } from './candidates.ts'
@@ -260,7 +260,7 @@ function makePromise(step: Step, promisedTerm: Term, candidate: NodeId): Bootstr
     accepted:
       accepted === null || lastLayer === undefined
         ? null
-        : { term: lastLayer.term, genesis: genesisIdOf(crypto, accepted.genesis) },
+        : { term: lastLayer.term, genesis: computeGenesisId(crypto, accepted.genesis) },
     claim: state.claim,
   }
 
@@ -425,7 +425,7 @@ function propose(step: Step, candidacy: Candidacy): void {
   }
 
   const genesis = adopted?.genesis ?? newGenesis(step, promises)
-  const genesisId = genesisIdOf(crypto, genesis)
+  const genesisId = computeGenesisId(crypto, genesis)
   const layer: ProposalLayer = {
     term: candidacy.term,
     candidate: state.id,
@@ -468,13 +468,13 @@ export function handlePropose(step: Step, from: NodeId, message: MessageOf<'prop
     return
   }
 
-  const genesisId = genesisIdOf(step.crypto, proposal.genesis)
+  const genesisId = computeGenesisId(step.crypto, proposal.genesis)
   const acceptedProposal = persisted.accepted
   const isRetransmission = acceptedProposal !== null && acceptedProposal.layers.at(-1)?.term === message.term
   if (isRetransmission) {
     // Accept only one cluster proposal per term (rule 2 of docs/protocol.md). A retransmitted proposal gets the same
     // answer.
-    if (genesisIdOf(step.crypto, acceptedProposal.genesis) !== genesisId) {
+    if (computeGenesisId(step.crypto, acceptedProposal.genesis) !== genesisId) {
       logRejectedMessage(step, from, 'propose', 'a second genesis in one term')
       return
     }

@@ -17,7 +17,7 @@ import {
   REFUSED_GENESIS_RETRY_INTERVAL_MS,
 } from '../base/timing.ts'
 import { isNodePresent } from '../gossip/gossip.ts'
-import { type CommittedGenesis, genesisIdOf, verifyCommittedGenesis } from '../plan/genesis.ts'
+import { type CommittedGenesis, computeGenesisId, verifyCommittedGenesis } from '../plan/genesis.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import type { JoiningState } from './state.ts'
@@ -112,7 +112,7 @@ export function handleGenesisShare(
 ): void {
   const { state, crypto } = step
   const { joining } = state
-  const advertisedId = genesisIdOf(crypto, certified.genesis)
+  const advertisedId = computeGenesisId(crypto, certified.genesis)
   if (advertisedId === state.genesisId) return
 
   const mayJoin = state.genesisId === null && state.blocked === null

@@ -13,9 +13,9 @@ import { settingsAtLevel } from '../old-formats/settings.ts'
 import {
   type BootstrapMember,
   bootstrapQuorum,
+  computeGenesisId,
   GENESIS_ROUNDS_MAX,
   type Genesis,
-  genesisIdOf,
   genesisWithoutSecrets,
 } from '../plan/genesis.ts'
 import { type ServerRanking, serverRankingFor } from '../plan/server-choice.ts'
@@ -66,7 +66,7 @@ export function provesAccepted(
   return (
     proposal !== null &&
     proposal.layers.at(-1)?.term === accepted.term &&
-    genesisIdOf(step.crypto, proposal.genesis) === accepted.genesis &&
+    computeGenesisId(step.crypto, proposal.genesis) === accepted.genesis &&
     proposalError(step, proposal) === null
   )
 }
@@ -128,7 +128,7 @@ function genesisContent(
 export function proposalError(step: Step, proposal: Proposal): string | null {
   const { crypto } = step
   const { genesis, layers } = proposal
-  const genesisId = genesisIdOf(crypto, genesis)
+  const genesisId = computeGenesisId(crypto, genesis)
 
   let previousLayer: ProposalLayer | null = null
   for (const layer of layers) {

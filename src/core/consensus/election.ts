@@ -25,7 +25,7 @@ import {
   LEADERLESS_ELECTION_TIMEOUT_MS,
 } from '../base/timing.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
-import { isLeaving, nameOf, type Plan, quorumMembersOf } from '../plan/plan.ts'
+import { isLeaving, listQuorumMembers, nameOf, type Plan } from '../plan/plan.ts'
 import { type QuorumShortfall, quorumShortfallWithout } from '../plan/quorum.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
@@ -40,7 +40,7 @@ import {
   becomeLeaderless,
   becomePreCandidate,
   enterTerm,
-  nextElectionAt,
+  pickElectionDeadline,
   stepDown,
 } from './roles.ts'
 import { isCheckingForStaleDisk, markSignedSinceStartup, rememberSignedVote } from './stale-disk-check.ts'
@@ -59,7 +59,7 @@ export function beginReplication(step: Step, electImmediately: boolean): void {
     return
   }
 
-  becomeFollower(step, replication, electImmediately ? step.now : nextElectionAt(step))
+  becomeFollower(step, replication, electImmediately ? step.now : pickElectionDeadline(step))
   // An idle node follows a leader without entering its term. Enter it now, so that earlier leaders are still rejected.
   if (replication.leaderTerm > state.durable.voting.term) enterTerm(step, replication.leaderTerm)
 }
@@ -139,7 +139,7 @@ function requestVotes(step: Step, isPreVote: boolean): void {
   if (committed === null || generationId === null) return
 
   const electionTerm = term(durable.voting.term + 1)
-  replication.electionAt = nextElectionAt(step)
+  replication.electionAt = pickElectionDeadline(step)
 
   // A server that is being removed still votes, but does not become a candidate.
   if (isLeaving(committed.plan, state.id)) return
@@ -203,7 +203,7 @@ export function handleVoteRequest(step: Step, from: NodeId, message: MessageOf<'
 
   markSignedSinceStartup(state)
   if (voting.vote === null) persist(step, { voting: { ...voting, vote: from } })
-  state.replication.electionAt = nextElectionAt(step)
+  state.replication.electionAt = pickElectionDeadline(step)
   send(step, from, {
     ...answer,
     signature: step.crypto.sign(voteStatement(generationId, message.term, from)),
@@ -281,7 +281,7 @@ export function handleTransfer(step: Step, from: NodeId, message: MessageOf<'res
   if (message.era !== generationOf(state) || !isFollowed) return
 
   loseLeader(step)
-  replication.electionAt = message.successor === state.id ? step.now : nextElectionAt(step)
+  replication.electionAt = message.successor === state.id ? step.now : pickElectionDeadline(step)
 }
 
 export function checkQuorum(step: Step): void {
@@ -345,6 +345,6 @@ export function quorumShortfallWithoutVoter(
   now: Millis,
 ): QuorumShortfall | null {
   const liveVoters = reachableVoters(state, plan, now)
-  const voters = quorumMembersOf(plan, plan.voters, (voter) => liveVoters.includes(voter))
+  const voters = listQuorumMembers(plan, plan.voters, (voter) => liveVoters.includes(voter))
   return quorumShortfallWithout(nameOf(plan, id), { voters, datastore: null }, true)
 }

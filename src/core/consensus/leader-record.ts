@@ -6,10 +6,10 @@ import type { Digest, NodeId } from '../base/ids.ts'
 import { digestSchema, nodeIdSchema, termSchema } from '../base/record.ts'
 import { simpleConfig, voteOutcome } from '../plan/joint-config.ts'
 import {
+  findValidSigners,
   type GenerationRoot,
   planSignatureSchema,
   provenVoters,
-  signersOf,
   voterChangeSchema,
 } from '../plan/plan.ts'
 
@@ -51,7 +51,7 @@ export function verifyLeaderRecord(crypto: Crypto, root: GenerationRoot, record:
   if (voters === null) return false
 
   const vote = voteStatement(root.id, record.term, record.leader)
-  return voteOutcome(simpleConfig(voters), signersOf(crypto, vote, voters, record.votes)) === 'won'
+  return voteOutcome(simpleConfig(voters), findValidSigners(crypto, vote, voters, record.votes)) === 'won'
 }
 
 /** Returns the index of the encoded record with the highest term. The DHT uses it to choose among several records. */

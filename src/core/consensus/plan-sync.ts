@@ -9,7 +9,13 @@ import { GOSSIP_FANOUT, IDLE_MEMBER_HEARTBEAT_INTERVAL_MS, PREVIOUS_PLANS_MAX } 
 import { announceState } from '../gossip/gossip.ts'
 import { applyChange } from '../plan/changes.ts'
 import { applyPlanPatch, cachedPatchBetween, cachePlanPatch } from '../plan/patch.ts'
-import { type CommittedPlan, memberOf, type Plan, planHashOf, verifyCommittedPlan } from '../plan/plan.ts'
+import {
+  type CommittedPlan,
+  computePlanHash,
+  memberOf,
+  type Plan,
+  verifyCommittedPlan,
+} from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import { leaveTermBehind } from './election.ts'
 import { memberHeartbeatMs } from './heartbeat-timing.ts'
@@ -64,7 +70,7 @@ export function handlePlanPatch(step: Step, from: NodeId, message: MessageOf<'pl
   const { era } = patch.rest
   if (localPlan === null || era !== generationOf(step.state) || committed.index <= localPlan.index) return
 
-  if (patch.base === planHashOf(step.crypto, localPlan.plan)) {
+  if (patch.base === computePlanHash(step.crypto, localPlan.plan)) {
     const plan = applyPlanPatch(localPlan.plan, patch)
     cachePlanPatch(plan, patch)
     verifyAndAdopt(step, from, { ...committed, plan })
@@ -89,7 +95,7 @@ function verifyAndAdopt(step: Step, from: NodeId, committed: CommittedPlan): voi
   if (root === null || localPlan === null) return
 
   if (committed.index < localPlan.index) return
-  const isSamePlan = planHashOf(crypto, committed.plan) === planHashOf(crypto, localPlan.plan)
+  const isSamePlan = computePlanHash(crypto, committed.plan) === computePlanHash(crypto, localPlan.plan)
   if (committed.index === localPlan.index && isSamePlan) return
 
   if (!verifyCommittedPlan(crypto, root, committed)) {
@@ -196,12 +202,12 @@ function rebaseEntry(
   if (accepted === null || previous === null || !isAfter(accepted, committed)) return null
 
   const { crypto } = step
-  const committedHash = planHashOf(crypto, committed.plan)
+  const committedHash = computePlanHash(crypto, committed.plan)
   let plan: Plan | null = previous.plan
 
   for (let i = 0; i <= accepted.causes.length; i++) {
     if (plan === null) break
-    if (planHashOf(crypto, plan) === committedHash) {
+    if (computePlanHash(crypto, plan) === committedHash) {
       return { ...accepted, base: committedHash, causes: accepted.causes.slice(i) }
     }
     const planChange = accepted.causes[i]

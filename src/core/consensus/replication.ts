@@ -37,10 +37,10 @@ import { applyChange, applyChanges } from '../plan/changes.ts'
 import { everyVoter, type JointConfig, voteOutcome } from '../plan/joint-config.ts'
 import {
   type CommittedPlan,
+  computePlanHash,
   hasQuorumSignatures,
   type Plan,
   type PlanSignature,
-  planHashOf,
   planStatement,
 } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
@@ -169,7 +169,13 @@ function buildEntry(step: Step, leadership: Leadership, committed: CommittedPlan
     if (endsEntry) break
   }
 
-  return { term: voting.term, index, base: planHashOf(crypto, committed.plan), plan, causes: loggedChanges }
+  return {
+    term: voting.term,
+    index,
+    base: computePlanHash(crypto, committed.plan),
+    plan,
+    causes: loggedChanges,
+  }
 }
 
 /** Applies a queued change. Returns `later` if the change must wait for another entry, and null if it is invalid. */
@@ -291,7 +297,7 @@ function acceptEntry(step: Step, entry: PlanEntry): Uint8Array {
 function entryStatement(step: Step, entry: PlanEntry): Statement {
   const { state, crypto } = step
   const { era: generationId } = entry.plan
-  const planHash = planHashOf(crypto, entry.plan)
+  const planHash = computePlanHash(crypto, entry.plan)
   return planStatement(crypto, generationId, buildJointConfig(state, entry), entry, planHash, entry.base)
 }
 
@@ -312,7 +318,7 @@ function sendAppend(step: Step, pending: NonNullable<Leadership['pending']>): vo
       era: entry.plan.era,
       term: entry.term,
       index: entry.index,
-      plan: planHashOf(crypto, entry.plan),
+      plan: computePlanHash(crypto, entry.plan),
       base: entry.base,
       baseIndex: committedOf(state)?.index ?? 0,
       causes: entry.causes,
@@ -327,7 +333,7 @@ export function handleAppend(step: Step, from: NodeId, message: MessageOf<'offer
 
   const committed = committedOf(state)
   if (committed === null || pullPlanIfNewer(step, from, message.baseIndex)) return
-  if (message.base !== planHashOf(crypto, committed.plan)) {
+  if (message.base !== computePlanHash(crypto, committed.plan)) {
     send(step, from, { kind: 'plan.share', certified: committed })
     return
   }
@@ -337,14 +343,14 @@ export function handleAppend(step: Step, from: NodeId, message: MessageOf<'offer
   const signedEntry = accepted !== null && !isAfter(position, accepted) ? accepted : null
   if (
     signedEntry !== null &&
-    (isAfter(signedEntry, position) || planHashOf(crypto, signedEntry.plan) !== message.plan)
+    (isAfter(signedEntry, position) || computePlanHash(crypto, signedEntry.plan) !== message.plan)
   ) {
     logRejectedMessage(step, from, 'offer', 'another entry was signed at this position or after it')
     return
   }
 
   const plan = signedEntry?.plan ?? applyChanges(crypto, committed.plan, message.causes)
-  if (plan === null || planHashOf(crypto, plan) !== message.plan || message.index <= committed.index) {
+  if (plan === null || computePlanHash(crypto, plan) !== message.plan || message.index <= committed.index) {
     logRejectedMessage(step, from, 'offer', 'its plan does not follow from its base and causes')
     return
   }
@@ -431,7 +437,7 @@ function countSignatures(step: Step): void {
   const committed = commitEntry(step, entry, signatures)
 
   const { term: inTerm, index } = entry
-  const planHash = planHashOf(step.crypto, entry.plan)
+  const planHash = computePlanHash(step.crypto, entry.plan)
   sendAll(step, voters, {
     kind: 'certify',
     era: entry.plan.era,
@@ -470,7 +476,7 @@ export function handleCommit(step: Step, from: NodeId, message: MessageOf<'certi
     accepted !== null &&
     accepted.term === message.term &&
     accepted.index === message.index &&
-    planHashOf(crypto, accepted.plan) === message.plan
+    computePlanHash(crypto, accepted.plan) === message.plan
 
   if (!isSignedEntry) {
     send(step, from, { kind: 'plan.pull', era: message.era, index: committed.index })

@@ -63,7 +63,7 @@ export function becomeFollower(step: Step, { leader, leaderTerm }: KnownLeader, 
 export function becomeFollowerOf(step: Step, leader: NodeId, leaderTerm: Term): void {
   const { replication } = step.state
   if (replication.role !== 'idle') {
-    becomeFollower(step, { leader, leaderTerm }, nextElectionAt(step, ELECTION_TIMEOUT_MS))
+    becomeFollower(step, { leader, leaderTerm }, pickElectionDeadline(step, ELECTION_TIMEOUT_MS))
   } else {
     become(step, { role: 'idle', leader, leaderTerm, leadership: null })
   }
@@ -136,7 +136,7 @@ export function becomeLeader(step: Step, committed: CommittedPlan): void {
 export function stepDown(step: Step, reason: string): void {
   const { leaderTerm } = step.state.replication
   log(step, 'warn', 'leader.stepped-down', { term: leaderTerm, why: reason })
-  becomeFollower(step, { leader: null, leaderTerm }, nextElectionAt(step))
+  becomeFollower(step, { leader: null, leaderTerm }, pickElectionDeadline(step))
 }
 
 export function enterTerm(step: Step, newTerm: Term): void {
@@ -155,5 +155,5 @@ export function enterTerm(step: Step, newTerm: Term): void {
 }
 
 /** Returns a randomised election deadline. */
-export const nextElectionAt = (step: Step, minMs = LEADERLESS_ELECTION_TIMEOUT_MS): Millis =>
+export const pickElectionDeadline = (step: Step, minMs = LEADERLESS_ELECTION_TIMEOUT_MS): Millis =>
   deadlineAfter(step, minMs + jitter(step.state, LEADERLESS_ELECTION_JITTER_MS))

@@ -14,7 +14,7 @@ import type { Millis, NodeId } from '../base/ids.ts'
 import { type Deadline, deadlineAfter, log, persist, type Step, send } from '../base/step.ts'
 import { STALE_DISK_CHECK_RETRY_INTERVAL_MS, STALE_DISK_CHECK_TIMEOUT_MS } from '../base/timing.ts'
 import { cloneDeadlines, isSearchingForClone } from '../gossip/clones.ts'
-import { type CommittedPlan, planHashOf, planStatement, votersBefore } from '../plan/plan.ts'
+import { type CommittedPlan, computePlanHash, planStatement, votersBefore } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { Blocked, Durable, NodeState } from '../state.ts'
 import { type LeaderRecord, voteStatement } from './leader-record.ts'
@@ -154,7 +154,7 @@ export function rememberSignatures(
   const { root } = step.state
   if (root === null) return
 
-  const planHash = planHashOf(step.crypto, plan)
+  const planHash = computePlanHash(step.crypto, plan)
   const previousVoters = [...votersBefore(root, chain)]
   for (const { node, signature } of signatures) {
     rememberSignedEntry(step.state, node, {
@@ -201,7 +201,14 @@ export function checkForgottenEntry(step: Step, committed: CommittedPlan): void 
 
   const { plan, base, chain } = committed
   const electorate = { outgoing: votersBefore(root, chain), incoming: plan.voters }
-  const signedData = planStatement(crypto, plan.era, electorate, committed, planHashOf(crypto, plan), base)
+  const signedData = planStatement(
+    crypto,
+    plan.era,
+    electorate,
+    committed,
+    computePlanHash(crypto, plan),
+    base,
+  )
   if (crypto.verify(state.id, signedData, localSignature.signature)) {
     markDiskStale(step, `plan ${committed.term}.${committed.index}`)
   }

@@ -6,11 +6,11 @@ import { LARGE_CLUSTER_MIN_MEMBERS, VOTER_CHANGES_MAX } from '../base/timing.ts'
 import { everyVoter, type JointConfig } from '../plan/joint-config.ts'
 import {
   type CommittedPlan,
+  computePlanHash,
   type DepartedMember,
   departedOf,
   memberOf,
   type Plan,
-  planHashOf,
   shortenVoterChain,
   votersBefore,
 } from '../plan/plan.ts'
@@ -90,7 +90,7 @@ export function voterChainAfter(step: Step, committed: CommittedPlan): Committed
   const { voters } = plan
   const fullChain = sameItems(votersBefore(root, chain), voters)
     ? chain
-    : [...chain, { term: inTerm, index, plan: planHashOf(crypto, plan), base, voters, signatures }]
+    : [...chain, { term: inTerm, index, plan: computePlanHash(crypto, plan), base, voters, signatures }]
   return shortenVoterChain(root, fullChain)
 }
 

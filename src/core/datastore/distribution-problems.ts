@@ -11,7 +11,7 @@ import { isMissingAgentSecret } from '../membership/secrets.ts'
 import { backupToRestore } from '../plan/backup.ts'
 import { type DisruptionLock, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
 import { isMajorityOf, majorityOf } from '../plan/quorum.ts'
-import { revisionFor, rolloutDowntimeError } from '../plan/revisions.ts'
+import { findRevision, rolloutDowntimeError } from '../plan/revisions.ts'
 import type { ObservedDistributionState } from '../plan/specs.ts'
 import type { NodeState } from '../state.ts'
 import { awaitedName, isDistributionInDesiredState } from './distribution.ts'
@@ -139,7 +139,7 @@ function nodeProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
       })
     }
 
-    const desiredVersion = revisionFor(plan, member.id)?.settings.version ?? null
+    const desiredVersion = findRevision(plan, member.id)?.settings.version ?? null
     if (desiredVersion === null || version === null || version === desiredVersion) continue
     problems.push({
       code: `distribution.version.${name}`,

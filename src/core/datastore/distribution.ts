@@ -12,7 +12,7 @@ import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { hasStaleDisk, isLeader, planOf } from '../consensus/voters.ts'
 import { manifestsOf, withManifests } from '../kubernetes/settings.ts'
 import { isPermitted, localLock } from '../locks/permits.ts'
-import { agentSecretsOf, serverSecretsOf } from '../membership/secrets.ts'
+import { unsealAgentSecrets, unsealServerSecrets } from '../membership/secrets.ts'
 import { safeRemovalLockId } from '../membership/server-replacement.ts'
 import { settingsOf } from '../old-formats/plan.ts'
 import { fromOldKubernetes } from '../old-formats/settings.ts'
@@ -30,15 +30,15 @@ import {
   type Plan,
 } from '../plan/plan.ts'
 import {
+  findRevision,
   hasRolloutReached,
   newestSettings,
-  revisionFor,
   revisionsInUse,
   settingsUnderWay,
 } from '../plan/revisions.ts'
 import { isDistributionHeldBack, snapshotBeingRestored } from '../plan/rollback-restore.ts'
 import type { Revision } from '../plan/settings-rollout.ts'
-import { type JoinSettings, joinSettingsOf } from '../plan/settings-to-join.ts'
+import { buildJoinSettings, type JoinSettings } from '../plan/settings-to-join.ts'
 import type { DatastoreMember, DistributionSpec } from '../plan/specs.ts'
 import type { NodeStatusReport } from '../protocol.ts'
 import { awaitsBaseline, overdueServingFailure, servingFailure } from '../serving/state.ts'
@@ -57,7 +57,7 @@ export function buildDistributionSpec(step: Step, mayRestart = false): Distribut
   if (plan.settings.distribution === 'none') return { kind: 'none' }
   if (self === undefined || state.genesisId === null) return null
 
-  const secrets = serverSecretsOf(step, plan)
+  const secrets = unsealServerSecrets(step, plan)
   const commonSpec = buildCommonSpec(plan, self, state.genesisId)
   const action = secrets === null || hasStaleDisk(state) ? 'stop' : datastoreAction(state, plan)
   const backup = action === 'reset' ? backupToRestore(plan) : null
@@ -87,7 +87,7 @@ export function buildDistributionSpec(step: Step, mayRestart = false): Distribut
   const prefersOldSecret =
     settingsUnderWay(plan)?.rotates === true && revision.revision !== newestRevision.revision
   const [secret, otherSecret] = activeSecretFirst(secrets, prefersOldSecret)
-  const [agentSecret, otherAgentSecret] = activeSecretFirst(agentSecretsOf(step, plan), prefersOldSecret)
+  const [agentSecret, otherAgentSecret] = activeSecretFirst(unsealAgentSecrets(step, plan), prefersOldSecret)
 
   const clusterId = clusterIdForAgents(plan)
   const mayRun =
@@ -190,7 +190,7 @@ function localRevision(state: NodeState, plan: Plan): Revision | null {
   const startedRevision =
     (isUpgrading ? state.lastSpecs.permittedRevision : null) ?? state.distribution.revision
   return (
-    revisionsInUse(plan).find(({ revision }) => revision === startedRevision) ?? revisionFor(plan, state.id)
+    revisionsInUse(plan).find(({ revision }) => revision === startedRevision) ?? findRevision(plan, state.id)
   )
 }
 
@@ -205,7 +205,7 @@ function localJoinSettings({ state, now }: Step, plan: Plan): JoinSettings | nul
   // server has etcd data and runs the newest settings.
   if (voter || (dataBegun && revision === newestSettings(plan)?.revision)) return null
 
-  const joinSettings = joinSettingsOf(plan, (id) => isAlive(state, id, now))
+  const joinSettings = buildJoinSettings(plan, (id) => isAlive(state, id, now))
   if (
     joinSettings === null ||
     !dataBegun ||

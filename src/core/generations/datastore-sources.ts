@@ -5,7 +5,7 @@ import { hasDatastore } from './generation.ts'
 import type { ScanAnswer } from './state.ts'
 
 /** Returns the surviving servers that have usable datastore files, with the most recent data first. */
-export function datastoreSourcesOf(
+export function findDatastoreSources(
   plan: Plan,
   survivors: readonly NodeId[],
   answers: ReadonlyMap<NodeId, ScanAnswer>,

@@ -32,9 +32,9 @@ import type { MessageOf } from '../protocol.ts'
 import type { Blocked, NodeState } from '../state.ts'
 import { initialStateOfGeneration } from './fresh-state.ts'
 import {
+  buildGenerationProof,
+  buildGenerationRoot,
   type ClusterGeneration,
-  generationProofOf,
-  generationRootOf,
   verifyNextGeneration,
   withConfirmations,
 } from './generation.ts'
@@ -68,7 +68,7 @@ export function handleGenerationShare(
   if (root === null || generation.start.base.plan.era !== root.id) return
 
   const newRoot = verifyNextGeneration(crypto, root, generation)
-  const proof = newRoot === null ? null : generationProofOf(crypto, newRoot.id, generation)
+  const proof = newRoot === null ? null : buildGenerationProof(crypto, newRoot.id, generation)
   if (newRoot === null || proof === null) {
     logRejectedMessage(step, from, 'era', 'nothing proves it')
     return
@@ -76,13 +76,13 @@ export function handleGenerationShare(
 
   const { consent } = state.durable
   const announced = state.generations.announced.get(newRoot.id)
-  const isConsented = consent !== null && generationRootOf(crypto, consent.start)?.id === newRoot.id
+  const isConsented = consent !== null && buildGenerationRoot(crypto, consent.start)?.id === newRoot.id
   const localCopy = isConsented ? consent : (announced?.generation ?? generation)
   const merged = withConfirmations(crypto, newRoot.id, localCopy, generation)
   const nextGeneration: NextGeneration = {
     id: newRoot.id,
     generation: merged,
-    proof: generationProofOf(crypto, newRoot.id, merged) ?? proof,
+    proof: buildGenerationProof(crypto, newRoot.id, merged) ?? proof,
   }
 
   if (nextGeneration.proof !== 'proposed' && (isConsented || entersUnattended(state, nextGeneration))) {

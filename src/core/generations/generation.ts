@@ -25,17 +25,17 @@ import { withoutRestore } from '../plan/os.ts'
 import {
   type CommittedPlan,
   committedPlanSchema,
+  computePlanHash,
   datastoreCreationEpoch,
   datastoreExists,
+  findValidSigners,
   type GenerationRoot,
   HISTORY_MAX,
   isLeaving,
   isServer,
   type Plan,
   type PlanSignature,
-  planHashOf,
   planSignatureSchema,
-  signersOf,
   verifyCommittedPlan,
 } from '../plan/plan.ts'
 import { isMajority } from '../plan/quorum.ts'
@@ -97,7 +97,7 @@ export const hasDatastore = ({ datastore }: Plan, id: NodeId): boolean =>
 export const maySurvive = (plan: Plan, id: NodeId): boolean => isServer(plan, id) && !isLeaving(plan, id)
 
 /** Computes a new cluster generation's ID and first state. Returns null if `start` contradicts the previous state. */
-export function generationRootOf(crypto: Crypto, start: GenerationStart): GenerationRoot | null {
+export function buildGenerationRoot(crypto: Crypto, start: GenerationStart): GenerationRoot | null {
   const plan = buildFirstPlan(start)
   if (plan === null) return null
 
@@ -106,7 +106,7 @@ export function generationRootOf(crypto: Crypto, start: GenerationStart): Genera
   const firstPlan: CommittedPlan = {
     term: term(base.term),
     index: base.index + 1,
-    base: planHashOf(crypto, base.plan),
+    base: computePlanHash(crypto, base.plan),
     plan: { ...plan, era: id },
     signatures: [],
     chain: [],
@@ -213,7 +213,7 @@ function recoveredDatastore(
  */
 export type GenerationProof = 'operator' | 'confirmed' | 'proposed'
 
-export function generationProofOf(
+export function buildGenerationProof(
   crypto: Crypto,
   id: Digest,
   { start, operator, confirmations }: ClusterGeneration,
@@ -240,7 +240,7 @@ function confirmedBy(
   { survivors }: GenerationStart,
   confirmations: readonly PlanSignature[],
 ): Set<NodeId> {
-  return signersOf(crypto, generationStatement(id), survivors, confirmations)
+  return findValidSigners(crypto, generationStatement(id), survivors, confirmations)
 }
 
 /** Returns the root of a generation if it starts from a committed plan of the previous generation, or else null. */
@@ -249,7 +249,7 @@ export function verifyNextGeneration(
   previousRoot: GenerationRoot,
   { start }: ClusterGeneration,
 ): GenerationRoot | null {
-  return verifyCommittedPlan(crypto, previousRoot, start.base) ? generationRootOf(crypto, start) : null
+  return verifyCommittedPlan(crypto, previousRoot, start.base) ? buildGenerationRoot(crypto, start) : null
 }
 
 /** Merges two copies of a generation, keeping one valid confirmation per survivor. */

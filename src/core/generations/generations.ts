@@ -8,11 +8,11 @@ import type { Digest, Millis, NodeId } from '../base/ids.ts'
 import { deadlineAfter, type Step, send } from '../base/step.ts'
 import { GENERATION_RETRY_INTERVAL_MS } from '../base/timing.ts'
 import { generationOf, isCurrentOrEarlierGeneration } from '../consensus/voters.ts'
-import { genesisIdOf } from '../plan/genesis.ts'
+import { computeGenesisId } from '../plan/genesis.ts'
 import { type GenerationRoot, genesisRoot } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { Durable } from '../state.ts'
-import { generationRootOf } from './generation.ts'
+import { buildGenerationRoot } from './generation.ts'
 import type { GenerationsState } from './state.ts'
 
 export const initialGenerationsState = (now: Millis): GenerationsState => ({
@@ -25,8 +25,8 @@ export const initialGenerationsState = (now: Millis): GenerationsState => ({
 export function rootOnDisk(crypto: Crypto, { genesis, eras: generations }: Durable): GenerationRoot | null {
   if (genesis === null) return null
 
-  let root: GenerationRoot = genesisRoot(crypto, genesis.genesis, genesisIdOf(crypto, genesis.genesis))
-  for (const { start } of generations) root = generationRootOf(crypto, start) ?? root
+  let root: GenerationRoot = genesisRoot(crypto, genesis.genesis, computeGenesisId(crypto, genesis.genesis))
+  for (const { start } of generations) root = buildGenerationRoot(crypto, start) ?? root
   return root
 }
 

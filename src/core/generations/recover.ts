@@ -28,14 +28,14 @@ import {
 import { isMajority } from '../plan/quorum.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-import { datastoreSourcesOf } from './datastore-sources.ts'
+import { findDatastoreSources } from './datastore-sources.ts'
 import { BLOCKS_CLEARED_BY_RECOVERY, confirmRecovery, enterGeneration } from './enter-generation.ts'
 import {
+  buildGenerationProof,
+  buildGenerationRoot,
   type ClusterGeneration,
   GENERATIONS_MAX,
   type GenerationStart,
-  generationProofOf,
-  generationRootOf,
   generationStatement,
   keepsDatastore,
   maySurvive,
@@ -258,7 +258,7 @@ function proposeRecovery(
     at: wallNow(step),
   }
 
-  const root = generationRootOf(crypto, start)
+  const root = buildGenerationRoot(crypto, start)
   if (root === null) {
     return {
       message: 'cannot recover: muster cannot build a valid cluster state without the lost servers',
@@ -283,7 +283,7 @@ function chooseSources(
 ): NodeId[] | Explanation {
   const { plan } = committed
   const isHealthy = datastoreSurvives(plan, survivors, replies)
-  const sources = isHealthy ? [] : datastoreSourcesOf(plan, survivors, replies, committed)
+  const sources = isHealthy ? [] : findDatastoreSources(plan, survivors, replies, committed)
   const chosenSource =
     from === null ? undefined : sources.find((id) => nameOf(plan, id) === from || id.startsWith(from))
 
@@ -536,7 +536,7 @@ function applyRecovery(
     ...target.generation,
     operator: operator ?? target.generation.operator,
   }
-  const proof = generationProofOf(crypto, id, proposed)
+  const proof = buildGenerationProof(crypto, id, proposed)
   if (operator !== null && proof !== 'operator') {
     return refusedAnswer(
       'no operator of this cluster signed this recovery',
@@ -551,7 +551,7 @@ function applyRecovery(
     ...proposed,
     confirmations: [localConfirmation],
   })
-  if (generationProofOf(crypto, id, confirmed) === 'confirmed') {
+  if (buildGenerationProof(crypto, id, confirmed) === 'confirmed') {
     return beginGeneration(step, confirmed, target.root)
   }
 
@@ -566,7 +566,8 @@ function applyRecovery(
 }
 
 function draftFromPeer({ crypto }: Step, nextGeneration: NextGeneration | undefined): RecoveryDraft | null {
-  const root = nextGeneration === undefined ? null : generationRootOf(crypto, nextGeneration.generation.start)
+  const root =
+    nextGeneration === undefined ? null : buildGenerationRoot(crypto, nextGeneration.generation.start)
   return nextGeneration === undefined || root === null
     ? null
     : {

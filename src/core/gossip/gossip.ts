@@ -41,7 +41,14 @@ import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { advertisedLevel, isFarBehind } from './advertised-level.ts'
 import { clonedBlock, recordSupersededSession } from './clones.ts'
-import { addToBucket, bucketDigest, bucketOf, inventoryOf, recordsDigest, seqsIn } from './record-store.ts'
+import {
+  addToBucket,
+  bucketDigest,
+  bucketOf,
+  buildInventory,
+  listSeqs,
+  recordsDigest,
+} from './record-store.ts'
 import type { GossipState, KnownRecord } from './state.ts'
 
 export const initialGossipState = (now: Millis, seq: number): GossipState => ({
@@ -189,7 +196,7 @@ function requestRecords(step: Step, peer: NodeId, buckets: number[] | null, pull
     return
   }
   gossip.recordsRequestedAt = step.now
-  send(step, peer, { kind: 'inventory', seqs: inventoryOf(step.state, buckets), parts: buckets, pull })
+  send(step, peer, { kind: 'inventory', seqs: buildInventory(step.state, buckets), parts: buckets, pull })
 }
 
 function isPeerBehind(state: NodeState, message: MessageOf<'digest'>): boolean {
@@ -219,7 +226,7 @@ export function handleInventory(step: Step, from: NodeId, message: MessageOf<'in
   const { state } = step
   const { parts: buckets } = message
   const peerSeqs = new Map(message.seqs)
-  const newerRecords = seqsIn(state, buckets)
+  const newerRecords = listSeqs(state, buckets)
     .filter(([id, seq]) => seq > (peerSeqs.get(id) ?? -1))
     .sort(([a], [b]) => compareText(a, b))
     .flatMap(([id]) => state.gossip.records.get(id)?.signed ?? [])

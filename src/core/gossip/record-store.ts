@@ -1,5 +1,5 @@
 /** Stores gossip records. Two nodes compare their stores by one overall hash, or by one hash per bucket. */
-import { hashOf, sortedBy } from '../base/codec.ts'
+import { computeHash, sortedBy } from '../base/codec.ts'
 import { compareText, type NodeId } from '../base/ids.ts'
 import type { SignedRecord } from '../base/record.ts'
 import type { Step } from '../base/step.ts'
@@ -30,10 +30,12 @@ export function addToBucket(store: RecordStore, rank: string, { record }: Signed
 export const bucketOf = (rank: string): number => Number.parseInt(rank.slice(0, 2), 16) >> 2
 
 /** Returns the node ID and sequence number of each stored record, sorted by ID. */
-export const inventoryOf = (state: NodeState, buckets: readonly number[] | null = null): [NodeId, number][] =>
-  seqsIn(state, buckets).sort(([a], [b]) => compareText(a, b))
+export const buildInventory = (
+  state: NodeState,
+  buckets: readonly number[] | null = null,
+): [NodeId, number][] => listSeqs(state, buckets).sort(([a], [b]) => compareText(a, b))
 
-export function seqsIn({ gossip }: NodeState, buckets: readonly number[] | null): [NodeId, number][] {
+export function listSeqs({ gossip }: NodeState, buckets: readonly number[] | null): [NodeId, number][] {
   if (buckets !== null && gossip.buckets !== null) {
     const localBuckets = gossip.buckets
     return buckets.flatMap((i) => [...(localBuckets[i]?.seqs ?? [])])
@@ -49,18 +51,18 @@ export function seqsIn({ gossip }: NodeState, buckets: readonly number[] | null)
 
 export function recordsDigest(step: Step): string {
   const { gossip } = step.state
-  gossip.digest ??= hashOf(
+  gossip.digest ??= computeHash(
     step.crypto,
     'records',
     gossip.buckets === null
-      ? inventoryOf(step.state)
+      ? buildInventory(step.state)
       : gossip.buckets.map((bucket) => bucketDigest(step, bucket)),
   ).slice(0, 16)
   return gossip.digest
 }
 
 export function bucketDigest(step: Step, bucket: RecordBucket): string {
-  bucket.digest ??= hashOf(
+  bucket.digest ??= computeHash(
     step.crypto,
     'records',
     sortedBy(bucket.seqs, ([id]) => id),

@@ -8,7 +8,7 @@ import type { StateAt } from '../base/step.ts'
 import { reachableVoters } from '../consensus/election.ts'
 import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { isLeader } from '../consensus/voters.ts'
-import { isDatastoreInternal, nameOf, type Plan, quorumMembersOf } from '../plan/plan.ts'
+import { isDatastoreInternal, listQuorumMembers, nameOf, type Plan } from '../plan/plan.ts'
 import { type QuorumShortfall, quorumShortfallWithout } from '../plan/quorum.ts'
 import { needsHealthyDatastore } from '../plan/rollback-restore.ts'
 import type { NodeStatusReport } from '../protocol.ts'
@@ -27,8 +27,8 @@ export function quorumShortfallIfDown(view: StateAt, plan: Plan, node: NodeId): 
     ? isServing
     : (id: NodeId): boolean => liveVoters.includes(id)
   return quorumShortfallWithout(nameOf(plan, node), {
-    voters: quorumMembersOf(plan, plan.voters, isAvailable),
-    datastore: isDatastoreInternal(plan) ? quorumMembersOf(plan, plan.datastore.members, isServing) : null,
+    voters: listQuorumMembers(plan, plan.voters, isAvailable),
+    datastore: isDatastoreInternal(plan) ? listQuorumMembers(plan, plan.datastore.members, isServing) : null,
   })
 }
 

@@ -53,7 +53,7 @@ function unpackSecrets(bytes: Uint8Array | null): Secrets | null {
   return { current: bytes.slice(0, SECRET_BYTES), former }
 }
 
-export function serverSecretsOf(step: Step, plan: Plan): Secrets | null {
+export function unsealServerSecrets(step: Step, plan: Plan): Secrets | null {
   const { state, crypto } = step
   const sealed = plan.secrets.find(({ node }) => node === state.id)?.sealed
   return sealed === undefined ? null : unpackSecrets(crypto.open(serversContext(state), sealed))
@@ -61,7 +61,7 @@ export function serverSecretsOf(step: Step, plan: Plan): Secrets | null {
 
 /** Encrypts the servers' secret and the sealed settings for a member that is about to be promoted. */
 export function sealServerSecret(step: Step, plan: Plan, member: Member): ServerSecrets | null {
-  const secrets = serverSecretsOf(step, plan)
+  const secrets = unsealServerSecrets(step, plan)
   if (secrets === null) return null
 
   const sealed = sealForMember(step, member, secrets)
@@ -94,7 +94,7 @@ function sealForMember(step: Step, { id, sealKey }: Member, secrets: Secrets): S
 }
 
 export function rotatedSecrets(step: Step, plan: Plan): SealedSecret[] | null {
-  const secrets = serverSecretsOf(step, plan)
+  const secrets = unsealServerSecrets(step, plan)
   if (secrets === null) return null
 
   const nextSecrets: Secrets = { current: deriveSecret(step, 'servers'), former: secrets.current }
@@ -116,14 +116,14 @@ function agentSecretsFrom({ current, former }: Secrets, generation: number): Sec
 }
 
 /** Returns the agent secrets known to this node. `current` is null until an agent has fetched the newest one. */
-export function agentSecretsOf(
+export function unsealAgentSecrets(
   step: Step,
   plan: Plan,
 ): { readonly current: Uint8Array | null; readonly former: Uint8Array | null } {
   const { state, crypto } = step
   const { agentGeneration } = plan
   if (isServer(plan, state.id)) {
-    const secrets = serverSecretsOf(step, plan)
+    const secrets = unsealServerSecrets(step, plan)
     return secrets === null ? NO_SECRETS : agentSecretsFrom(secrets, agentGeneration)
   }
 
@@ -139,7 +139,7 @@ const NO_SECRETS = { current: null, former: null } as const
 
 /** Derives the secret of the rotated network token. Returns null if it is unknown or there was no rotation. */
 function unsealNetworkSecret(step: Step, plan: Plan): Uint8Array | null {
-  const { current } = plan.agentGeneration === 0 ? NO_SECRETS : agentSecretsOf(step, plan)
+  const { current } = plan.agentGeneration === 0 ? NO_SECRETS : unsealAgentSecrets(step, plan)
   if (current === null) return null
   return hkdf(sha256, current, undefined, utf8ToBytes('muster network token'), SECRET_BYTES)
 }
@@ -200,7 +200,7 @@ export function handleSecretRequest(step: Step, from: NodeId, message: MessageOf
   if (plan === null || message.era !== plan.era || state.blocked !== null) return
 
   const member = memberOf(plan, from)
-  const secrets = serverSecretsOf(step, plan)
+  const secrets = unsealServerSecrets(step, plan)
   if (member === undefined || secrets === null || message.generation !== plan.agentGeneration) {
     log(step, 'debug', 'secret.refused', { to: from, member: member !== undefined })
     return

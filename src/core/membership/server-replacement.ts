@@ -28,9 +28,9 @@ import {
   isDatastoreInternal,
   isLeaving,
   isServer,
+  listQuorumMembers,
   nameOf,
   type Plan,
-  quorumMembersOf,
   type RemoveLock,
 } from '../plan/plan.ts'
 import { isMajorityOf, quorumShortfallWithout } from '../plan/quorum.ts'
@@ -372,7 +372,7 @@ export function removalObstacle(
   // Only the leader has acknowledgements to count. Other nodes call this to predict the leader's answer.
   const raftShortfall = isLeader(state) ? quorumShortfallWithoutVoter(state, plan, id, now) : null
   // Also check that enough servers are still sending heartbeats, which reveals a failure seconds earlier than Raft.
-  const heartbeatVoters = quorumMembersOf(plan, plan.voters, (voter) => isAlive(state, voter, now))
+  const heartbeatVoters = listQuorumMembers(plan, plan.voters, (voter) => isAlive(state, voter, now))
   const shortfall =
     raftShortfall ??
     quorumShortfallWithout(nameOf(plan, id), { voters: heartbeatVoters, datastore: null }, true)
@@ -401,7 +401,7 @@ export function removalObstacle(
   const reportsHealthy = (server: NodeId): boolean =>
     isAlive(state, server, now) && reportedStatusOf(state, server)?.datastore?.healthy === true
 
-  const selfReportedMembers = quorumMembersOf(plan, plan.datastore.members, reportsHealthy)
+  const selfReportedMembers = listQuorumMembers(plan, plan.datastore.members, reportsHealthy)
   return {
     message: `without it only ${datastoreShortfall.healthyCount} of ${datastoreShortfall.totalCount} ${datastoreShortfall.group} are healthy`,
     isRecovering:

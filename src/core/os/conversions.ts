@@ -53,7 +53,7 @@ export function withConversions(
 }
 
 /** Lists the conversions of a container image: those in use, then those that have failed, then the others. */
-export function conversionsOf(
+export function listConversions(
   container: ContainerIdentity,
   knownConversions: readonly Conversion[],
   cluster: ClusterImages,

@@ -1,6 +1,6 @@
 /** Computes and verifies the genesis: the initial members, servers and addresses that are agreed at bootstrap. */
 import * as z from 'zod'
-import { hashOf, sortedBy, statement } from '../base/codec.ts'
+import { computeHash, sortedBy, statement } from '../base/codec.ts'
 import type { Crypto, Statement } from '../base/crypto.ts'
 import { compareText, type Digest, digest, type NodeId } from '../base/ids.ts'
 import { FIRST_LEVEL, requiredFormatLevel } from '../base/levels.ts'
@@ -82,11 +82,11 @@ export const bootstrapQuorum = (expect: number): number => majorityOf(expect + t
 const genesisIds = new WeakMap<Genesis, Digest>()
 
 /** Returns the cluster ID, which is the hash of the cluster's initial state (genesis) without its signatures. */
-export function genesisIdOf(crypto: Crypto, genesis: Genesis): Digest {
+export function computeGenesisId(crypto: Crypto, genesis: Genesis): Digest {
   const cachedId = genesisIds.get(genesis)
   if (cachedId !== undefined) return cachedId
 
-  const id = hashOf(crypto, 'genesis', genesis)
+  const id = computeHash(crypto, 'genesis', genesis)
   genesisIds.set(genesis, id)
   return id
 }
@@ -162,7 +162,7 @@ export function verifyCommittedGenesis(
   const { genesis, certificate } = committed
   if (genesis.networkId !== networkId) return null
 
-  const id = genesisIdOf(crypto, genesis)
+  const id = computeGenesisId(crypto, genesis)
   const signedBytes = acceptanceStatement(networkId, genesis.expect, certificate.term, id)
 
   const signers = new Set<NodeId>()

@@ -8,7 +8,7 @@ import type { Crypto } from '../base/crypto.ts'
 import type { Digest } from '../base/ids.ts'
 import { countSchema, digestSchema, nodeIdSchema } from '../base/record.ts'
 import { type Member, memberSchema } from './genesis.ts'
-import { HISTORY_MAX, historySchema, type Plan, planHashOf, planSchema } from './plan.ts'
+import { computePlanHash, HISTORY_MAX, historySchema, type Plan, planSchema } from './plan.ts'
 
 export const planPatchSchema = z.object({
   baseIndex: countSchema,
@@ -30,14 +30,14 @@ export function patchBetween(crypto: Crypto, base: Plan, baseIndex: number, plan
 
   const patch: PlanPatch = {
     baseIndex,
-    base: planHashOf(crypto, base),
+    base: computePlanHash(crypto, base),
     rest: otherFields,
     members: members.filter((member) => !isSameMember(baseMembers.get(member.id), member)),
     gone: base.members.map((member) => member.id).filter((id) => !currentIds.has(id)),
     history: historySince(base.history.at(-1), history),
   }
 
-  return planHashOf(crypto, applyPlanPatch(base, patch)) === planHashOf(crypto, plan) ? patch : null
+  return computePlanHash(crypto, applyPlanPatch(base, patch)) === computePlanHash(crypto, plan) ? patch : null
 }
 
 /** Applies a patch. With the wrong base, the result is a plan that fails signature verification. */
@@ -83,7 +83,7 @@ export function cachedPatchBetween(
   const patchesByBase = patchCache.get(plan) ?? new Map<Digest, PlanPatch | null>()
   patchCache.set(plan, patchesByBase)
 
-  const baseHash = planHashOf(crypto, base)
+  const baseHash = computePlanHash(crypto, base)
   const cachedPatch = patchesByBase.get(baseHash)
   if (cachedPatch !== undefined) return cachedPatch
 

@@ -4,7 +4,7 @@
  */
 
 import * as z from 'zod'
-import { hashOf, statement } from '../base/codec.ts'
+import { computeHash, statement } from '../base/codec.ts'
 import type { Crypto, Statement } from '../base/crypto.ts'
 import { type Digest, type NodeId, term } from '../base/ids.ts'
 import { levelOf, MAX_FORMAT_LEVEL } from '../base/levels.ts'
@@ -228,17 +228,17 @@ export type CommittedPlan = z.infer<typeof committedPlanSchema>
 const planHashes = new WeakMap<Plan, Digest>()
 
 /** Returns the plan's hash, which can be cached because plans are immutable. */
-export function planHashOf(crypto: Crypto, plan: Plan): Digest {
+export function computePlanHash(crypto: Crypto, plan: Plan): Digest {
   const cachedHash = planHashes.get(plan)
   if (cachedHash !== undefined) return cachedHash
 
-  const hash = hashOf(crypto, 'plan', plan)
+  const hash = computeHash(crypto, 'plan', plan)
   planHashes.set(plan, hash)
   return hash
 }
 
-export const votersHashOf = (crypto: Crypto, voters: readonly NodeId[]): Digest =>
-  hashOf(crypto, 'voters', voters)
+export const computeVotersHash = (crypto: Crypto, voters: readonly NodeId[]): Digest =>
+  computeHash(crypto, 'voters', voters)
 
 export function planStatement(
   crypto: Crypto,
@@ -251,8 +251,8 @@ export function planStatement(
   return statement(
     'plan signature',
     generation,
-    votersHashOf(crypto, outgoing),
-    votersHashOf(crypto, incoming),
+    computeVotersHash(crypto, outgoing),
+    computeVotersHash(crypto, incoming),
     position.term,
     position.index,
     planHash,
@@ -290,7 +290,7 @@ export function buildInitialPlan(crypto: Crypto, genesis: Genesis, generation: D
   return {
     term: term(0),
     index: 0,
-    base: hashOf(crypto, 'no base', generation),
+    base: computeHash(crypto, 'no base', generation),
     plan,
     signatures: [],
     chain: [],
@@ -347,13 +347,13 @@ export const isLeaving = (plan: Plan, id: NodeId): boolean =>
 
 export const isServer = (plan: Plan, id: NodeId): boolean => memberOf(plan, id)?.role === 'server'
 
-export const quorumMembersOf = (
+export const listQuorumMembers = (
   plan: Plan,
   ids: readonly NodeId[],
   isHealthy: (id: NodeId) => boolean,
 ): QuorumMember[] => ids.map((id) => ({ name: nameOf(plan, id), isHealthy: isHealthy(id) }))
 
-export function signersOf(
+export function findValidSigners(
   crypto: Crypto,
   signedBytes: Statement,
   voters: readonly NodeId[],
@@ -434,7 +434,7 @@ export function verifyCommittedPlan(crypto: Crypto, root: GenerationRoot, commit
   const { id: generation, first: initialPlan } = root
   if (committed.plan.era !== generation || committed.index < initialPlan.index) return false
   if (committed.index === initialPlan.index) {
-    return planHashOf(crypto, committed.plan) === planHashOf(crypto, initialPlan.plan)
+    return computePlanHash(crypto, committed.plan) === computePlanHash(crypto, initialPlan.plan)
   }
 
   const { plan, base, signatures, chain } = committed
@@ -447,7 +447,7 @@ export function verifyCommittedPlan(crypto: Crypto, root: GenerationRoot, commit
     generation,
     electorate,
     committed,
-    planHashOf(crypto, plan),
+    computePlanHash(crypto, plan),
     base,
     signatures,
   )
@@ -463,5 +463,8 @@ export function hasQuorumSignatures(
   signatures: readonly PlanSignature[],
 ): boolean {
   const signedBytes = planStatement(crypto, generation, electorate, position, planHash, baseHash)
-  return voteOutcome(electorate, signersOf(crypto, signedBytes, everyVoter(electorate), signatures)) === 'won'
+  return (
+    voteOutcome(electorate, findValidSigners(crypto, signedBytes, everyVoter(electorate), signatures)) ===
+    'won'
+  )
 }

@@ -39,7 +39,7 @@ export function revisionsInUse(plan: Plan): Revision[] {
  * Returns the settings revision that a node should run. A node keeps its revision until the rollout reaches it. A
  * server that has not joined the datastore gets the newest revision, because the old settings may prevent its join.
  */
-export function revisionFor(plan: Plan, node: NodeId): Revision | null {
+export function findRevision(plan: Plan, node: NodeId): Revision | null {
   const target = newestSettings(plan)
   const rollout = settingsUnderWay(plan)
   if (target === null || rollout === null || hasRolloutReached(plan, node)) return target
@@ -245,7 +245,7 @@ function preinstalledVersionError(plan: Plan, revision: number, desiredVersion: 
   const to = parseK3sVersion(desiredVersion)
   if (from === null || to === null || !isNewestInUse(plan) || minorDistance(from, to) <= 0) return null
 
-  const isAnyNodeBehind = plan.members.some(({ id }) => revisionFor(plan, id)?.revision === revision)
+  const isAnyNodeBehind = plan.members.some(({ id }) => findRevision(plan, id)?.revision === revision)
   return isAnyNodeBehind
     ? `some machines may not have ${pendingVersion} yet, which must come before ${desiredVersion}: let that rollout finish, or remove the machines that hold it up`
     : null

@@ -6,7 +6,7 @@
 import type { NodeId } from '../base/ids.ts'
 import type { KubernetesSettings } from '../kubernetes/settings.ts'
 import type { Plan } from './plan.ts'
-import { newestSettings, revisionFor, revisionsInUse } from './revisions.ts'
+import { findRevision, newestSettings, revisionsInUse } from './revisions.ts'
 import type { Revision } from './settings-rollout.ts'
 
 export interface JoinSettings {
@@ -22,19 +22,19 @@ export interface JoinSettings {
  * differ. Picks the newest that match an existing server, preferably a reachable one. Null if all servers match the
  * target.
  */
-export function joinSettingsOf(plan: Plan, isReachable: (member: NodeId) => boolean): JoinSettings | null {
+export function buildJoinSettings(plan: Plan, isReachable: (member: NodeId) => boolean): JoinSettings | null {
   const target = newestSettings(plan)
   if (plan.settings.distribution !== 'k3s' || target === null) return null
 
   const { members } = plan.datastore
-  const keysByServer = new Map(members.map((id) => [id, compatibilityKey(revisionFor(plan, id)?.settings)]))
+  const keysByServer = new Map(members.map((id) => [id, compatibilityKey(findRevision(plan, id)?.settings)]))
   if (new Set([...keysByServer.values(), compatibilityKey(target.settings)]).size === 1) return null
 
   const compatibleServers = ({ settings }: Revision): NodeId[] =>
     members.filter((id) => keysByServer.get(id) === compatibilityKey(settings))
 
   // Skip replaced settings that no server runs. They may be broken, and the operator can no longer correct them.
-  const usableRevisions = new Set([target.revision, ...members.map((id) => revisionFor(plan, id)?.revision)])
+  const usableRevisions = new Set([target.revision, ...members.map((id) => findRevision(plan, id)?.revision)])
   const joinable = revisionsInUse(plan).filter(
     (candidate) => usableRevisions.has(candidate.revision) && compatibleServers(candidate).length > 0,
   )

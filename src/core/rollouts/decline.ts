@@ -15,7 +15,7 @@ import { isBeforeReboot, osPhase } from '../os/os-phase.ts'
 import { signDecline } from '../plan/change-schema.ts'
 import { osRolloutStepOf } from '../plan/os.ts'
 import type { Plan, SelfExecutedLock } from '../plan/plan.ts'
-import { revisionFor } from '../plan/revisions.ts'
+import { findRevision } from '../plan/revisions.ts'
 import type { NodeState } from '../state.ts'
 
 export function tickDecline(step: Step): void {
@@ -76,7 +76,7 @@ function isStepNotStarted(
     case 'upgrade':
       // A server may postpone its rollout step only while it still runs the old Kubernetes settings, because the plan
       // will then list it as not updated.
-      return state.distribution.revision === revisionFor(plan, state.id)?.revision
+      return state.distribution.revision === findRevision(plan, state.id)?.revision
     case 'reboot':
       return isBeforeReboot(osPhase(state, plan, now))
     case 'initialise':

@@ -13,7 +13,7 @@ import type { OsReport } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import { stageLabel } from '../plan/vocabulary.ts'
 import type { NodeStatusReport } from '../protocol.ts'
-import { stageOf } from './node-stage.ts'
+import { computeStage } from './node-stage.ts'
 
 export interface NodeReport extends Pick<NodeStatusReport, 'stage' | 'unready' | 'datastore'> {
   readonly os: Omit<OsReport, 'landing' | 'reversible'> | null
@@ -27,7 +27,7 @@ export function nodeReport(view: StateAt, plan: Plan, id: NodeId): NodeReport | 
   const datastore = datastoreStatusOf(view, plan, id)
   if (id === state.id) {
     return {
-      stage: stageOf(state, now),
+      stage: computeStage(state, now),
       unready: state.distribution.unready,
       datastore,
       os: buildOsReport(state, now),

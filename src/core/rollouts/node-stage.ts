@@ -8,7 +8,7 @@ import { isLeaving } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 import type { NodeStage } from '../status/status.ts'
 
-export function stageOf(state: NodeState, now: Millis): NodeStage {
+export function computeStage(state: NodeState, now: Millis): NodeStage {
   if (state.blocked !== null) return 'blocked'
   if (state.genesisId === null) {
     if (state.founding.candidacy !== null) return 'founding'

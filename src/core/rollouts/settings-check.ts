@@ -11,7 +11,7 @@ import { etcdUpgradeError } from '../kubernetes/releases.ts'
 import type { KubernetesSettings } from '../kubernetes/settings.ts'
 import { minorsAhead } from '../kubernetes/version-skew.ts'
 import { isServer, type Plan } from '../plan/plan.ts'
-import { isMinorDowngrade, minorVersionStepError, revisionFor, revisionsInUse } from '../plan/revisions.ts'
+import { findRevision, isMinorDowngrade, minorVersionStepError, revisionsInUse } from '../plan/revisions.ts'
 import { binaryArchitectureError } from './architecture-check.ts'
 
 export function settingsError(view: StateAt, plan: Plan, settings: KubernetesSettings): Explanation | null {
@@ -59,7 +59,7 @@ function preinstalledVersion(
   if (plan.settings.k3s?.version == null || artefacts.length > 0) return null
 
   const versions = plan.members.flatMap(({ id }) => {
-    const assigned = revisionFor(plan, id)
+    const assigned = findRevision(plan, id)
     const report = reportedStatusOf(state, id)?.distribution
     const usesPreinstalled = assigned?.settings.version === null && assigned.settings.artefacts.length === 0
     return usesPreinstalled && report?.revision === assigned.revision ? (report.version ?? []) : []
@@ -86,7 +86,7 @@ function versionError(view: StateAt, plan: Plan, desiredVersion: string): Explan
 
     if (plan.settings.k3s?.external === true || !plan.datastore.members.includes(id)) continue
     // An unreachable server reports no Kubernetes version, so use the version that the plan assigns to it.
-    const effectiveVersion = version ?? revisionFor(plan, id)?.settings.version ?? null
+    const effectiveVersion = version ?? findRevision(plan, id)?.settings.version ?? null
     const etcdVersionError =
       effectiveVersion === null ? null : etcdUpgradeError(effectiveVersion, desiredVersion)
     if (etcdVersionError !== null) {

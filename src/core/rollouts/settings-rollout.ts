@@ -15,7 +15,7 @@ import { type DisruptionLock, isServer, type Plan } from '../plan/plan.ts'
 import { isSettingsDeferred, newestSettings, revisionOf, serversToUpdate } from '../plan/revisions.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import type { Revision } from '../plan/settings-rollout.ts'
-import { joinSettingsOf } from '../plan/settings-to-join.ts'
+import { buildJoinSettings } from '../plan/settings-to-join.ts'
 import {
   haltForUnprepared,
   lastingError,
@@ -119,7 +119,7 @@ export function watchJoiner(step: Step, plan: Plan, { node }: DisruptionLock): s
   const error = lastingError(step, state.rollouts.settings, node, report?.problem ?? null)
 
   const rollout = rolloutOf(plan, 'settings')
-  const joinSettings = joinSettingsOf(plan, (id) => isAlive(state, id, now))
+  const joinSettings = buildJoinSettings(plan, (id) => isAlive(state, id, now))
   // A server that joins etcd with older settings switches to the newest ones while it still holds the lock.
   const hasSwitched = report?.revision === revisionOf(plan)
   const isNewest = hasSwitched || joinSettings === null || joinSettings.revision.revision === revisionOf(plan)

@@ -15,14 +15,14 @@ const STRATEGIES: Readonly<
   command: commandRolloutStrategy,
 }
 
-export function strategyOf(view: StateAt, plan: Plan, kind: RolloutKind): RolloutStrategy | null {
+export function buildStrategy(view: StateAt, plan: Plan, kind: RolloutKind): RolloutStrategy | null {
   const rollout = rolloutOf(plan, kind)
   return rollout === null ? null : STRATEGIES[kind](view, plan, rollout)
 }
 
 /** Checks a rollout's running steps. Returns true if it proposed a plan change. */
 export function watchRollout(step: Step, plan: Plan, kind: RolloutKind): boolean {
-  const strategy = strategyOf(step, plan, kind)
+  const strategy = buildStrategy(step, plan, kind)
   if (strategy !== null) return watchRolloutSteps(step, plan, strategy)
 
   // This rollout is not active, so clear its per-machine timers. Keep them while the disruption lock is held: the

@@ -112,7 +112,7 @@ export interface ClusterEventUpdate {
  * Derives the events that have not been reported yet from the cluster's status and history.
  * @param reported the record of reported events; null on the first run, which skips all past events
  */
-export function clusterEventsOf(
+export function buildClusterEvents(
   reported: DeliveredEvents | null,
   status: StatusDocument,
   history: readonly HistoryEntry[],

@@ -56,7 +56,7 @@ import { memberNameProblems, placeholderNameProblems, unmatchedRuleProblems } fr
 import { podRangeProblems } from './pod-range.ts'
 import { rolloutProblems, waitingForRollouts } from './rollout-problems.ts'
 import { problemsOfOthers, tickSharedProblems } from './shared-problems.ts'
-import { recordConditions, sinceOf } from './since.ts'
+import { conditionStartTime, recordConditions } from './since.ts'
 
 type ProblemSource = (state: NodeState, now: Millis) => readonly HostProblem[]
 
@@ -91,7 +91,7 @@ const PROBLEM_SOURCES: Readonly<Record<string, ProblemSource>> = {
   clones: cloneProblems,
   others: problemsOfOthers,
   datastore: (state, now) =>
-    distributionProblems(state, now, now - sinceOf(state.problemSince, NO_QUORUM_KEY, now)),
+    distributionProblems(state, now, now - conditionStartTime(state.problemSince, NO_QUORUM_KEY, now)),
   versions: onlyForMembers((state, plan, now) => mixedVersionProblems({ state, now }, plan)),
   rollouts: (state, now) => {
     const plan = planOf(state)
@@ -105,7 +105,7 @@ const PROBLEM_SOURCES: Readonly<Record<string, ProblemSource>> = {
   address: addressProblems,
 }
 
-export const problemsOf = (state: NodeState, now: Millis, onBug: OnBug): HostProblem[] =>
+export const listProblems = (state: NodeState, now: Millis, onBug: OnBug): HostProblem[] =>
   withoutMisleadingHints(
     Object.entries(PROBLEM_SOURCES)
       .flatMap(([name, source]) => guarded(onBug, `status.problems.${name}`, () => source(state, now), []))
@@ -272,7 +272,9 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
   // Choose the start time for the "bootstrap is slow" warning. Until enough machines are found, use the daemon's start
   // time, so that peers that connect and disconnect cannot keep resetting the timer.
   const hasEnoughMachines = key === 'founding' || key === 'settle' || key === 'genesis'
-  const since = hasEnoughMachines ? sinceOf(state.problemSince, `waiting.${key}`, now) : state.startedAt
+  const since = hasEnoughMachines
+    ? conditionStartTime(state.problemSince, `waiting.${key}`, now)
+    : state.startedAt
   // Bootstrap includes an intentional wait (`settleMs`) to discover late machines or an existing cluster. That wait
   // does not count toward the "bootstrap is slow" warning.
   const isSettling = key === 'settle' || (key === 'founding' && state.settings.expect === 1)
@@ -388,7 +390,7 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
   // Warn about a peer only after the mesh has failed to reach it for MESH_CONNECT_TIMEOUT_MS. Until then, a relayed connection may
   // still come up, or the peer may turn out to be powered off.
   const unreachable = meshUnreachablePeers(state, now).filter(
-    (id) => now - sinceOf(state.problemSince, noPathKey(id), now) >= MESH_CONNECT_TIMEOUT_MS,
+    (id) => now - conditionStartTime(state.problemSince, noPathKey(id), now) >= MESH_CONNECT_TIMEOUT_MS,
   )
 
   if (unreachable.length > 0 && state.mesh.up && state.meshed) {
@@ -546,7 +548,7 @@ export function tickProblems(step: Step): void {
 /** Records the start time of each current problem and wait, and logs the problems that appeared or ended. */
 function recordProblems(step: Step, onBug: OnBug): void {
   const { state, now } = step
-  const problems = problemsOf(state, now, onBug)
+  const problems = listProblems(state, now, onBug)
   const plan = planOf(state)
 
   const currentKeys = new Set([

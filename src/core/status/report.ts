@@ -16,17 +16,17 @@ import type { Member } from '../plan/genesis.ts'
 import { departedOf, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
 import { isDistributionHeldBack, mustRollBackBeforeJoin } from '../plan/rollback-restore.ts'
 import { RENDEZVOUS } from '../plan/specs.ts'
-import { stageOf } from '../rollouts/node-stage.ts'
+import { computeStage } from '../rollouts/node-stage.ts'
 import { servingReportOf } from '../serving/state.ts'
 import { addressHolder } from '../shared-address/lease.ts'
 import { addressRestartWait } from '../shared-address/restart-readiness.ts'
 import type { NodeState } from '../state.ts'
 import { guarded, type OnBug, rethrow } from './guard.ts'
 import { withKnownCauses } from './known-causes.ts'
-import { listPendingWaits, problemsOf } from './problems.ts'
-import { restoreOf } from './restore-status.ts'
-import { rolloutsOf } from './rollout-status.ts'
-import { sinceOf } from './since.ts'
+import { listPendingWaits, listProblems } from './problems.ts'
+import { buildRestoreStatus } from './restore-status.ts'
+import { buildRolloutStatuses } from './rollout-status.ts'
+import { conditionStartTime } from './since.ts'
 import type { HistoryEntry, NodeStage, StatusDocument, StatusNode, StatusProblem } from './status.ts'
 
 /** Returns the OS image that a node runs. For other nodes, the data comes from the leader's heartbeats. */
@@ -59,8 +59,8 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
   const plan = planOf(state)
   const committed = committedOf(state)
   const member = plan === null ? undefined : memberOf(plan, state.id)
-  const problems = withKnownCauses([...problemsOf(state, now, host.onBug), ...host.problems]).map((problem) =>
-    toStatusProblem(state, problem, now, host.onBug),
+  const problems = withKnownCauses([...listProblems(state, now, host.onBug), ...host.problems]).map(
+    (problem) => toStatusProblem(state, problem, now, host.onBug),
   )
   const kind = plan?.settings.distribution ?? state.settings.cluster.distribution
 
@@ -69,7 +69,7 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
     self: {
       id: state.id,
       name: member?.name ?? state.claim.name,
-      stage: computePart('stage', () => displayedStage(state, state.id, stageOf(state, now)), 'blocked'),
+      stage: computePart('stage', () => displayedStage(state, state.id, computeStage(state, now)), 'blocked'),
       ...buildUnreadyField(state, state.id),
       address: member?.address ?? null,
       role: member?.role ?? 'pending',
@@ -101,10 +101,10 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
     turns: computePart('turns', () => (plan === null ? [] : buildAgentStepStatuses(state, plan, now)), []),
     ...computePart(
       'rollout',
-      () => (plan === null ? NO_ROLLOUT : rolloutsOf({ state, now }, plan)),
+      () => (plan === null ? NO_ROLLOUT : buildRolloutStatuses({ state, now }, plan)),
       NO_ROLLOUT,
     ),
-    ...computePart('restore', () => (plan === null ? {} : restoreOf(state, plan, now)), {}),
+    ...computePart('restore', () => (plan === null ? {} : buildRestoreStatus(state, plan, now)), {}),
     ...computePart('address-wait', () => addressWait(state, plan, now), {}),
     waitingFor: computePart('waiting', () => listPendingWaits(state, now), []).map(
       (item) => `${item.text} (since ${sinceText(state, `waiting.${item.key}`, now, host.onBug)})`,
@@ -129,7 +129,12 @@ export const toStatusProblem = (
 })
 
 const sinceText = (state: NodeState, key: string, now: Millis, onBug: OnBug): string =>
-  guarded(onBug, 'status.since', () => wallTime(state, sinceOf(state.problemSince, key, now)), NO_TIME)
+  guarded(
+    onBug,
+    'status.since',
+    () => wallTime(state, conditionStartTime(state.problemSince, key, now)),
+    NO_TIME,
+  )
 
 const NO_TIME = '1970-01-01T00:00:00.000Z'
 const NO_DATASTORE = { version: null, healthy: false, members: [] } as const
@@ -184,7 +189,7 @@ function clusterState(
   if (problems.some((problem) => CONFLICT_CODES.has(problem.code))) return 'conflict'
   const plan = planOf(state)
   if (state.genesisId === null || plan === null) {
-    return stageOf(state, now) === 'founding' ? 'founding' : 'discovering'
+    return computeStage(state, now) === 'founding' ? 'founding' : 'discovering'
   }
 
   const servers = plan.members.filter((member) => member.role === 'server')
@@ -221,7 +226,8 @@ export const clusterMembers = (state: NodeState, now: Millis): ClusterMember[] =
       name,
       address,
       role,
-      stage: id === state.id ? stageOf(state, now) : (state.heartbeats.view.nodes.get(id)?.stage ?? null),
+      stage:
+        id === state.id ? computeStage(state, now) : (state.heartbeats.view.nodes.get(id)?.stage ?? null),
       alive: isAlive(state, id, now),
       rttMs: rttTo(state.mesh, id) ?? undefined,
       lastSeenMs: lastSeen(state, id, now),
@@ -305,7 +311,7 @@ function pendingNode(state: NodeState, id: NodeId, now: Millis): StatusNode {
     name: recordOf(state, id)?.claim.name ?? id,
     address: null,
     role: 'pending',
-    stage: id === state.id ? stageOf(state, now) : null,
+    stage: id === state.id ? computeStage(state, now) : null,
     alive: id === state.id || state.links.has(id),
     lastSeenMs: lastSeen(state, id, now),
     path: id === state.id ? 'self' : 'none',
@@ -475,7 +481,7 @@ function unambiguousName(plan: Plan, id: NodeId): string {
 }
 
 /** Returns the history that the plan still retains, oldest entry first. */
-export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
+export function buildHistory(state: NodeState, onBug = rethrow): HistoryEntry[] {
   const plan = planOf(state)
   if (plan === null) return []
 

@@ -6,7 +6,7 @@ import { isAlive } from '../consensus/heartbeats.ts'
 import { planOf } from '../consensus/voters.ts'
 import type { Member } from '../plan/genesis.ts'
 import { memberOf, type Plan } from '../plan/plan.ts'
-import { stageOf } from '../rollouts/node-stage.ts'
+import { computeStage } from '../rollouts/node-stage.ts'
 import type { NodeState } from '../state.ts'
 import type { StatusDocument } from './status.ts'
 
@@ -14,7 +14,11 @@ import type { StatusDocument } from './status.ts'
 const READY_TIMEOUT_MS = 180_000
 
 /** Lists the machines that a restore waits for. */
-export function restoreOf(state: NodeState, plan: Plan, now: Millis): Pick<StatusDocument, 'restore'> {
+export function buildRestoreStatus(
+  state: NodeState,
+  plan: Plan,
+  now: Millis,
+): Pick<StatusDocument, 'restore'> {
   const joiningServers = serversToJoin(state, plan, now)
   const waitsFor = plan.members
     .filter((member) => joiningServers.includes(member) || state.restoring.has(member.id))
@@ -47,7 +51,7 @@ export function trackRestore(step: Step): void {
 }
 
 function isReadyAfterRestore(state: NodeState, plan: Plan, { id, name, role }: Member, now: Millis): boolean {
-  const stage = id === state.id ? stageOf(state, now) : state.heartbeats.view.nodes.get(id)?.stage
+  const stage = id === state.id ? computeStage(state, now) : state.heartbeats.view.nodes.get(id)?.stage
   if (stage !== 'ready' || role !== 'server') return stage === 'ready'
 
   // Require the server to be a healthy etcd member in this machine's view, so that the result agrees with the status.

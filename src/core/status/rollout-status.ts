@@ -14,7 +14,7 @@ import { parseRolloutStopReason } from '../plan/rollout-reason.ts'
 import { isNodeReady, stageText } from '../rollouts/node-reports.ts'
 import { awaitsWindow } from '../rollouts/os-rollout.ts'
 import { nextRolloutNode, type RolloutStrategy, rolloutWaitReason } from '../rollouts/rollout-steps.ts'
-import { strategyOf } from '../rollouts/strategies.ts'
+import { buildStrategy } from '../rollouts/strategies.ts'
 import { servingReportOf } from '../serving/state.ts'
 import { imagePreparation, imageStepText } from './image-progress.ts'
 import { lastCommandRollout } from './last-command-rollout.ts'
@@ -23,7 +23,7 @@ import type { StatusDocument, StatusRollout } from './status.ts'
 type MachineStatus = Pick<StatusRollout['nodes'][number], 'state' | 'detail' | 'isScheduled'>
 
 /** Selects the rollout to show: the most urgent one, or else the last image or command rollout, whichever is newer. */
-export function rolloutsOf(
+export function buildRolloutStatuses(
   view: StateAt,
   plan: Plan,
 ): Pick<StatusDocument, 'rollout' | 'beside' | 'otherRollouts'> {
@@ -76,7 +76,7 @@ const queuedCommands = (view: StateAt, plan: Plan): StatusRollout[] =>
   )
 
 function rolloutStatus(view: StateAt, plan: Plan, kind: RolloutKind): StatusRollout | null {
-  const strategy = strategyOf(view, plan, kind)
+  const strategy = buildStrategy(view, plan, kind)
   if (strategy === null) return null
 
   const { number, state, reason, left: remainingNodes, completed: completedNodes } = strategy.rollout

@@ -11,7 +11,8 @@ type Observer = 'core' | 'host'
 export type SinceClock = Map<string, { readonly at: Millis; readonly seenBy: Set<Observer> }>
 
 /** Returns when the condition began, or `now` if it has not been recorded yet. */
-export const sinceOf = (clock: SinceClock, key: string, now: Millis): Millis => clock.get(key)?.at ?? now
+export const conditionStartTime = (clock: SinceClock, key: string, now: Millis): Millis =>
+  clock.get(key)?.at ?? now
 
 /** Records the set of conditions (`keys`) that one observer currently reports, and returns which began and ended. */
 export function recordConditions(

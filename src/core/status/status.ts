@@ -122,7 +122,7 @@ export const hasKubernetes = ({ distribution }: StatusDocument): boolean =>
   ['k3s', 'k0s'].includes(distribution.kind)
 
 /** Returns the distinct versions of k3s or k0s that the servers are known to run, oldest first. */
-export function serverVersionsIn({ nodes }: StatusDocument): string[] {
+export function listServerVersions({ nodes }: StatusDocument): string[] {
   const servers = nodes.filter(({ role }) => role === 'server')
   return sortedVersions([...new Set(servers.flatMap(({ distributionVersion }) => distributionVersion ?? []))])
 }

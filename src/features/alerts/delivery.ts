@@ -8,8 +8,8 @@ import { backOffMs } from '../../core/base/back-off.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import {
+  buildClusterEvents,
   type ClusterEvent,
-  clusterEventsOf,
   equivalentEventIds,
   resolvedEventId,
 } from '../../core/status/cluster-events.ts'
@@ -206,7 +206,7 @@ class EventDeliveryLoop implements EventDelivery {
     const outbox = this.#outbox
     const status = this.#options.status()
     const webhook = this.#options.webhook()
-    const update = clusterEventsOf(outbox.reportedState, status, history(), clock.now())
+    const update = buildClusterEvents(outbox.reportedState, status, history(), clock.now())
 
     const outages = this.#options.outages()
     const recordedIds = new Set(outbox.entries.map(({ notice }) => notice.id))

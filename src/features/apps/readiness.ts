@@ -5,9 +5,9 @@
 
 import * as z from 'zod'
 import { CHART_DIGEST_ANNOTATION } from '../../config/manifest/chart-manifest.ts'
-import { crashLoopOf, evaluateApps } from '../../core/status/apps/app-health.ts'
-import { endpointsOf } from '../../core/status/apps/endpoints.ts'
-import { ingressGroupsOf } from '../../core/status/apps/ingress.ts'
+import { evaluateApps, findCrashLoop } from '../../core/status/apps/app-health.ts'
+import { listEndpoints } from '../../core/status/apps/endpoints.ts'
+import { listIngressGroups } from '../../core/status/apps/ingress.ts'
 import { traefikInstallation } from '../../core/status/apps/unreachable.ts'
 import {
   type AppPod,
@@ -100,7 +100,7 @@ export async function readClusterForReadiness(
     pods: Map.groupBy(pods, ({ owner }) => owner),
     workloads: new Map(index.snapshot.workloads.map((app) => [toIndexKey(app.kind, app), app])),
     health: new Map(evaluateApps(index, wallMs).map((app) => [toIndexKey(app.kind, app), app])),
-    endpoints: endpointsOf(index, cluster.address?.address),
+    endpoints: listEndpoints(index, cluster.address?.address),
   }
 }
 
@@ -233,7 +233,7 @@ function findCrashingRevision(pods: readonly AppPod[], cluster: ClusterState): R
   for (const pod of pods.filter(
     ({ owner, isTerminated: isOver }) => cluster.workloads.has(owner) && !isOver,
   )) {
-    if (pod.containerError?.crashed === undefined && crashLoopOf(pod, cluster.index) === null) continue
+    if (pod.containerError?.crashed === undefined && findCrashLoop(pod, cluster.index) === null) continue
     const otherRevisionPods = pods.filter(({ owner, parent }) => owner === pod.owner && parent !== pod.parent)
     if (otherRevisionPods.length === 0) return 'only'
     if (!pod.isPending && otherRevisionPods.every(({ isPending }) => isPending)) return 'previous'
@@ -340,7 +340,7 @@ function ingressNotReadyReason(
   isThisIngress: (other: { namespace: string; name: string }) => boolean,
   index: WorkloadIndex,
 ): string | null {
-  const group = ingressGroupsOf(index).find(({ ingresses }) => ingresses.some(isThisIngress))
+  const group = listIngressGroups(index).find(({ ingresses }) => ingresses.some(isThisIngress))
   if (!group?.isControllerKnown) return null
   if (group.controllers.length === 0) {
     return (

@@ -10,7 +10,7 @@ import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { Step } from '../../core/base/step.ts'
 import { PROBLEM_CHECK_INTERVAL_MS } from '../../core/base/timing.ts'
-import { targetsOf } from '../../core/command-targets.ts'
+import { listTargets } from '../../core/command-targets.ts'
 import {
   decodeLeaderRecord,
   encodeLeaderRecord,
@@ -60,9 +60,9 @@ import type { Durable, NodeState } from '../../core/state.ts'
 import type { Observation } from '../../core/status/apps/workloads.ts'
 import { guarded } from '../../core/status/guard.ts'
 import {
+  buildHistory,
   type ClusterMember,
   clusterMembers,
-  historyOf,
   otherMembers,
   statusOf,
   toStatusProblem,
@@ -378,7 +378,7 @@ class RunningCoreDriver implements CoreDriver {
     return { index, settings: withoutHeartbeat(plan.settings), before }
   }
 
-  readonly history: CoreDriver['history'] = () => historyOf(this.#state, this.#bugs.report)
+  readonly history: CoreDriver['history'] = () => buildHistory(this.#state, this.#bugs.report)
 
   readonly plan: CoreDriver['plan'] = () => planOf(this.#state)
 
@@ -413,7 +413,7 @@ class RunningCoreDriver implements CoreDriver {
       .flatMap(({ signed: { record } }) => (record.id === self ? [] : record.addresses))
       .flatMap((address) => /^\/ip4\/([\d.]+)/.exec(address)?.[1] ?? [])
 
-  readonly targetsOf: CoreDriver['targetsOf'] = (command) => targetsOf(this.#state, command)
+  readonly targetsOf: CoreDriver['targetsOf'] = (command) => listTargets(this.#state, command)
 
   readonly previewDeparture: CoreDriver['previewDeparture'] = (command) =>
     previewDeparture(this.#detachedStep(), command)

@@ -7,7 +7,7 @@ import {
   proposalStatement,
   provesAccepted,
 } from '../../../src/core/bootstrap/proposal.ts'
-import { type Genesis, genesisIdOf } from '../../../src/core/plan/genesis.ts'
+import { computeGenesisId, type Genesis } from '../../../src/core/plan/genesis.ts'
 import type { BootstrapPromise, MessageOf, Proposal, ProposalLayer } from '../../../src/core/protocol.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, createWorld, logged, sent, stepOf, type TestWorld } from '../harness.ts'
@@ -52,7 +52,7 @@ function signers({ world, candidate }: { world: TestWorld; candidate: Actor }) {
     inTerm: number,
     changes: Partial<BootstrapPromise>,
   ): ProposalLayer => {
-    const id = genesisIdOf(candidate.keys.crypto, genesis)
+    const id = computeGenesisId(candidate.keys.crypto, genesis)
     const at = { term: term(inTerm), candidate: candidate.id }
     return {
       ...at,
@@ -161,7 +161,7 @@ describe('in the Paxos round of bootstrap, a node', () => {
       { term: term(first.term + 1) },
       { candidate: acceptor.id },
       { expect: 4 },
-      { accepted: { term: first.term, genesis: genesisIdOf(step.crypto, genesis) } },
+      { accepted: { term: first.term, genesis: computeGenesisId(step.crypto, genesis) } },
     ])
       expect(error(changes)).toBe('a promise in it is not valid')
     const { state } = acceptor
@@ -176,7 +176,7 @@ describe('in the Paxos round of bootstrap, a node', () => {
     const { genesis, layers } = message.proposal
     const first = defined(layers[0])
     const { layer } = signers({ world, candidate })
-    const id = genesisIdOf(candidate.keys.crypto, genesis)
+    const id = computeGenesisId(candidate.keys.crypto, genesis)
     const again = (accepted: BootstrapPromise['accepted']): string | null => {
       const next = layer(genesis, first, 9, { accepted })
       return proposalError(stepOf(world, acceptor), { genesis, layers: [first, next] })
@@ -257,7 +257,7 @@ describe('a Paxos promise during bootstrap', () => {
     const { world, acceptor, message } = await interceptProposal()
     const { proposal } = message
     const step = stepOf(world, acceptor)
-    const accepted = { term: message.term, genesis: genesisIdOf(step.crypto, proposal.genesis) }
+    const accepted = { term: message.term, genesis: computeGenesisId(step.crypto, proposal.genesis) }
     const isProven = (named = accepted, by: Proposal | null = proposal) => provesAccepted(step, named, by)
     expect(isProven()).toBe(true)
     expect(isProven(accepted, null)).toBe(false)

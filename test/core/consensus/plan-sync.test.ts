@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { STALE_DISK_CHECK_TIMEOUT_MS } from '../../../src/core/base/timing.ts'
 import type { PlanChange } from '../../../src/core/plan/change-schema.ts'
-import { type CommittedPlan, planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
+import { type CommittedPlan, computePlanHash, planStatement } from '../../../src/core/plan/plan.ts'
 import { type Actor, formed, logged, planIn, sent, statusIn, type TestWorld } from '../harness.ts'
 
 /** Builds a validly certified plan by signing it with the servers' keys. */
@@ -18,7 +18,7 @@ function certify(world: TestWorld, base: CommittedPlan, changes: Partial<Committ
           next.plan.era,
           { outgoing: voters, incoming: next.plan.voters },
           next,
-          planHashOf(keys.crypto, next.plan),
+          computePlanHash(keys.crypto, next.plan),
           next.base,
         ),
       ),
@@ -150,7 +150,7 @@ describe('a server that has signed a Raft log entry', () => {
         accepted: {
           term: (base.term + 9) as CommittedPlan['term'],
           index: base.index + 9,
-          base: planHashOf(server.keys.crypto, base.plan),
+          base: computePlanHash(server.keys.crypto, base.plan),
           plan: base.plan,
           causes: [cause],
         },

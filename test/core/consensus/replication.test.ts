@@ -5,7 +5,7 @@ import { propose } from '../../../src/core/consensus/replication.ts'
 import type { PlanChange } from '../../../src/core/plan/change-schema.ts'
 import { applyChanges } from '../../../src/core/plan/changes.ts'
 import { simpleConfig } from '../../../src/core/plan/joint-config.ts'
-import { planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
+import { computePlanHash, planStatement } from '../../../src/core/plan/plan.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
 import { atLeast, defined } from '../../defined.ts'
 import {
@@ -48,13 +48,13 @@ function offerWith(
   const index = baseIndex + ahead
   const causes = descriptions.map((what) => ({ what, by: leader.id, term, index, at: 3 }))
   const plan = defined(applyChanges(crypto, before, causes))
-  const base = planHashOf(crypto, before)
+  const base = computePlanHash(crypto, before)
   return {
     kind: 'offer',
     era: plan.era,
     term,
     index,
-    plan: planHashOf(crypto, plan),
+    plan: computePlanHash(crypto, plan),
     base,
     baseIndex,
     causes,
@@ -141,7 +141,7 @@ describe('in Raft log replication,', () => {
     const forged = {
       ...offer,
       causes,
-      plan: planHashOf(voter.keys.crypto, { ...planIn(voter).plan, acts: 9 }),
+      plan: computePlanHash(voter.keys.crypto, { ...planIn(voter).plan, acts: 9 }),
     }
     world.receive(voter, leader.id, forged)
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toContain('another entry was signed')

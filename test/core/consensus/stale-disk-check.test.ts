@@ -8,7 +8,7 @@ import {
 import { type LeaderRecord, voteStatement } from '../../../src/core/consensus/leader-record.ts'
 import { rememberSignedEntry, rememberSignedVote } from '../../../src/core/consensus/stale-disk-check.ts'
 import { simpleConfig } from '../../../src/core/plan/joint-config.ts'
-import { planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
+import { computePlanHash, planStatement } from '../../../src/core/plan/plan.ts'
 import type { Message } from '../../../src/core/protocol.ts'
 import type { Durable } from '../../../src/core/state.ts'
 import { atLeast, defined } from '../../defined.ts'
@@ -319,7 +319,14 @@ describe('a server with an up-to-date disk', () => {
           node,
           signature: keys.crypto.sign(node === voter.id ? new Uint8Array(1) : statement),
         }))
-    const data = planStatement(crypto, era, simpleConfig(voters), certified, planHashOf(crypto, plan), base)
+    const data = planStatement(
+      crypto,
+      era,
+      simpleConfig(voters),
+      certified,
+      computePlanHash(crypto, plan),
+      base,
+    )
     world.receive(voter, other.id, {
       kind: 'plan.share',
       certified: { ...certified, signatures: signedBy(data) },

@@ -2,10 +2,10 @@ import { describe, expect, test } from 'vitest'
 import { digest, type NodeId } from '../../../src/core/base/ids.ts'
 import {
   addressGap,
+  buildGenerationProof,
+  buildGenerationRoot,
   type ClusterGeneration,
   type GenerationStart,
-  generationProofOf,
-  generationRootOf,
   generationStatement,
   keepsDatastore,
   verifyNextGeneration,
@@ -73,7 +73,7 @@ describe('the first plan after a quorum recovery', () => {
     // Without a mesh, the counter is not an address and cannot run out.
     expect(addressGap({ ...small, settings: { ...small.settings, vpnMode: 'none' } }, 200)).toBe(64)
     expect(
-      generationRootOf(left.keys.crypto, startOf(left, { nextAddress: plan.nextAddress - 1 })),
+      buildGenerationRoot(left.keys.crypto, startOf(left, { nextAddress: plan.nextAddress - 1 })),
     ).toBeNull()
   })
 
@@ -92,7 +92,7 @@ describe('the first plan after a quorum recovery', () => {
     const { world, left } = await lostQuorum()
     const all = world.actors.map(({ id }) => id).sort()
     const isValid = (survivors: NodeId[]): boolean =>
-      generationRootOf(left.keys.crypto, startOf(left, { survivors })) !== null
+      buildGenerationRoot(left.keys.crypto, startOf(left, { survivors })) !== null
     expect(isValid(all)).toBe(true)
     expect(isValid([...all].reverse())).toBe(false)
     expect(isValid([left.id, left.id])).toBe(false)
@@ -106,7 +106,7 @@ describe('the first plan after a quorum recovery', () => {
     const isValidWith = (changes: Partial<Plan>): boolean => {
       const changed = { ...base, plan: { ...base.plan, ...changes } }
       const start = startOf(left, { survivors: [left.id, other].sort(), base: changed })
-      return generationRootOf(left.keys.crypto, start) !== null
+      return buildGenerationRoot(left.keys.crypto, start) !== null
     }
     expect(isValidWith({})).toBe(true)
     // A revoked server loses its membership immediately, but stays a voter until it is removed from the datastore.
@@ -155,8 +155,8 @@ describe('the first plan after a quorum recovery', () => {
         remains: { clusterId: 'd1', nodes: [left.id] },
       },
     })
-    expect(generationRootOf(left.keys.crypto, { ...lost, sources: [] })).toBeNull()
-    expect(generationRootOf(left.keys.crypto, { ...lost, sources: [b.id] })).toBeNull()
+    expect(buildGenerationRoot(left.keys.crypto, { ...lost, sources: [] })).toBeNull()
+    expect(buildGenerationRoot(left.keys.crypto, { ...lost, sources: [b.id] })).toBeNull()
     const kept = startOf(left, { base: formedPlan([left.id]) })
     expect(keepsDatastore(kept.base.plan, [left.id])).toBe(true)
     expect(generationRoot(left, kept).first.plan).toMatchObject({
@@ -167,7 +167,9 @@ describe('the first plan after a quorum recovery', () => {
     const bare = { ...base.plan.settings, distribution: 'none' as const }
     const datastore = { ...base.plan.datastore, clusterId: null, initialiser: left.id }
     const begin = { ...base, plan: { ...base.plan, settings: bare, datastore } }
-    expect(generationRootOf(left.keys.crypto, startOf(left, { base: begin, sources: [left.id] }))).toBeNull()
+    expect(
+      buildGenerationRoot(left.keys.crypto, startOf(left, { base: begin, sources: [left.id] })),
+    ).toBeNull()
     // An external datastore does not depend on any server.
     const settings = { ...base.plan.settings, k3s: { ...defaultKubernetesSettings(), external: true } }
     expect(keepsDatastore({ ...kept.base.plan, settings }, [])).toBe(true)
@@ -181,15 +183,15 @@ describe('validation of a new cluster generation', () => {
     const survivors = world.actors.map(({ id }) => id).sort()
     const start = startOf(left, { survivors })
     const { id } = generationRoot(left, start)
-    expect(generationProofOf(crypto, id, confirmedBy(id, start, left, ...gone))).toBe('confirmed')
-    expect(generationProofOf(crypto, id, confirmedBy(id, start, left))).toBe('proposed')
-    expect(generationProofOf(crypto, id, confirmedBy(id, start, left, left, left))).toBe('proposed')
-    expect(generationProofOf(crypto, id, confirmedBy(id, start))).toBeNull()
+    expect(buildGenerationProof(crypto, id, confirmedBy(id, start, left, ...gone))).toBe('confirmed')
+    expect(buildGenerationProof(crypto, id, confirmedBy(id, start, left))).toBe('proposed')
+    expect(buildGenerationProof(crypto, id, confirmedBy(id, start, left, left, left))).toBe('proposed')
+    expect(buildGenerationProof(crypto, id, confirmedBy(id, start))).toBeNull()
     const alone = startOf(left)
     const aloneId = generationRoot(left, alone).id
-    expect(generationProofOf(crypto, aloneId, confirmedBy(aloneId, alone, ...gone))).toBeNull()
+    expect(buildGenerationProof(crypto, aloneId, confirmedBy(aloneId, alone, ...gone))).toBeNull()
     expect(
-      generationProofOf(crypto, id, confirmedBy(digest('0'.repeat(64)), start, left, ...gone)),
+      buildGenerationProof(crypto, id, confirmedBy(digest('0'.repeat(64)), start, left, ...gone)),
     ).toBeNull()
   })
 
@@ -227,9 +229,9 @@ describe('validation of a new cluster generation', () => {
       operator: { operator, signature },
       confirmations: [],
     })
-    expect(generationProofOf(left.keys.crypto, id, era(person.id))).toBe('operator')
-    expect(generationProofOf(left.keys.crypto, id, era(left.id))).toBeNull()
-    expect(generationProofOf(left.keys.crypto, id, { ...era(person.id), start: startOf(left) })).toBeNull()
+    expect(buildGenerationProof(left.keys.crypto, id, era(person.id))).toBe('operator')
+    expect(buildGenerationProof(left.keys.crypto, id, era(left.id))).toBeNull()
+    expect(buildGenerationProof(left.keys.crypto, id, { ...era(person.id), start: startOf(left) })).toBeNull()
     expect(world.actors).toHaveLength(3)
   })
 

@@ -2,9 +2,9 @@
 
 import type { Digest } from '../../../src/core/base/ids.ts'
 import {
+  buildGenerationRoot,
   type ClusterGeneration,
   type GenerationStart,
-  generationRootOf,
   generationStatement,
 } from '../../../src/core/generations/generation.ts'
 import type { RecoveryScan } from '../../../src/core/generations/recovery-scan.ts'
@@ -94,7 +94,7 @@ export function startOf(left: Actor, more: Partial<GenerationStart> = {}): Gener
 }
 
 export const generationRoot = (actor: Actor, start: GenerationStart): GenerationRoot =>
-  defined(generationRootOf(actor.keys.crypto, start))
+  defined(buildGenerationRoot(actor.keys.crypto, start))
 
 export const confirmedBy = (
   id: Digest,

@@ -14,7 +14,7 @@ import { applyChange } from '../../../src/core/plan/changes.ts'
 import { type Command, commandStatement } from '../../../src/core/plan/commands.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { durableSchema } from '../../../src/core/state.ts'
-import { historyOf } from '../../../src/core/status/report.ts'
+import { buildHistory } from '../../../src/core/status/report.ts'
 import { atLeast, defined } from '../../defined.ts'
 import {
   type Actor,
@@ -98,7 +98,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(lockIn(world)).not.toBeNull()
     world.until(() => lockIn(world) === null)
     expect(causes(world).slice(-2)).toEqual(['run', 'ran'])
-    expect(historyOf(a.state).at(-2)).toMatchObject({ text: expect.stringContaining('by kured: kernel') })
+    expect(buildHistory(a.state).at(-2)).toMatchObject({ text: expect.stringContaining('by kured: kernel') })
   })
 
   test('holds the disruption lock through a requested reboot, until the machine is healthy again', async () => {
@@ -433,7 +433,9 @@ describe('a reboot that muster did not coordinate', () => {
     world.until(() => causes(world).includes('unguarded'))
     world.pass(60_000)
     expect(causes(world).filter((cause) => cause === 'unguarded')).toHaveLength(1)
-    expect(historyOf(leaderOf(world).state).at(-1)?.text).toContain(`${a.claim.name} has booted unannounced`)
+    expect(buildHistory(leaderOf(world).state).at(-1)?.text).toContain(
+      `${a.claim.name} has booted unannounced`,
+    )
     world.switchOff(a)
     world.pass(5_000)
     world.switchOn(a)

@@ -5,7 +5,7 @@ import {
   PROBLEM_CHECK_INTERVAL_MS,
 } from '../../../src/core/base/timing.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
-import { historyOf } from '../../../src/core/status/report.ts'
+import { buildHistory } from '../../../src/core/status/report.ts'
 import { type Actor, formed, leaderOf, planIn, runCommand, statusIn, type TestWorld } from '../harness.ts'
 
 const runOnLeader = (world: TestWorld, command: Command): CommandAnswer =>
@@ -36,7 +36,7 @@ describe('node names:', () => {
     world.switchOn(rejoined)
     world.until(() => namesIn(world.actor(0)).includes('rack-4'))
     expect(namesIn(world.actor(0))).toEqual(['host-0', 'host-1', 'host-2', 'rack-4'])
-    const lines = historyOf(world.actor(0).state).map(({ text }) => text)
+    const lines = buildHistory(world.actor(0).state).map(({ text }) => text)
     expect(lines).toContain(`rack-4 (the former, …${old.id.slice(-6)}) was admitted`)
     expect(lines).toContain('rack-4 was admitted')
   })
@@ -87,7 +87,7 @@ describe('an agent on which `muster reset` is run', () => {
     world.pass(DISCOVERY_GRACE_MS)
     world.dispatch(agent, { kind: 'leave' })
     world.until(() => !namesIn(world.actor(0)).includes('rack-4'))
-    expect(historyOf(world.actor(0).state).at(-1)?.text).toContain('muster reset on rack-4')
+    expect(buildHistory(world.actor(0).state).at(-1)?.text).toContain('muster reset on rack-4')
   })
 
   test('stays a member if its daemon has not finished the start-up check for cloned machines', async () => {

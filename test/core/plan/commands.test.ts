@@ -7,7 +7,7 @@ import {
   type SignedCommand,
 } from '../../../src/core/plan/commands.ts'
 import { durableSchema } from '../../../src/core/state.ts'
-import { historyOf, statusOf } from '../../../src/core/status/report.ts'
+import { buildHistory, statusOf } from '../../../src/core/status/report.ts'
 import { atLeast, defined } from '../../defined.ts'
 import {
   type Actor,
@@ -53,7 +53,7 @@ describe('an operator’s command to change the cluster', () => {
     sendCommand(world, server, given, { who: 'a\u202Eb', why: `${token} is out` })
     world.pass(2_000)
     const by = { who: 'ab', why: '[secret] is out' }
-    expect(historyOf(server.state).findLast((line) => line.by !== null)).toMatchObject({ by })
+    expect(buildHistory(server.state).findLast((line) => line.by !== null)).toMatchObject({ by })
     const asOnDisk = JSON.stringify(planIn(server).plan.history)
     expect(asOnDisk).not.toContain(token)
   })
@@ -64,7 +64,7 @@ describe('an operator’s command to change the cluster', () => {
     const agent = agentOf(world)
     expect(run(world, follower, { verb: 'remove', node: agent.id })).toMatchObject({ ok: true })
     world.pass(1_000)
-    const line = historyOf(follower.state).at(-1)
+    const line = buildHistory(follower.state).at(-1)
     const where = planIn(follower).plan.members.find(({ id }) => id === follower.id)?.name
     expect(line).toMatchObject({
       cause: 'removed',
@@ -72,7 +72,7 @@ describe('an operator’s command to change the cluster', () => {
       by: { who: 'root', where, why: 'moving house' },
     })
     expect(agent.state.blocked?.code).toBe('node.removed')
-    expect(historyOf(follower.state)[0]?.text).toBe(`formed as ${follower.state.genesisId?.slice(0, 12)}`)
+    expect(buildHistory(follower.state)[0]?.text).toBe(`formed as ${follower.state.genesisId?.slice(0, 12)}`)
     // The next daemon start must be able to parse the stored state.
     expect(durableSchema.parse(follower.disk)).toEqual(follower.disk)
   })

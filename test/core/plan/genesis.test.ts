@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { genesisIdOf, verifyCommittedGenesis } from '../../../src/core/plan/genesis.ts'
+import { computeGenesisId, verifyCommittedGenesis } from '../../../src/core/plan/genesis.ts'
 import { createWorld, formed, genesisIn, planIn } from '../harness.ts'
 
 async function setUp(count = 5) {
@@ -38,8 +38,10 @@ describe('a genesis (a cluster’s initial plan)', () => {
 
   test('has an ID that depends only on its content', async () => {
     const { actor, genesis, id } = await setUp()
-    expect(genesisIdOf(actor.keys.crypto, genesis)).toBe(id)
-    expect(genesisIdOf(actor.keys.crypto, { ...genesis, nextAddress: genesis.nextAddress + 1 })).not.toBe(id)
+    expect(computeGenesisId(actor.keys.crypto, genesis)).toBe(id)
+    expect(
+      computeGenesisId(actor.keys.crypto, { ...genesis, nextAddress: genesis.nextAddress + 1 }),
+    ).not.toBe(id)
   })
 
   test.each([

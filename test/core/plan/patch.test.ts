@@ -4,7 +4,7 @@ import { decode, encode } from '../../../src/core/base/codec.ts'
 import { nodeId } from '../../../src/core/base/ids.ts'
 import type { Member } from '../../../src/core/plan/genesis.ts'
 import { applyPlanPatch, patchBetween, planPatchSchema } from '../../../src/core/plan/patch.ts'
-import { HISTORY_MAX, type Plan, planHashOf } from '../../../src/core/plan/plan.ts'
+import { computePlanHash, HISTORY_MAX, type Plan } from '../../../src/core/plan/plan.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { formed, planIn } from '../harness.ts'
 
@@ -53,7 +53,7 @@ describe('a diff between two plans', () => {
         if (patch === null) return
         made += 1
         const received = planPatchSchema.parse(decode(encode(patch)))
-        expect(planHashOf(crypto, applyPlanPatch(base, received))).toBe(planHashOf(crypto, plan))
+        expect(computePlanHash(crypto, applyPlanPatch(base, received))).toBe(computePlanHash(crypto, plan))
       }),
     )
     expect(made).toBeGreaterThan(20)
@@ -91,6 +91,6 @@ describe('a diff between two plans', () => {
     const plan: Plan = { ...initial, members: [named(1), named(2)] }
     const patch = defined(patchBetween(crypto, base, 7, plan))
     const wrong = applyPlanPatch({ ...initial, members: [named(3)] }, patch)
-    expect(planHashOf(crypto, wrong)).not.toBe(planHashOf(crypto, plan))
+    expect(computePlanHash(crypto, wrong)).not.toBe(computePlanHash(crypto, plan))
   })
 })

@@ -5,7 +5,7 @@ import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
 import { type NodeRecord, signRecord } from '../../../src/core/base/record.ts'
 import { type LockOutcome, outcomeStatement, type PlanChange } from '../../../src/core/plan/change-schema.ts'
 import { applyChange, applyChanges } from '../../../src/core/plan/changes.ts'
-import { type Plan, planHashOf } from '../../../src/core/plan/plan.ts'
+import { computePlanHash, type Plan } from '../../../src/core/plan/plan.ts'
 import { type Actor, formed, planIn, type TestWorld } from '../harness.ts'
 
 /** Returns three servers, an agent, and a fifth machine that is not a member. */
@@ -94,7 +94,7 @@ describe('a plan change', () => {
     expect(one).not.toBeNull()
     expect(one).toEqual(other)
     expect(encode(plan)).toEqual(before)
-    if (one !== null) expect(planHashOf(crypto, one)).not.toBe(planHashOf(crypto, plan))
+    if (one !== null) expect(computePlanHash(crypto, one)).not.toBe(computePlanHash(crypto, plan))
   })
 
   test('is rejected entirely if one of its operations is invalid', async () => {

@@ -7,7 +7,11 @@ import { beginKubernetesChange } from '../../../src/core/plan/changes/settings-r
 import { applyChange } from '../../../src/core/plan/changes.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
-import { kubernetesChangeError, revisionFor, rolloutDowntimeError } from '../../../src/core/plan/revisions.ts'
+import {
+  findRevision,
+  kubernetesChangeError,
+  rolloutDowntimeError,
+} from '../../../src/core/plan/revisions.ts'
 import { rolloutsWithoutNode } from '../../../src/core/plan/rollout.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, leaderOf, planIn, sendCommand, sent, statusIn, type TestWorld } from '../harness.ts'
@@ -88,8 +92,8 @@ describe('new k3s settings', () => {
     const next = changed(plan, { version: NEW })
     expect(next.rollout).toMatchObject({ number: 1, state: 'running', moved: [], under: [] })
     expect(next.rollout?.snapshot).toMatchObject({ taken: false })
-    expect(revisionFor(next, first.id)).toMatchObject({ revision: 0, settings: { version: OLD } })
-    expect(revisionFor(next, agent.id)).toMatchObject({ revision: 0 })
+    expect(findRevision(next, first.id)).toMatchObject({ revision: 0, settings: { version: OLD } })
+    expect(findRevision(next, agent.id)).toMatchObject({ revision: 0 })
   })
 
   test.each([
@@ -154,7 +158,7 @@ describe('new k3s settings', () => {
     const unformed: Plan = { ...plan, datastore: { ...plan.datastore, clusterId: null, members: [] } }
     const next = changed(unformed, { version: 'v1.35.0+k3s1' })
     expect(next.rollout).toMatchObject({ number: 1, state: 'done' })
-    expect(revisionFor(next, first.id)).toMatchObject({ revision: 1 })
+    expect(findRevision(next, first.id)).toMatchObject({ revision: 1 })
   })
 
   test('start a new rollout in place of the running one, and already updated machines are not reverted', async () => {
@@ -164,9 +168,9 @@ describe('new k3s settings', () => {
     const next = changed(two, { registry: true })
     expect(next.act).toEqual({ kind: 'upgrade', node: second.id, attempt: (two.act?.attempt ?? 0) + 1 })
     expect(next.rollout).toMatchObject({ number: 2, state: 'running', snapshot: { taken: true } })
-    expect(revisionFor(next, first.id)).toMatchObject({ revision: 1, settings: { version: NEW } })
-    expect(revisionFor(next, leader.id)).toMatchObject({ revision: 0 })
-    expect(revisionFor(next, agent.id)).toMatchObject({ revision: 0 })
+    expect(findRevision(next, first.id)).toMatchObject({ revision: 1, settings: { version: NEW } })
+    expect(findRevision(next, leader.id)).toMatchObject({ revision: 0 })
+    expect(findRevision(next, agent.id)).toMatchObject({ revision: 0 })
     expect(
       kubernetesChangeError(next, {
         settings: { ...defaultKubernetesSettings(), version: OLD },
@@ -199,7 +203,7 @@ describe('in a rollout of k3s settings,', () => {
     const next = mustApply(held, done(held, first))
     expect(next.act).toBeNull()
     expect(next.rollout?.moved).toEqual([first.id])
-    expect(revisionFor(next, first.id)).toMatchObject({ revision: 1 })
+    expect(findRevision(next, first.id)).toMatchObject({ revision: 1 })
   })
 
   test('a server keeps the new settings if an operator breaks the disruption lock during the server’s update', async () => {
@@ -208,8 +212,8 @@ describe('in a rollout of k3s settings,', () => {
     const { rollout = null } = haltRolloutOfBrokenLock(held, 'a person')
     expect(rollout?.state).toBe('halted')
     const broken = { ...held, act: null, rollout }
-    expect(revisionFor(broken, first.id)).toMatchObject({ revision: 1, settings: { version: NEW } })
-    expect(revisionFor(broken, second.id)).toMatchObject({ revision: 0 })
+    expect(findRevision(broken, first.id)).toMatchObject({ revision: 1, settings: { version: NEW } })
+    expect(findRevision(broken, second.id)).toMatchObject({ revision: 0 })
     const left = rolloutsWithoutNode(broken, first.id).rollout
     expect(left?.left.flatMap(({ nodes }) => nodes)).toEqual([])
     expect(rolloutsWithoutNode(broken, second.id).rollout).toEqual(rollout)

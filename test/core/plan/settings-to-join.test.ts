@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { UPGRADE_ERROR_GRACE_MS } from '../../../src/core/base/timing.ts'
 import { defaultKubernetesSettings, type KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
-import { joinSettingsOf } from '../../../src/core/plan/settings-to-join.ts'
+import { buildJoinSettings } from '../../../src/core/plan/settings-to-join.ts'
 import { type Actor, formed, planIn, type TestWorld } from '../harness.ts'
 import { configure, factsOf, orderOf, reconcile, reconcileUntil, serversOf } from '../k3s-harness.ts'
 
@@ -113,14 +113,14 @@ describe('a server that joins k3s during a rollout', () => {
     const [first, second] = plan.datastore.members
     if (first === undefined || second === undefined || plan.rollout === null) throw new Error('no members')
     const onward = { ...plan, rollout: { ...plan.rollout, moved: [second] } }
-    expect(joinSettingsOf(onward, () => true)).toMatchObject({
+    expect(buildJoinSettings(onward, () => true)).toMatchObject({
       revision: { revision: 1 },
       compatibleServers: [second],
     })
-    expect(joinSettingsOf(onward, (id) => id === first)).toMatchObject({
+    expect(buildJoinSettings(onward, (id) => id === first)).toMatchObject({
       revision: { revision: 0 },
       compatibleServers: [first],
     })
-    expect(joinSettingsOf(onward, () => false)).toMatchObject({ compatibleServers: [second] })
+    expect(buildJoinSettings(onward, () => false)).toMatchObject({ compatibleServers: [second] })
   })
 })

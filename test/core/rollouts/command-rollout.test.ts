@@ -2,8 +2,8 @@ import { describe, expect, test } from 'vitest'
 import type { Effect } from '../../../src/core/events.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
 import { durableSchema } from '../../../src/core/state.ts'
-import { clusterEventsOf } from '../../../src/core/status/cluster-events.ts'
-import { historyOf } from '../../../src/core/status/report.ts'
+import { buildClusterEvents } from '../../../src/core/status/cluster-events.ts'
+import { buildHistory } from '../../../src/core/status/report.ts'
 import { publicHistory, publicStatus } from '../../../src/features/dashboard/core/public-view.ts'
 import { atLeast, defined } from '../../defined.ts'
 import {
@@ -103,13 +103,13 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(shown.rollout).toMatchObject({ state: 'running', command: "sh -c 'apt-get -y upgrade'" })
     expect(shown.rollout?.nodes.map(({ state }) => state).sort()).toEqual(['changing', 'waiting', 'waiting'])
     expect(shown.act).toMatchObject({ kind: 'run', node: one?.claim.name })
-    const { told } = clusterEventsOf(null, shown, historyOf(leaderOf(world).state), world.now)
+    const { told } = buildClusterEvents(null, shown, buildHistory(leaderOf(world).state), world.now)
     isHeld = false
     until(() => guardedCommandIn(world) === undefined)
     const after = statusIn(world, leaderOf(world))
     expect(after.rollout).toMatchObject({ state: 'done', command: expect.stringContaining('weekly') })
     expect(after.rollout?.nodes.map(({ state }) => state)).toEqual(['done', 'done', 'done'])
-    const { events } = clusterEventsOf(told, after, historyOf(leaderOf(world).state), world.now)
+    const { events } = buildClusterEvents(told, after, buildHistory(leaderOf(world).state), world.now)
     expect(events.map(({ event }) => event)).toEqual(['rollout.done'])
   })
 
@@ -268,7 +268,7 @@ describe('a command rollout (`muster run --all`)', () => {
     let fault: string | null | 'runs' = 'runs'
     const { began, until } = hosts(world, () => fault)
     const expectHidden = (): void => {
-      const [status, history] = [statusIn(world, leaderOf(world)), historyOf(leaderOf(world).state)]
+      const [status, history] = [statusIn(world, leaderOf(world)), buildHistory(leaderOf(world).state)]
       expect(status.rollout?.command).toContain('enrol [secret] hunter2')
       expect(JSON.stringify([status, history])).not.toMatch(/muster1|\u202e/)
       expect(JSON.stringify([publicStatus(status), publicHistory(history)])).not.toMatch(/enrol|hunter2/)

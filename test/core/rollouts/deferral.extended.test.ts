@@ -8,8 +8,8 @@ import { UNFINISHED_COMMANDS_MAX } from '../../../src/core/plan/command-rollout.
 import type { Command } from '../../../src/core/plan/commands.ts'
 import { replacedSettings } from '../../../src/core/plan/revisions.ts'
 import { tickServingSpec } from '../../../src/core/rollouts/serving-spec.ts'
-import { clusterEventsOf } from '../../../src/core/status/cluster-events.ts'
-import { historyOf } from '../../../src/core/status/report.ts'
+import { buildClusterEvents } from '../../../src/core/status/cluster-events.ts'
+import { buildHistory } from '../../../src/core/status/report.ts'
 import { rolloutOutcome } from '../../../src/core/status/rollout-outcome.ts'
 import { publicStatus } from '../../../src/features/dashboard/core/public-view.ts'
 import { isSiteBusy } from '../../../src/features/fleet/core/guards.ts'
@@ -260,11 +260,11 @@ describe('beside a deferred rollout, the status and `muster rollout`', () => {
     const site = await siteWithAbsentAgent(5)
     const broken = defined(agentsIn(site.world)[1])
     site.complete(runAll('update'))
-    const eventsAfter = (told: Parameters<typeof clusterEventsOf>[0]) =>
-      clusterEventsOf(
+    const eventsAfter = (told: Parameters<typeof buildClusterEvents>[0]) =>
+      buildClusterEvents(
         told,
         site.status(),
-        historyOf(leaderOf(site.world).state, () => {}),
+        buildHistory(leaderOf(site.world).state, () => {}),
         0,
       )
     const { told } = eventsAfter(null)

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import type { KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { findDowngrade } from '../../../src/core/kubernetes/version-change.ts'
-import { historyOf } from '../../../src/core/status/report.ts'
+import { buildHistory } from '../../../src/core/status/report.ts'
 import { leaderOf, planIn, sendCommand, type TestWorld } from '../harness.ts'
 import { reconcile, reconcileUntil, running, serversOf } from '../k3s-harness.ts'
 
@@ -103,7 +103,7 @@ test('the new k3s version appears both in the reply to an upgrade request and in
     message: `k3s ${NEW} goes to every machine, one after another`,
   })
   reconcileUntil(world, () => planIn(leaderOf(world)).plan.rollout?.state === 'done')
-  const history = historyOf(leaderOf(world).state).map(({ text }) => text)
+  const history = buildHistory(leaderOf(world).state).map(({ text }) => text)
   expect(history).toContain(`host-0 is healthy with k3s ${NEW}`)
   expect(history.at(-1)).toBe(`the cluster has k3s ${NEW} everywhere`)
   expect(history.join()).not.toContain('settings')

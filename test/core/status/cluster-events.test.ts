@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest'
 import type { HostProblem } from '../../../src/core/base/problem.ts'
 import {
+  buildClusterEvents,
   type ClusterEvent,
   clusterEventSchema,
-  clusterEventsOf,
   type DeliveredEvents,
   deliveredEventsSchema,
   equivalentEventIds,
@@ -39,7 +39,7 @@ class Watcher {
       told,
       events,
       falseAlertIds: mistaken,
-    } = clusterEventsOf(this.delivered, this.status, this.history, this.now)
+    } = buildClusterEvents(this.delivered, this.status, this.history, this.now)
     // Round-trip the state as if it were stored on disk.
     this.delivered = deliveredEventsSchema.parse(JSON.parse(JSON.stringify(told)))
     this.mistaken = mistaken

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { historyOf, statusOf } from '../../../src/core/status/report.ts'
+import { buildHistory, statusOf } from '../../../src/core/status/report.ts'
 import { formed, leaderOf, patchPlan, planIn, statusIn } from '../harness.ts'
 
 const planted = (): never => {
@@ -25,14 +25,14 @@ test('an exception while building one section of the status omits only that sect
 
 test('if formatting one entry of the cluster history throws, that entry shows only its type and the other entries are unchanged', async () => {
   const leader = leaderOf(await formed({ count: 3 }))
-  const before = historyOf(leader.state)
+  const before = buildHistory(leader.state)
   const { history } = planIn(leader).plan
   // This timestamp is outside the range of Date.
   patchPlan(leader, {
     history: [...history, { index: 99, term: 1, at: 9e15, cause: 'lead', node: null, by: null }],
   })
   const parts: string[] = []
-  const entries = historyOf(leader.state, (part) => parts.push(part))
+  const entries = buildHistory(leader.state, (part) => parts.push(part))
   expect(parts).toEqual(['history'])
   expect(entries).toEqual([...before, expect.objectContaining({ index: 99, text: 'lead' })])
 })

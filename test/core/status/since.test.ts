@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { millis } from '../../../src/core/base/ids.ts'
-import { recordConditions, type SinceClock, sinceOf } from '../../../src/core/status/since.ts'
+import { conditionStartTime, recordConditions, type SinceClock } from '../../../src/core/status/since.ts'
 
 const CODE = 'mesh.range-overlap'
 const LATER = millis(100)
@@ -15,7 +15,7 @@ it('a problem in the status keeps its start time as long as at least one daemon 
   expect(see(clock, 'core', 3, CODE)).toEqual({ appeared: [CODE], gone: [] })
   see(clock, 'host', 4)
   expect(see(clock, 'core', 5, CODE)).toEqual({ appeared: [], gone: [] })
-  expect(sinceOf(clock, CODE, LATER)).toBe(1)
+  expect(conditionStartTime(clock, CODE, LATER)).toBe(1)
 })
 
 it('a status problem gets a new `since` timestamp if the problem is resolved and later reappears', () => {
@@ -24,5 +24,5 @@ it('a status problem gets a new `since` timestamp if the problem is resolved and
   expect(see(clock, 'core', 2)).toEqual({ appeared: [], gone: [CODE] })
   expect(clock.size).toBe(0)
   see(clock, 'host', 3, CODE)
-  expect(sinceOf(clock, CODE, LATER)).toBe(3)
+  expect(conditionStartTime(clock, CODE, LATER)).toBe(3)
 })

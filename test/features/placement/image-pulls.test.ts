@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest'
 import { fullImageName, hasSpaceForImages } from '../../../src/core/status/apps/images.ts'
-import { risksOf } from '../../../src/core/status/apps/risks.ts'
+import { listRisks } from '../../../src/core/status/apps/risks.ts'
 import {
   nextPull,
   PULL_POD_NAME,
@@ -90,7 +90,7 @@ it.each([
 ])('to prepare for failover, muster %s', async (_, lists, kind, why) => {
   const index = await indexOf(lists)
   expect(nextPull(new Map(), index, true, 0).action.kind).toBe(kind)
-  expect(risksOf(index)[1]).toBe(why && `shop/till cannot move without the registry: ${why}`)
+  expect(listRisks(index)[1]).toBe(why && `shop/till cannot move without the registry: ${why}`)
 })
 
 it.each([

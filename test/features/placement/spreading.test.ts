@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { evaluateApps } from '../../../src/core/status/apps/app-health.ts'
-import { risksOf } from '../../../src/core/status/apps/risks.ts'
+import { listRisks } from '../../../src/core/status/apps/risks.ts'
 import { NOT_SPREADING, spreadApps } from '../../../src/features/placement/core/spreading.ts'
 import {
   ago,
@@ -77,7 +77,9 @@ it('if an evicted replica is rescheduled onto the same machine, muster stops spr
   ])
   const pods = [replica('shop', 1), replica('shop', 3, 'rack-1', noted('came-back'))]
   expect(await new Leader().observe(3_600, { pods })).toEqual([])
-  expect(risksOf(await indexOf({ ...CROWDED, pods }))[1]).toMatch(/^shop\/shop: .* came to the same machine/)
+  expect(listRisks(await indexOf({ ...CROWDED, pods }))[1]).toMatch(
+    /^shop\/shop: .* came to the same machine/,
+  )
   const status = { conditions: [{ type: 'Ready', status: 'True', lastTransitionTime: ago(5) }] }
   const nodes = [kubernetesNode('rack-1'), { ...kubernetesNode('rack-2'), status }]
   expect(await new Leader().observe(70, { pods, nodes })).toEqual(['evict shop-3'])

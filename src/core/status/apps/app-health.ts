@@ -2,9 +2,9 @@
 import { joinNames } from '../../base/join-names.ts'
 import { type AppHealth, isAppDown, isAppUp } from '../health.ts'
 import { cordonedNodeBlocking } from './crowding.ts'
-import { type IngressGroup, ingressGroupsOf } from './ingress.ts'
+import { type IngressGroup, listIngressGroups } from './ingress.ts'
 import { pressureText } from './pressure.ts'
-import { riskOf } from './risks.ts'
+import { computeRisk } from './risks.ts'
 import { type AppPod, fullName, type Workload, type WorkloadIndex } from './workloads.ts'
 
 /** The grace period for an app's first start or update, which allows for image pulls and slow dependencies. */
@@ -24,7 +24,7 @@ export function evaluateApps(index: WorkloadIndex, wallMs: number): AppHealth[] 
   const apps = new Map(
     index.snapshot.workloads.map((workload) => [workload, healthFromPods(workload, index, wallMs)]),
   )
-  const ingressGroups = ingressGroupsOf(index)
+  const ingressGroups = listIngressGroups(index)
 
   const areDown = (controllers: IngressGroup['controllers']): boolean =>
     controllers.length > 0 && controllers.every((controller) => apps.get(controller)?.ready === 0)
@@ -48,7 +48,7 @@ export function evaluateApps(index: WorkloadIndex, wallMs: number): AppHealth[] 
   }
 
   return [...apps]
-    .map(([workload, app]) => ({ ...app, ...riskOf(workload, index, ingressGroups) }))
+    .map(([workload, app]) => ({ ...app, ...computeRisk(workload, index, ingressGroups) }))
     .sort((a, b) => displayRank(a) - displayRank(b))
 }
 
@@ -69,7 +69,7 @@ function healthFromPods(workload: Workload, index: WorkloadIndex, wallMs: number
     wanted,
     why: null,
     ...(restarts > 0 && { restarts }),
-    ...(pods.some((pod) => crashLoopOf(pod, index) !== null) && { isCrashing: true }),
+    ...(pods.some((pod) => findCrashLoop(pod, index) !== null) && { isCrashing: true }),
   }
 
   if (isAppUp(app) || index.snapshot.placement === null) return app
@@ -118,7 +118,7 @@ const STABLE_RUN_DURATION_MS = 10 * 60_000
  * Returns why a pod counts as crashing although it is ready right now, or null. That lasts until the container has run
  * twice as long as before. The kubelet's lease supplies the current time by the machine's own clock.
  */
-export function crashLoopOf(pod: AppPod, index: WorkloadIndex): string | null {
+export function findCrashLoop(pod: AppPod, index: WorkloadIndex): string | null {
   const now = index.nodes.get(pod.machine ?? '')?.renewedAt ?? null
   if (now === null || !index.isServing(pod)) return null
 
@@ -143,7 +143,7 @@ function findPodReason(
   wallMs: number,
 ): PodReason | null {
   const { kind } = workload
-  const crash = crashLoopOf(pod, index)
+  const crash = findCrashLoop(pod, index)
   if (crash !== null) return { cause: 'stuck', text: withRestarts(crash, pod) }
   if (index.isServing(pod)) return null
   if (pod.isTerminated) return pod.failure === null ? null : { cause: 'over', text: pod.failure }

@@ -9,7 +9,7 @@ export interface Crowding {
 }
 
 /** Returns why all ready pods of the app are on one machine, or null if they are on several machines or on none. */
-export function crowdingOf(app: Workload, index: WorkloadIndex): Crowding | null {
+export function findCrowding(app: Workload, index: WorkloadIndex): Crowding | null {
   const [machine, ...otherMachines] = index.machinesOf([app])
   return machine === undefined || otherMachines.length > 0
     ? null

@@ -4,7 +4,10 @@ import { balancedByK3s } from './unreachable.ts'
 import { type AppService, fullName, type WorkloadIndex, workloadKey } from './workloads.ts'
 
 /** Returns endpoints such as `https://shop.example/cart` and `192.0.2.10:5432/TCP`, by workload key. */
-export function endpointsOf(index: WorkloadIndex, sharedAddress: string | undefined): Map<string, string[]> {
+export function listEndpoints(
+  index: WorkloadIndex,
+  sharedAddress: string | undefined,
+): Map<string, string[]> {
   const { services, ingresses } = index.snapshot
   // The load balancer of k3s publishes the machines' own addresses, but also answers on the cluster's virtual IPv4
   // address. Show the virtual address instead, because it keeps working when a machine fails.

@@ -21,13 +21,13 @@ export interface MissingImage {
 }
 
 /** Returns the newest ready pod of a Deployment that a failover could move to another machine. */
-export const movablePodOf = (app: Workload, index: WorkloadIndex): AppPod | undefined =>
+export const findMovablePod = (app: Workload, index: WorkloadIndex): AppPod | undefined =>
   (app.kind === 'Deployment' ? index.podsOf(app) : [])
     .filter((pod) => pod.isMovable && index.isServing(pod))
     .sort((a, b) => b.createdAt - a.createdAt)[0]
 
-export function missingImagesOf(app: Workload, index: WorkloadIndex): MissingImage[] {
-  const pod = movablePodOf(app, index)
+export function listMissingImages(app: Workload, index: WorkloadIndex): MissingImage[] {
+  const pod = findMovablePod(app, index)
   if (pod === undefined) return []
 
   const runningMachines = index.machinesOf([app])

@@ -29,7 +29,7 @@ export interface IngressGroup {
   readonly apps: ReadonlySet<Workload>
 }
 
-export function ingressGroupsOf(index: WorkloadIndex): IngressGroup[] {
+export function listIngressGroups(index: WorkloadIndex): IngressGroup[] {
   const { ingresses, classes, services, workloads } = index.snapshot
   const servicesByName = new Map(services.map((service) => [fullName(service), service]))
 

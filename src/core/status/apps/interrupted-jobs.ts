@@ -17,7 +17,7 @@ export interface AppJob {
 }
 
 /** Returns one line for each such Job, newest first. A CronJob's earlier runs are omitted. */
-export function interruptedJobsOf(jobs: readonly AppJob[], pods: readonly AppPod[]): string[] {
+export function listInterruptedJobs(jobs: readonly AppJob[], pods: readonly AppPod[]): string[] {
   const podsByOwner = Map.groupBy(pods, ({ owner }) => owner)
 
   const hasLostPod = (job: AppJob): boolean => {

@@ -17,7 +17,7 @@ export function pressureText(node: AppNode | undefined): string | null {
 }
 
 /** Returns one line for each machine under pressure, with the pods that its kubelet has evicted. */
-export const pressuresOf = ({ workingNodes, snapshot }: WorkloadIndex): string[] =>
+export const listPressures = ({ workingNodes, snapshot }: WorkloadIndex): string[] =>
   workingNodes
     .filter(({ pressures }) => pressures.length > 0)
     .slice(0, LISTED_MACHINES_MAX)
@@ -32,7 +32,7 @@ export const pressuresOf = ({ workingNodes, snapshot }: WorkloadIndex): string[]
 const OOM_KILL_WINDOW_MS = 10 * 60_000
 
 /** Returns one line for each machine with recent OOM kills. The kubelet's lease supplies that machine's current time. */
-export const oomKillsOf = ({ workingNodes, snapshot }: WorkloadIndex): string[] =>
+export const listOomKills = ({ workingNodes, snapshot }: WorkloadIndex): string[] =>
   workingNodes
     .flatMap(({ name, renewedAt }) => {
       const isRecent = (killedAt: number): boolean =>

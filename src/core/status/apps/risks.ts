@@ -2,9 +2,9 @@
 import { compareText } from '../../base/ids.ts'
 import { joinNames } from '../../base/join-names.ts'
 import { type AppHealth, isSystemApp } from '../health.ts'
-import { CROWDING_HINTS, crowdingOf } from './crowding.ts'
-import { missingImagesOf, movablePodOf } from './images.ts'
-import { type IngressGroup, ingressGroupsOf } from './ingress.ts'
+import { CROWDING_HINTS, findCrowding } from './crowding.ts'
+import { findMovablePod, listMissingImages } from './images.ts'
+import { type IngressGroup, listIngressGroups } from './ingress.ts'
 import { fullName, groupBy, type Workload, type WorkloadIndex } from './workloads.ts'
 
 const LISTED_MACHINES_MAX = 3
@@ -18,7 +18,7 @@ interface SinglePointOfFailure {
 }
 
 /** Returns warnings about single points of failure, worst machine first. Empty if only one machine accepts apps. */
-export function risksOf(index: WorkloadIndex): string[] {
+export function listRisks(index: WorkloadIndex): string[] {
   if (!index.hasSecondMachine) return []
 
   const findSinglePointOfFailure = (
@@ -31,7 +31,7 @@ export function risksOf(index: WorkloadIndex): string[] {
   }
 
   const { workloads } = index.snapshot
-  const ingressGroups = ingressGroupsOf(index)
+  const ingressGroups = listIngressGroups(index)
   const controllers = new Set(ingressGroups.flatMap((group) => group.controllers))
   const dnsWorkloads = workloads.filter(isDns)
   const apps = workloads.filter((workload) => isUserApp(workload) && !controllers.has(workload))
@@ -86,19 +86,19 @@ export function risksOf(index: WorkloadIndex): string[] {
 
 /** Returns the machines that the warnings name as lacking images. */
 export function findMachinesMissingImages(index: WorkloadIndex): string[] {
-  const controllers = ingressGroupsOf(index).flatMap((group) => group.controllers)
+  const controllers = listIngressGroups(index).flatMap((group) => group.controllers)
   const otherApps = index.snapshot.workloads.filter((workload) => isDns(workload) || isUserApp(workload))
   return [...new Set([...controllers, ...otherApps].flatMap((app) => listMachinesMissingImages(app, index)))]
 }
 
 const listMachinesMissingImages = (app: Workload, index: WorkloadIndex): string[] =>
-  missingImagesOf(app, index).flatMap(({ machine, isCertain }) => (isCertain ? machine : []))
+  listMissingImages(app, index).flatMap(({ machine, isCertain }) => (isCertain ? machine : []))
 
 function registryWarnings(apps: readonly Workload[], index: WorkloadIndex): string[] {
   const appsMissingImages = apps.filter((app) => listMachinesMissingImages(app, index).length > 0)
   const machines = joinNames(findMachinesMissingImages(index))
   const appsAlwaysPulling = apps.filter((app) =>
-    movablePodOf(app, index)?.images.some(({ policy }) => policy === 'Always'),
+    findMovablePod(app, index)?.images.some(({ policy }) => policy === 'Always'),
   )
 
   const formatWarning = (affectedApps: readonly Workload[], reason: string): string[] =>
@@ -117,13 +117,13 @@ const isDns = (app: Workload): boolean => isSystemApp(app) && app.name === 'core
 
 /** Explains why an app runs on only one machine, unless the cause is obvious, such as a single replica. */
 function notSpreadWarning(app: Workload, index: WorkloadIndex): string[] {
-  const cause = crowdingOf(app, index)?.cause
+  const cause = findCrowding(app, index)?.cause
   if (cause === undefined || ['single', 'volume', 'short'].includes(cause)) return []
   return [`${fullName(app)}: ${CROWDING_HINTS[cause]}`]
 }
 
 /** Reports whether an app depends on one machine. In kube-system, only DNS and Ingress controllers are checked. */
-export function riskOf(
+export function computeRisk(
   app: Workload,
   index: WorkloadIndex,
   ingressGroups: readonly IngressGroup[],
@@ -134,6 +134,6 @@ export function riskOf(
     return {}
   }
 
-  const crowding = crowdingOf(app, index)
+  const crowding = findCrowding(app, index)
   return { risk: crowding && { machine: crowding.machine, hint: CROWDING_HINTS[crowding.cause] } }
 }

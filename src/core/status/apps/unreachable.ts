@@ -3,7 +3,7 @@ import { joinNames } from '../../base/join-names.ts'
 import { parseFlags } from '../../kubernetes/reserved-flags.ts'
 import type { KubernetesSettings } from '../../kubernetes/settings.ts'
 import type { StatusDocument } from '../status.ts'
-import { ingressGroupsOf } from './ingress.ts'
+import { listIngressGroups } from './ingress.ts'
 import { type AppService, fullName, type WorkloadIndex } from './workloads.ts'
 
 /** The time that k3s is given to install Traefik and its load balancer, before they are reported as missing. */
@@ -19,7 +19,7 @@ export function unreachableAppWarnings(
   const isPastGrace = ({ createdAt }: { readonly createdAt: number }): boolean =>
     wallMs - createdAt >= INSTALL_GRACE_MS
 
-  const groupsWithoutController = ingressGroupsOf(index).filter(
+  const groupsWithoutController = listIngressGroups(index).filter(
     ({ controllers, isControllerKnown: isKnown, ingresses }) =>
       controllers.length === 0 && isKnown && ingresses.some(isPastGrace),
   )

@@ -6,7 +6,7 @@
  * k3s' own pre-pull feature is not used, because it supports no pull secrets, exempts its images from garbage
  * collection, and pulls them again at each start.
  */
-import { type MissingImage, missingImagesOf } from '../../../core/status/apps/images.ts'
+import { listMissingImages, type MissingImage } from '../../../core/status/apps/images.ts'
 import type { AppPod, WorkloadIndex } from '../../../core/status/apps/workloads.ts'
 
 export const PULL_POD_NAME = 'muster-image-pull'
@@ -45,7 +45,7 @@ export function nextPull(
   }
 
   const missing = (mayPull ? index.snapshot.workloads : [])
-    .flatMap((app) => missingImagesOf(app, index))
+    .flatMap((app) => listMissingImages(app, index))
     .find(
       (candidate) =>
         candidate.image.policy !== 'Never' &&

@@ -6,7 +6,7 @@
  *     crowded for a minute ─▶ evict ─▶ the new pod is ready ─▶ elsewhere: done
  *                                                           └▶ on the same machine: give up
  */
-import { crowdingOf } from '../../../core/status/apps/crowding.ts'
+import { findCrowding } from '../../../core/status/apps/crowding.ts'
 import { type AppPod, type WorkloadIndex, workloadKey } from '../../../core/status/apps/workloads.ts'
 import { machinesInMaintenance } from '../../../core/status/cluster-events.ts'
 import { isSystemApp } from '../../../core/status/health.ts'
@@ -60,7 +60,7 @@ export function spreadApps(
 
   for (const app of index.snapshot.workloads) {
     const key = workloadKey(app)
-    const crowding = crowdingOf(app, index)
+    const crowding = findCrowding(app, index)
     const servingPods = index.podsOf(app).filter((pod) => index.isServing(pod))
     const [pod] = servingPods.sort((a, b) => b.createdAt - a.createdAt)
     if (crowding === null || pod === undefined) continue

@@ -2,10 +2,10 @@
 
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { evaluateApps } from '../../../core/status/apps/app-health.ts'
-import { endpointsOf } from '../../../core/status/apps/endpoints.ts'
-import { interruptedJobsOf } from '../../../core/status/apps/interrupted-jobs.ts'
-import { oomKillsOf, pressuresOf } from '../../../core/status/apps/pressure.ts'
-import { findMachinesMissingImages, risksOf } from '../../../core/status/apps/risks.ts'
+import { listEndpoints } from '../../../core/status/apps/endpoints.ts'
+import { listInterruptedJobs } from '../../../core/status/apps/interrupted-jobs.ts'
+import { listOomKills, listPressures } from '../../../core/status/apps/pressure.ts'
+import { findMachinesMissingImages, listRisks } from '../../../core/status/apps/risks.ts'
 import { unreachableAppWarnings } from '../../../core/status/apps/unreachable.ts'
 import { type Volume, type VolumeAge, volumeBackupSummary } from '../../../core/status/apps/volumes.ts'
 import {
@@ -79,7 +79,7 @@ export function createLocalHealth({
       const apps = evaluateApps(index, Date.now()).slice(0, APPS_MAX)
       if (isBrief) return apps
 
-      const endpoints = endpointsOf(index, controlPlane.status().cluster.address?.address)
+      const endpoints = listEndpoints(index, controlPlane.status().cluster.address?.address)
       return apps.map((app) => ({ ...app, endpoints: endpoints.get(workloadKey(app)) }))
     },
     async appWarnings() {
@@ -89,9 +89,9 @@ export function createLocalHealth({
         readForPeer(controlPlane, ({ api }) => readJobs(api)).catch(() => []),
       ])
       const index = buildIndex(workloads)
-      const interruptedJobs = interruptedJobsOf(jobs, workloads.placement?.pods ?? [])
-      const pressures = pressuresOf(index)
-      const oomKills = oomKillsOf(index)
+      const interruptedJobs = listInterruptedJobs(jobs, workloads.placement?.pods ?? [])
+      const pressures = listPressures(index)
+      const oomKills = listOomKills(index)
       const machinesMissingImages = findMachinesMissingImages(index).slice(0, MISSING_IMAGES_MAX)
 
       return {
@@ -99,7 +99,7 @@ export function createLocalHealth({
         ...(oomKills.length > 0 && { oomKills }),
         ...(interruptedJobs.length > 0 && { interruptedJobs }),
         unanswered: unreachableAppWarnings(index, controlPlane.status(), settings(), Date.now()),
-        risks: risksOf(index),
+        risks: listRisks(index),
         ...(machinesMissingImages.length > 0 && { lackingImages: machinesMissingImages }),
         volumes: index.snapshot.placement?.volumes.length ?? 0,
         ...volumeBackupSummary((await volumeAges?.()) ?? []),

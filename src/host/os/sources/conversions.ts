@@ -5,7 +5,7 @@ import {
   type ContainerIdentity,
   type Conversion,
   conversionSchema,
-  conversionsOf,
+  listConversions,
   withConversions,
 } from '../../../core/os/conversions.ts'
 import { type FailedImage, failedImageText, retryHint } from '../../../core/os/repeated-upgrade.ts'
@@ -66,7 +66,7 @@ export class Conversions {
   ): Promise<ConvertedImage | null> {
     const [serverConversions, cluster] = await Promise.all([this.#peers.conversions(), this.#peers.images()])
     const { booted, failed } = cluster
-    const conversions = conversionsOf(container, [...this.#conversions, ...serverConversions], cluster)
+    const conversions = listConversions(container, [...this.#conversions, ...serverConversions], cluster)
     this.remember(conversions)
 
     for (const { digest, size, version } of conversions) {

@@ -19,7 +19,7 @@ import {
 } from 'node:crypto'
 import { privateKeyFromProtobuf } from '@libp2p/crypto/keys'
 import { setBounded } from '../../../core/base/bounded-map.ts'
-import { bytesOf } from '../../../core/base/codec.ts'
+import { toSignedBytes } from '../../../core/base/codec.ts'
 import type { Crypto } from '../../../core/base/crypto.ts'
 import { digest, type NodeId } from '../../../core/base/ids.ts'
 import type { Secret } from '../../../core/base/secret.ts'
@@ -32,12 +32,12 @@ export function createCrypto(identity: Identity): Crypto {
   const cachedPublicKeyOf = publicKeyCache()
 
   return {
-    hash: (data) => digest(hash('sha256', bytesOf(data), 'hex')),
-    sign: (data) => sign(null, bytesOf(data), signingKey),
+    hash: (data) => digest(hash('sha256', toSignedBytes(data), 'hex')),
+    sign: (data) => sign(null, toSignedBytes(data), signingKey),
     verify(signer, data, signature) {
       if (signature.length !== SIGNATURE_LENGTH) return false
       const key = cachedPublicKeyOf(signer)
-      return key !== null && verify(null, bytesOf(data), key, signature)
+      return key !== null && verify(null, toSignedBytes(data), key, signature)
     },
     seal: (sealKey, context, plaintext, entropy) => seal(sealKey, context, plaintext, entropy),
     open: (context, sealed) => open(openingKey, localSealKey, context, sealed),

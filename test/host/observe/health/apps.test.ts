@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest'
 import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import { evaluateApps } from '../../../../src/core/status/apps/app-health.ts'
-import { oomKillsOf, pressuresOf } from '../../../../src/core/status/apps/pressure.ts'
-import { risksOf } from '../../../../src/core/status/apps/risks.ts'
+import { listOomKills, listPressures } from '../../../../src/core/status/apps/pressure.ts'
+import { listRisks } from '../../../../src/core/status/apps/risks.ts'
 import { unreachableAppWarnings } from '../../../../src/core/status/apps/unreachable.ts'
 import { WorkloadIndex } from '../../../../src/core/status/apps/workloads.ts'
 import { isAppUp } from '../../../../src/core/status/health.ts'
@@ -243,7 +243,7 @@ describe('the check for single points of failure', () => {
       ],
       persistentvolumes: [localVolume('data', 'rack-2')],
     })
-    expect(risksOf(index)).toEqual([
+    expect(listRisks(index)).toEqual([
       'rack-3 alone runs the Ingress (traefik)',
       'rack-2 alone runs shop/stock with its volume, shop/till, shop/twins',
       expect.stringMatching(/^shop\/twins: muster spreads it/),
@@ -255,12 +255,12 @@ describe('the check for single points of failure', () => {
       kubernetesNode('rack-2'),
       kubernetesNode('rack-3', 'True', [{ key: 'witness', effect: 'NoSchedule' }]),
     ]
-    expect(risksOf(await indexOf({ ...SHOP, nodes }))).toEqual([])
-    expect(risksOf(await indexOf({ ...SHOP, nodes: [...nodes, kubernetesNode('rack-1')] }))).not.toEqual([])
+    expect(listRisks(await indexOf({ ...SHOP, nodes }))).toEqual([])
+    expect(listRisks(await indexOf({ ...SHOP, nodes: [...nodes, kubernetesNode('rack-1')] }))).not.toEqual([])
   })
 
   it('reports nothing in a single-machine cluster', async () => {
-    expect(risksOf(await indexOf({ ...SHOP, nodes: [kubernetesNode('rack-2')] }))).toEqual([])
+    expect(listRisks(await indexOf({ ...SHOP, nodes: [kubernetesNode('rack-2')] }))).toEqual([])
   })
 })
 
@@ -342,7 +342,7 @@ describe('the app health check', () => {
     const index = new WorkloadIndex(await readWorkloads(api, false), members(), Date.now())
     expect(evaluateApps(index, Date.now()).filter(({ isUnreachable }) => isUnreachable)).toHaveLength(3_000)
     expect(api.asked.length).toBeLessThan(60)
-    expect(risksOf(index)).toHaveLength(4)
+    expect(listRisks(index)).toHaveLength(4)
   })
 
   it('in brief mode, fetches the pod list from Kubernetes only if an app has no ready replica', async () => {
@@ -392,7 +392,7 @@ it('the cluster status blames disk pressure for an app outage if the app’s pod
     ],
     persistentvolumes: [localVolume('books', 'rack-1')],
   }
-  expect(pressuresOf(await indexOf(lists))).toEqual([
+  expect(listPressures(await indexOf(lists))).toEqual([
     expect.stringMatching(/^rack-1 .*disk pressure.*5 min.*shop\/till-rack-1$/),
   ])
   expect((await appHealth(lists))?.why).toContain('rack-1, which is under disk pressure')
@@ -410,14 +410,14 @@ it('the status lists an evicted pod even after the pod is deleted, but does not 
     involvedObject: { namespace: 'shop', name },
     source: { host: 'rack-1' },
   }))
-  expect(pressuresOf(await indexOf({ nodes: [full], events }))[0]).toMatch(/Evicted: shop\/leak$/)
+  expect(listPressures(await indexOf({ nodes: [full], events }))[0]).toMatch(/Evicted: shop\/leak$/)
 })
 
 it('the cluster status reports an OOM-killed pod for ten minutes, measured by the clock of the pod’s machine', async () => {
   const terminated = { reason: 'OOMKilled', finishedAt: '2020-01-01T00:00:00Z' }
   const pods = [podOnRack1({ containerStatuses: [{ lastState: { terminated } }] })]
   const linesAt = async (renewTime: string) =>
-    oomKillsOf(await indexOf({ pods, leases: [{ metadata: { name: 'rack-1' }, spec: { renewTime } }] }))
+    listOomKills(await indexOf({ pods, leases: [{ metadata: { name: 'rack-1' }, spec: { renewTime } }] }))
   expect(await linesAt('2020-01-01T00:09:00Z')).toEqual(['rack-1: the kernel killed shop/till-rack-1'])
   expect(await linesAt('2020-01-01T00:11:00Z')).toEqual([])
 })

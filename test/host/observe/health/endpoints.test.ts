@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { endpointsOf } from '../../../../src/core/status/apps/endpoints.ts'
+import { listEndpoints } from '../../../../src/core/status/apps/endpoints.ts'
 import { indexOf, type Lists, named, service, workload } from './kubernetes.ts'
 
 const SHARED = '192.0.2.10'
@@ -14,7 +14,7 @@ const ingresses = (spec: object, status = {}) => [{ metadata: named('till'), spe
 
 async function endpoints(lists: Lists, shared?: string): Promise<string[] | undefined> {
   const index = await indexOf({ deployments: [workload('till')], services: [service('till')], ...lists })
-  return endpointsOf(index, shared).get('shop/till Deployment')
+  return listEndpoints(index, shared).get('shop/till Deployment')
 }
 
 it('an app’s reported endpoints include a URL for each Ingress rule that routes a host to the app, with HTTPS if the Ingress has TLS for that host', async () => {

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { interruptedJobsOf } from '../../../../src/core/status/apps/interrupted-jobs.ts'
+import { listInterruptedJobs } from '../../../../src/core/status/apps/interrupted-jobs.ts'
 import { readJobs, readPods } from '../../../../src/host/observe/health/read-workloads.ts'
 import { apiOf, named, pod } from './kubernetes.ts'
 
@@ -24,7 +24,7 @@ function job(
 
 async function linesOf(jobs: object[], pods: object[] = []): Promise<string[]> {
   const api = apiOf({ jobs, pods })
-  return interruptedJobsOf(await readJobs(api), await readPods(api, {}))
+  return listInterruptedJobs(await readJobs(api), await readPods(api, {}))
 }
 
 it('the status names a Job that failed because its pod was evicted, and says how to run it again', async () => {
