@@ -23,7 +23,7 @@ import type { Plan } from '../../src/core/plan/plan.ts'
 import type { StatusDocument, StatusRollout } from '../../src/core/status/status.ts'
 import { APP_ROUTES, HISTORY_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../src/features/apps/api.ts'
 import type { AppReport } from '../../src/features/apps/app-report.ts'
-import { appObjectOf } from '../../src/features/apps/cli/manifest-source.ts'
+import { toAppObject } from '../../src/features/apps/cli/manifest-source.ts'
 import { type Drift, RELEASE_ROUTES, type ReleaseRecord } from '../../src/features/apps/release-api.ts'
 import type { DaemonView } from '../../src/host/api/handlers.ts'
 import { type BoundRoute, bindRoutes } from '../../src/host/api/routing.ts'
@@ -70,7 +70,7 @@ export class FakeSite {
 
   setApp(name: string, text: string): void {
     const reading = readManifest(Buffer.from(text), name)
-    const objects = reading.kind === 'manifest' ? reading.objects.map(appObjectOf) : null
+    const objects = reading.kind === 'manifest' ? reading.objects.map(toAppObject) : null
     this.#apps.set(name, { name, sha256: sha256Hex(text), state: 'applied', reason: null, objects })
     this.#texts.set(sha256Hex(text), text)
     this.#listApps()

@@ -1,7 +1,7 @@
 /** Updates a modelled Deployment at random, and checks the version that `muster app rollback` would choose each time. */
 import {
+  computeOutcome,
   type Outcome,
-  outcomeOf,
   rollbackTarget,
   withOutcome,
 } from '../../src/features/apps/core/outcomes.ts'
@@ -21,7 +21,7 @@ interface Version {
   readonly appliedAt: number
   readonly outcome?: Outcome
 }
-type Readiness = NonNullable<Parameters<typeof outcomeOf>[1]>
+type Readiness = NonNullable<Parameters<typeof computeOutcome>[1]>
 
 /** Returns the first violation, or null. */
 export function checkRollbacks(seed: number): string | null {
@@ -44,7 +44,7 @@ export function checkRollbacks(seed: number): string | null {
 /** Like the servers, records the outcome of the current version only. */
 function observed(earlier: readonly Version[], current: Version, now: number): Version {
   const readiness = readinessOf([...earlier, current], now)
-  const outcome = outcomeOf({ state: current.fate === 'refused' ? 'refused' : 'applied' }, readiness)
+  const outcome = computeOutcome({ state: current.fate === 'refused' ? 'refused' : 'applied' }, readiness)
   return outcome === null ? current : withOutcome(current, outcome, now - current.appliedAt)
 }
 

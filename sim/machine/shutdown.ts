@@ -22,7 +22,7 @@ import {
   mayRequestShutdown,
   NOT_YET_CALLED,
   SHUTDOWN_CALL_TIMEOUT_MS,
-  shutdownRequestFor,
+  toShutdownRequest,
 } from '../../src/features/shutdown/core/calls.ts'
 import { areAllBack } from '../../src/features/shutdown/core/return.ts'
 import {
@@ -230,7 +230,7 @@ export class ShutdownPart {
 
   #call(id: NodeId, record: ShutdownRecord): void {
     const [world, machine, work] = [this.#world, this.#machine, this.#work]
-    const order = shutdownRequestFor(this.#callee(id), record)
+    const order = toShutdownRequest(this.#callee(id), record)
     let isOver = false
     const end = (report: ShutdownReport | null): void => {
       if (isOver || work !== this.#work) return

@@ -7,13 +7,14 @@ import { describe, expect, it } from 'vitest'
 import { createRig, PACE, type Rig, SERVE_OPTIONS } from '../../lab/volumes/rig.ts'
 import { SQLITE_CHECK, sqliteOf, sqliteWriter } from '../../lab/volumes/sqlite.ts'
 import { serveRepository } from '../../src/features/volumes/backup-server/rest-server.ts'
-import { writersOf } from '../../src/features/volumes/machine/writers.ts'
+import { findWritingProcesses } from '../../src/features/volumes/machine/writers.ts'
 import { forgetAndPrune, listSnapshots } from '../../src/features/volumes/restic.ts'
 import { cgroupRoot } from '../../src/host/base/cgroups.ts'
 import { parseMountInfo } from '../../src/host/base/files/mounts.ts'
 
 const soon = { timeout: 120_000, interval: 100 }
-const started = (rig: Rig) => expect.poll(() => writersOf(rig.path, rig.cgroups), soon).toHaveLength(1)
+const started = (rig: Rig) =>
+  expect.poll(() => findWritingProcesses(rig.path, rig.cgroups), soon).toHaveLength(1)
 /** Waits until the files are old enough that a backup relies on their timestamps to detect changes. */
 const settled = (rig: Rig) =>
   expect

@@ -14,7 +14,7 @@ import { bucketStore, directoryStore } from '../../src/features/volumes/backup-s
 import { recordSchema } from '../../src/features/volumes/core/record.ts'
 import { previewVolumes } from '../../src/features/volumes/recovery-preview.ts'
 import { copySnapshots, listSnapshots, saveDirectory } from '../../src/features/volumes/restic.ts'
-import { sizeOf } from '../../src/features/volumes/tools.ts'
+import { measureDirectorySize } from '../../src/features/volumes/tools.ts'
 import { testDirectory } from '../directories.ts'
 import { bucketAt } from '../features/backups/served-bucket.ts'
 import { behindFirewall, startTinyproxy } from '../host/base/outbound/tinyproxy.ts'
@@ -57,7 +57,7 @@ it.each([
       { ...tags, serial: 1_000 },
       { serial: 2_000 },
     ])
-    expect(await sizeOf(usb, 'apparent', PACE)).toBeLessThan(14e6)
+    expect(await measureDirectorySize(usb, 'apparent', PACE)).toBeLessThan(14e6)
   },
 )
 

@@ -9,7 +9,7 @@ import { DatastoreError } from '../../host/distribution/datastore-problems.ts'
 import { KubernetesApiError } from '../../host/distribution/kubernetes/api-error.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../../host/distribution/kubernetes/paths.ts'
 import { ACCESS_ROUTES, formatForwardTarget } from './api.ts'
-import { ensureRoleBinding, kubernetesGroupOf } from './roles.ts'
+import { ensureRoleBinding, toKubernetesGroup } from './roles.ts'
 import { connectToFirst, resolveMachineAddress, resolveServiceAddresses, TargetError } from './targets.ts'
 
 interface AccessContext
@@ -63,7 +63,7 @@ export function accessFeature(context: AccessContext): Feature {
       const { issueCertificate } = await import('./certificate.ts')
 
       context.log('info', 'access.credential', { key: id, by, role })
-      const subject = { user: `muster:${id}:${by}`, groups: [kubernetesGroupOf(role), `muster:${id}`] }
+      const subject = { user: `muster:${id}:${by}`, groups: [toKubernetesGroup(role), `muster:${id}`] }
       return { ...(await issueCertificate(caPath, subject, context.clock.now())), warning }
     }),
     kubernetesTunnel: forRemoteClient(async ({ id: key }, { by }) => {

@@ -23,7 +23,7 @@ const bindingSchema = z.object({
 })
 const roleSchema = z.object({ rules: listOf(z.looseObject({ resources: listOf(text) })) })
 
-export const kubernetesGroupOf = (role: RemoteCaller): string => `muster:${role}s`
+export const toKubernetesGroup = (role: RemoteCaller): string => `muster:${role}s`
 
 const buildBinding = (name: string, clusterRole: string) => ({
   metadata: { name },
@@ -33,7 +33,7 @@ const buildBinding = (name: string, clusterRole: string) => ({
 
 /** Creates the group's ClusterRoleBinding. An existing binding is left alone, so that an administrator can change it. */
 export async function ensureRoleBinding(api: ApiRequester, role: RemoteCaller): Promise<void> {
-  const name = kubernetesGroupOf(role)
+  const name = toKubernetesGroup(role)
   // Resource version 0 reads from the API server's cache, which also works while etcd elects a leader.
   const existingBinding = await readObject(
     api,

@@ -59,5 +59,5 @@ export const wholeAppPlaceholder = (name: string): AppObject[] => [
  * Returns every word of the manifest as a possible image name. Reading only the `image:` fields would miss images that
  * are named in custom resources or Helm values.
  */
-export const imagesNamedIn = (manifest: string): Set<string> =>
+export const findImageNames = (manifest: string): Set<string> =>
   new Set([...new Set(manifest.match(/\w[\w./:@-]{0,383}/g))].map(fullImageName))

@@ -15,7 +15,7 @@ import { readStackVerdict } from './k0s-stacks.ts'
 import { clearAddonChecksum, readAddonVerdict } from './k3s-addons.ts'
 import { type ManifestContent, parseManifestContent, type ReadObjects } from './manifest-content.ts'
 import { mayBeTransient, redactApplyError } from './refusals.ts'
-import { type AppliedObject, appliedObjectOf, findStrays } from './strays.ts'
+import { type AppliedObject, findStrays, toAppliedObject } from './strays.ts'
 
 export interface PlannedManifest {
   readonly name: string
@@ -172,7 +172,7 @@ export class ManifestTracker {
     const manifestObjects = (await this.#knownObjects(name)) ?? []
     const chart = kind === 'k3s' ? await readHelmChart(api, name) : null
     const releasedObjects =
-      chart?.digest === undefined ? [] : (await releaseObjects(api, chart)).map(appliedObjectOf)
+      chart?.digest === undefined ? [] : (await releaseObjects(api, chart)).map(toAppliedObject)
     return await findStrays(api, kind, this.#options.locationOf(kind, name).owner, [
       ...manifestObjects,
       ...releasedObjects,
@@ -204,7 +204,7 @@ export class ManifestTracker {
     const path = await this.#options.find(app.sha256)
     if (path === null) return null
     const { objects, parseError } = await (app.content ?? this.#read(path))
-    if (parseError === null) app.objects = objects.map(appliedObjectOf)
+    if (parseError === null) app.objects = objects.map(toAppliedObject)
     return app.objects
   }
 

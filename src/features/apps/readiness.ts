@@ -30,7 +30,7 @@ import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
 import { type Readiness, workloadKindSchema } from './api.ts'
 import { type AppObject, formatAppObject, isCustomResource } from './app-report.ts'
 import { formatPodLocation } from './charts/helm-job.ts'
-import { CONFIG_HASH, releaseObjects, revisionsOf } from './charts/release.ts'
+import { CONFIG_HASH, readRevisions, releaseObjects } from './charts/release.ts'
 import { readCronJobRuns } from './cron-jobs.ts'
 
 type Blocker = Readiness['blockers'][number]
@@ -117,7 +117,7 @@ async function undeployedCharts(api: ApiRequester, liveObjects: readonly LiveObj
   const undeployedKeys = new Set<string>()
   for (const { kind, key, metadata, spec } of liveObjects) {
     if (kind !== 'HelmChart' || CHART_DIGEST_ANNOTATION in metadata.annotations) continue
-    const [newest] = await revisionsOf(api, {
+    const [newest] = await readRevisions(api, {
       ...metadata,
       namespace: spec.targetNamespace || metadata.namespace,
     })
@@ -152,7 +152,7 @@ async function uncheckableCharts(
   return reasonsByKey
 }
 
-export function readinessOf(
+export function computeReadiness(
   manifest: readonly AppObject[],
   cluster: ClusterState,
   planAgeMs = 0,

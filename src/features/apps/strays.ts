@@ -17,7 +17,7 @@ export interface AppliedObject {
   readonly isTransient: boolean
 }
 
-export const appliedObjectOf = ({ apiVersion, value, ...object }: DesiredObject): AppliedObject => ({
+export const toAppliedObject = ({ apiVersion, value, ...object }: DesiredObject): AppliedObject => ({
   object,
   apiVersion,
   isTransient: 'ttlSecondsAfterFinished' in Object(Reflect.get(value, 'spec')),

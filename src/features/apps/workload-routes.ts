@@ -21,7 +21,7 @@ import { ALL_APPS, REASON_LENGTH_MAX, servedKindSchema } from './app-report.ts'
 import { type Apps, noKubernetesApiError, rethrowForClient } from './apps.ts'
 import { ClusterObjects } from './cluster-objects.ts'
 import { terminatingNamespaces } from './namespaces.ts'
-import { readClusterForReadiness, readinessOf } from './readiness.ts'
+import { computeReadiness, readClusterForReadiness } from './readiness.ts'
 import { replaceStuckPods, restartIfUsing } from './rollback-pods.ts'
 
 const PLAN_POLL_INTERVAL_MS = 10_000
@@ -81,7 +81,12 @@ export function workloadRoutes(
 
     for (const { name, sha256, objects } of reports) {
       if (objects === null || (app !== name && app !== ALL_APPS)) continue
-      const { blockers, failingCronJobs = [], urls, ...details } = readinessOf(objects, cluster, planAgeMs())
+      const {
+        blockers,
+        failingCronJobs = [],
+        urls,
+        ...details
+      } = computeReadiness(objects, cluster, planAgeMs())
       yield {
         name,
         sha256,

@@ -6,7 +6,7 @@ import { LOCAL_FILE_DENIED } from '../../host/api/remote-access.ts'
 import type { RouteSchemaType } from '../../host/api/route.ts'
 import { type BoundRoute, bindRoutes } from '../../host/api/routing.ts'
 import { BACKUP_ROUTES, type BackupDocument } from './api.ts'
-import { type Backups, refusalOf } from './backups.ts'
+import { type Backups, explainBackupError } from './backups.ts'
 import type { ListedBackup } from './list-backups.ts'
 import type { RestorableBackup, SavedBackup } from './types.ts'
 
@@ -60,7 +60,7 @@ async function runAndRespond(
     const { missing, takeover, ...backup } = await work()
     return { ok: true, backup: toBackupDocument(backup), missing, ...(takeover && { takeover }) }
   } catch (error) {
-    const refusal = refusalOf(error)
+    const refusal = explainBackupError(error)
     if (refusal === null) throw error
     return { ok: false, message: refusal.message, hint: refusal.hint }
   }

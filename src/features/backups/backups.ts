@@ -24,7 +24,7 @@ import { DefaultSchedule } from './default-schedule.ts'
 import type { BackupListing } from './list-backups.ts'
 import { openForRestore, retainUnpackedBackup } from './open-for-restore.ts'
 import { PeerCopies } from './peer-copies.ts'
-import { BackupSaver, backupNameFor } from './save-backup.ts'
+import { BackupSaver, formatBackupName } from './save-backup.ts'
 import { ScheduledBackups } from './scheduled-backups.ts'
 import type { BackupOptions, RecoverableBackup, RestorableBackup, SavedBackup } from './types.ts'
 
@@ -121,7 +121,7 @@ export function startBackups(options: BackupOptions): Backups {
     retainUnpacked: (id) => retainUnpackedBackup(id, options),
     beforeChange: (rollout) => saver.beforeChange(rollout),
     beforeShutdown: () => saver.save(null, true),
-    afterAppChange: () => saver.save(backupNameFor('new-volume-or-app', options.clock.now()), true),
+    afterAppChange: () => saver.save(formatBackupName('new-volume-or-app', options.clock.now()), true),
     async completeCopies(id) {
       const backup = (await locations.list(options.cluster())).backups.find((listed) => listed.id === id)
       if (backup === undefined) return null
@@ -156,7 +156,7 @@ export function startBackups(options: BackupOptions): Backups {
   }
 }
 
-export function refusalOf(error: unknown): Explanation | null {
+export function explainBackupError(error: unknown): Explanation | null {
   if (error instanceof BackupError || error instanceof ContentError) {
     return { message: error.message, hint: error.hint }
   }

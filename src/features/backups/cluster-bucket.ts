@@ -10,7 +10,7 @@ import type { ServedSetting } from '../sealed-settings/serve.ts'
 import { type Bucket, bucketSchema } from './api.ts'
 import { BackupError } from './backup-errors.ts'
 import { S3Destination } from './s3-destination.ts'
-import { keysOf, type S3Target } from './s3-target.ts'
+import { loadS3Keys, type S3Target } from './s3-target.ts'
 
 /** The time limit of a bucket's test, which is half of the API client's timeout. */
 const TEST_TIMEOUT_MS = 60_000
@@ -32,7 +32,7 @@ const toS3Target = ({ url, region, keys }: Bucket): S3Target => ({
 function summaryOfTarget(target: S3Target): SettingSummary {
   const location = { url: target.address, region: target.region }
   try {
-    const keys = keysOf(target)
+    const keys = loadS3Keys(target)
     return {
       ...location,
       key: formatKeyIdSuffix(keys),

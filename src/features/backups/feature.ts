@@ -11,7 +11,7 @@ import { type Backups, startBackups } from './backups.ts'
 import { ClusterBucket } from './cluster-bucket.ts'
 import { lastRestore } from './core/last-restore.ts'
 import { prepareRestore } from './prepare-restore.ts'
-import { type OtherSettings, setupOf, type VolumeIndex } from './saved-settings.ts'
+import { buildClusterSetup, type OtherSettings, type VolumeIndex } from './saved-settings.ts'
 import type { BackupCluster, BackupOptions } from './types.ts'
 
 export function backupsFeature(
@@ -88,7 +88,7 @@ function buildBackupCluster(context: FeatureContext): BackupCluster | null {
     self: { id: nodeId(self.id), name: self.name },
     isReady: self.stage === 'ready',
     isRestoring: lock?.kind === 'reset',
-    setup: setupOf(context),
+    setup: buildClusterSetup(context),
     lastRestore: plan && lastRestore(plan),
     hasManagedDatastore: kubernetes?.external !== true,
     isBootstrapMember: driver.generationRoot()?.first.plan.members.some(({ id }) => id === self.id) === true,

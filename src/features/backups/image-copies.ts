@@ -12,7 +12,7 @@ import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import { assertFreeSpace } from '../../host/downloads/store.ts'
 import { type BackupHeader, checkBackup, encryptBackup, isEncryptedWith, openBackup } from './backup-file.ts'
-import { type UploadedImage, uploadedImagesOf } from './core/setup.ts'
+import { listUploadedImages, type UploadedImage } from './core/setup.ts'
 import type { BackupDestination, Subfolder } from './destination.ts'
 import type { BackupOptions } from './types.ts'
 
@@ -51,7 +51,7 @@ export class ImageCopies {
         verifiedAt === null ? [] : about.name,
       )
       for (const [name, image] of new Map(
-        uploadedImagesOf(setup).map((uploaded) => [imageName(token, uploaded), uploaded]),
+        listUploadedImages(setup).map((uploaded) => [imageName(token, uploaded), uploaded]),
       )) {
         if (!images.includes(name) || stored.includes(name)) continue
 

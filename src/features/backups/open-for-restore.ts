@@ -12,10 +12,10 @@ import { locateAddress } from '../../host/net/shared-address/network-interface.t
 import { BackupError, unknownTokenError } from './backup-errors.ts'
 import { checkBackup, isEncryptedWith, openBackup } from './backup-file.ts'
 import { type BackupLocations, isServer } from './backup-locations.ts'
-import { type ClusterSetup, uploadedImagesOf } from './core/setup.ts'
+import { type ClusterSetup, listUploadedImages } from './core/setup.ts'
 import { BackupFolder } from './destination.ts'
 import { findBackup } from './find-backup.ts'
-import { adoptManifests, imageWarnings, setupWarnings, takeoverOf, unpackManifests } from './takeover.ts'
+import { adoptManifests, buildTakeover, imageWarnings, setupWarnings, unpackManifests } from './takeover.ts'
 import type { BackupOptions, RecoverableBackup } from './types.ts'
 
 /** How long the user has to confirm a restore. */
@@ -76,7 +76,7 @@ export async function openForRestore(
     // from the current arguments would be pointless, because the current arguments are about to be replaced.
     const savedSettings =
       withSetup && opened.settings?.setup ? { ...opened.settings, args: null } : opened.settings
-    const takeover = takeoverOf(
+    const takeover = buildTakeover(
       savedSettings,
       { kind, settings: k3s, isSameCluster: about.cluster === cluster.id },
       from,
@@ -88,7 +88,7 @@ export async function openForRestore(
       ...locations.offSite,
     ]
     const lostImages: RecoverableBackup['lostImages'][number][] = []
-    for (const image of withSetup && setup ? uploadedImagesOf(setup) : []) {
+    for (const image of withSetup && setup ? listUploadedImages(setup) : []) {
       const reason = await locations.images.fetch(image, about.cluster, token, sources)
       if (reason !== null) lostImages.push({ ...image, why: reason })
     }

@@ -19,7 +19,7 @@ import {
 } from './destination.ts'
 import type { BucketClient, BucketObject, BucketPage } from './s3-client.ts'
 import { httpStatusOf, isArchived, isRefusal, toBackupError } from './s3-errors.ts'
-import { keysOf, type S3Target } from './s3-target.ts'
+import { loadS3Keys, type S3Target } from './s3-target.ts'
 
 const RETENTION_HINT =
   'remove any retention rule that forbids deletion, such as a bucket lock of Cloudflare R2'
@@ -283,7 +283,7 @@ export class S3Destination implements BackupDestination {
     const bucket = openBucket({
       ...address,
       region,
-      keys: keysOf(this.#options),
+      keys: loadS3Keys(this.#options),
       agent,
       signal,
     })

@@ -6,7 +6,7 @@ import { connectionFailureReason } from '../../host/base/outbound/failure-reason
 import { PROXY_HINT, ProxyError } from '../../host/base/outbound/proxies.ts'
 import { Redactor } from '../../host/observe/journal/redactor.ts'
 import { BackupError } from './backup-errors.ts'
-import { keysOf, type S3Target, settingNames } from './s3-target.ts'
+import { loadS3Keys, type S3Target, settingNames } from './s3-target.ts'
 
 /** The fields of an AWS SDK error. The SDK is bundled separately, so `instanceof` cannot identify its errors. */
 interface SdkError extends Error {
@@ -107,5 +107,5 @@ export function toBackupError(error: unknown, request: RequestContext): BackupEr
 /** Redacts the credentials, because some providers quote the key ID in their errors. */
 const redactKeys = (text: string, target: S3Target): string =>
   'keys' in target
-    ? new Redactor(Object.values(keysOf(target)).filter((key) => key !== null)).redact(text)
+    ? new Redactor(Object.values(loadS3Keys(target)).filter((key) => key !== null)).redact(text)
     : text

@@ -9,7 +9,7 @@ export type S3Target = {
   readonly region: string
 } & ({ readonly credentialsFile: string } | { readonly keys: Secret<S3Keys> })
 
-export const keysOf = (target: S3Target): S3Keys =>
+export const loadS3Keys = (target: S3Target): S3Keys =>
   'keys' in target ? target.keys.reveal() : readS3Keys(target.credentialsFile)
 
 /** Names the places where the user has set the parts of a bucket, for hints. */

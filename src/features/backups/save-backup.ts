@@ -9,7 +9,7 @@ import { BackupError } from './backup-errors.ts'
 import { BACKUP_NAME, type CheckedBackup, encryptBackup } from './backup-file.ts'
 import type { BackupLocations } from './backup-locations.ts'
 import type { BackupTrigger } from './core/schedule.ts'
-import { uploadedImagesOf } from './core/setup.ts'
+import { listUploadedImages } from './core/setup.ts'
 import { applyRetention } from './external-copies.ts'
 import { imageName } from './image-copies.ts'
 import { backupsOfCluster, type ListedBackup } from './list-backups.ts'
@@ -51,7 +51,7 @@ export class BackupSaver {
     if (rollout === this.#backedUpFor) return
 
     const creation = this.#locations.jobs.run(() =>
-      this.#create(backupNameFor('before-change', this.#options.clock.now()), true),
+      this.#create(formatBackupName('before-change', this.#options.clock.now()), true),
     )
     // Copy the backup to the other locations in the background, so that the rollout is not delayed.
     void this.#replicate(creation).catch((error: unknown) =>
@@ -105,7 +105,7 @@ export class BackupSaver {
       // older than the data.
       const { id: clusterId, network, self, kind, setup } = this.#locations.cluster()
       const savedSettings = await settingsToSave(setup, content.find)
-      const images = uploadedImagesOf(setup).map((image) => imageName(token, image))
+      const images = listUploadedImages(setup).map((image) => imageName(token, image))
       const restoredFrom = restoredFromId(backupsOfCluster(clusterId, stored), restoredId)
       const header = {
         name,
@@ -224,7 +224,7 @@ const invalidNameError = (name: string): BackupError =>
 const nameTakenError = (name: string): BackupError =>
   new BackupError(`there is already a backup called ${name}`, 'choose another name')
 
-export const backupNameFor = (trigger: `${BackupTrigger}${string}`, now: number): string =>
+export const formatBackupName = (trigger: `${BackupTrigger}${string}`, now: number): string =>
   `${trigger}-${timeText(now)}`
 
 /** Formats a time in UTC, such as 20261220-073018. */

@@ -58,13 +58,13 @@ export const savedSettingsSchema = z.object({
 })
 export type SavedSettings = z.infer<typeof savedSettingsSchema>
 
-export const setupOf = ({ settings, config, driver }: FeatureContext): ClusterSetup => ({
+export const buildClusterSetup = ({ settings, config, driver }: FeatureContext): ClusterSetup => ({
   settings: settings(),
   configured: withDefaults(config.settings.cluster),
   archives: driver.plan()?.archives ?? [],
 })
 
-export const fixedFlagsOf = (args: readonly string[]): SavedSettings['fixed'] =>
+export const extractFixedFlags = (args: readonly string[]): SavedSettings['fixed'] =>
   Object.fromEntries(BOOTSTRAP_FLAGS.map((flag) => [flag, bootstrapFlagValue(args, flag)]))
 
 /**
@@ -84,5 +84,5 @@ export async function settingsToSave(
     savedManifests.push({ ...manifest, packed: packed?.toString('base64') ?? null })
   }
 
-  return { manifests: savedManifests, fixed: kind === 'k3s' ? fixedFlagsOf(args) : {}, args, setup }
+  return { manifests: savedManifests, fixed: kind === 'k3s' ? extractFixedFlags(args) : {}, args, setup }
 }

@@ -26,7 +26,7 @@ import { writeDurably } from '../../host/base/files/durable-file.ts'
 import type { Content } from '../../host/downloads/content.ts'
 import { BackupError } from './backup-errors.ts'
 import { type ClusterSetup, differingSettings } from './core/setup.ts'
-import { fixedFlagsOf, type SavedSettings } from './saved-settings.ts'
+import { extractFixedFlags, type SavedSettings } from './saved-settings.ts'
 
 export interface Takeover {
   /**
@@ -50,7 +50,7 @@ export interface RestoringCluster {
 }
 
 /** Compares a backup's settings with the cluster's. Throws a BackupError if an immutable k3s flag differs. */
-export function takeoverOf(
+export function buildTakeover(
   saved: SavedSettings | null,
   cluster: RestoringCluster,
   backupLabel: string,
@@ -89,7 +89,7 @@ function checkFixedFlags(
   { server }: KubernetesSettings,
   backupLabel: string,
 ): string[] {
-  const currentFlags = fixedFlagsOf(server.args)
+  const currentFlags = extractFixedFlags(server.args)
 
   const formatFlags = (flags: readonly string[], values: SavedSettings['fixed']): string[] =>
     flags.map((flag) => `--${flag}=${values[flag]}`)

@@ -21,7 +21,7 @@ import {
   type BundleFileAnswer,
   type BundleFileRequest,
   type BundleManifest,
-  filesOf,
+  listBundledFiles,
   manifestSchema,
 } from './manifest.ts'
 import { readBundle } from './read.ts'
@@ -76,7 +76,7 @@ class LoadedBundles implements Bundles {
   readonly load: Bundles['load'] = (path, signal) => this.#loads.run(() => this.#load(path, signal))
 
   readonly get: Bundles['get'] = async ({ name, sha256 }, signal) => {
-    const bundledFiles = this.#retained.toReversed().flatMap(filesOf)
+    const bundledFiles = this.#retained.toReversed().flatMap(listBundledFiles)
     const checksum = sha256 ?? bundledFiles.find((file) => file.name === name)?.sha256
     if (checksum === undefined) {
       const message = `no bundle loaded on this machine contains ${name}`
@@ -132,7 +132,7 @@ class LoadedBundles implements Bundles {
       const nextRetained = this.#retainedWith(bundle)
       await writeDurably(this.#statePath, `${JSON.stringify(nextRetained)}\n`)
       this.#retained = nextRetained
-      log('info', 'bundles.loaded', { path, files: filesOf(bundle).length })
+      log('info', 'bundles.loaded', { path, files: listBundledFiles(bundle).length })
       return { ok: true, bundle }
     } catch (error) {
       signal.throwIfAborted()
@@ -156,7 +156,7 @@ class LoadedBundles implements Bundles {
     await this.#retainFiles(this.#retained)
 
     let newBytes = 0
-    for (const { sha256, size } of filesOf(manifest)) {
+    for (const { sha256, size } of listBundledFiles(manifest)) {
       if ((await content.find(sha256)) === null) newBytes += size
     }
     const nextRetained = this.#retainedWith(manifest)
@@ -193,7 +193,7 @@ class LoadedBundles implements Bundles {
   async #retainFiles(bundles: readonly BundleManifest[]): Promise<void> {
     const { content, log } = this.#options
     const checksums = [...bundles, ...(this.#loading === null ? [] : [this.#loading])]
-      .flatMap(filesOf)
+      .flatMap(listBundledFiles)
       .map(({ sha256 }) => sha256)
 
     await content
@@ -208,7 +208,7 @@ const DISK_FULL_HINT = 'free some space on the file system of the state director
 
 /** Returns the total size of the files that are in the `retained` bundles, but in none of `nextRetained`. */
 function bytesWithout(retained: readonly BundleManifest[], nextRetained: readonly BundleManifest[]): number {
-  const stillNeeded = new Set(nextRetained.flatMap(filesOf).map(({ sha256 }) => sha256))
-  const sizes = new Map(retained.flatMap(filesOf).map(({ sha256, size }) => [sha256, size]))
+  const stillNeeded = new Set(nextRetained.flatMap(listBundledFiles).map(({ sha256 }) => sha256))
+  const sizes = new Map(retained.flatMap(listBundledFiles).map(({ sha256, size }) => [sha256, size]))
   return [...sizes].reduce((total, [sha256, size]) => (stillNeeded.has(sha256) ? total : total + size), 0)
 }

@@ -57,7 +57,7 @@ export const manifestSchema = z.object({
 })
 export type BundleManifest = Readonly<z.infer<typeof manifestSchema>>
 
-export const filesOf = ({ files, muster = [] }: BundleManifest): readonly BundledFile[] => [
+export const listBundledFiles = ({ files, muster = [] }: BundleManifest): readonly BundledFile[] => [
   ...files,
   ...muster,
 ]

@@ -9,7 +9,7 @@ import {
   BUNDLE_MANIFEST_FILE,
   type BundledFile,
   type BundleManifest,
-  filesOf,
+  listBundledFiles,
   manifestSchema,
 } from './manifest.ts'
 
@@ -37,14 +37,14 @@ export async function readBundle(path: string, reader: BundleReader): Promise<Bu
         throw notABundleError(path, `it does not start with ${BUNDLE_MANIFEST_FILE}`)
       }
       manifest = await readManifest(path, chunks)
-      const bytes = filesOf(manifest).reduce((sum, file) => sum + file.size, 0)
+      const bytes = listBundledFiles(manifest).reduce((sum, file) => sum + file.size, 0)
       // Detect a truncated bundle now, instead of after minutes of reading.
       if (size < bytes) throw incompleteError(path, `it has ${size} bytes, but its files alone need ${bytes}`)
       await reader.begin(manifest)
       continue
     }
 
-    const file = filesOf(manifest).find((listed) => listed.path === name)
+    const file = listBundledFiles(manifest).find((listed) => listed.path === name)
     if (file === undefined || verifiedPaths.has(name)) continue
     // Reject a size that differs from the bundle's manifest, because free disk space was checked only
     // for the listed size.
@@ -61,7 +61,7 @@ export async function readBundle(path: string, reader: BundleReader): Promise<Bu
   }
 
   if (manifest === null) throw notABundleError(path, 'it is empty')
-  const missing = filesOf(manifest).find((file) => !verifiedPaths.has(file.path))
+  const missing = listBundledFiles(manifest).find((file) => !verifiedPaths.has(file.path))
   if (missing !== undefined) throw incompleteError(path, `${missing.path} is not in it`)
   return manifest
 }

@@ -26,7 +26,7 @@ import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { EngineContext } from '../../host/os/engines/detect.ts'
 import { CLUSTER_FILE, REJOIN_FILE, rejoinText } from '../../host/state/rejoin.ts'
 import { NoResetError } from './errors.ts'
-import { type ResetMethod, resetMethodOf } from './methods.ts'
+import { detectResetMethod, type ResetMethod } from './methods.ts'
 
 const POLL_INTERVAL_MS = 2_000
 /** The delay before a failed reset is retried. */
@@ -105,7 +105,7 @@ class FactoryResetController implements FactoryReset {
 
   readonly prepare: FactoryReset['prepare'] = (mark) =>
     this.#queue.run(async () => {
-      const { kind } = resetMethodOf(this.#options)
+      const { kind } = detectResetMethod(this.#options)
       const { self, act: lock, turns: rolloutSteps } = this.#options.status()
       if ([lock, ...rolloutSteps].some((operation) => operation?.node === self.name)) {
         throw new NoResetError(
@@ -162,7 +162,7 @@ class FactoryResetController implements FactoryReset {
       )
     }
 
-    const method = resetMethodOf(this.#options)
+    const method = detectResetMethod(this.#options)
     if (scheduledInBoot !== null && scheduledInBoot !== bootId) {
       // The machine has rebooted but was not erased. Cancel the erase, because scheduling it again
       // would cause a reboot loop.
@@ -217,7 +217,7 @@ const resetFailedProblem = (reason: string): HostProblem => ({
 
 function methodOrNull(options: FactoryResetOptions): ResetMethod | null {
   try {
-    return resetMethodOf(options)
+    return detectResetMethod(options)
   } catch {
     return null
   }

@@ -35,7 +35,7 @@ stages:
 const KAIROS_ENTRY = 'statereset'
 
 /** Returns this system's reset method. Throws a NoResetError that names an alternative if there is none. */
-export function resetMethodOf({ root, stateDirectory, shell }: EngineContext): ResetMethod {
+export function detectResetMethod({ root, stateDirectory, shell }: EngineContext): ResetMethod {
   const underRoot = (path: string): string => join(root, path)
   if (existsSync(underRoot('run/cos/recovery_mode'))) {
     throw new NoResetError(

@@ -8,7 +8,7 @@ import { bindRoutes } from '../../host/api/routing.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { handleCall } from '../../host/net/rpc/call.ts'
-import { refusalOf } from '../backups/backups.ts'
+import { explainBackupError } from '../backups/backups.ts'
 import type { VolumePreviewer } from '../volumes/recovery-preview.ts'
 import { RECOVERY_ROUTES } from './api.ts'
 import { earlierClusterProblems, mayBeReplacement } from './lost-cluster.ts'
@@ -82,7 +82,7 @@ export function recoveryFeature(
             ...(await prepareRecovery(context, { ...backups, ...alerts }, notRecovered, request, signal)),
           }
         } catch (error) {
-          const refusal = refusalOf(error)
+          const refusal = explainBackupError(error)
           if (refusal === null) throw error
           return toRefusal(refusal)
         }

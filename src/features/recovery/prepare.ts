@@ -15,7 +15,7 @@ import { toBackupDocument } from '../backups/backup-routes.ts'
 import type { Backups } from '../backups/backups.ts'
 import { type ClusterSetup, differingSettings } from '../backups/core/setup.ts'
 import { unreadableText } from '../backups/core/unreadable.ts'
-import { setupOf } from '../backups/saved-settings.ts'
+import { buildClusterSetup } from '../backups/saved-settings.ts'
 import type { BackupOptions, RecoverableBackup } from '../backups/types.ts'
 import type { VolumePreviewer } from '../volumes/recovery-preview.ts'
 import type { RecoveryPreview, RecoveryRequest } from './api.ts'
@@ -56,7 +56,7 @@ export async function prepareRecovery(
   )
 
   const { about, setup: savedSetup, lostImages } = opened
-  const current = setupOf(context)
+  const current = buildClusterSetup(context)
   const newerBackup = listing.backups.find(
     (other) => other.about.cluster === about.cluster && other.about.at > about.at,
   )

@@ -28,7 +28,7 @@ import { readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 import type { CommandIssuer } from '../../host/state/core-driver.ts'
 import {
-  commandIssuerOf,
+  formatCommandIssuer,
   type RolloutClusterState,
   reconcileRollout,
   type StepOutcomes,
@@ -192,7 +192,7 @@ class LeaderTerm {
 
       if (nextStep?.kind === 'order') {
         const { command, once, why: reason } = nextStep
-        const issuer = { who: commandIssuerOf(resource), why: reason, operator: null, once }
+        const issuer = { who: formatCommandIssuer(resource), why: reason, operator: null, once }
         const refusal =
           command.verb === 'upgrade' && !nextStep.isRetry
             ? failedImageError(await this.#options.failedImages(), command.target, 'raise `resume`')

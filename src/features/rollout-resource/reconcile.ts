@@ -141,14 +141,14 @@ const formatAnswer = ({
 
 const ISSUER_LENGTH_MAX = 64
 
-export function commandIssuerOf({ metadata: { name, generation } }: RolloutResource): string {
+export function formatCommandIssuer({ metadata: { name, generation } }: RolloutResource): string {
   const prefix = 'Kubernetes, Rollout '
   const suffix = ` (${generation})`
   return `${prefix}${name.slice(0, ISSUER_LENGTH_MAX - prefix.length - suffix.length)}${suffix}`
 }
 
 const isCarriedOut = (resource: RolloutResource, { history }: RolloutClusterState, since: number): boolean =>
-  history.some(({ index, by }) => index > since && by?.who === commandIssuerOf(resource))
+  history.some(({ index, by }) => index > since && by?.who === formatCommandIssuer(resource))
 
 // --- spec --------------------------------------------------------------------------------------------------
 

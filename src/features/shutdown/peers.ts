@@ -2,7 +2,7 @@
 import type { NodeId } from '../../core/base/ids.ts'
 import type { ShutdownRecord, ShutdownRequestMessage } from '../../core/shutdown/request.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
-import { afterCall, afterRequestFrom, type Callee, NOT_YET_CALLED, shutdownRequestFor } from './core/calls.ts'
+import { afterCall, afterRequestFrom, type Callee, NOT_YET_CALLED, toShutdownRequest } from './core/calls.ts'
 import type { ShutdownMachine } from './machine.ts'
 
 interface MemberCallsOptions extends Pick<ShutdownMachine, 'call' | 'uptime'> {
@@ -49,7 +49,7 @@ export class MemberCalls {
     const { call, record, uptime, onUpdate: onNews } = this.#options
     const loop: ControllerLoop = new ControllerLoop({
       reconcile: async () => {
-        const report = await call(id, shutdownRequestFor(this.#lastKnownState(id), record()), loop.stopped)
+        const report = await call(id, toShutdownRequest(this.#lastKnownState(id), record()), loop.stopped)
         const { callee, againMs: nextCallDelayMs } = afterCall(this.#lastKnownState(id), report, uptime().now)
         this.#callees.set(id, callee)
         onNews()

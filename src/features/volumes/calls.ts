@@ -14,7 +14,7 @@ import { backupsSchema } from './core/listing.ts'
 import { methodSchema } from './core/policy.ts'
 import { claimSchema, type Machine, reasonSchema, savedSchema } from './core/record.ts'
 import { snapshotIdSchema, snapshotSchema } from './core/snapshots.ts'
-import { errorOf, VolumeError } from './errors.ts'
+import { toErrorReason, VolumeError } from './errors.ts'
 
 export const volumePathSchema = z
   .string()
@@ -132,7 +132,7 @@ export const volumeCallHandler = (handlers: CallHandlers): PeerCallHandler =>
       const result = await handlers[name](CALLS[name].asks.parse(request) as never, signal)
       return { kind: 'done' as const, given: result }
     } catch (error) {
-      return { kind: 'failed' as const, ...errorOf(error) }
+      return { kind: 'failed' as const, ...toErrorReason(error) }
     }
   })
 

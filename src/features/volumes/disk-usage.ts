@@ -13,7 +13,7 @@ import type { QueryPeer } from '../../host/net/rpc/peers.ts'
 import { volumePathSchema } from './calls.ts'
 import type { LocalVolume, Machine } from './core/record.ts'
 import { FREE_SPACE_RESERVES } from './free-space.ts'
-import { sizeOf } from './tools.ts'
+import { measureDirectorySize } from './tools.ts'
 
 /** The minimum fraction of a nearly full disk that a volume must occupy to be named in a warning. */
 const REPORTED_SHARE_MIN = 0.1
@@ -46,7 +46,7 @@ export function diskUsageHandler(clock: Clock, signal: AbortSignal): PeerCallHan
     if (cached && Math.abs(cached.diskUsed - diskUsed) < 0.01 && at - cached.at < CACHE_TTL_MS) {
       return [cached]
     }
-    const bytes = await sizeOf(path, 'allocated', { signal, isUrgent: false })
+    const bytes = await measureDirectorySize(path, 'allocated', { signal, isUrgent: false })
     return [{ path, diskUsed, at, share: Math.min(diskUsed, bytes / (blocks * bsize)) }]
   }
 

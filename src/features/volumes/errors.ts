@@ -17,13 +17,13 @@ export class InconsistentCopy extends Error {
   override readonly name = 'InconsistentCopy'
 }
 
-export const errorOf = (error: unknown): Reason => ({
+export const toErrorReason = (error: unknown): Reason => ({
   message: errorText(error).slice(0, 1_000),
   hint: error instanceof HintedError ? error.hint : 'see `muster status` and `muster logs`, and try again',
 })
 
 /** Rethrows an error as a PeerCallError, the only kind whose text reaches the caller of a peer call or streamed route. */
 export function forwardError(error: unknown): never {
-  const { message, hint } = errorOf(error)
+  const { message, hint } = toErrorReason(error)
   throw new PeerCallError('MUSTER_E_VOLUME', message, hint)
 }

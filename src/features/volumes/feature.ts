@@ -10,7 +10,7 @@ import type { FeatureGauge } from '../../host/observe/metrics/state-metrics.ts'
 import { CLAIM_ROUTES, VOLUME_ROUTES } from './api.ts'
 import type { DatastoreBackups } from './backup-server/app-backups.ts'
 import { departureHandler, departureVeto } from './departure-veto.ts'
-import { errorOf } from './errors.ts'
+import { toErrorReason } from './errors.ts'
 import { CLAIMS_CALL, FinalBackups } from './final-backups.ts'
 import { getFile, serveRepositoryHandler } from './get-file.ts'
 import { deletedClaims, discardCopy, leftoverHandlers, listQuarantinedCopies } from './leftovers.ts'
@@ -109,5 +109,5 @@ function* listGauges(volumes: readonly VolumeAge[]): Generator<FeatureGauge> {
 const volumeAnswer = <Fields extends object>(operation: Promise<Fields>) =>
   operation.then(
     (fields) => ({ ok: true as const, ...fields }),
-    (error: unknown) => ({ ok: false as const, ...errorOf(error) }),
+    (error: unknown) => ({ ok: false as const, ...toErrorReason(error) }),
   )

@@ -12,12 +12,12 @@ import { listObjects } from '../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
 import { peerCall } from '../../host/net/rpc/call.ts'
 import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
-import { finalBackupFailureOf, HeldClaims } from './backup-server/held-claims.ts'
+import { findFinalBackupFailure, HeldClaims } from './backup-server/held-claims.ts'
 import { BUSY_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS } from './backup-server/scheduler.ts'
 import { type ClaimState, claimStateSchema, claimsDeletedWith, type DeletedObject } from './core/claims.ts'
-import { policyOf } from './core/policy.ts'
-import { errorOf } from './errors.ts'
-import { parentsOf, readAncestors, readClaims, setHeld } from './kubernetes/claims.ts'
+import { parseBackupPolicy } from './core/policy.ts'
+import { toErrorReason } from './errors.ts'
+import { findParents, readAncestors, readClaims, setHeld } from './kubernetes/claims.ts'
 import { readInventory } from './kubernetes/inventory.ts'
 import { podsUsing, scheduledPodNames } from './kubernetes/pods.ts'
 import type { Volumes } from './volumes.ts'
@@ -64,7 +64,7 @@ export class FinalBackups {
         })
       },
       onError: (error) => {
-        context.log('debug', 'volume.not-looked', { message: errorOf(error).message })
+        context.log('debug', 'volume.not-looked', { message: toErrorReason(error).message })
         return IDLE_POLL_INTERVAL_MS
       },
       isCoalesced: true,
@@ -98,7 +98,7 @@ export class FinalBackups {
         const { claim, metadata, volumeName, isDeleted } = storedClaim
         const volume = volumes.find((candidate) => candidate.claim === claim)
         if (
-          policyOf(metadata.annotations).method === null ||
+          parseBackupPolicy(metadata.annotations).method === null ||
           !(volume || volumesErasedOnRelease.includes(volumeName))
         ) {
           continue
@@ -107,11 +107,11 @@ export class FinalBackups {
         const pods = isDeleted ? await podsUsing(api, claim) : []
         states.push({
           claim,
-          parents: parentsOf(storedClaim, ancestors),
+          parents: findParents(storedClaim, ancestors),
           isDeleted,
           isInUse: pods.some(({ machine, isLeaving }) => machine !== null && !isLeaving),
           pod: scheduledPodNames(pods)[0],
-          error: finalBackupFailureOf(volume, metadata.uid),
+          error: findFinalBackupFailure(volume, metadata.uid),
         })
       }
       return states

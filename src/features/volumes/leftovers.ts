@@ -11,9 +11,9 @@ import { copyRequestSchema, quarantinedCopySchema } from './api.ts'
 import type { BackupServer } from './backup-server/backup-server.ts'
 import { type NamedReason, namedReasonSchema } from './core/listing.ts'
 import { claimSchema, type Machine } from './core/record.ts'
-import { errorOf, forwardError, VolumeError } from './errors.ts'
+import { forwardError, toErrorReason, VolumeError } from './errors.ts'
 import { readInventory } from './kubernetes/inventory.ts'
-import { sizeOf } from './tools.ts'
+import { measureDirectorySize } from './tools.ts'
 import type { Volumes } from './volumes.ts'
 
 const LIST_TIMEOUT_MS = 90_000
@@ -44,7 +44,7 @@ export const leftoverHandlers = (volumes: Volumes): PeerCallHandler[] => [
   handleCall(LIST_CLAIMS_CALL, () => volumes.withServer(listLocalClaims).catch(forwardError)),
   handleCall(LIST_COPIES_CALL, async function* (_, signal) {
     for (const path of await volumes.machine.setAside.scan()) {
-      yield { path, bytes: await sizeOf(path, 'allocated', { signal, isUrgent: true }) }
+      yield { path, bytes: await measureDirectorySize(path, 'allocated', { signal, isUrgent: true }) }
     }
   }),
   handleCall(DISCARD_CALL, ({ path }, signal) =>
@@ -60,7 +60,7 @@ async function listLocalClaims({
   const lists = [localStore, ...external].map(async (store) =>
     store.claims(await key()).then(
       (names) => names.filter((name) => claimSchema.safeParse(name).success),
-      (error: unknown) => ({ name: store.locationName(), why: errorOf(error).message }),
+      (error: unknown) => ({ name: store.locationName(), why: toErrorReason(error).message }),
     ),
   )
   return (await Promise.all(lists)).flat()
@@ -89,7 +89,7 @@ async function callAllMachines<Item>(
   await Promise.all(
     machines.map((machine) =>
       collect(machine).catch((error: unknown) =>
-        silent.push({ name: machine.name, why: errorOf(error).message }),
+        silent.push({ name: machine.name, why: toErrorReason(error).message }),
       ),
     ),
   )

@@ -97,7 +97,7 @@ export async function* streamTool(
 }
 
 /** Returns a directory's apparent size or its allocated disk space, in bytes. */
-export async function sizeOf(
+export async function measureDirectorySize(
   path: string,
   kind: 'apparent' | 'allocated',
   jobOptions: JobOptions,

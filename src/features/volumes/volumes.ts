@@ -47,11 +47,11 @@ import {
   type VolumeRequest,
 } from './core/listing.ts'
 import { isLate, volumeProblems } from './core/problems.ts'
-import { offSiteOf, otherServerOf } from './core/protection.ts'
+import { findOffSiteCopy, findOtherBackupServer } from './core/protection.ts'
 import type { ClusterView } from './core/record.ts'
 import { awaitsRecovery } from './core/record.ts'
 import { diskUsageHandler, diskUsageProblems } from './disk-usage.ts'
-import { errorOf, VolumeError } from './errors.ts'
+import { toErrorReason, VolumeError } from './errors.ts'
 import { execInContainer } from './kubernetes/exec.ts'
 import { type Inventory, readInventory } from './kubernetes/inventory.ts'
 import { hostPaths } from './kubernetes/pods.ts'
@@ -100,7 +100,7 @@ export class Volumes {
     this.machine = new VolumeMachine(join(stateDirectory, 'volumes'), cgroupRoot('freezer'), options.clock)
 
     const onError = (error: unknown, failures: number): number => {
-      log('debug', 'volume.not-looked', { message: errorOf(error).message })
+      log('debug', 'volume.not-looked', { message: toErrorReason(error).message })
       return backOffMs(failures, BUSY_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS)
     }
 
@@ -121,7 +121,7 @@ export class Volumes {
       new ControllerLoop({
         reconcile: () => this.#backUpApps(),
         onError: (error) => {
-          log('warn', 'backup.failed', { message: errorOf(error).message })
+          log('warn', 'backup.failed', { message: toErrorReason(error).message })
           return IDLE_POLL_INTERVAL_MS
         },
         isCoalesced: true,
@@ -187,8 +187,8 @@ export class Volumes {
       .map((volume) => ({
         claim: volume.claim,
         at: awaitsRecovery(volume, view) ? null : (volume.record?.backup?.at ?? null),
-        otherServer: otherServerOf(volume, view),
-        offSiteAt: offSiteOf(volume, view)?.at ?? null,
+        otherServer: findOtherBackupServer(volume, view),
+        offSiteAt: findOffSiteCopy(volume, view)?.at ?? null,
         isLate: isLate(volume, view),
       }))
   }

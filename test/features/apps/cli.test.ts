@@ -9,7 +9,7 @@ import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings
 import { WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
 import type { AppObject, AppReport } from '../../../src/features/apps/app-report.ts'
 import { noKubernetesApiError } from '../../../src/features/apps/apps.ts'
-import { appNameOf } from '../../../src/features/apps/cli/app-name.ts'
+import { resolveAppName } from '../../../src/features/apps/cli/app-name.ts'
 import { manifestWarnings } from '../../../src/features/apps/cli/manifest-warnings.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'
 import { PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
@@ -332,7 +332,7 @@ it.for([
   ['shop-1.5.yaml', 'updates the app "shop-1-5" even if "shop" exists too', ['shop', 'shop-1-5'], 'shop-1-5'],
   ['till-2.yaml', 'creates the app "till-2" instead of updating the app "till-1"', ['till-1'], 'till-2'],
 ] as const)('`app apply %s` %s', ([file, , present, name]) => {
-  expect(appNameOf(file, undefined, present)).toBe(name)
+  expect(resolveAppName(file, undefined, present)).toBe(name)
 })
 
 describe('the preview of a change to the manifests in the cluster settings', () => {

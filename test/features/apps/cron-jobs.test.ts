@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { readClusterForReadiness, readinessOf } from '../../../src/features/apps/readiness.ts'
+import { computeReadiness, readClusterForReadiness } from '../../../src/features/apps/readiness.ts'
 import { readyStatus } from '../../host/api/fixtures.ts'
 import { apiOf, named, waiting } from '../../host/observe/health/kubernetes.ts'
 
@@ -38,5 +38,5 @@ it.for<[string, object[], object[]]>([
   const api = apiOf({ cronjobs: [CRON_JOB], jobs, pods: [STUCK_POD] })
   const cluster = await readClusterForReadiness(api, readyStatus(), Date.now())
   const manifest = [{ group: 'batch', kind: 'CronJob', namespace: 'shop', name: 'report' }]
-  expect(readinessOf(manifest, cluster)).toMatchObject({ blockers: [], failingCronJobs })
+  expect(computeReadiness(manifest, cluster)).toMatchObject({ blockers: [], failingCronJobs })
 })

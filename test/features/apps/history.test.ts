@@ -13,7 +13,7 @@ import {
   trimOldest,
   unusedArchives,
 } from '../../../src/features/apps/core/history.ts'
-import { type Outcome, outcomeOf, rollbackTarget } from '../../../src/features/apps/core/outcomes.ts'
+import { computeOutcome, type Outcome, rollbackTarget } from '../../../src/features/apps/core/outcomes.ts'
 import { changeHistory, readHistory, readVersionManifest } from '../../../src/features/apps/history/store.ts'
 import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
 import { fakeKubeSystem } from './kube-system.ts'
@@ -230,7 +230,7 @@ it.for<[string, object, Outcome | null]>([
   ['has a release that cannot be read', { isUnknown: true, isUnreadable: true }, null],
 ])('the outcome of an applied app that %s', ([, more, expected]) => {
   const readiness = { blockers: [], restarts: 0, isUnknown: false, steadyMs: 1_000, ...more }
-  expect(outcomeOf({ state: 'applied' }, readiness)).toBe(expected)
+  expect(computeOutcome({ state: 'applied' }, readiness)).toBe(expected)
 })
 
 describe('the stored app history', () => {

@@ -3,7 +3,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Context } from '../../../src/cli/framework/context.ts'
 import type { Readiness } from '../../../src/features/apps/api.ts'
 import { waitUntilAppReady } from '../../../src/features/apps/cli/wait-ready.ts'
-import { readClusterForReadiness, readinessOf } from '../../../src/features/apps/readiness.ts'
+import { computeReadiness, readClusterForReadiness } from '../../../src/features/apps/readiness.ts'
 import { readyStatus } from '../../host/api/fixtures.ts'
 import {
   apiOf,
@@ -28,7 +28,7 @@ async function reasons(lists: Lists, kind = 'Deployment'): Promise<string> {
     readyStatus(),
     Date.now(),
   )
-  const { blockers } = readinessOf(
+  const { blockers } = computeReadiness(
     [{ group: kind === 'Deployment' ? 'apps' : '', kind, namespace: 'shop', name: 'till' }],
     cluster,
   )
@@ -69,7 +69,7 @@ describe('the readiness check of an app', () => {
       Date.now(),
     )
     const till = { group: 'apps', kind: 'Deployment', namespace: 'shop', name: 'till' }
-    expect(readinessOf([till], cluster).crashingRevision).toBe(expected)
+    expect(computeReadiness([till], cluster).crashingRevision).toBe(expected)
   })
 
   it('measures how long the app has been ready since the last container restart or plan change, whichever is later', async () => {
@@ -82,7 +82,9 @@ describe('the readiness check of an app', () => {
     const api = apiOf({ deployments: [TILL], pods: [pod('till', 'rack-1', { status })], leases })
     const cluster = await readClusterForReadiness(api, readyStatus(), Date.now())
     const till = { group: 'apps', kind: 'Deployment', namespace: 'shop', name: 'till' }
-    expect([60_000, 5_000].map((ms) => readinessOf([till], cluster, ms).steadyMs)).toEqual([20_000, 5_000])
+    expect([60_000, 5_000].map((ms) => computeReadiness([till], cluster, ms).steadyMs)).toEqual([
+      20_000, 5_000,
+    ])
   })
 
   it('reports a Deployment as not ready while only pods of its previous revision are running', async () => {
@@ -120,14 +122,16 @@ describe('the readiness check of an app', () => {
     const request: typeof lists.request = async (method, path) =>
       path.endsWith('/v1') ? '{"resources": []}' : lists.request(method, path)
     const chart = { group: 'helm.cattle.io', kind: 'HelmChart', namespace: 'shop', name: 'till' }
-    expect(readinessOf([chart], await readClusterForReadiness({ request }, readyStatus(), 0))).toMatchObject({
+    expect(
+      computeReadiness([chart], await readClusterForReadiness({ request }, readyStatus(), 0)),
+    ).toMatchObject({
       isUnknown,
       isUnreadable: false,
     })
     const failing: typeof request = (method, path) =>
       path.includes('/secrets') ? Promise.reject(new Error('timed out')) : request(method, path)
     expect(
-      readinessOf([chart], await readClusterForReadiness({ request: failing }, readyStatus(), 0))
+      computeReadiness([chart], await readClusterForReadiness({ request: failing }, readyStatus(), 0))
         .isUnreadable,
     ).toBe(true)
   })

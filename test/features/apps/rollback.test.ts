@@ -7,7 +7,7 @@ import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings
 import { acceptedAnswer, LEADER_TIMEOUT_ANSWER } from '../../../src/core/plan/commands.ts'
 import { HISTORY_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
 import { noKubernetesApiError } from '../../../src/features/apps/apps.ts'
-import { definitionsIn } from '../../../src/features/apps/cli/manifest-source.ts'
+import { parseDefinitions } from '../../../src/features/apps/cli/manifest-source.ts'
 import {
   EMPTY_APP_HISTORY,
   type History,
@@ -59,7 +59,7 @@ function record(text: string, outcome: Outcome, steadyMs = 0): void {
     outcome,
     steadyMs,
   })
-  const objects = definitionsIn(text).map(({ value: _, ...object }) => object)
+  const objects = parseDefinitions(text).map(({ value: _, ...object }) => object)
   lab().daemon.appsNow = [{ name: 'till', sha256, state: 'applied', reason: null, objects }]
 }
 

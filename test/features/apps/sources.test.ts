@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Context } from '../../../src/cli/framework/context.ts'
 import { parseManifestValues } from '../../../src/config/manifest/read-manifest.ts'
-import { appSourceOf, type SourceOptions } from '../../../src/features/apps/cli/app-source.ts'
+import { parseAppSource, type SourceOptions } from '../../../src/features/apps/cli/app-source.ts'
 import { loadManifest } from '../../../src/features/apps/cli/manifest-source.ts'
 import { parseNamespaceName, setManifestNamespace } from '../../../src/features/apps/cli/namespace.ts'
 import { readApp } from '../../../src/features/apps/cli/read-app.ts'
@@ -22,7 +22,9 @@ async function read(files: Record<string, string>, paths = ['.'], options: Sourc
   const notes: string[] = []
   const env = { PATH: root, MUSTER_CONFIG: join(root, 'missing.yaml') }
   const context = { io: { env }, printNote: (note: string) => notes.push(note) } as unknown as Context
-  const sources = paths.map((path) => appSourceOf(pathOf(path), options)).filter((source) => !source.isChart)
+  const sources = paths
+    .map((path) => parseAppSource(pathOf(path), options))
+    .filter((source) => !source.isChart)
   const given = await loadManifest(sources, options, context)
   return { ...given, notes, names: given.objects.map(({ name }) => name) }
 }
@@ -112,12 +114,12 @@ describe('the source of an app in a file such as fleet.yaml', () => {
   ])('%s with the options %j has the form %j', ([word, options, form]) => {
     const directory = testDirectory()
     for (const name of ['sign/Chart.yaml', 'old.tgz/a.yaml']) putFile(join(directory, name), '')
-    expect(appSourceOf(word, { ...options, directory })).toMatchObject(form)
+    expect(parseAppSource(word, { ...options, directory })).toMatchObject(form)
   })
 
   it('cannot be a path in a repository', () => {
     const options = { repo: 'https://charts.example', directory: '.' }
-    expect(() => appSourceOf('./charts/sign', options)).toThrow('with `repo`, the source must be the name')
+    expect(() => parseAppSource('./charts/sign', options)).toThrow('with `repo`, the source must be the name')
   })
 })
 

@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest'
 import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
-import { fixedFlagsOf, type SavedSettings } from '../../../src/features/backups/saved-settings.ts'
-import { type RestoringCluster, takeoverOf } from '../../../src/features/backups/takeover.ts'
+import { extractFixedFlags, type SavedSettings } from '../../../src/features/backups/saved-settings.ts'
+import { buildTakeover, type RestoringCluster } from '../../../src/features/backups/takeover.ts'
 
-const saved = (...args: string[]): SavedSettings => ({ manifests: [], fixed: fixedFlagsOf(args), args })
+const saved = (...args: string[]): SavedSettings => ({ manifests: [], fixed: extractFixedFlags(args), args })
 
 function cluster(...args: string[]): RestoringCluster {
   const plain = defaultKubernetesSettings()
@@ -27,18 +27,20 @@ describe('restoring a datastore backup in another cluster', () => {
       '--secrets-encryption=false',
     ],
   ])('is refused if only %s', (_, then, now, fix) => {
-    expect(() => takeoverOf(saved(...then), cluster(...now), 'last')).toThrow(
+    expect(() => buildTakeover(saved(...then), cluster(...now), 'last')).toThrow(
       expect.objectContaining({ hint: expect.stringContaining(`again with ${fix} in distribution.args`) }),
     )
   })
 
   it('gives no warning if both clusters have equivalent k3s flags in different notations', () => {
     const then = saved('--secrets-encryption=true', '--cluster-cidr=10.42.0.0/16', '--disable', 'traefik')
-    expect(takeoverOf(then, cluster('--disable=traefik', '--secrets-encryption'), 'last').remarks).toEqual([])
+    expect(buildTakeover(then, cluster('--disable=traefik', '--secrets-encryption'), 'last').remarks).toEqual(
+      [],
+    )
   })
 
   it('warns if the two clusters have different k3s --disable arguments', () => {
-    const { remarks } = takeoverOf(saved('--disable=traefik'), cluster('--disable=servicelb'), 'last')
+    const { remarks } = buildTakeover(saved('--disable=traefik'), cluster('--disable=servicelb'), 'last')
     expect(remarks).toEqual([
       expect.stringMatching(/cluster had --disable=traefik, and only this one has --disable=servicelb/),
     ])
@@ -46,18 +48,18 @@ describe('restoring a datastore backup in another cluster', () => {
 
   it('warns if the backup does not record immutable k3s flags such as --cluster-cidr', () => {
     const imported = { manifests: [], fixed: { 'secrets-encryption': 'false' }, args: null }
-    expect(takeoverOf(imported, cluster(), 'last').remarks).toEqual([
+    expect(buildTakeover(imported, cluster(), 'last').remarks).toEqual([
       expect.stringMatching(/: --cluster-cidr=10.42.0.0\/16 --service-cidr=10.43.0.0\/16$/),
     ])
-    expect(takeoverOf(null, cluster(), 'last').remarks).toEqual([
+    expect(buildTakeover(null, cluster(), 'last').remarks).toEqual([
       expect.stringMatching(/--secrets-encryption=false$/),
     ])
-    expect(takeoverOf(null, { ...cluster(), isSameCluster: true }, 'last').remarks).toEqual([])
+    expect(buildTakeover(null, { ...cluster(), isSameCluster: true }, 'last').remarks).toEqual([])
   })
 
   it('skips a manifest and warns if the backup has the manifest’s name but not its content', () => {
     const manifests = [{ name: 'shop', url: null, sha256: 'cd'.repeat(32), packed: null }]
-    expect(takeoverOf({ ...saved(), manifests }, cluster(), 'last')).toMatchObject({
+    expect(buildTakeover({ ...saved(), manifests }, cluster(), 'last')).toMatchObject({
       manifests: [],
       remarks: [expect.stringMatching(/lacks the manifest shop/)],
     })

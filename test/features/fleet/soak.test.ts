@@ -2,15 +2,15 @@ import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { appHealth, type ObservedReadiness } from '../../../src/features/fleet/core/health.ts'
 import {
+  computeObservation,
   NEW_SOAK,
-  observationOf,
   type SoakObservation,
   soakAfter,
 } from '../../../src/features/fleet/core/soak.ts'
 
 const APP = { name: 'till', sha256: 'a', state: 'applied', reason: null } as const
 const seen = (more: Partial<ObservedReadiness> = {}, unchecked: string[] = []): SoakObservation =>
-  observationOf(
+  computeObservation(
     appHealth([APP], [{ ...APP, blockers: [], restarts: 0, isUnknown: false, ...more }], unchecked),
   )
 const [READY, UNREADY, UNKNOWN] = [seen(), seen({ blockers: [{ reason: 'down' }] }), seen({ sha256: 'old' })]

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import type { HistoryEntry, StatusRollout } from '../../../src/core/status/status.ts'
 import {
-  commandIssuerOf,
+  formatCommandIssuer,
   type ReconcileStep,
   type RolloutClusterState,
   reconcileRollout,
@@ -96,7 +96,7 @@ const historyEntryOf = (world: Fixture, index: number): HistoryEntry => ({
   cause: 'upgrade-begun',
   node: null,
   text: '',
-  by: { who: commandIssuerOf(world.resource), where: 'rack-1', why: null },
+  by: { who: formatCommandIssuer(world.resource), where: 'rack-1', why: null },
 })
 
 describe('the Rollout controller, given a new Rollout resource,', () => {
@@ -442,8 +442,8 @@ describe('the Rollout controller', () => {
 
 it('the cluster history names a Rollout resource and its metadata.generation as the author of a command, shortened to 64 characters', () => {
   const { resource } = new Fixture()
-  expect(commandIssuerOf(resource)).toBe('Kubernetes, Rollout os (1)')
+  expect(formatCommandIssuer(resource)).toBe('Kubernetes, Rollout os (1)')
   const long = { ...resource, metadata: { ...resource.metadata, name: 'x'.repeat(253) } }
-  expect(commandIssuerOf(long)).toMatch(/^Kubernetes, Rollout x+ \(1\)$/)
-  expect(commandIssuerOf(long)).toHaveLength(64)
+  expect(formatCommandIssuer(long)).toMatch(/^Kubernetes, Rollout x+ \(1\)$/)
+  expect(formatCommandIssuer(long)).toHaveLength(64)
 })

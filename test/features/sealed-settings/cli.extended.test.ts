@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { S3_CREDENTIALS, S3_REGION } from '../../../lab/s3/bucket.ts'
 import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
-import { keysOf } from '../../../src/features/backups/s3-target.ts'
+import { loadS3Keys } from '../../../src/features/backups/s3-target.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { type CliRunOptions, run } from '../../cli/run.ts'
 import { putFile } from '../../directories.ts'
@@ -51,7 +51,7 @@ describe('`muster snapshot bucket`', () => {
     const probe = bucket.requests.filter((each) => each.includes('/muster-probe-'))
     expect(probe.map((each) => each.split(' ')[0])).toEqual(['PUT', 'GET', 'DELETE'])
     expect(bucket.objects.size).toBe(0)
-    expect(keysOf(server.bucket.target() ?? expect.fail())).toMatchObject({ secret: 'lab/secret+key' })
+    expect(loadS3Keys(server.bucket.target() ?? expect.fail())).toMatchObject({ secret: 'lab/secret+key' })
     expect(startAgent().bucket.target()).toBeNull()
     const shown = await muster('snapshot bucket show --json')
     const value = { url, region: S3_REGION, key: '…-key' }

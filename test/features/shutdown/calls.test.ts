@@ -6,7 +6,7 @@ import {
   answerToCall,
   mayRequestShutdown,
   NOT_YET_CALLED,
-  shutdownRequestFor,
+  toShutdownRequest,
 } from '../../../src/features/shutdown/core/calls.ts'
 import { ORDER, planWith, SHUTTING_DOWN, TIMEOUT_MS } from '../../core/shutdown/fixtures.ts'
 
@@ -21,10 +21,10 @@ test('a machine accepts a cluster shutdown request only from a server of its clu
 })
 
 test('the server that announces a cluster shutdown converts the deadline to each member’s clock before sending it', () => {
-  expect(shutdownRequestFor(NOT_YET_CALLED, SHUTTING_DOWN)).toBeNull()
+  expect(toShutdownRequest(NOT_YET_CALLED, SHUTTING_DOWN)).toBeNull()
   const { callee, againMs } = afterCall(NOT_YET_CALLED, REPORT, 2_000)
   expect([callee.answer, againMs]).toEqual(['awaited', 0])
-  expect(shutdownRequestFor(callee, SHUTTING_DOWN)).toEqual({
+  expect(toShutdownRequest(callee, SHUTTING_DOWN)).toEqual({
     ...ORDER,
     boot: 'theirs',
     until: TIMEOUT_MS + 5_000,

@@ -4,7 +4,7 @@ import {
   backupsOfFreshVolume,
   claimsDeletedWith,
 } from '../../../src/features/volumes/core/claims.ts'
-import { policyOf } from '../../../src/features/volumes/core/policy.ts'
+import { parseBackupPolicy } from '../../../src/features/volumes/core/policy.ts'
 import {
   type ClusterView,
   type LocalVolume,
@@ -12,7 +12,7 @@ import {
 } from '../../../src/features/volumes/core/record.ts'
 import type { Snapshot } from '../../../src/features/volumes/core/snapshots.ts'
 import { FinalBackups } from '../../../src/features/volumes/final-backups.ts'
-import { parentsOf, readAncestors, readClaims } from '../../../src/features/volumes/kubernetes/claims.ts'
+import { findParents, readAncestors, readClaims } from '../../../src/features/volumes/kubernetes/claims.ts'
 import { apiOf, localVolume } from '../../host/observe/health/kubernetes.ts'
 
 const volumeWith = (outcome: { id: string; ok: boolean } | null): LocalVolume => ({
@@ -20,7 +20,7 @@ const volumeWith = (outcome: { id: string; ok: boolean } | null): LocalVolume =>
   claim: 'shop/books',
   machine: 'rack-1',
   path: '/books',
-  policy: policyOf({}),
+  policy: parseBackupPolicy({}),
   object: {},
   record: recordSchema.parse({
     volume: 'new',
@@ -59,7 +59,7 @@ it.for([
         JSON.stringify({ items: [{ metadata: path.includes('statefulsets') ? metadata : claim }] }),
     }
     const ancestors = await readAncestors(api)
-    const claims = (await readClaims(api)).map((each) => ({ ...each, parents: parentsOf(each, ancestors) }))
+    const claims = (await readClaims(api)).map((each) => ({ ...each, parents: findParents(each, ancestors) }))
     expect(claimsDeletedWith([{ kind, namespace, name }], claims)).toEqual(isDeleted ? ['shop/books'] : [])
   },
 )

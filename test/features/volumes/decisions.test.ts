@@ -1,18 +1,18 @@
 import { describe, expect, it } from 'vitest'
 import {
-  backupServerOf,
-  defaultTargetFor,
   jobsNeedingDisk,
   nextJob,
+  selectBackupServer,
+  selectDefaultTarget,
 } from '../../../src/features/volumes/core/jobs.ts'
 import {
   BACKUP_ANNOTATION,
   COMMAND_ANNOTATION,
   PAUSE_ANNOTATION,
-  policyOf,
+  parseBackupPolicy,
 } from '../../../src/features/volumes/core/policy.ts'
 import { stalledJobProblems, volumeProblems } from '../../../src/features/volumes/core/problems.ts'
-import { offSiteOf, otherServerOf } from '../../../src/features/volumes/core/protection.ts'
+import { findOffSiteCopy, findOtherBackupServer } from '../../../src/features/volumes/core/protection.ts'
 import {
   type ClusterView,
   type LocalVolume,
@@ -55,7 +55,7 @@ const on = (machine: string, record: Partial<VolumeRecord> | null = null, annota
   claim: 'shop/till',
   machine,
   path: '/storage/till',
-  policy: policyOf(annotations),
+  policy: parseBackupPolicy(annotations),
   object: {},
   record: record && {
     ...recordSchema.parse({ volume: 'pvc-1', claim: 'shop/till', cluster: 'ours', since: 0 }),
@@ -99,14 +99,16 @@ describe('a volume backup', () => {
 
   it('is stored on the same server as the previous backup if possible, and on the volume’s own machine only as a last resort', () => {
     expect(
-      ['', 'b', 'ab'].map((unreachable) => backupServerOf(on('c', savedAgo(1)), view('c', unreachable))?.id),
+      ['', 'b', 'ab'].map(
+        (unreachable) => selectBackupServer(on('c', savedAgo(1)), view('c', unreachable))?.id,
+      ),
     ).toEqual(['b', 'a', 'c'])
   })
 
   it('is stored on a tainted server only if no other suitable server is reachable', () => {
     const backupServer = (unreachable: string) => {
       const machines = view('a', unreachable).machines.map((one) => ({ ...one, isTainted: one.id === 'b' }))
-      return backupServerOf(on('a', savedAgo(1)), view('a', unreachable, { machines }))?.id
+      return selectBackupServer(on('a', savedAgo(1)), view('a', unreachable, { machines }))?.id
     }
     expect([backupServer(''), backupServer('c')]).toEqual(['c', 'b'])
   })
@@ -176,7 +178,7 @@ it.each([
 it('when muster restores the volumes of lost machines, volumes that shared a machine are placed on the same new machine', () => {
   const [second, other] = [on('x'), on('y')]
   const all = [on('a', { cameFrom: 'x' }), second, other]
-  expect([second, other].map((one) => defaultTargetFor(one, all, ['a', 'b']))).toEqual(['a', 'b'])
+  expect([second, other].map((one) => selectDefaultTarget(one, all, ['a', 'b']))).toEqual(['a', 'b'])
   // The volume is being moved from x. It shared machine y with the other volume only in the past.
   const order: StoredVolumeRequest = {
     id: '',
@@ -190,8 +192,8 @@ it('when muster restores the volumes of lost machines, volumes that shared a mac
     object: {},
     progress: '',
   }
-  expect(defaultTargetFor(other, [on('x', { cameFrom: 'y', order }), other], ['a', 'b'])).toBe('b')
-  expect(defaultTargetFor(on('a'), [], ['a'])).toBeNull()
+  expect(selectDefaultTarget(other, [on('x', { cameFrom: 'y', order }), other], ['a', 'b'])).toBe('b')
+  expect(selectDefaultTarget(on('a'), [], ['a'])).toBeNull()
 })
 
 it.each([
@@ -218,7 +220,10 @@ it.each([
   ['run the dump command for', { [COMMAND_ANNOTATION]: 'dump' }, { kind: 'dump', command: 'dump' }, false],
   ['skip', { [COMMAND_ANNOTATION]: 'dump', [BACKUP_ANNOTATION]: 'none' }, null, false],
 ])('volume backups %s a PVC with the annotations %j', (_, annotations, method, isMistake) => {
-  expect(policyOf(annotations)).toEqual({ method, annotationError: isMistake ? expect.any(String) : null })
+  expect(parseBackupPolicy(annotations)).toEqual({
+    method,
+    annotationError: isMistake ? expect.any(String) : null,
+  })
 })
 
 describe('if a volume has several backups,', () => {
@@ -367,7 +372,7 @@ it('the status reports volume.not-off-site unless the same off-site destination 
     const isOverdue = volumeProblems([volume], seen).some(
       ({ code }) => code === 'volume.not-off-site.shop/till',
     )
-    return [otherServerOf(volume, seen), offSiteOf(volume, seen)?.at, isOverdue]
+    return [findOtherBackupServer(volume, seen), findOffSiteCopy(volume, seen)?.at, isOverdue]
   }
   expect(state({}, 's3')).toEqual(['b', NOW, false])
   expect(state({}, 'usb')).toEqual(['b', undefined, true])
@@ -390,7 +395,7 @@ it('the status reports volume.same-machine if a volume’s only backup is on the
     '',
     '',
   ])
-  expect(['', 'b'].map((off) => otherServerOf(storedOn('b', 1), view('a', off)))).toEqual(['b', null])
+  expect(['', 'b'].map((off) => findOtherBackupServer(storedOn('b', 1), view('a', off)))).toEqual(['b', null])
 })
 
 describe('running volume jobs:', () => {

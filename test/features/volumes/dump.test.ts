@@ -3,7 +3,7 @@ import { runDumpCommand } from '../../../src/features/volumes/backup-server/dump
 import {
   COMMAND_ANNOTATION,
   CONTAINER_ANNOTATION,
-  policyOf,
+  parseBackupPolicy,
 } from '../../../src/features/volumes/core/policy.ts'
 
 it('a volume backup runs the user’s database dump command in the container that an annotation on the PVC names', async () => {
@@ -19,7 +19,10 @@ it('a volume backup runs the user’s database dump command in the container tha
     exec: vi.fn(async (_target: object) => 7),
   }
   const dumpIn = (container: string) => {
-    const { method } = policyOf({ [COMMAND_ANNOTATION]: 'pg_dump', [CONTAINER_ANNOTATION]: container })
+    const { method } = parseBackupPolicy({
+      [COMMAND_ANNOTATION]: 'pg_dump',
+      [CONTAINER_ANNOTATION]: container,
+    })
     return runDumpCommand(
       server as never,
       'shop/till',

@@ -10,7 +10,7 @@ import { patchBuffers, patchFile } from '../../../src/features/volumes/machine/p
 import { whilePaused } from '../../../src/features/volumes/machine/pause.ts'
 import { readTree } from '../../../src/features/volumes/machine/tree.ts'
 import { VolumeMachine } from '../../../src/features/volumes/machine/volume-machine.ts'
-import { writersOf } from '../../../src/features/volumes/machine/writers.ts'
+import { findWritingProcesses } from '../../../src/features/volumes/machine/writers.ts'
 import { listSnapshots, readFromSnapshot, saveDirectory } from '../../../src/features/volumes/restic.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { defined } from '../../defined.ts'
@@ -130,7 +130,7 @@ it('the old copy of a moved volume is set aside once, and cannot be discarded wh
 
   await rig.sh(`ln -s ${aside} disk/till`)
   rig.pod('sleep infinity')
-  await eventually(async () => expect(await writersOf(aside, rig.cgroups)).toHaveLength(1))
+  await eventually(async () => expect(await findWritingProcesses(aside, rig.cgroups)).toHaveLength(1))
   await expect(rig.machine.discard(aside, signal)).rejects.toThrow('a pod still uses')
   expect(await rig.sh('cat books', aside)).toBe('old')
 })

@@ -25,7 +25,7 @@ import {
   CONFIG_HASH,
   firstRevisionName,
   type HelmChart,
-  revisionsOf,
+  readRevisions,
   skippedInstallHooks,
 } from './release.ts'
 
@@ -84,7 +84,7 @@ export async function chartProgress(chart: HelmChart, check: ChartCheck): Promis
 
   const configHash =
     job.spec.template.metadata.annotations[CONFIG_HASH]?.replace('SHA256=', '').slice(0, 63) ?? ''
-  const revisions = await revisionsOf(check.api, chart)
+  const revisions = await readRevisions(check.api, chart)
   const firstOlderIndex = revisions.findIndex((revision) => revision.hash !== configHash)
   const currentRevisions = firstOlderIndex < 0 ? revisions : revisions.slice(0, firstOlderIndex)
 

@@ -10,12 +10,12 @@ import { appObjectSchema, type ReleaseReport, type ReleaseRequest } from '../app
 import { chartProgress } from './helm-job.ts'
 import {
   isKeptOnUninstall,
+  joinRenderedYaml,
   listDataObjects,
   orphanNamespace,
   readHelmChart,
+  readRevisions,
   releaseObjects,
-  renderedYamlOf,
-  revisionsOf,
 } from './release.ts'
 
 const CHART_CONFIGS_PATH = '/apis/helm.cattle.io/v1/namespaces/kube-system/helmchartconfigs'
@@ -29,7 +29,7 @@ export async function releaseReport(
 ): Promise<ReleaseReport> {
   const chart = await readHelmChart(api, name)
   const release = chart ?? { name, namespace }
-  const revisions = await revisionsOf(api, release)
+  const revisions = await readRevisions(api, release)
   const currentRevision = (revisions.find(({ status }) => status === 'deployed') ?? revisions[0])?.content()
   const progress = chart && (await chartProgress(chart, { api, isLeader: false, stalledMs: () => 0 }))
   const objects = await releaseObjects(api, release)
@@ -62,7 +62,7 @@ export async function releaseReport(
     objects: objects.map((object) => appObjectSchema.parse(object)),
     keptOnUninstall: objects.filter(isKeptOnUninstall).map((object) => appObjectSchema.parse(object)),
     withData: await listDataObjects(api, release, protect),
-    rendered: currentRevision === undefined ? null : renderedYamlOf(currentRevision),
+    rendered: currentRevision === undefined ? null : joinRenderedYaml(currentRevision),
     chartName: currentRevision?.chart.metadata.name,
     hasValues: Object.keys(currentRevision?.config ?? {}).length > 0,
     values: valuesFiles.length > 0 ? valuesFiles : [JSON.stringify(currentRevision?.config ?? {})],

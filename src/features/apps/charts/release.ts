@@ -81,11 +81,11 @@ const revisionSchema = z
 type Revision = z.infer<typeof revisionSchema>
 
 /** Returns the YAML of a revision's objects and hooks. */
-export const renderedYamlOf = (content: z.infer<typeof contentSchema>): string =>
+export const joinRenderedYaml = (content: z.infer<typeof contentSchema>): string =>
   [content, ...content.hooks].map(({ manifest }) => manifest).join('\n---\n')
 
 /** Lists the revisions that are not superseded, newest first. */
-export async function revisionsOf(api: ApiRequester, { namespace, name }: ObjectName): Promise<Revision[]> {
+export async function readRevisions(api: ApiRequester, { namespace, name }: ObjectName): Promise<Revision[]> {
   const labelSelector = `owner=helm,name=${name},status!=superseded`
   const revisions = await listObjects(api, secretPath(namespace), revisionSchema, { labelSelector })
   return revisions.sort((a, b) => b.number - a.number)
@@ -117,7 +117,7 @@ export const firstRevisionName = (release: string): string => `sh.helm.release.v
 
 /** Returns the objects of the deployed and the newest revision. These revisions differ after a failed upgrade. */
 export async function releaseObjects(api: ApiRequester, release: ObjectName): Promise<DesiredObject[]> {
-  const revisions = (await revisionsOf(api, release)).filter(
+  const revisions = (await readRevisions(api, release)).filter(
     ({ status }, index) => index === 0 || status === 'deployed',
   )
   const yaml = revisions.map((revision) => revision.content().manifest).join('\n---\n')

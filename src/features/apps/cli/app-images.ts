@@ -22,7 +22,7 @@ import type { Archive } from '../../../core/kubernetes/app-archives.ts'
 import type { Command } from '../../../core/plan/commands.ts'
 import { formatMebibytes } from '../../../host/base/files/free-space.ts'
 import { APP_ROUTES, HISTORY_ROUTES } from '../api.ts'
-import { imagesNamedIn } from '../manifest-content.ts'
+import { findImageNames } from '../manifest-content.ts'
 import { type AppOptions, warnAndConfirm } from './app-options.ts'
 import type { AppChange } from './compute-change.ts'
 import { type OpenedArchive, openArchive } from './image-archive.ts'
@@ -56,7 +56,7 @@ export async function openImageArchives(
 ): Promise<OpenedArchive[]> {
   if (paths.length === 0) return []
 
-  const manifestImages = imagesNamedIn(manifest ?? '')
+  const manifestImages = findImageNames(manifest ?? '')
   const reply = await queryDaemon(() =>
     context.connect(options).routes(APP_ROUTES).appImages({ machines: '1' }),
   )

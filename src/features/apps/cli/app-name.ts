@@ -11,7 +11,7 @@ import type { AppTarget, InstalledAppState } from './types.ts'
 
 const VERSION_SUFFIX = /[-_.]v?\d+(\.\d+)+([-+.][\w.+-]*)?$/i
 
-export function appNameOf(
+export function resolveAppName(
   fileName: string | null,
   providedName: string | undefined,
   installedNames: readonly string[],

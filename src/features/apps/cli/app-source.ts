@@ -52,13 +52,13 @@ export const isChartName = (arg: string): boolean =>
 export const optionName = (name: string, { directory }: SourceOptions): string =>
   directory === undefined ? `--${name}` : `\`${name}\``
 
-export function fileSourceOf(arg: string, directory?: string): FileSource {
+export function parseFileSource(arg: string, directory?: string): FileSource {
   if (URL_SCHEME.test(arg)) return { form: 'url', url: arg }
   if (directory === undefined) return arg === '-' ? { form: 'stdin' } : { form: 'file', path: arg }
   return { form: 'file', path: isAbsolute(arg) ? arg : join(directory, arg) }
 }
 
-export function appSourceOf(arg: string, options: SourceOptions): AppSource {
+export function parseAppSource(arg: string, options: SourceOptions): AppSource {
   const { repo, directory } = options
   if (repo !== undefined && !isChartName(arg)) {
     throw new UsageError(
@@ -70,7 +70,7 @@ export function appSourceOf(arg: string, options: SourceOptions): AppSource {
   const repositorySource = { form: 'repository', chart: arg, repo, isChart: true } as const
   if (repo !== undefined || arg.startsWith('oci://')) return repositorySource
 
-  const file = fileSourceOf(arg, directory)
+  const file = parseFileSource(arg, directory)
   if (file.form === 'file' && isFolder(file.path)) {
     return { form: 'folder', path: file.path, isChart: existsSync(join(file.path, 'Chart.yaml')) }
   }

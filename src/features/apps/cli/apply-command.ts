@@ -6,9 +6,9 @@ import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { retryIfOutdated } from '../../../cli/framework/outdated.ts'
 import { normalizeManifestName } from '../../../config/cluster/manifests.ts'
-import { appNameOf } from './app-name.ts'
+import { resolveAppName } from './app-name.ts'
 import { withAppOptions } from './app-options.ts'
-import { appSourceOf, type SourceOptions } from './app-source.ts'
+import { parseAppSource, type SourceOptions } from './app-source.ts'
 import { deploy } from './change-workflow.ts'
 import { fetchInstalledApps } from './manifest-requests.ts'
 import { parseNamespaceName } from './namespace.ts'
@@ -94,19 +94,19 @@ export function addAppApply(app: CliCommand, context: Context): void {
 }
 
 async function apply(args: readonly string[], options: ApplyOptions, context: Context): Promise<void> {
-  const sources = args.map((arg) => appSourceOf(arg, options))
+  const sources = args.map((arg) => parseAppSource(arg, options))
   const source = await readApp(sources, options, context)
 
   await retryIfOutdated(context, async () => {
     const apps = await fetchInstalledApps(options, context)
     const name =
       'text' in source
-        ? appNameOf(
+        ? resolveAppName(
             source.fileName,
             options.name,
             apps.map((app) => app.name),
           )
-        : appNameOf(null, options.name ?? normalizeManifestName(source.name), [])
+        : resolveAppName(null, options.name ?? normalizeManifestName(source.name), [])
     await deploy({ name, source, apps, isNameDerived: options.name === undefined }, options, context)
   })
 }

@@ -23,7 +23,7 @@ import { executeChange } from './execute-change.ts'
 import { fetchCurrentManifest } from './history.ts'
 import { keepNeededNamespaces } from './keep-needed.ts'
 import { readArchives, readLeftovers, requireManifestAccepted, withStrays } from './manifest-requests.ts'
-import { appObjectOf, type LoadedManifest } from './manifest-source.ts'
+import { type LoadedManifest, toAppObject } from './manifest-source.ts'
 import {
   fetchServedKinds,
   setManifestNamespace,
@@ -143,7 +143,7 @@ function manifestTarget(
   kinds: readonly ServedKind[],
 ): AppTarget {
   const namespaced = namespace === undefined ? null : setManifestNamespace(manifest.text, namespace, kinds)
-  const objects = (namespaced?.objects.map(appObjectOf) ?? manifest.objects).map((object) =>
+  const objects = (namespaced?.objects.map(toAppObject) ?? manifest.objects).map((object) =>
     withEffectiveNamespace(object, kinds),
   )
   return {

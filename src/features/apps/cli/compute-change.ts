@@ -8,8 +8,8 @@ import { sharedObjectsWarning } from './app-name.ts'
 import {
   droppedObjectsHeading,
   leftoverDeletionsWarning,
+  listStrays,
   predictDeletions,
-  straysOf,
   unknownDeletionsWarning,
 } from './deletions.ts'
 import type { OpenedArchive } from './image-archive.ts'
@@ -50,7 +50,7 @@ export function computeChange(
   const sha256 = sha256Hex(target.text)
   const isSameManifest = installedApp?.sha256 === sha256
   const existingObjects = objectsBefore(present, target, isSameManifest)
-  const missing = straysOf(installedApp, 'deleted')
+  const missing = listStrays(installedApp, 'deleted')
   const deletions = withChartDeletions(manifestDeletions(present, existingObjects, target), target)
   const reinstated = archivesToReinstate(present, images.storedArchives)
   const uploaded = images.uploads.map(({ archive }) => archive)

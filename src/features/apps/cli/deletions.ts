@@ -5,7 +5,7 @@ import { joinNames } from '../../../core/base/join-names.ts'
 import { type AppObject, type AppReport, formatAppObject, type Stray } from '../app-report.ts'
 import { commonObjects, withoutObjects } from '../object-identity.ts'
 
-export const straysOf = (app: Pick<AppReport, 'strays'> | undefined, fate: Stray['fate']): AppObject[] =>
+export const listStrays = (app: Pick<AppReport, 'strays'> | undefined, fate: Stray['fate']): AppObject[] =>
   (app?.strays ?? []).flatMap((stray) => (stray.fate === fate ? [stray.object] : []))
 
 export const formatAppObjects = (objects: readonly AppObject[]): string =>
@@ -21,7 +21,7 @@ export function predictDeletions(
   otherApps: readonly AppReport[],
   heading: string,
 ): { readonly deleted: AppObject[]; readonly lines: string[] } {
-  const takenOver = commonObjects(dropped, straysOf(app, 'taken'))
+  const takenOver = commonObjects(dropped, listStrays(app, 'taken'))
   const deletedNamespaces = new Set(
     withoutObjects(dropped, takenOver).flatMap(({ kind, name }) => (kind === 'Namespace' ? name : [])),
   )

@@ -15,7 +15,7 @@ import type { AppOptions } from './app-options.ts'
 import { fetchRelease } from './charts/release.ts'
 import { HELM_TIMEOUT_MS } from './charts/target.ts'
 import type { AppChange } from './compute-change.ts'
-import { formatAppObjects, straysOf } from './deletions.ts'
+import { formatAppObjects, listStrays } from './deletions.ts'
 import { sendManifest, withStrays } from './manifest-requests.ts'
 import type { AppTarget, DeployOptions } from './types.ts'
 import { waitUntilAppliedOrRefused } from './wait-applied.ts'
@@ -249,7 +249,7 @@ async function applyAgain(app: AppReport, options: AppOptions, context: Context)
     return context.printNote(`Waiting for Kubernetes to apply ${name} again.`)
   }
 
-  const missing = straysOf(app, 'deleted')
+  const missing = listStrays(app, 'deleted')
   if (missing.length === 0) return
   const cause = reply.kind === 'cannot-tell' ? reply.error : undefined
   throw new CliError(
@@ -272,7 +272,7 @@ async function requireAppliedAndComplete(
   context: Context,
 ): Promise<void> {
   const { name, state, reason } = app
-  const missing = mayMissObjects ? straysOf(await withStrays(app, options, context), 'deleted') : []
+  const missing = mayMissObjects ? listStrays(await withStrays(app, options, context), 'deleted') : []
   if (missing.length > 0) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',

@@ -4,8 +4,8 @@ import { valueAtPath } from '../../../config/manifest/object-checks.ts'
 import type { AppObject } from '../app-report.ts'
 import { type DefinedObject, explainNeededObjects, neededObjects } from '../needed-objects.ts'
 import { objectKey, withoutObjects } from '../object-identity.ts'
-import { formatAppObjects, straysOf } from './deletions.ts'
-import { definitionsIn } from './manifest-source.ts'
+import { formatAppObjects, listStrays } from './deletions.ts'
+import { parseDefinitions } from './manifest-source.ts'
 import type { AppTarget, InstalledAppState } from './types.ts'
 
 /**
@@ -18,11 +18,11 @@ export async function keepNeededNamespaces(
   target: AppTarget,
   readCurrent: () => Promise<string | null>,
 ): Promise<AppTarget> {
-  const notOwned = [...straysOf(installedApp, 'taken'), ...straysOf(installedApp, 'deleted')]
+  const notOwned = [...listStrays(installedApp, 'taken'), ...listStrays(installedApp, 'deleted')]
   const dropped = withoutObjects(installedApp?.objects ?? [], [...target.objects, ...notOwned])
   if (dropped.length === 0) return target
 
-  const desiredObjects = [...definitionsIn(target.text), ...releaseDefinitions(target)]
+  const desiredObjects = [...parseDefinitions(target.text), ...releaseDefinitions(target)]
   const needs = neededObjects(dropped, desiredObjects)
   if (needs.length === 0) return target
 
@@ -38,7 +38,7 @@ export async function keepNeededNamespaces(
   const namespaces = needs.map(({ object }) => object)
   const currentManifest = await readCurrent()
   const definitions = new Map(
-    definitionsIn(currentManifest ?? '').map((definition) => [objectKey(definition), definition.value]),
+    parseDefinitions(currentManifest ?? '').map((definition) => [objectKey(definition), definition.value]),
   )
   const manifests = namespaces.map((namespace) =>
     namespaceManifest(namespace, definitions.get(objectKey(namespace))),
@@ -54,7 +54,7 @@ export async function keepNeededNamespaces(
 
 function releaseDefinitions({ chart }: AppTarget): DefinedObject[] {
   if (chart === undefined) return []
-  const objects = definitionsIn(chart.rendered ?? '')
+  const objects = parseDefinitions(chart.rendered ?? '')
   return objects.map((object) => ({ ...object, namespace: object.namespace ?? chart.release.namespace }))
 }
 

@@ -16,7 +16,7 @@ import { APP_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
 import { ALL_APPS, type AppReport } from '../app-report.ts'
 import { EMPTY_MANIFEST_SHA256 } from '../manifest-content.ts'
 import { fetchRelease } from './charts/release.ts'
-import { formatAppObjects, straysOf } from './deletions.ts'
+import { formatAppObjects, listStrays } from './deletions.ts'
 
 const HELP = `
 An app's state is applied, pending, refused, removing or incomplete. "applied" means that all its objects exist in
@@ -85,7 +85,7 @@ function formatReady(ready: boolean | null): string {
 
 function toRow(app: AppReport) {
   const { name, sha256, state, reason } = app
-  const missing = straysOf(app, 'deleted')
+  const missing = listStrays(app, 'deleted')
   if (missing.length === 0) {
     return { name, sha256, state: sha256 === EMPTY_MANIFEST_SHA256 ? 'removing' : state, reason }
   }

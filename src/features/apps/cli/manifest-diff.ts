@@ -9,7 +9,7 @@ import { REDACTED, redactSecrets } from '../../../core/base/redact.ts'
 import { isRecord } from '../../../host/base/files/json.ts'
 import { formatAppObject } from '../app-report.ts'
 import { objectKey } from '../object-identity.ts'
-import { definitionsIn } from './manifest-source.ts'
+import { parseDefinitions } from './manifest-source.ts'
 
 /** Which values a diff hides. */
 export type HiddenValues = 'all' | 'secrets' | 'none'
@@ -55,7 +55,7 @@ export function discardedValuesLines(
 /** Compares two manifests field by field. Unless `hidden` is `none`, all values of a Secret are hidden. */
 export function diffManifests(before: string, after: string, hidden: HiddenValues): string[] {
   const parseObjects = (text: string) =>
-    new Map(definitionsIn(text).map((definition) => [objectKey(definition), definition]))
+    new Map(parseDefinitions(text).map((definition) => [objectKey(definition), definition]))
 
   const oldObjects = parseObjects(before)
   const newObjects = parseObjects(after)

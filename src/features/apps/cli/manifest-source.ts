@@ -19,7 +19,7 @@ import type { DefinedObject } from '../needed-objects.ts'
 import { type ManifestSource, optionName, type SourceOptions } from './app-source.ts'
 import { expandManifestSource, type ManifestPart } from './folders.ts'
 import { renderKustomization } from './kustomize.ts'
-import { fileNameIn, readUserFile, type UserFile } from './user-file.ts'
+import { readUserFile, sourceFileName, type UserFile } from './user-file.ts'
 
 export interface LoadedManifest {
   /** The name of the manifest's file or folder. Null if the manifest came from stdin or from several sources. */
@@ -85,7 +85,7 @@ export async function loadManifest(
   const [firstSource, ...otherSources] = sources
   const namingSource = parts.find(({ form }) => form === 'kustomization') ?? firstSource
   const fileName = namingSource === undefined || otherSources.length > 0 ? null : nameOf(namingSource)
-  return { fileName, text: joinedText, objects: objects.map(appObjectOf), isDecrypted }
+  return { fileName, text: joinedText, objects: objects.map(toAppObject), isDecrypted }
 }
 
 /** Returns the text that must follow `yaml` before another YAML document can begin. */
@@ -102,9 +102,9 @@ const readPart = (part: ManifestPart, options: SourceOptions, context: Context):
 const nameOf = (source: ManifestSource | ManifestPart): string | null =>
   source.form === 'folder' || source.form === 'kustomization'
     ? basename(resolve(source.path))
-    : fileNameIn(source)
+    : sourceFileName(source)
 
-export const appObjectOf = ({
+export const toAppObject = ({
   apiVersion,
   ...identity
 }: Omit<AppObject, 'group'> & { readonly apiVersion: string }): AppObject => ({
@@ -112,8 +112,8 @@ export const appObjectOf = ({
   ...identity,
 })
 
-export const definitionsIn = (text: string): DefinedObject[] =>
+export const parseDefinitions = (text: string): DefinedObject[] =>
   parseManifestValues(text).flatMap((value) => {
     const object = identifyManifestObject(value)
-    return object === null ? [] : { ...appObjectOf(object), value }
+    return object === null ? [] : { ...toAppObject(object), value }
   })

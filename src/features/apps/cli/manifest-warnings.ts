@@ -24,7 +24,7 @@ import {
   unknownDeletionsWarning,
 } from './deletions.ts'
 import { readLeftovers } from './manifest-requests.ts'
-import { appObjectOf } from './manifest-source.ts'
+import { toAppObject } from './manifest-source.ts'
 import { fetchServedKinds, withEffectiveNamespace } from './namespace.ts'
 
 /** What a change of the manifests may delete, and the warnings that the user must confirm. */
@@ -86,7 +86,7 @@ export async function manifestWarnings(
     const parsed = text === undefined ? null : readManifest(Buffer.from(text), '')
     const objects =
       parsed?.kind === 'manifest'
-        ? parsed.objects.map(appObjectOf)
+        ? parsed.objects.map(toAppObject)
         : apps.find((app) => app.sha256 === sha256)?.objects
     return objects?.map((object) => withEffectiveNamespace(object, kinds)) ?? null
   }

@@ -29,7 +29,7 @@ import {
   parseVersionNumber,
 } from './history.ts'
 import { fetchInstalledApps } from './manifest-requests.ts'
-import { appObjectOf } from './manifest-source.ts'
+import { toAppObject } from './manifest-source.ts'
 import type { DeployOptions } from './types.ts'
 
 const HELP = `
@@ -80,7 +80,7 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
   }
 
   const chart = chartOfManifest(name, text)
-  const source = chart ? await withChartIdentity(chart) : { text, objects: parsed.objects.map(appObjectOf) }
+  const source = chart ? await withChartIdentity(chart) : { text, objects: parsed.objects.map(toAppObject) }
   const reason = options.why ?? `rollback to version ${number}`
   context.printNote(`${name} ${options.dryRun ? 'would return' : 'returns'} to version ${number}.`)
 

@@ -58,7 +58,7 @@ export async function readAsStored(
     source.form === 'url'
       ? await download(source.url, context)
       : await readLocal(source, label, options, context)
-  verifyChecksum({ label, bytes }, fileNameIn(source) ?? '-', options)
+  verifyChecksum({ label, bytes }, sourceFileName(source) ?? '-', options)
   return { label, bytes }
 }
 
@@ -74,7 +74,7 @@ export function verifyChecksum({ label, bytes }: StoredFile, fileName: string, o
   }
 }
 
-export function fileNameIn(source: FileSource): string | null {
+export function sourceFileName(source: FileSource): string | null {
   if (source.form === 'stdin') return null
   return source.form === 'url' ? fileNameFromUrl(source.url) : basename(source.path)
 }

@@ -58,7 +58,7 @@ interface ReadinessState {
 }
 
 /** Returns the outcome of an app's current version, or null if this observation does not tell. */
-export function outcomeOf(
+export function computeOutcome(
   { state, isStalled }: ApplyState,
   readiness: ReadinessState | undefined,
 ): Outcome | null {

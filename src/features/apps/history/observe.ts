@@ -10,9 +10,9 @@ import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import type { ApiRequester } from '../../../host/distribution/kubernetes/objects.ts'
 import type { Content } from '../../../host/downloads/content.ts'
 import { chartProgress } from '../charts/helm-job.ts'
-import { readHelmChart, renderedYamlOf, revisionsOf } from '../charts/release.ts'
+import { joinRenderedYaml, readHelmChart, readRevisions } from '../charts/release.ts'
 import type { CurrentApp, ObservedPlanApps } from '../core/history.ts'
-import { EMPTY_MANIFEST_SHA256, imagesNamedIn } from '../manifest-content.ts'
+import { EMPTY_MANIFEST_SHA256, findImageNames } from '../manifest-content.ts'
 import { readHistory } from './store.ts'
 
 type ManifestSummary = Pick<CurrentApp, 'content' | 'images'>
@@ -91,7 +91,7 @@ async function summarizeManifest(
   )
   if (uploadedImages.size === 0) return { content, images: uploadedImages }
   const objects = chart ? await readDeployedYaml(api, name, text) : text
-  return { content, images: objects === null ? null : imagesNamedIn(objects).intersection(uploadedImages) }
+  return { content, images: objects === null ? null : findImageNames(objects).intersection(uploadedImages) }
 }
 
 /** Returns the YAML that Helm has deployed for this manifest of a chart app, or null if Helm has not deployed it. */
@@ -99,8 +99,8 @@ async function readDeployedYaml(api: ApiRequester, name: string, manifest: strin
   const chart = await readHelmChart(api, name)
   if (!chart?.digest || !manifest.includes(`"${chart.digest}"`)) return null
 
-  const [newest] = await revisionsOf(api, chart)
+  const [newest] = await readRevisions(api, chart)
   const { kind } = await chartProgress(chart, { api, isLeader: false, stalledMs: () => 0 })
-  const isStable = newest !== undefined && newest.number === (await revisionsOf(api, chart))[0]?.number
-  return kind === 'deployed' && isStable ? renderedYamlOf(newest.content()) : null
+  const isStable = newest !== undefined && newest.number === (await readRevisions(api, chart))[0]?.number
+  return kind === 'deployed' && isStable ? joinRenderedYaml(newest.content()) : null
 }

@@ -34,7 +34,7 @@ import {
   undecidedVersions,
   unusedArchives,
 } from '../core/history.ts'
-import { type OpenRollback, outcomeOf } from '../core/outcomes.ts'
+import { computeOutcome, type OpenRollback } from '../core/outcomes.ts'
 import { collectImageReports } from '../image-reports.ts'
 import { readyApps } from '../workload-routes.ts'
 import { createPlanObserver } from './observe.ts'
@@ -195,7 +195,7 @@ export class HistoryRecorder {
 
       const state = states.find(isThisVersion)
       const appReadiness = readiness.find(isThisVersion)
-      const outcome = state && outcomeOf(state, appReadiness)
+      const outcome = state && computeOutcome(state, appReadiness)
       return outcome ? { ...version, outcome, steadyMs: appReadiness?.steadyMs } : []
     })
     await this.#updateHistory(api, (history) => outcomes.reduce(recordOutcome, history))

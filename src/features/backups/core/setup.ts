@@ -20,7 +20,7 @@ export interface UploadedImage {
 }
 
 /** Lists the container image archives that have no URL from which a new cluster could download them. */
-export const uploadedImagesOf = ({ settings, archives }: ClusterSetup): UploadedImage[] => [
+export const listUploadedImages = ({ settings, archives }: ClusterSetup): UploadedImage[] => [
   ...archives.map(({ images, sha256 }) => ({ name: images.join(', '), sha256 })),
   ...(settings.k3s?.images.filter(({ url }) => url === null) ?? []),
 ]

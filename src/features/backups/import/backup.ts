@@ -7,7 +7,7 @@ import { SEARCH_PATH } from '../../../host/distribution/kubernetes/paths.ts'
 import { nodeName } from '../../../host/state/identity/claim.ts'
 import { BackupError } from '../backup-errors.ts'
 import { checkBackup, encryptBackup } from '../backup-file.ts'
-import { fixedFlagsOf, type SavedSettings } from '../saved-settings.ts'
+import { extractFixedFlags, type SavedSettings } from '../saved-settings.ts'
 import { type ExistingK3s, type K3sSnapshot, snapshotExistingK3s } from './existing-k3s.ts'
 import { filesNamedInArgs, type NeededSettings, neededSettings } from './node-args.ts'
 
@@ -59,7 +59,7 @@ export async function backUpExistingK3s(options: ExistingBackupOptions): Promise
     const requiredSettings =
       isComplete || isEncrypted ? neededSettings(serverArguments ?? [], isEncrypted) : null
     const args = requiredSettings?.args ?? []
-    const fixedFlags = isComplete ? fixedFlagsOf(args) : { 'secrets-encryption': String(isEncrypted) }
+    const fixedFlags = isComplete ? extractFixedFlags(args) : { 'secrets-encryption': String(isEncrypted) }
     const settings: SavedSettings = { manifests: [], fixed: fixedFlags, args: isComplete ? [...args] : null }
 
     const { size } = await stat(snapshot.path)

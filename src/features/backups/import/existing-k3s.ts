@@ -29,7 +29,7 @@ import { ChecksumCache } from '../../../host/distribution/kubernetes/program/fet
 import type { DatastoreSnapshot } from '../../../host/distribution/opened-backup.ts'
 import { BackupError } from '../backup-errors.ts'
 import { copyServer } from './copy-server.ts'
-import { serverArgumentsIn } from './node-args.ts'
+import { parseServerArguments } from './node-args.ts'
 
 export interface ExistingK3s {
   readonly data: string
@@ -208,7 +208,7 @@ async function readNodes(etcd: EtcdClient): Promise<Pick<K3sSnapshot, 'nodes' | 
   for (let after: string | undefined; ; ) {
     const { keys, values } = await etcd.list(ETCD_URL, NODE_KEY_PREFIX, NODES_PER_PAGE, after)
     nodes.push(...keys.map((key) => key.slice(NODE_KEY_PREFIX.length)))
-    serverArguments ??= serverArgumentsIn(values)
+    serverArguments ??= parseServerArguments(values)
     after = keys.at(-1)
     if (keys.length < NODES_PER_PAGE) return { nodes, serverArguments }
   }

@@ -18,7 +18,7 @@ const VALUE_TAG = 0x12
 /** k3s writes this placeholder in place of a secret. */
 const REDACTED_VALUE = '********'
 
-export function serverArgumentsIn(nodes: readonly Uint8Array[]): readonly string[] | null {
+export function parseServerArguments(nodes: readonly Uint8Array[]): readonly string[] | null {
   for (const bytes of nodes) {
     const [role, ...args] = argsSchema.parse(JSON.parse(readArgsAnnotation(Buffer.from(bytes)) ?? '[]'))
     if (role === 'server') return args

@@ -17,7 +17,7 @@ import {
   BUNDLE_FILES_MAX,
   BUNDLE_MANIFEST_FILE,
   type BundleManifest,
-  filesOf,
+  listBundledFiles,
   manifestSchema,
 } from '../manifest.ts'
 import { archiveContainer } from './container-archive.ts'
@@ -237,7 +237,7 @@ async function writeBundle(
   output: string,
   signal: AbortSignal,
 ): Promise<void> {
-  const bytes = filesOf(manifest).reduce((sum, { size }) => sum + size, 0)
+  const bytes = listBundledFiles(manifest).reduce((sum, { size }) => sum + size, 0)
   await assertFreeSpace(dirname(output), bytes, output)
 
   const mtime = new Date(manifest.at)
@@ -249,7 +249,7 @@ async function writeBundle(
       mtime,
       mode: 0o644,
     },
-    ...filesOf(manifest).map(({ path: target, what, sha256 }): TarSource => {
+    ...listBundledFiles(manifest).map(({ path: target, what, sha256 }): TarSource => {
       const mode = what === 'program' ? 0o755 : 0o644
       return { type: 'file', source: paths.get(sha256) ?? '', target, mtime, mode }
     }),

@@ -144,7 +144,7 @@ function etcdParts(etcd: EtcdArchives, architectures: readonly string[]): Planne
 }
 
 /** Returns the default architectures for container images: those in the configuration, or else this computer's. */
-export function architecturesOf({ k3s }: ClusterSettings, etcd: EtcdArchives): readonly string[] {
+export function listArchitectures({ k3s }: ClusterSettings, etcd: EtcdArchives): readonly string[] {
   const configured = (k3s?.artefacts ?? etcd).map(({ arch }) => arch)
   return configured.length > 0 ? configured : [platformArchitecture()]
 }

@@ -4,7 +4,7 @@ import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { formatTable } from '../../../cli/terminal/table.ts'
 import { shellQuotedIfNeeded } from '../../../core/base/shell-quoted.ts'
-import { type BundledFile, type BundleManifest, filesOf } from '../manifest.ts'
+import { type BundledFile, type BundleManifest, listBundledFiles } from '../manifest.ts'
 
 const KIND_LABELS: Readonly<Record<BundledFile['what'], string>> = {
   program: 'program',
@@ -16,10 +16,10 @@ const KIND_LABELS: Readonly<Record<BundledFile['what'], string>> = {
 }
 
 export const bundleBytes = (bundle: BundleManifest): number =>
-  filesOf(bundle).reduce((sum, { size }) => sum + size, 0)
+  listBundledFiles(bundle).reduce((sum, { size }) => sum + size, 0)
 
 export function bundleTable(bundle: BundleManifest): string[] {
-  const rows = filesOf(bundle).map(({ what, name, arch, size }) =>
+  const rows = listBundledFiles(bundle).map(({ what, name, arch, size }) =>
     [
       KIND_LABELS[what],
       arch === null || name.startsWith(`${arch}-`) ? name : `${name} for ${arch}`,

@@ -15,9 +15,9 @@ import { withOfficialK3sRelease } from '../../../tools/system/k3s-release.ts'
 import { makeBundle } from '../build/make.ts'
 import { musterParts, type PackageSearch } from '../build/muster-packages.ts'
 import {
-  architecturesOf,
   type BundlePart,
   chartParts,
+  listArchitectures,
   parseOsImagePart,
   planBundleParts,
 } from '../build/parts.ts'
@@ -178,7 +178,7 @@ function partsToBundle(
   { os = [], arch = [] }: Options,
   search: Omit<PackageSearch, 'architectures'>,
 ): { parts: BundlePart[]; remarks: readonly string[] } {
-  const architectures = arch.length > 0 ? arch : architecturesOf(cluster, etcd)
+  const architectures = arch.length > 0 ? arch : listArchitectures(cluster, etcd)
   const configured = planBundleParts(cluster, etcd, arch)
   const charts = chartParts(manifests)
   const muster = musterParts({ ...search, architectures })

@@ -7,7 +7,7 @@ import type { AppOptions } from '../../apps/cli/app-options.ts'
 import { readChange, resultText } from '../../apps/cli/change-workflow.ts'
 import { HelmError } from '../../apps/cli/charts/helm.ts'
 import { fetchRelease, isChartApp } from '../../apps/cli/charts/release.ts'
-import { formatAppObjects, straysOf } from '../../apps/cli/deletions.ts'
+import { formatAppObjects, listStrays } from '../../apps/cli/deletions.ts'
 import { executeChange } from '../../apps/cli/execute-change.ts'
 import { fetchInstalledApps, requireManifestAccepted } from '../../apps/cli/manifest-requests.ts'
 import { executeRemoval, readRemoval } from '../../apps/cli/remove.ts'
@@ -24,7 +24,7 @@ const appOptions = ({ options }: Site): AppOptions => ({ ...options, timeout: '5
 
 /** Returns the objects that another app has applied since. Apps often share a Namespace, so that does not count. */
 const takenFrom = (app: AppReport | undefined): AppObject[] =>
-  straysOf(app, 'taken').filter(({ kind }) => kind !== 'Namespace')
+  listStrays(app, 'taken').filter(({ kind }) => kind !== 'Namespace')
 
 /** Tells from the site's list of apps whether an app may differ. A full comparison takes about six more requests. */
 export function mayAppDiffer(
@@ -35,7 +35,7 @@ export function mayAppDiffer(
   const app = installedApps.find(({ name }) => name === desiredApp.name)
   if (app?.sha256 !== desiredApp.sha256 || app.state === 'refused') return true
 
-  const hasStrays = straysOf(app, 'deleted').length + takenFrom(app).length > 0
+  const hasStrays = listStrays(app, 'deleted').length + takenFrom(app).length > 0
   return (
     hasStrays ||
     otherAppsAfterRun(desiredApp, installedApps, site).some(

@@ -8,9 +8,9 @@ import { withoutUndefined } from '../../../core/base/without-undefined.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import type { AppObject } from '../../apps/app-report.ts'
 import { sharedObjectsWarning } from '../../apps/cli/app-name.ts'
-import { type AppSource, appSourceOf, isChartName } from '../../apps/cli/app-source.ts'
+import { type AppSource, isChartName, parseAppSource } from '../../apps/cli/app-source.ts'
 import { type LoadedChart, loadValuesFile, pathInChart } from '../../apps/cli/charts/chart-source.ts'
-import { appObjectOf, type LoadedManifest } from '../../apps/cli/manifest-source.ts'
+import { type LoadedManifest, toAppObject } from '../../apps/cli/manifest-source.ts'
 import { parseNamespaceName, setManifestNamespace, withEffectiveNamespace } from '../../apps/cli/namespace.ts'
 import { readApp } from '../../apps/cli/read-app.ts'
 import type { AppEntry } from './fleet-file.ts'
@@ -102,7 +102,7 @@ async function loadApp(name: string, layers: readonly AppLayer[], reader: Folder
 
   const options = { ...withoutUndefined(keys), directory: reader.directory }
   const origin = await reader.load(keyPathOf('source'), [sourceText, options], () =>
-    appSourceOf(sourceText, options),
+    parseAppSource(sourceText, options),
   )
   const pinKey = origin.form === 'repository' ? 'version' : 'checksum'
   if ((origin.form === 'repository' || origin.form === 'url') && keys[pinKey] === undefined) {
@@ -139,7 +139,7 @@ function namespacedManifest(
 ): Pick<DesiredApp, 'source' | 'sha256' | 'objects'> {
   const source = { ...loaded, text: withLineFeeds(loaded.text) }
   const namespaced = namespace === undefined ? null : setManifestNamespace(source.text, namespace)
-  const objects = (namespaced?.objects.map(appObjectOf) ?? loaded.objects).map((object) =>
+  const objects = (namespaced?.objects.map(toAppObject) ?? loaded.objects).map((object) =>
     withEffectiveNamespace(object, []),
   )
   return { source, sha256: sha256Hex((namespaced ?? source).text), objects }

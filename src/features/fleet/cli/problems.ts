@@ -8,7 +8,7 @@ import type { Site } from './differences.ts'
 import { withKeyNames } from './folder-reader.ts'
 
 /** Rethrows an unexpected error. */
-export function problemOf(error: unknown, { options }: Pick<Site, 'options'>): SiteProblem {
+export function toSiteProblem(error: unknown, { options }: Pick<Site, 'options'>): SiteProblem {
   const failure = toFailure(error)
   if (failure === null) throw error
 
@@ -30,12 +30,12 @@ export const needsRetryFlag = (error: unknown): boolean => toFailure(error)?.dat
 /** Whether a guard refused only because the site could not tell what the change would delete. */
 export const isUncertain = (error: unknown): boolean => toFailure(error)?.data.isUncertain === true
 
-export const relayAnswerIn = (error: unknown): RelayError['answer'] =>
+export const findRelayAnswer = (error: unknown): RelayError['answer'] =>
   error instanceof Error && error.cause instanceof RelayError ? error.cause.answer : null
 
 /** Returns how long ago this computer or a rendezvous last saw a site that has not answered, or null if that is unknown. */
 export function lastSeenMs(error: unknown, { savedContext: saved, context }: Site): number | null {
-  const answer = relayAnswerIn(error)
+  const answer = findRelayAnswer(error)
   if (answer !== null && answer.kind !== 'offline') return 0
 
   const lastSeenAt = saved instanceof Error ? null : saved.seen

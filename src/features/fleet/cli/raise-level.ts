@@ -17,7 +17,7 @@ import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { levelOf, MAX_FORMAT_LEVEL } from '../../../core/base/levels.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import { matchesPattern } from '../core/selection.ts'
-import { isSiteUnreachable, problemOf } from './problems.ts'
+import { isSiteUnreachable, toSiteProblem } from './problems.ts'
 import { formatStateCounts } from './progress.ts'
 import { groupedLines } from './report.ts'
 import { CONCURRENT_READS_MAX } from './waves.ts'
@@ -109,7 +109,7 @@ async function checkSite(
 const notRaised =
   (name: string) =>
   (error: unknown): SiteLevel => {
-    const { reason, hint } = problemOf(error, { options: {} })
+    const { reason, hint } = toSiteProblem(error, { options: {} })
     return {
       name,
       state: isSiteUnreachable(error) ? 'offline' : 'refused',

@@ -41,12 +41,12 @@ import {
 } from './differences.ts'
 import { compareLabels, compareRevoked } from './key-differences.ts'
 import {
+  findRelayAnswer,
   isSiteUnreachable,
   isUncertain,
   lastSeenMs,
   needsRetryFlag,
-  problemOf,
-  relayAnswerIn,
+  toSiteProblem,
 } from './problems.ts'
 import { readAppHealth, readDrift } from './site-apps.ts'
 import type { SiteAccess } from './waves.ts'
@@ -111,7 +111,7 @@ export class RemoteSite implements SiteAccess {
     try {
       return await this.#scanWithRetries()
     } catch (error) {
-      return { kind: 'failed', problem: problemOf(error, this.site) }
+      return { kind: 'failed', problem: toSiteProblem(error, this.site) }
     } finally {
       this.#hasPreview = true
     }
@@ -136,7 +136,7 @@ export class RemoteSite implements SiteAccess {
       const { error } = reply
       if (!isSiteUnreachable(error)) throw error
       const reason = errorText(error)
-      if (status === null && relayAnswerIn(error)?.kind !== 'limit') {
+      if (status === null && findRelayAnswer(error)?.kind !== 'limit') {
         return {
           kind: 'unreachable',
           why: reason,
@@ -169,7 +169,7 @@ export class RemoteSite implements SiteAccess {
 
       const { difference, error } = await this.#compareAndCheck(compare, status)
       if (error instanceof ConfigError) this.configErrors.push(...error.faults)
-      const refusal = error === null ? null : problemOf(error, this.site)
+      const refusal = error === null ? null : toSiteProblem(error, this.site)
       if (refusal !== null && needsRetryFlag(error)) {
         failedImage = { problem: refusal, record: (await this.readRecord()) ?? EMPTY_RELEASE_RECORD }
       } else if (difference !== null || refusal !== null) {
@@ -248,7 +248,7 @@ export class RemoteSite implements SiteAccess {
       return { kind: 'seen', rollout, apps, faults: [...cluster.faults, ...faults] }
     } catch (error) {
       if (isSiteUnreachable(error)) return { kind: 'unreachable', why: NO_ANSWER, lastSeenMs: 0 }
-      return { kind: 'failed', problem: problemOf(error, this.site) }
+      return { kind: 'failed', problem: toSiteProblem(error, this.site) }
     }
   }
 
@@ -309,7 +309,7 @@ export class RemoteSite implements SiteAccess {
     } catch (error) {
       if (isSiteUnreachable(error)) return { kind: 'later', why: NO_ANSWER }
 
-      const problem = problemOf(error, this.site)
+      const problem = toSiteProblem(error, this.site)
       const mayBeTransient =
         isOutdated(error) ||
         wasBusy ||
@@ -322,7 +322,7 @@ export class RemoteSite implements SiteAccess {
   #postponeIfBusy(part: Part, difference: Difference, error: unknown): null {
     if (retryAfterOf(error) === null) throw error
     this.#postponed.set(part, difference)
-    this.omittedParts.set(part, problemOf(error, this.site))
+    this.omittedParts.set(part, toSiteProblem(error, this.site))
     this.site.context.printNote(`the ${part} is tested again after the waves, because its receiver is busy`)
     return null
   }
@@ -334,7 +334,7 @@ export class RemoteSite implements SiteAccess {
         await retryIfBusy(this.site.context, send)
         this.omittedParts.delete(part)
       } catch (error) {
-        this.omittedParts.set(part, problemOf(error, this.site))
+        this.omittedParts.set(part, toSiteProblem(error, this.site))
         if (retryAfterOf(error) !== null) return false
       }
     }

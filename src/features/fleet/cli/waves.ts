@@ -3,7 +3,7 @@ import { setMaxListeners } from 'node:events'
 import type { Clock } from '../../../host/base/clock.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import {
-  baselineOf,
+  buildBaseline,
   EMPTY_RELEASE_RECORD,
   isPart,
   type RecordKey,
@@ -335,7 +335,7 @@ export class WaveRunner {
         faults: health.faults,
         record: (await site.readRecord()) ?? EMPTY_RELEASE_RECORD,
       }
-      state = { ...state, baseline: baselineOf(observedSite, rules.releaseParts) }
+      state = { ...state, baseline: buildBaseline(observedSite, rules.releaseParts) }
     }
     this.#setState(site, afterHealthCheck(state, health, now, rules))
   }

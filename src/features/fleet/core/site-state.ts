@@ -10,8 +10,8 @@ import { type Baseline, hasPassed, type ReleaseRecord } from './baseline.ts'
 import { type Fault, type Health, KUBERNETES_FAULT, type OpenRollout } from './health.ts'
 import { appPart, canCauseFault, type Digests, formatPart, isAppPart, type Part } from './parts.ts'
 import {
+  computeObservation,
   NEW_SOAK,
-  observationOf,
   type Soak,
   type SoakObservation,
   type SoakRules,
@@ -206,7 +206,7 @@ export function afterHealthCheck(
 
   const [nextPart] = site.pending
   if (nextPart !== undefined) return beforeChange(checkedSite, nextPart, newFaults, rules)
-  const observation = observationOf({ faults: newFaults, apps })
+  const observation = computeObservation({ faults: newFaults, apps })
   return waitingForRollout(checkedSite, rules) ?? afterObservation(checkedSite, observation, elapsedMs, rules)
 }
 

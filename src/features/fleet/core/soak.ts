@@ -6,7 +6,7 @@ export type SoakObservation =
   | { readonly kind: 'ready'; readonly apps: readonly ObservedReadiness[] }
 
 /** Returns the worst of a site's faults, or else its apps. */
-export function observationOf({ faults, apps }: Pick<Health, 'faults' | 'apps'>): SoakObservation {
+export function computeObservation({ faults, apps }: Pick<Health, 'faults' | 'apps'>): SoakObservation {
   for (const kind of ['broken', 'unready', 'unknown'] as const) {
     const fault = faults.find((candidate) => candidate.kind === kind)
     if (fault !== undefined) return { kind, why: fault.why }

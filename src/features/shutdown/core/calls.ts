@@ -31,7 +31,7 @@ export interface Callee extends Pick<ShutdownPeer, 'answer' | 'reported'> {
 
 export const NOT_YET_CALLED: Callee = { answer: 'awaited', reported: null, clock: null }
 
-export function shutdownRequestFor({ clock }: Callee, record: ShutdownRecord): ShutdownRequestMessage | null {
+export function toShutdownRequest({ clock }: Callee, record: ShutdownRecord): ShutdownRequestMessage | null {
   const { phase, expected, failure, ...request } = record
   return clock && { ...request, boot: clock.boot, until: request.until + clock.aheadMs }
 }

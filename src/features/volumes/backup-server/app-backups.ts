@@ -10,7 +10,7 @@ import { nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts
 import { listObjects, patchObject, readObject } from '../../../host/distribution/kubernetes/objects.ts'
 import { listOf, metadataSchema, section } from '../../../host/distribution/kubernetes/schemas.ts'
 import type { LocalVolume } from '../core/record.ts'
-import { hashConfiguration, hashCustomResources, hashOf } from '../kubernetes/configuration.ts'
+import { hashConfiguration, hashCustomResources, hashValues } from '../kubernetes/configuration.ts'
 import { CONFIG_MAPS } from '../kubernetes/records.ts'
 import type { BackupServer } from './backup-server.ts'
 
@@ -61,7 +61,7 @@ const workloadSchema = z
     const claims = [...JSON.stringify(spec).matchAll(/"claimName":"([^"]+)"/g)].map(
       ([, name]) => `${namespace}/${name}`,
     )
-    return { namespace, uid, claims, template: hashOf(spec) }
+    return { namespace, uid, claims, template: hashValues(spec) }
   })
 /**
  * Hashes that show whether a datastore backup is still up to date. `state` is one hash of all watched objects and
@@ -119,7 +119,7 @@ export class AppBackups {
     const { cluster, isLeader } = view()
     const backedUp = volumes.filter(({ record }) => record?.backup)
     const volumeKeys = backedUp.map((volume) => this.#keyOf(volume))
-    const appsHash = hashOf(
+    const appsHash = hashValues(
       cluster,
       this.#datastore.settings(),
       this.#workloads,
@@ -134,7 +134,7 @@ export class AppBackups {
       this.#customResources.hash = await hashCustomResources(api)
     }
 
-    const state = hashOf(
+    const state = hashValues(
       appsHash,
       isLeader ? [await hashConfiguration(api), this.#customResources.hash] : null,
     )
@@ -187,6 +187,6 @@ export class AppBackups {
 
   #keyOf({ name, claim, record }: LocalVolume): string {
     const users = this.#workloads.flatMap(({ uid, claims }) => (claims.includes(claim) ? uid : []))
-    return hashOf(name, claim, record?.cluster, users)
+    return hashValues(name, claim, record?.cluster, users)
   }
 }

@@ -1,12 +1,12 @@
 /** Backs up one volume to this server, and copies the backup to the configured backup directory and S3 bucket. */
 
 import { formatMebibytes } from '../../../host/base/files/free-space.ts'
-import { backupServerOf } from '../core/jobs.ts'
+import { selectBackupServer } from '../core/jobs.ts'
 import type { BackupMethod } from '../core/policy.ts'
 import { copiedTimes } from '../core/protection.ts'
 import {
   type BackupCopy,
-  damageOf,
+  findDamage,
   isHealthyCopy,
   type LocalVolume,
   type Machine,
@@ -15,7 +15,7 @@ import {
 } from '../core/record.ts'
 import type { Snapshot } from '../core/snapshots.ts'
 import { hasShrunk, newestFirst, serialOf } from '../core/snapshots.ts'
-import { errorOf, VolumeError } from '../errors.ts'
+import { toErrorReason, VolumeError } from '../errors.ts'
 import { changeIfCurrent, changeRecord, recordName } from '../kubernetes/records.ts'
 import type { Repository } from '../restic.ts'
 import { type BackupServer, type JobContext, requireAliveMachine, wakeServers } from './backup-server.ts'
@@ -49,7 +49,7 @@ export async function backUpVolume(
     (signal) => saveToLocalRepository(server, volume, method, { ...job, signal }),
   ).catch(async (error: unknown) => {
     if (!job.signal.aborted) {
-      await changeIfCurrent(server, volume, () => ({ triedAt, fault: errorOf(error) }))
+      await changeIfCurrent(server, volume, () => ({ triedAt, fault: toErrorReason(error) }))
     }
     throw error
   })
@@ -84,7 +84,7 @@ export async function backUpVolume(
     [checkedCopy, ...previousCopies],
     job,
   )
-  const damage = damageOf(updatedRecord)
+  const damage = findDamage(updatedRecord)
   if (isFinal && damage !== null) {
     throw new VolumeError(damage, 'move the damaged repository aside (docs/volumes.md gives its path)')
   }
@@ -172,7 +172,7 @@ export async function copyOffSite(
     copies.push(
       await copying.catch((error: unknown) => ({
         ...buildCopyState(store, previousCopies),
-        fault: errorOf(error),
+        fault: toErrorReason(error),
       })),
     )
     job.signal.throwIfAborted()
@@ -319,7 +319,7 @@ export async function reassignBackupServer(
   const view = server.view()
   const { keeper: backupServerId, full } = await changeRecord(server, volume, (record) => {
     const full = { ...record.full, [view.self]: view.now }
-    const nextServer = backupServerOf({ ...volume, record: { ...record, full } }, view)
+    const nextServer = selectBackupServer({ ...volume, record: { ...record, full } }, view)
     return nextServer === null || nextServer.id in full
       ? { full: {} }
       : { full, keeper: nextServer.id, triedAt: null }

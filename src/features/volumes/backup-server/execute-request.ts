@@ -15,7 +15,7 @@ import {
   type VolumeRecord,
 } from '../core/record.ts'
 import type { LocatedSnapshot } from '../core/snapshots.ts'
-import { errorOf, VolumeError } from '../errors.ts'
+import { toErrorReason, VolumeError } from '../errors.ts'
 import { NoSpaceError } from '../free-space.ts'
 import { bindVolume, deleteVolumeObject, triggerClaimRebind } from '../kubernetes/binding.ts'
 import { stopPods } from '../kubernetes/pods.ts'
@@ -127,7 +127,7 @@ export class VolumeOperation {
       jobContext.signal.throwIfAborted()
       const nextServer = error instanceof NoSpaceError ? await reassignBackupServer(server, volume) : null
       if (nextServer === null) {
-        await this.#rollBack(errorOf(error))
+        await this.#rollBack(toErrorReason(error))
       } else {
         await server.call(nextServer, 'wake', null, jobContext.signal)
         await this.#updateRequest({ by: nextServer.id, step: 'ordered' })
@@ -194,7 +194,7 @@ export class VolumeOperation {
       }
     } catch (error) {
       signal.throwIfAborted()
-      this.#caveat = `; the data could not be copied while the app ran: ${errorOf(error).message}`
+      this.#caveat = `; the data could not be copied while the app ran: ${toErrorReason(error).message}`
       return false
     }
 
@@ -314,7 +314,7 @@ export class VolumeOperation {
           throw error
         }
         // After a failed in-place swap, only the machine knows where the data is. Its error says so if the data has moved.
-        return await this.#rollBack(errorOf(error), to !== machine)
+        return await this.#rollBack(toErrorReason(error), to !== machine)
       }
     }
 

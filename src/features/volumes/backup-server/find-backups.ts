@@ -3,7 +3,7 @@
 import { NoResponseError, type VolumeCallRequest } from '../calls.ts'
 import type { FoundBackups } from '../core/listing.ts'
 import type { Snapshot } from '../core/snapshots.ts'
-import { errorOf } from '../errors.ts'
+import { toErrorReason } from '../errors.ts'
 import { IncompleteListing } from '../restic.ts'
 import type { BackupServer } from './backup-server.ts'
 import { abandonOnAbort, findRepositoryWithin, withDeadline } from './deadlines.ts'
@@ -21,7 +21,9 @@ const mergeListings = (listings: readonly FoundBackups[]): FoundBackups => ({
 
 const failedListing = (name: string, error: unknown): FoundBackups => ({
   backups: [],
-  silent: [{ name, why: errorOf(error).message, ...(error instanceof MissingFolder && { isMissing: true }) }],
+  silent: [
+    { name, why: toErrorReason(error).message, ...(error instanceof MissingFolder && { isMissing: true }) },
+  ],
 })
 
 /** Lists a PersistentVolumeClaim's backups in the backup locations that this server can access. */

@@ -1,7 +1,7 @@
 /** Backs up the deleted claims that muster's finalizer holds, and then releases them (rule 25 of docs/protocol.md). */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { awaitsFinalBackup, heldClaimHint } from '../core/claims.ts'
-import { backupServerOf } from '../core/jobs.ts'
+import { selectBackupServer } from '../core/jobs.ts'
 import type { LocalVolume, StoredVolumeRequest } from '../core/record.ts'
 import { readClaims, setHeld } from '../kubernetes/claims.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
@@ -15,7 +15,7 @@ const POD_TERMINATION_GRACE_MS = 2 * 60_000
 const DAMAGED_RETRY_INTERVAL_MS = 5 * 60_000
 
 /** Returns why the final backup of the claim with this UID has failed, or null. */
-export const finalBackupFailureOf = (volume: LocalVolume | undefined, uid: string): string | null => {
+export const findFinalBackupFailure = (volume: LocalVolume | undefined, uid: string): string | null => {
   const outcome = volume?.record?.outcome
   return outcome?.id === uid && !outcome.ok ? outcome.message : null
 }
@@ -51,7 +51,7 @@ export class HeldClaims {
       const [pod] = scheduledPodNames(await podsUsing(api, claim))
       const isOverdue =
         pod !== undefined && now - (this.#deletedAt.get(uid) ?? now) >= POD_TERMINATION_GRACE_MS
-      const failure = isOverdue ? `the pod ${pod} still uses it` : finalBackupFailureOf(volume, uid)
+      const failure = isOverdue ? `the pod ${pod} still uses it` : findFinalBackupFailure(volume, uid)
       if (failure !== null) {
         problems.push({
           code: `volume.not-deleted.${claim}`,
@@ -101,7 +101,7 @@ async function requestFinalBackup(
   const view = server.view()
   // Retry on this server, because 0.4.0 ignores `isFinal` and would run a dump command without a pod.
   const executorId =
-    (finalBackupFailureOf(volume, id) === null && backupServerOf(volume, view)?.id) || view.self
+    (findFinalBackupFailure(volume, id) === null && selectBackupServer(volume, view)?.id) || view.self
   for (const peer of view.machines.filter((candidate) => candidate.id === executorId)) {
     await server.call(peer, 'wake', null, signal)
   }

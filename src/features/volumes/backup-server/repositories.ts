@@ -2,7 +2,7 @@
 
 import type { BackupCopy, LocalVolume } from '../core/record.ts'
 import { DAY_MS, expiredSnapshots, type Snapshot } from '../core/snapshots.ts'
-import { errorOf, VolumeError } from '../errors.ts'
+import { toErrorReason, VolumeError } from '../errors.ts'
 import { NoSpaceError } from '../free-space.ts'
 import type { Repository } from '../restic.ts'
 import { DamagedRepository, IncompleteListing } from '../restic.ts'
@@ -47,7 +47,7 @@ export async function ensureLocalRepository(
     log('info', 'volume.chunker-unknown', {
       claim,
       place: localStore.locationName(),
-      message: errorOf(error).message,
+      message: toErrorReason(error).message,
     })
   }
 
@@ -69,7 +69,7 @@ export async function ensureLocalRepository(
       log('info', 'volume.chunker-unknown', {
         claim,
         place: store.locationName(),
-        message: errorOf(error).message,
+        message: toErrorReason(error).message,
       })
     }
   }
@@ -80,7 +80,7 @@ export async function ensureLocalRepository(
 }
 
 function withServerName({ localStore }: BackupServer, error: unknown): VolumeError {
-  const { message, hint } = errorOf(error)
+  const { message, hint } = toErrorReason(error)
   return new (error instanceof NoSpaceError ? NoSpaceError : VolumeError)(
     `on ${localStore.locationName()}, ${message}`,
     hint,
@@ -131,7 +131,10 @@ async function prune(
     await server.tools.forgetAndPrune(repository, ids, isLowOnSpace, jobContext)
   } catch (error) {
     jobContext.signal.throwIfAborted()
-    server.log('warn', 'volume.not-pruned', { place: store.locationName(), message: errorOf(error).message })
+    server.log('warn', 'volume.not-pruned', {
+      place: store.locationName(),
+      message: toErrorReason(error).message,
+    })
   }
 }
 
@@ -157,7 +160,7 @@ export async function checkAndPrune(
     await server.tools.readBack(repository, isDamaged || isLastCopy ? 100 : READ_BACK_PERCENT, jobContext)
   } catch (error) {
     jobContext.signal.throwIfAborted()
-    const { message, hint } = errorOf(error)
+    const { message, hint } = toErrorReason(error)
     if (store.kind === 'server' || error instanceof DamagedRepository) {
       return { ...copy, checkedAt, damage: message }
     }

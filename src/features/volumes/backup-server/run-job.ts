@@ -2,7 +2,7 @@
 
 import type { Job } from '../core/jobs.ts'
 import { isAlive, type LocalVolume, machineNamed } from '../core/record.ts'
-import { errorOf, VolumeError } from '../errors.ts'
+import { toErrorReason, VolumeError } from '../errors.ts'
 import { NoSpaceError } from '../free-space.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { changeRecord } from '../kubernetes/records.ts'
@@ -41,7 +41,7 @@ export async function runJob(
         if (!signal.aborted) {
           await changeRecord(server, volume, () => ({
             triedAt: server.clock.now(),
-            fault: errorOf(error),
+            fault: toErrorReason(error),
             restoreFailedIn: error instanceof NodeNotReady ? undefined : server.view().cluster,
           }))
         }

@@ -5,7 +5,7 @@ import { type DeletedVolume, mayDropRecord, needsCopy } from '../core/deleted-vo
 import { COPY_RETRY_DELAY_MS, type Job, nextJob } from '../core/jobs.ts'
 import { stalledJobProblems } from '../core/problems.ts'
 import { awaitsRecovery, epochOf, type LocalVolume, type RecordedVolume } from '../core/record.ts'
-import { errorOf } from '../errors.ts'
+import { toErrorReason } from '../errors.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { dropRecord } from '../kubernetes/records.ts'
 import { copyOffSite } from './back-up.ts'
@@ -188,7 +188,7 @@ export class Scheduler {
       () => onJobEnded(true),
       (error: unknown) => {
         if (!abortController.signal.aborted) {
-          log('warn', 'volume.failed', { claim, job, message: errorOf(error).message })
+          log('warn', 'volume.failed', { claim, job, message: toErrorReason(error).message })
         }
         onJobEnded(abortController.signal.aborted)
       },

@@ -12,7 +12,7 @@ import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/du
 import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { goOutboundVariables } from '../../../host/base/outbound/proxies.ts'
 import { S3Destination, type S3Options } from '../../backups/s3-destination.ts'
-import { keysOf } from '../../backups/s3-target.ts'
+import { loadS3Keys } from '../../backups/s3-target.ts'
 import type { LocatedSnapshot } from '../core/snapshots.ts'
 import { VolumeError } from '../errors.ts'
 import { requireFreeSpace } from '../free-space.ts'
@@ -142,7 +142,7 @@ export function bucketStore(options: S3Options): BackupStore {
       isThere: exists,
     } = await destination.locate(`${repositoryPath(key, claim)}/config`)
     // With credentials in its environment, restic does not look for them at a cloud's metadata address.
-    const { id, secret, sessionToken } = keysOf(options)
+    const { id, secret, sessionToken } = loadS3Keys(options)
     const repository: Repository = {
       address: `s3:${endpoint}/${bucket}/${prefix}${repositoryPath(key, claim)}`,
       password: derivePassword(key, claim),

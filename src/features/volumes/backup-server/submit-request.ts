@@ -4,7 +4,7 @@ import { randomUUID } from 'node:crypto'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { backupsOfFreshVolume } from '../core/claims.ts'
 import type { DeletedVolume } from '../core/deleted-volumes.ts'
-import { backupServerOf, defaultTargetFor } from '../core/jobs.ts'
+import { selectBackupServer, selectDefaultTarget } from '../core/jobs.ts'
 import type { FoundBackups, PlannedOperation, VolumeRequest } from '../core/listing.ts'
 import { BACKUP_ANNOTATION } from '../core/policy.ts'
 import { machineUnavailableReason } from '../core/problems.ts'
@@ -67,7 +67,7 @@ export async function submitVolumeRequest(
   if (request.dryRun) return planned
 
   if (kind === 'restore') await requireUnreplaced(server, volume)
-  const executorId = backup?.server ?? backupServerOf(volume, view)?.id ?? view.self
+  const executorId = backup?.server ?? selectBackupServer(volume, view)?.id ?? view.self
   // Notify the executing server first, because it discards a stored request as stale unless it was just notified. The
   // call also fails early if that server's muster version is too old.
   for (const peer of view.machines.filter(({ id }) => id === executorId)) {
@@ -277,7 +277,7 @@ async function chooseTargetMachine(
 
   const staysInPlace = kind === 'restore' && isAlive(view, volume.machine)
   const target =
-    to ?? (staysInPlace ? volume.machine : defaultTargetFor(volume, allVolumes, schedulableNodes))
+    to ?? (staysInPlace ? volume.machine : selectDefaultTarget(volume, allVolumes, schedulableNodes))
   if (target === null) {
     throw new VolumeError('no other machine is ready to run the volume’s pods', 'see `kubectl get nodes`')
   }

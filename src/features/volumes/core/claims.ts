@@ -3,7 +3,7 @@
 import * as z from 'zod'
 import type { DepartedMember } from '../../../core/plan/plan.ts'
 import { BACKUP_ANNOTATION } from './policy.ts'
-import { awaitsRecovery, type ClusterView, claimSchema, damageOf, type LocalVolume } from './record.ts'
+import { awaitsRecovery, type ClusterView, claimSchema, findDamage, type LocalVolume } from './record.ts'
 import type { Snapshot } from './snapshots.ts'
 
 export const claimStateSchema = z.object({
@@ -74,7 +74,7 @@ export function awaitsFinalBackup(volume: LocalVolume, uid: string, view: Cluste
   const hasData = !awaitsRecovery(volume, view) && !view.removed.includes(machine)
   const isSaved = record?.outcome?.id === uid && record.outcome.ok
   // Releases up to 0.6.0 report a backup into a damaged repository as a success.
-  return hasData && (!isSaved || damageOf(record) !== null)
+  return hasData && (!isSaved || findDamage(record) !== null)
 }
 
 export function heldClaimHint(claim: string): string {

@@ -51,7 +51,7 @@ export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed
     return view.isLeader && sinceLastAttemptMs >= RECOVERY_RETRY_DELAY_MS ? 'recover' : null
   }
 
-  const isResponsible = backupServerOf(volume, view)?.id === view.self
+  const isResponsible = selectBackupServer(volume, view)?.id === view.self
   const locations = locationsWithNewestBackup(record)
   const source = machineNamed(view, locations[0] ?? '')
   const needsCopy =
@@ -96,7 +96,7 @@ function jobForRequest(request: StoredVolumeRequest, view: ClusterView, elapsed:
  * space, does not host the volume, has no taints, and already stores the volume's backups. A tie goes to the next
  * server after the volume's machine in alphabetical order.
  */
-export function backupServerOf(
+export function selectBackupServer(
   { machine, record }: LocalVolume,
   { machines, self, now }: ClusterView,
 ): Machine | null {
@@ -125,7 +125,7 @@ export function backupServerOf(
  * target, because one pod may mount several of them. Volumes from different machines get different targets if possible,
  * because they may belong to replicas of one database.
  */
-export function defaultTargetFor(
+export function selectDefaultTarget(
   volume: LocalVolume,
   allVolumes: readonly LocalVolume[],
   schedulableMachines: readonly string[],

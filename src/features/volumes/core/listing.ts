@@ -4,12 +4,12 @@ import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
 import { type DeletedVolume, deletedVolumeProblems } from './deleted-volumes.ts'
 import { problemsOfVolume } from './problems.ts'
-import { offSiteOf, otherServerOf } from './protection.ts'
+import { findOffSiteCopy, findOtherBackupServer } from './protection.ts'
 import {
   awaitsRecovery,
   type ClusterView,
   claimSchema,
-  damageOf,
+  findDamage,
   isAlive,
   type LocalVolume,
   locationsWithNewestBackup,
@@ -121,9 +121,9 @@ export function toListedVolume(volume: LocalVolume, view: ClusterView): ListedVo
     isScheduled: policy.method !== null && Boolean(view.backupIntervalMs),
     backup: record?.backup ?? null,
     places: isAwaitingRestore ? [] : locationsWithNewestBackup(record),
-    damage: damageOf(record),
-    otherServer: otherServerOf(volume, view),
-    offSite: offSiteOf(volume, view),
+    damage: findDamage(record),
+    otherServer: findOtherBackupServer(volume, view),
+    offSite: findOffSiteCopy(volume, view),
     isAwaitingRestore,
     restoreError:
       isAwaitingRestore && record?.restoreFailedIn === view.cluster && !record.order ? record.fault : null,

@@ -36,7 +36,7 @@ export interface BackupPolicy {
   readonly annotationError: string | null
 }
 
-export function policyOf(annotations: Readonly<Record<string, string>>): BackupPolicy {
+export function parseBackupPolicy(annotations: Readonly<Record<string, string>>): BackupPolicy {
   const mode = annotations[BACKUP_ANNOTATION]?.trim().toLowerCase() ?? 'paused'
   const command = annotations[COMMAND_ANNOTATION]?.trim() ?? ''
   if (mode === 'none') return { method: null, annotationError: null }

@@ -8,7 +8,7 @@ import {
   DUMP_FILE_ANNOTATION,
   PAUSE_ANNOTATION,
 } from './policy.ts'
-import { isBackupOnSameMachine, offSiteOf } from './protection.ts'
+import { findOffSiteCopy, isBackupOnSameMachine } from './protection.ts'
 import {
   awaitsRecovery,
   type ClusterView,
@@ -172,7 +172,7 @@ function checkCopies(volume: LocalVolume, record: VolumeRecord, view: ClusterVie
   if (
     locationsWithApp !== null &&
     !isLate(volume, view) &&
-    isOverdue(offSiteOf(volume, view)?.at ?? record.since, view)
+    isOverdue(findOffSiteCopy(volume, view)?.at ?? record.since, view)
   ) {
     warn(
       `volume.not-off-site.${claim}`,

@@ -23,7 +23,7 @@ export function copiedTimes(record: VolumeRecord): Record<string, number> {
  * Returns the server that stores a volume's newest backup. Returns null if that backup is unusable, if it is on the same
  * machine as the volume, or if that server is unreachable.
  */
-export function otherServerOf(volume: LocalVolume, view: ClusterView): string | null {
+export function findOtherBackupServer(volume: LocalVolume, view: ClusterView): string | null {
   const [copy] = volume.record?.copies ?? []
   if (copy?.damage !== null || copy.place === volume.machine || awaitsRecovery(volume, view)) return null
   const server = machineNamed(view, copy.place)
@@ -37,7 +37,10 @@ export const isBackupOnSameMachine = ({ record, machine }: LocalVolume): boolean
  * Returns the location and time of a volume's newest off-site backup. A location counts only if it also has a datastore
  * backup with the app's Kubernetes objects, because disaster recovery needs both.
  */
-export function offSiteOf(volume: LocalVolume, view: ClusterView): { place: string; at: number } | null {
+export function findOffSiteCopy(
+  volume: LocalVolume,
+  view: ClusterView,
+): { place: string; at: number } | null {
   if (volume.record === null || awaitsRecovery(volume, view)) return null
   const copies = Object.entries(copiedTimes(volume.record)).map(([location, at]) => ({ place: location, at }))
   const copiesWithApp = copies.filter(({ place: location }) =>

@@ -195,7 +195,7 @@ export const isHealthyCopy = ({ fault: error, damage }: BackupCopy): boolean =>
   error === null && damage === null
 
 /** Describes the damage if only damaged repositories have the newest backup. Returns null otherwise. */
-export function damageOf(record: VolumeRecord | null): string | null {
+export function findDamage(record: VolumeRecord | null): string | null {
   const copies = record?.copies ?? []
   const damaged = copies.find(({ damage }) => damage !== null)
   if (damaged === undefined || copies.some(isHealthyCopy)) return null

@@ -58,7 +58,7 @@ export async function readAncestors(api: ApiRequester): Promise<Map<string, Ance
 }
 
 /** Lists the objects whose deletion deletes the claim. `Addon` stands for a whole manifest, also with k0s. */
-export function parentsOf({ metadata }: StoredClaim, ancestors: ReadonlyMap<string, Ancestor>): string[] {
+export function findParents({ metadata }: StoredClaim, ancestors: ReadonlyMap<string, Ancestor>): string[] {
   const { namespace } = metadata
 
   const parentKeyFor = (kind: string, name?: string): string[] =>

@@ -4,7 +4,8 @@ import * as z from 'zod'
 import { type ApiRequester, listObjects, readObject } from '../../../host/distribution/kubernetes/objects.ts'
 import { listOf, metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
 
-export const hashOf = (...values: unknown[]): string => hash('sha256', JSON.stringify(values)).slice(0, 16)
+export const hashValues = (...values: unknown[]): string =>
+  hash('sha256', JSON.stringify(values)).slice(0, 16)
 
 const APP_NAMESPACES_SELECTOR = 'metadata.namespace!=kube-system'
 /**
@@ -29,7 +30,7 @@ const PAGE_ITEMS = 20
 const objectSchema = z
   .looseObject({ metadata: metadataSchema })
   .transform(({ metadata, data, binaryData, spec }) => ({
-    content: hashOf(metadata.uid, data, binaryData, spec),
+    content: hashValues(metadata.uid, data, binaryData, spec),
     isOwned: metadata.ownerReferences.length > 0,
   }))
 
@@ -37,7 +38,7 @@ export async function hashConfiguration(api: ApiRequester): Promise<string> {
   const lists = Object.entries(BUILT_IN_RESOURCES).map(([path, fieldSelector]) =>
     listObjects(api, path, objectSchema, { fieldSelector, limit: PAGE_ITEMS }),
   )
-  return hashOf(await Promise.all(lists))
+  return hashValues(await Promise.all(lists))
 }
 
 /**
@@ -75,5 +76,5 @@ export async function hashCustomResources(api: ApiRequester): Promise<string> {
       for (const { content, isOwned } of objects) if (!isOwned) contents.push(content)
     }
   }
-  return hashOf(contents.sort())
+  return hashValues(contents.sort())
 }

@@ -6,7 +6,7 @@ import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts
 import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
 import type { DeletedVolume } from '../core/deleted-volumes.ts'
 import type { NamedReason } from '../core/listing.ts'
-import { policyOf } from '../core/policy.ts'
+import { parseBackupPolicy } from '../core/policy.ts'
 import { type LocalVolume, wholeObjectSchema } from '../core/record.ts'
 import { readRecords, recordName } from './records.ts'
 
@@ -63,7 +63,7 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
         machine,
         path,
         object,
-        policy: policyOf(annotations.get(claim) ?? {}),
+        policy: parseBackupPolicy(annotations.get(claim) ?? {}),
         record: record?.claim === claim ? record : null,
       })
     }

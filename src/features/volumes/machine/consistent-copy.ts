@@ -5,7 +5,7 @@ import type { JobOptions } from '../tools.ts'
 import { Mirror } from './mirror.ts'
 import { whilePaused } from './pause.ts'
 import { isSameTree, readTree } from './tree.ts'
-import { mappedInodes, writersOf } from './writers.ts'
+import { findWritingProcesses, mappedInodes } from './writers.ts'
 
 export interface CopyOptions extends JobOptions {
   readonly volume: string
@@ -55,7 +55,7 @@ async function attemptCopy(
   { volume, cgroups, pauseMs, pauseRecordFile, signal, isUrgent, clock }: CopyOptions,
 ): Promise<number> {
   const jobOptions = { signal, isUrgent }
-  const findWriters = () => writersOf(volume, cgroups)
+  const findWriters = () => findWritingProcesses(volume, cgroups)
 
   const precopy = async () =>
     mirror.update(

@@ -19,7 +19,7 @@ import { NoSpaceError, requireFreeSpace } from '../free-space.ts'
 import { type JobOptions, runTool } from '../tools.ts'
 import { foreignMirrorLimit } from './mounted-disks.ts'
 import { patchBuffers, patchFile } from './patch-file.ts'
-import { type Entry, pathIn, readTree, type Tree } from './tree.ts'
+import { type Entry, joinRawPath, readTree, type Tree } from './tree.ts'
 
 /**
  * A file that was modified less than this long before being copied is always copied again. A write may still have been
@@ -200,8 +200,9 @@ export class Mirror {
     signal: AbortSignal,
   ): Promise<boolean> {
     if (this.#usesReflinks || !isLargeFile(entry) || !isLargeFile(copy)) return false
-    const target = pathIn(this.path, path)
-    if (!(await patchFile(pathIn(this.#volume, path), target, entry, this.#buffers, signal))) return false
+    const target = joinRawPath(this.path, path)
+    if (!(await patchFile(joinRawPath(this.#volume, path), target, entry, this.#buffers, signal)))
+      return false
     await utimes(target, 0, new Date(this.#clock.now() + FUTURE_MTIME_OFFSET_MS))
     return true
   }

@@ -15,7 +15,7 @@ import { withFreeSpaceGuard } from '../free-space.ts'
 import { runTool, ToolError } from '../tools.ts'
 import { SETTLED_AFTER_MS } from './mirror.ts'
 import { readTree, type Tree } from './tree.ts'
-import { mappedInodes, writersOf } from './writers.ts'
+import { findWritingProcesses, mappedInodes } from './writers.ts'
 
 const DAEMON_CONFIG = `log file = /dev/null
 reverse lookup = no
@@ -142,7 +142,7 @@ export class Transfers {
     }
 
     const settledAt = this.#clock.now() - SETTLED_AFTER_MS
-    const mapped = await mappedInodes(await writersOf(path, this.#cgroups))
+    const mapped = await mappedInodes(await findWritingProcesses(path, this.#cgroups))
     const tree = new Map(await readTree(path, jobOptions))
     const lastSent = this.#sent.get(path)
     const previousTree = lastSent?.order === requestId ? lastSent.tree : undefined

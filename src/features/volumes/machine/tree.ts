@@ -53,5 +53,5 @@ export async function readTree(directory: string, jobOptions: JobOptions): Promi
 export const isSameTree = (a: Tree, b: Tree): boolean =>
   a.size === b.size && a.entries().every(([path, { stamp }]) => b.get(path)?.stamp === stamp)
 
-export const pathIn = (directory: string, path: string): Buffer =>
+export const joinRawPath = (directory: string, path: string): Buffer =>
   Buffer.concat([Buffer.from(`${directory}/`), Buffer.from(path, 'latin1')])

@@ -24,7 +24,7 @@ import { DAY_MS } from '../core/snapshots.ts'
 import { InconsistentCopy, VolumeError } from '../errors.ts'
 import { hasFreeSpace, NoSpaceError, requireFreeSpace, withFreeSpaceGuard } from '../free-space.ts'
 import { requireRestic, restoreSnapshot, saveDirectory } from '../restic.ts'
-import { type JobOptions, removeTree, runTool, sizeOf } from '../tools.ts'
+import { type JobOptions, measureDirectorySize, removeTree, runTool } from '../tools.ts'
 import { missingDumpReason } from './check-dump.ts'
 import { copyConsistently } from './consistent-copy.ts'
 import { requireDisks, requireNoMounts } from './mounted-disks.ts'
@@ -32,7 +32,7 @@ import { readPaths } from './path-list.ts'
 import { thawRecordedPods } from './pause.ts'
 import { QUARANTINE_SUFFIX, QuarantinedCopies, restoreQuarantinedCopy } from './quarantined-copies.ts'
 import { Transfers } from './transfer.ts'
-import { writersOf } from './writers.ts'
+import { findWritingProcesses } from './writers.ts'
 
 /** How long an unused mirror (a volume's local copy for backups) is kept before it is deleted. */
 const UNUSED_MIRROR_TTL_MS = 2 * DAY_MS
@@ -202,8 +202,8 @@ export class VolumeMachine {
             misfit: inconsistency,
           } as const)
 
-    const bytes = await sizeOf(source, 'apparent', jobOptions)
-    const diskBytes = await sizeOf(source, 'allocated', jobOptions)
+    const bytes = await measureDirectorySize(source, 'apparent', jobOptions)
+    const diskBytes = await measureDirectorySize(source, 'allocated', jobOptions)
     // restic detects changes by timestamps, which miss mmap writes. A move must lose nothing, so it rereads all files.
     const distrustsTimes = method.kind === 'stopped'
     await saveDirectory(
@@ -285,7 +285,7 @@ export class VolumeMachine {
   }
 
   async #requireUnused(path: string): Promise<void> {
-    if (existsSync(path) && (await writersOf(path, this.#cgroups)).length > 0) {
+    if (existsSync(path) && (await findWritingProcesses(path, this.#cgroups)).length > 0) {
       throw new VolumeError(`a pod still uses ${path}`, 'stop that pod, and try again')
     }
   }

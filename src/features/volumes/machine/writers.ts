@@ -38,7 +38,7 @@ async function mountsOfAny(pids: readonly string[]): Promise<Mount[]> {
 }
 
 /** Returns the cgroups of the pods that mount `path` or a subdirectory read-write. `path` must have no symlinks. */
-export async function writersOf(path: string, cgroups: string): Promise<string[]> {
+export async function findWritingProcesses(path: string, cgroups: string): Promise<string[]> {
   const disk = mountOf(await mountsOfAny(['self']), path)
   if (disk === null) throw new Error(`cannot find the file system that contains ${path}`)
   const pathOnDisk = join(disk.root, relative(disk.mountPoint, path), '/')

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import {
   filesNamedInArgs,
   neededSettings,
-  serverArgumentsIn,
+  parseServerArguments,
 } from '../../../../src/features/backups/import/node-args.ts'
 
 const KEY = 'k3s.io/node-args'
@@ -19,17 +19,17 @@ describe('when muster imports an existing k3s cluster, the k3s server arguments'
   const words = ['--cluster-cidr', '10.52.0.0/16', `--kubelet-arg`, 'x'.repeat(300)]
 
   it('are read from the Node object of a server, not of an agent', () => {
-    expect(serverArgumentsIn([stored(['agent', '--v', '3']), stored(['server', ...words])])).toEqual(words)
-    expect(serverArgumentsIn([stored(['agent'])])).toBeNull()
+    expect(parseServerArguments([stored(['agent', '--v', '3']), stored(['server', ...words])])).toEqual(words)
+    expect(parseServerArguments([stored(['agent'])])).toBeNull()
   })
 
   it('are read from the annotation of a JSON-encoded Node object', () => {
     const node = (annotations: object): Uint8Array =>
       Buffer.from(JSON.stringify({ metadata: { annotations } }))
-    expect(serverArgumentsIn([node({}), node({ [KEY]: JSON.stringify(['server', ...words]) })])).toEqual(
+    expect(parseServerArguments([node({}), node({ [KEY]: JSON.stringify(['server', ...words]) })])).toEqual(
       words,
     )
-    expect(serverArgumentsIn([Buffer.from('k8s\0')])).toBeNull()
+    expect(parseServerArguments([Buffer.from('k8s\0')])).toBeNull()
   })
 })
 

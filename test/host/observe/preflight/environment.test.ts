@@ -5,7 +5,7 @@ import { freePort } from '../../../../lab/machines/free-port.ts'
 import { CLUSTER } from '../../../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../../../src/core/base/settings.ts'
 import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
-import { removeTree, sizeOf } from '../../../../src/features/volumes/tools.ts'
+import { measureDirectorySize, removeTree } from '../../../../src/features/volumes/tools.ts'
 import { installHint } from '../../../../src/host/base/system/packages.ts'
 import { scanNetwork } from '../../../../src/host/net/mesh/network-scan.ts'
 import { checkEnvironment } from '../../../../src/host/observe/preflight/environment.ts'
@@ -91,7 +91,7 @@ it('doctor, volume jobs and the mesh name the packages that replace BusyBox’s 
   const named = { hint: expect.stringContaining('coreutils') }
   await expect(removeTree(join(root, 'etc'))).rejects.toMatchObject(named)
   const pace = { signal: new AbortController().signal, isUrgent: true }
-  await expect(sizeOf(root, 'allocated', pace)).rejects.toMatchObject(named)
+  await expect(measureDirectorySize(root, 'allocated', pace)).rejects.toMatchObject(named)
   await expect(scanNetwork()).rejects.toMatchObject({ problem: { code: 'mesh.no-ip' } })
 })
 

@@ -24,8 +24,8 @@ import { decodeYaml } from '../../../../host/base/files/text-encoding.ts'
 import {
   type ChartSource,
   type FileSource,
-  fileSourceOf,
   optionName,
+  parseFileSource,
   type RepositorySource,
   type SourceOptions,
 } from '../app-source.ts'
@@ -53,7 +53,7 @@ export async function loadChart(
     )
   }
 
-  const valuesFiles = (options.values ?? []).map((arg) => fileSourceOf(arg, options.directory))
+  const valuesFiles = (options.values ?? []).map((arg) => parseFileSource(arg, options.directory))
   const values: string[] = []
   for (const file of valuesFiles) values.push(await loadValuesFile(file, context))
   const passedPaths = valuesFiles.flatMap((file) => pathInChart(chartSource, file) ?? [])

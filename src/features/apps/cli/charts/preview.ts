@@ -5,7 +5,7 @@ import { identifyManifestObject, parseManifestValues } from '../../../../config/
 import type { AppObject, ReleaseReport, ServedKind } from '../../app-report.ts'
 import { withoutObjects } from '../../object-identity.ts'
 import { deletionLines, formatAppObjects } from '../deletions.ts'
-import { appObjectOf } from '../manifest-source.ts'
+import { toAppObject } from '../manifest-source.ts'
 import { withEffectiveNamespace } from '../namespace.ts'
 
 /** The predicted effect of applying a chart. A null field is unknown, because the chart was not rendered. */
@@ -37,7 +37,7 @@ const withReleaseNamespace = ({ namespace }: ReleaseReport, object: AppObject): 
 const hookClaims = (rendered: string, release: ReleaseReport): AppObject[] =>
   parseObjects(rendered).flatMap(({ object, hook }) =>
     object.kind === 'PersistentVolumeClaim' && String(hook).includes('upgrade')
-      ? withReleaseNamespace(release, appObjectOf(object))
+      ? withReleaseNamespace(release, toAppObject(object))
       : [],
   )
 
@@ -82,7 +82,7 @@ export const unknownPreview = (reason: string, release: ReleaseReport): ChartPre
       : [],
 })
 
-export function previewOf(
+export function buildPreview(
   rendered: string,
   release: ReleaseReport,
   kinds: readonly ServedKind[],
@@ -96,7 +96,7 @@ export function previewOf(
   }
 
   const desiredObjects = parseObjects(rendered).flatMap(({ object, hook }) =>
-    hook ? [] : appObjectOf(object),
+    hook ? [] : toAppObject(object),
   )
   const recreatedClaims = hookClaims(rendered, release)
   const droppedObjects = excludeObjects(release.objects, desiredObjects)

@@ -9,12 +9,18 @@ import { parseManifestValues, secretExposureWarnings } from '../../../../config/
 import { errorText } from '../../../../core/base/error-text.ts'
 import { sha256Hex } from '../../../../host/base/files/checksum.ts'
 import type { ReleaseReport, ServedKind } from '../../app-report.ts'
-import { straysOf } from '../deletions.ts'
+import { listStrays } from '../deletions.ts'
 import type { AppTarget, DeployOptions, InstalledAppState } from '../types.ts'
 import { neutralValues } from './chart-files.ts'
 import type { LoadedChart } from './chart-source.ts'
 import { renderChart } from './helm.ts'
-import { type ChartPreview, previewOf, templateFlags, unchangedPreview, unknownPreview } from './preview.ts'
+import {
+  buildPreview,
+  type ChartPreview,
+  templateFlags,
+  unchangedPreview,
+  unknownPreview,
+} from './preview.ts'
 import { chartWrapperObjects, fetchInstallableRelease } from './release.ts'
 
 /** Helm's default timeout for a hook. */
@@ -45,7 +51,7 @@ export async function chartTarget(
   const timeoutMs = parseDuration(options.timeout)
   const timeout = timeoutMs > HELM_TIMEOUT_MS ? `${timeoutMs}ms` : loadedChart.timeout
   const chart = { ...loadedChart, values: await loadChartValues(loadedChart, release), timeout }
-  const needsRetry = installedApp?.state === 'refused' || straysOf(installedApp, 'deleted').length > 0
+  const needsRetry = installedApp?.state === 'refused' || listStrays(installedApp, 'deleted').length > 0
   const text = chartManifest(
     name,
     release.namespace,
@@ -74,7 +80,7 @@ export async function chartTarget(
       }
 
       const rendered = chart.download ? null : await render(flags).catch(renderAsInstallation)
-      if (rendered !== null) return previewOf(rendered, release, kinds)
+      if (rendered !== null) return buildPreview(rendered, release, kinds)
     } catch (error) {
       if (options.dryRun) throw error
       reason = errorText(error)
