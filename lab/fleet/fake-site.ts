@@ -28,13 +28,13 @@ import { type Drift, RELEASE_ROUTES, type ReleaseRecord } from '../../src/featur
 import type { DaemonView } from '../../src/host/api/handlers.ts'
 import { type BoundRoute, bindRoutes } from '../../src/host/api/routing.ts'
 import { sha256Hex } from '../../src/host/base/files/checksum.ts'
-import { peerIdOf } from '../../src/host/state/identity/peer-id.ts'
+import { peerIdFromKey } from '../../src/host/state/identity/peer-id.ts'
 
 const apiVersion = 'muster/v1' as const
 
 export class FakeSite {
   readonly key = generateKeyPairSync('ed25519').privateKey
-  readonly id = peerIdOf(this.key) as NodeId
+  readonly id = peerIdFromKey(this.key) as NodeId
   readonly commands: Command[] = []
   readonly failedImages: FailedImage[] = []
   readonly unblocked: { name: string; keepCurrent: boolean | undefined }[] = []

@@ -4,7 +4,7 @@
  */
 import { copyFileSync, cpSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { sha256Of } from '../../src/host/base/files/checksum.ts'
+import { computeFileSha256 } from '../../src/host/base/files/checksum.ts'
 import { writeImages } from '../kubernetes/images.ts'
 import { type LabHost, succeeded } from '../machines/host.ts'
 import type { Lab } from '../machines/lab.ts'
@@ -58,7 +58,7 @@ export async function supplyBuild(folder: string, program: string, images: strin
     cpSync(path, join(folder, 'files', IMAGES_PATH, basename(path)))
   return {
     version: await k3sVersion(program),
-    download: { amd64: { checksum: await sha256Of(program) } },
+    download: { amd64: { checksum: await computeFileSha256(program) } },
   }
 }
 

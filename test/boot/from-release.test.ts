@@ -16,7 +16,7 @@ import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
 import { freePort } from '../../lab/machines/free-port.ts'
 import { DEBIAN_12_RELEASE, PREVIOUS_RELEASE, release } from '../../lab/machines/released.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { sha256Of } from '../../src/host/base/files/checksum.ts'
+import { computeFileSha256 } from '../../src/host/base/files/checksum.ts'
 
 const SLOW_MS = 4 * 3_600_000
 /** One file in each kind of persistent directory. */
@@ -93,7 +93,7 @@ it.each(RELEASES)(
     expect(oldVersion).toMatch(osVersion)
 
     // The LAN forwards only this port.
-    const url = `http://${REGISTRY}:443/system.img@sha256:${await sha256Of(system)}`
+    const url = `http://${REGISTRY}:443/system.img@sha256:${await computeFileSha256(system)}`
     const source = acceptsUploads ? next.file : url
     const upgraded = await rolledOut(
       'upgrade',

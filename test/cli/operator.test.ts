@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { toSignedBytes } from '../../src/core/base/codec.ts'
 import { digest, nodeId } from '../../src/core/base/ids.ts'
 import { type Command, commandStatement } from '../../src/core/plan/commands.ts'
-import { publicKeyOf } from '../../src/host/state/identity/peer-id.ts'
+import { publicKeyFromNodeId } from '../../src/host/state/identity/peer-id.ts'
 import { formingStatus, readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
 import { documentOf, run } from './run.ts'
@@ -22,7 +22,7 @@ async function newKey(name = 'operator.pem'): Promise<{ readonly path: string; r
 
 /** Verifies the signature in the same way as the core. */
 function isSigned(operator: string, command: Command, index: number, signature: Uint8Array): boolean {
-  const key = publicKeyOf(nodeId(operator))
+  const key = publicKeyFromNodeId(nodeId(operator))
   const era = digest(readyStatus().cluster.era ?? '')
   return key !== null && verify(null, toSignedBytes(commandStatement(era, command, index)), key, signature)
 }
@@ -33,7 +33,7 @@ describe('operator key files', () => {
     expect(statSync(path).mode & 0o777).toBe(0o600)
     expect(readFileSync(path, 'utf8')).toMatch(/^-----BEGIN PRIVATE KEY-----/)
     expect(operator).toMatch(/^12D3KooW/)
-    expect(publicKeyOf(nodeId(operator))).not.toBeNull()
+    expect(publicKeyFromNodeId(nodeId(operator))).not.toBeNull()
     expect(await run(['operator', 'public', path])).toEqual({ code: 0, stdout: `${operator}\n`, stderr: '' })
     expect(documentOf(await run(['operator', 'public', path, '--json']))).toEqual({ operator })
   })

@@ -5,7 +5,7 @@ import { toSignedBytes } from '../../src/core/base/codec.ts'
 import { digest, nodeId } from '../../src/core/base/ids.ts'
 import { generationStatement } from '../../src/core/generations/generation.ts'
 import type { RecoveryScan } from '../../src/core/generations/recovery-scan.ts'
-import { publicKeyOf } from '../../src/host/state/identity/peer-id.ts'
+import { publicKeyFromNodeId } from '../../src/host/state/identity/peer-id.ts'
 import { useDaemon } from './daemon.ts'
 import { documentOf, run } from './run.ts'
 
@@ -103,7 +103,7 @@ describe('muster recover', () => {
     expect((await run(at('--yes', '--key', key, '--json'))).code).toBe(0)
     const [given] = lab().daemon.recoveries
     expect(given?.operator?.operator).toBe(operator)
-    const publicKey = publicKeyOf(nodeId(operator))
+    const publicKey = publicKeyFromNodeId(nodeId(operator))
     const signature = given?.operator?.signature ?? new Uint8Array()
     expect(
       publicKey !== null && verify(null, toSignedBytes(generationStatement(ERA)), publicKey, signature),

@@ -10,7 +10,7 @@ import type { AuthorizedKeys, ClusterSettings } from '../../src/core/base/settin
 import type { KeyCredentials } from '../../src/host/api/remote/certificate.ts'
 import { createTlsCredentials } from '../../src/host/api/remote/certificate.ts'
 import { type RemoteApi, type RemoteOptions, startRemoteApi } from '../../src/host/api/remote/https-server.ts'
-import { peerIdOf } from '../../src/host/state/identity/peer-id.ts'
+import { peerIdFromKey } from '../../src/host/state/identity/peer-id.ts'
 import { defined } from '../defined.ts'
 import { eventually } from '../eventually.ts'
 import { FakeDaemon, readyStatus } from '../host/api/fixtures.ts'
@@ -45,7 +45,7 @@ export async function startMember(
   limits: Pick<RemoteOptions, keyof typeof LONG_TIMEOUTS> = {},
 ): Promise<RemoteMember> {
   const { privateKey } = generateKeyPairSync('ed25519')
-  const id = defined(peerIdOf(privateKey))
+  const id = defined(peerIdFromKey(privateKey))
   const daemon = new FakeDaemon()
   const first = defined(readyStatus().nodes[0])
   const status = readyStatus()

@@ -2,7 +2,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { type NodeConfig, readConfig } from '../../src/config.ts'
 import { readMachineEnvironment } from '../../src/host/base/environment/machine-environment.ts'
-import { proxyFor } from '../../src/host/base/outbound/proxies.ts'
+import { findProxy } from '../../src/host/base/outbound/proxies.ts'
 import { testDirectory } from '../directories.ts'
 import { TOKEN } from './config-files.ts'
 
@@ -22,7 +22,7 @@ const configOf = (root: string, env = {}, files: string[] = []) => readConfig({ 
 const warnedLines = ({ warnings }: NodeConfig) =>
   [...new Set(warnings.flatMap(({ message }) => /^\S+:(\d+): /.exec(message)?.[1] ?? []))].map(Number)
 const proxyOf = (config: NodeConfig, url = 'https://files.example') =>
-  proxyFor(new URL(url), config.origin.proxies.reveal())?.url.origin
+  findProxy(new URL(url), config.origin.proxies.reveal())?.url.origin
 
 it('takes each proxy and CA setting from the environment, then from /etc/default/muster, and last from /etc/environment', () => {
   const root = machineWith({

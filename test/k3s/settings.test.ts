@@ -4,7 +4,7 @@ import { afterAll, beforeAll, describe, expect } from 'vitest'
 import * as z from 'zod'
 import { releasesWithMissingFeature } from '../../src/core/kubernetes/releases.ts'
 import { defaultKubernetesSettings, type KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
-import { sha256Of } from '../../src/host/base/files/checksum.ts'
+import { computeFileSha256 } from '../../src/host/base/files/checksum.ts'
 import { DistributionNode, MANAGED_K3S, serverArguments } from './distribution-node.ts'
 import { createMachines, type K3sMachines } from './machines.ts'
 import { expectAirgapImage, writeAirgapArchive } from './objects.ts'
@@ -61,7 +61,7 @@ describe('on a k3s server,', () => {
     a = new DistributionNode(machines.at(1), { ...MANAGED_K3S, sharedDir })
     const archive = join(machines.lab.directory, 'airgap.tar')
     await writeAirgapArchive(archive)
-    archiveChecksum = await sha256Of(archive)
+    archiveChecksum = await computeFileSha256(archive)
     await sh(`mkdir -p ${DATA}/agent/images; cp ${archive} ${DATA}/agent/images`)
     a.start().apply('initialise', { settings: settings() })
     await a.untilHealthy()

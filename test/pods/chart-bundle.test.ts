@@ -8,7 +8,7 @@ import { configuration, newToken } from '../../lab/machines/configuration.ts'
 import { createLab, STATE_PATH } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { eventually, outputOf } from '../../lab/recovery/site.ts'
-import { sha256Of } from '../../src/host/base/files/checksum.ts'
+import { computeFileSha256 } from '../../src/host/base/files/checksum.ts'
 import { cachedProgram } from '../e2e/cluster.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { TILL_FILES, writeChart } from '../k3s/till-chart.ts'
@@ -45,7 +45,7 @@ describeNeeds(['containerd', 'images'], 'a Helm chart that the cloud-config list
     await expect.poll(() => get(origin), SOON).not.toBe('')
     const download = async (file: string) => ({
       url: `${origin}/${file}`,
-      checksum: await sha256Of(join(folder, file)),
+      checksum: await computeFileSha256(join(folder, file)),
     })
     const settings = {
       bin: testedK3s.binary,

@@ -6,7 +6,7 @@ import { basename } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { Command } from 'commander'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
-import { sha256Of } from '../../host/base/files/checksum.ts'
+import { computeFileSha256 } from '../../host/base/files/checksum.ts'
 import { DiskError } from '../../tools/disk-images/errors.ts'
 import { openImageFile } from '../../tools/disk-images/image-file.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
@@ -79,7 +79,7 @@ async function extractSystem(
     )
   }
 
-  const sha256 = await sha256Of(file)
+  const sha256 = await computeFileSha256(file)
   if (options.json) return context.printJson({ file, sha256 })
   if (options.withConfig) {
     return context.print(

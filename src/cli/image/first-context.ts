@@ -14,7 +14,7 @@ import type { NodeId } from '../../core/base/ids.ts'
 import { shellQuotedIfNeeded } from '../../core/base/shell-quoted.ts'
 import { deriveKeys } from '../../core/base/token.ts'
 import { formatMemberAddress } from '../../host/api/remote/https-client.ts'
-import { siteIdOf } from '../../host/api/remote/site-key.ts'
+import { deriveSiteId } from '../../host/api/remote/site-key.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { ClusterOnDisk, ConnectedMember } from '../../tools/pxe/serve.ts'
 import { CliError } from '../framework/errors.ts'
@@ -245,7 +245,7 @@ export async function saveRelayedContext(
   }
 
   const key = keyFile ?? findKey(user, savedContext, keys)
-  const siteId = siteIdOf(deriveKeys(token).psk.reveal())
+  const siteId = deriveSiteId(deriveKeys(token).psk.reveal())
   if (key === null) {
     return `None of the image’s operator keys is next to ${user.contextsPath}. To reach the site, add this under \`contexts:\` in that file: ${network}: {key: YOUR-KEY.pem, rendezvous: ${JSON.stringify(rendezvous)}, site: ${siteId}}`
   }

@@ -17,7 +17,7 @@ import {
 } from '../../core/plan/commands.ts'
 import { createTlsCredentials, type KeyCredentials } from '../../host/api/remote/certificate.ts'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
-import { peerIdOf } from '../../host/state/identity/peer-id.ts'
+import { peerIdFromKey } from '../../host/state/identity/peer-id.ts'
 import { CliError } from '../framework/errors.ts'
 
 /** The size limit for a key file. A valid file has 119 bytes. */
@@ -51,7 +51,7 @@ export function makeOperatorKey(file: string): OperatorKey {
     )
   }
 
-  return createOperatorKey(privateKey, peerIdOf(publicKey) as NodeId)
+  return createOperatorKey(privateKey, peerIdFromKey(publicKey) as NodeId)
 }
 
 /** Reads a key file. Throws a CliError if the file is invalid or accessible to other users. */
@@ -65,7 +65,7 @@ export function readOperatorKey(file: string): OperatorKey {
     throw keyError(`${file} is not a private key`, GENERATE_KEY_HINT)
   }
 
-  const operator = peerIdOf(privateKey)
+  const operator = peerIdFromKey(privateKey)
   if (operator === null) throw keyError(`${file} is not an Ed25519 key`, GENERATE_KEY_HINT)
   return createOperatorKey(privateKey, operator)
 }

@@ -9,8 +9,8 @@ import type { StatusDocument } from '../../core/status/status.ts'
 import { createDaemonClient } from '../../host/api/client.ts'
 import { createHttpsTransport, formatMemberAddress } from '../../host/api/remote/https-client.ts'
 import { lookUpSite } from '../../host/api/remote/relay-client.ts'
-import { siteIdOf } from '../../host/api/remote/site-key.ts'
-import { publicKeyOf } from '../../host/state/identity/peer-id.ts'
+import { deriveSiteId } from '../../host/api/remote/site-key.ts'
+import { publicKeyFromNodeId } from '../../host/state/identity/peer-id.ts'
 import { type Context, collectValues, type JsonOption, withJson } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { readOperatorKey } from '../operator/operator-key.ts'
@@ -103,7 +103,7 @@ async function withConfiguredSite(
     options.member ??
     (await lookUpSite(
       name,
-      siteIdOf(deriveKeys(token).psk.reveal()),
+      deriveSiteId(deriveKeys(token).psk.reveal()),
       rendezvous.map((address) => ({ ...parseRendezvous(address), outbound: io.env })),
       await readOperatorKey(expandHome(options.key)).credentials(),
     ))
@@ -229,7 +229,7 @@ function validateAddressOptions(
       'add HOST or HOST:PORT, or --rendezvous for a site behind NAT',
     )
   }
-  const hasInvalidId = member.some((id) => publicKeyOf(nodeId(id)) === null)
+  const hasInvalidId = member.some((id) => publicKeyFromNodeId(nodeId(id)) === null)
   if (rendezvous.length > 0 && (hasInvalidId || addresses.length + member.length === 0)) {
     throw new UsageError(
       '--rendezvous needs the complete ID of a cluster server to connect to, which begins with 12D3KooW',

@@ -1,6 +1,6 @@
 /** The syntax of the backup settings. */
 import ipaddr from 'ipaddr.js'
-import { awsRegionOf, possibleBuckets } from '../../host/base/s3/s3-address.ts'
+import { parseAwsRegion, possibleBuckets } from '../../host/base/s3/s3-address.ts'
 import { absolutePath, checkedString, duration, text, trueOrFalse, wholeNumber } from '../reading/values.ts'
 
 export const DAY_MS = 86_400_000
@@ -26,7 +26,7 @@ export const backupKeys = () => ({
 })
 
 /** Returns the region of a bucket for which none is configured. Most providers other than AWS accept us-east-1. */
-export const defaultBucketRegion = (url: string): string => awsRegionOf(url) ?? 'us-east-1'
+export const defaultBucketRegion = (url: string): string => parseAwsRegion(url) ?? 'us-east-1'
 
 export function bucketUrlError(value: string): string | null {
   if (!/^https?:\/\/[^/?#@]+(\/[^?#]*)?$/i.test(value) || !isBucketUrl(value)) {

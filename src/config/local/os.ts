@@ -1,7 +1,7 @@
 /** Reads the machine-local OS upgrade settings under `muster.os:`. */
 
 import { accessSync, constants } from 'node:fs'
-import { noexecMountOf } from '../../host/base/files/declared-disks.ts'
+import { findNoexecMount } from '../../host/base/files/declared-disks.ts'
 import { parseReference, type RegistrySettings } from '../../host/os/images/registry/reference.ts'
 import type { HealthSettings, SlotsSettings } from '../../host/os/slot-settings.ts'
 import { type ConfigIssue, type ConfigLocation, formatLocation } from '../config-error.ts'
@@ -77,7 +77,7 @@ function readSlots({ muster, errors, optionalFiles }: FileInputs): SlotsSettings
       severity: 'warning',
       message: `${formatLocation(muster.locationOf('os.exec'))}: ${exec} is missing or not executable`,
       hint:
-        noexecMountOf(exec)?.hint ??
+        findNoexecMount(exec)?.hint ??
         'install the program at that path and run `chmod +x` on it: until then, this machine cannot install OS upgrades',
     })
   })

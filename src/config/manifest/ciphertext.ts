@@ -3,8 +3,8 @@ import { REDACTED } from '../../core/base/redact.ts'
 import {
   ANSIBLE_VAULT,
   DECRYPTED_IN_CLUSTER,
+  detectEncryption,
   type EncryptionTool,
-  encryptionOf,
   GIT_CRYPT,
 } from '../../host/base/files/encrypted-file.ts'
 import { isRecord } from '../../host/base/files/json.ts'
@@ -63,7 +63,7 @@ export function embeddedFileWarnings(value: unknown, file: string): ManifestIssu
 
   const texts = listScalars(value.kind === 'Secret' ? value.stringData : value.data)
   const contents = [...decodedData(value), ...texts.map((text) => Buffer.from(text))]
-  const tool = contents.map(encryptionOf).find((candidate) => candidate !== null)
+  const tool = contents.map(detectEncryption).find((candidate) => candidate !== null)
   if (tool === undefined) return []
 
   return [

@@ -7,7 +7,7 @@ import { manifestListSchema } from '../../core/kubernetes/settings.ts'
 import { apiDocumentSchema } from '../../host/api/answer-schemas.ts'
 import type { RouteTable } from '../../host/api/route.ts'
 import { boundedText, COMMAND_TIMEOUT_MS, get, post } from '../../host/api/route.ts'
-import { outcomeSchemaOf } from '../../host/base/outcome.ts'
+import { buildOutcomeSchema } from '../../host/base/outcome.ts'
 
 const BACKUP_TIMEOUT_MS = 3_600_000
 
@@ -76,7 +76,7 @@ export const takeoverSchema = z.object({
 })
 export type TakeoverDocument = Inferred<typeof takeoverSchema>
 
-export const backupAnswerSchema = outcomeSchemaOf(
+export const backupAnswerSchema = buildOutcomeSchema(
   z.object({
     backup: backupSchema,
     /** The servers and destinations that did not get a copy. Older releases omit this field. */

@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { copyFile, readdir, realpath, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorText } from '../../core/base/error-text.ts'
-import { unmountedDiskOf } from '../../host/base/files/declared-disks.ts'
+import { findUnmountedDisk } from '../../host/base/files/declared-disks.ts'
 import { makeDirectoryDurably, moveDurably, writeDurably } from '../../host/base/files/durable-file.ts'
 import { nullIfMissing } from '../../host/base/files/read.ts'
 import { BackupError } from './backup-errors.ts'
@@ -151,7 +151,7 @@ export class BackupFolder implements BackupDestination {
   async #listFiles(): Promise<string[]> {
     if (this.#isManaged) await makeDirectoryDurably(this.#directory)
     try {
-      const disk = unmountedDiskOf(await realpath(this.#directory), this.#root)
+      const disk = findUnmountedDisk(await realpath(this.#directory), this.#root)
       if (disk !== null) throw new Error(`the disk at ${disk.mountPoint} is not mounted`)
       return await readdir(this.#directory)
     } catch (error) {

@@ -10,7 +10,7 @@
  */
 import * as z from 'zod'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
-import { outcomeSchemaOf } from '../../host/base/outcome.ts'
+import { buildOutcomeSchema } from '../../host/base/outcome.ts'
 
 export const BUNDLE_MANIFEST_FILE = 'muster-bundle.json'
 /**
@@ -62,7 +62,7 @@ export const listBundledFiles = ({ files, muster = [] }: BundleManifest): readon
   ...muster,
 ]
 
-export const bundleAnswerSchema = outcomeSchemaOf(z.object({ bundle: manifestSchema }))
+export const bundleAnswerSchema = buildOutcomeSchema(z.object({ bundle: manifestSchema }))
 export type BundleAnswer = z.infer<typeof bundleAnswerSchema>
 
 export const bundleFileRequestSchema = z.strictObject({
@@ -75,5 +75,5 @@ export const bundleFileRequestSchema = z.strictObject({
 })
 export type BundleFileRequest = z.infer<typeof bundleFileRequestSchema>
 
-export const bundleFileAnswerSchema = outcomeSchemaOf(z.object({ path: z.string() }))
+export const bundleFileAnswerSchema = buildOutcomeSchema(z.object({ path: z.string() }))
 export type BundleFileAnswer = z.infer<typeof bundleFileAnswerSchema>

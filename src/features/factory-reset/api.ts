@@ -3,7 +3,7 @@
 import * as z from 'zod'
 import { resetIdSchema } from '../../core/plan/plan.ts'
 import { boundedText, post, type RouteTable } from '../../host/api/route.ts'
-import { outcomeSchemaOf } from '../../host/base/outcome.ts'
+import { buildOutcomeSchema } from '../../host/base/outcome.ts'
 
 export const FACTORY_RESET_ROUTES = {
   /**
@@ -12,7 +12,7 @@ export const FACTORY_RESET_ROUTES = {
    */
   prepareReset: post('/v1/factory-reset', 'others', {
     request: z.strictObject({ node: boundedText(128), mark: resetIdSchema.nullable() }),
-    answer: outcomeSchemaOf(z.object({ way: z.enum(['muster', 'kairos']) })),
+    answer: buildOutcomeSchema(z.object({ way: z.enum(['muster', 'kairos']) })),
     needsServer: true,
   }),
 } satisfies RouteTable

@@ -13,7 +13,7 @@ import {
   post,
   type RouteTable,
 } from '../../host/api/route.ts'
-import { outcomeSchemaOf } from '../../host/base/outcome.ts'
+import { buildOutcomeSchema } from '../../host/base/outcome.ts'
 import { backupSchema, takeoverSchema } from '../backups/api.ts'
 import { volumePreviewSchema } from '../volumes/core/listing.ts'
 
@@ -52,7 +52,7 @@ export const RECOVERY_ROUTES = {
    */
   prepareRecovery: post('/v1/backups/recovery', 'datastore', {
     request: requestSchema,
-    answer: outcomeSchemaOf(z.object({ preview: previewSchema.nullable(), missing: missingSchema })),
+    answer: buildOutcomeSchema(z.object({ preview: previewSchema.nullable(), missing: missingSchema })),
     timeoutMs: IMAGE_TRANSFER_TIMEOUT_MS,
     needsServer: true,
     isFirstStep: true,

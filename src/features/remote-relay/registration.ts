@@ -17,7 +17,7 @@ import {
   readMessage,
   sendMessage,
 } from '../../host/api/remote/relay-protocol.ts'
-import { siteIdOf, siteProofOf } from '../../host/api/remote/site-key.ts'
+import { deriveSiteId, signSiteProof } from '../../host/api/remote/site-key.ts'
 import { stackOf } from '../../host/base/as-error.ts'
 import { formatHostPort } from '../../host/base/host-port.ts'
 import { createPeerLimits, KeyedRateLimits } from '../../host/base/rate-limit.ts'
@@ -94,10 +94,10 @@ export class Registration {
   #announcement(): Announcement {
     const { self, token } = this.#context
     const { psk, formerKeys: former = [] } = token.keys()
-    const sites = new Map([psk, ...former.map((key) => key.psk)].map((key) => [siteIdOf(key), key]))
+    const sites = new Map([psk, ...former.map((key) => key.psk)].map((key) => [deriveSiteId(key), key]))
     return {
       keys: this.#authorizedKeys(),
-      sites: [...sites].map(([site, key]) => ({ site, proof: siteProofOf(key, self) })),
+      sites: [...sites].map(([site, key]) => ({ site, proof: signSiteProof(key, self) })),
     }
   }
 

@@ -3,7 +3,7 @@ import * as z from 'zod'
 import type { Inferred } from '../../core/base/inferred.ts'
 import { type SealedName, sealedChangeSchema } from '../../core/plan/sealed-settings.ts'
 import { COMMAND_TIMEOUT_MS, get, post } from '../../host/api/route.ts'
-import { outcomeSchemaOf } from '../../host/base/outcome.ts'
+import { buildOutcomeSchema } from '../../host/base/outcome.ts'
 
 /** The parts of a setting that every key may see, such as the bucket's URL or the webhook's host. */
 const summarySchema = z.record(z.string().max(32), z.string().max(2_048))
@@ -43,7 +43,7 @@ const busySchema = z.object({
 export const sealedRoutes = (name: SealedName) => ({
   /** Returns the cluster's setting, and the value in effect on each machine that uses the setting. */
   show: get(`/v1/settings/${name}`, 'read', {
-    answer: outcomeSchemaOf(
+    answer: buildOutcomeSchema(
       z.object({
         cluster: summarySchema.nullable(),
         machines: z.array(effectiveSettingSchema.extend({ name: z.string() })),
@@ -58,7 +58,7 @@ export const sealedRoutes = (name: SealedName) => ({
    */
   prepare: post(`/v1/settings/${name}`, 'prepare', {
     request: z.strictObject({ value: objectSchema.nullable(), test: z.boolean() }),
-    answer: z.union([busySchema, outcomeSchemaOf(preparedSchema)]),
+    answer: z.union([busySchema, buildOutcomeSchema(preparedSchema)]),
     needsServer: true,
   }),
 })

@@ -4,7 +4,7 @@ import * as z from 'zod'
 import type { Inferred } from '../../core/base/inferred.ts'
 import type { RouteTable } from '../../host/api/route.ts'
 import { boundedText, COMMAND_TIMEOUT_MS, get, post, queryFlag } from '../../host/api/route.ts'
-import { outcomeSchemaOf } from '../../host/base/outcome.ts'
+import { buildOutcomeSchema } from '../../host/base/outcome.ts'
 import { claimStateSchema } from './core/claims.ts'
 import {
   backupsSchema,
@@ -35,20 +35,20 @@ export const VOLUME_ROUTES = {
   /** Lists the local volumes with their newest backups. `brief` skips the search for hostPath volumes in pods. */
   localVolumes: get('/v1/volumes/local', 'read', {
     request: z.object({ brief: queryFlag }),
-    answer: outcomeSchemaOf(listingSchema),
+    answer: buildOutcomeSchema(listingSchema),
     timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
   volumeBackups: get('/v1/volumes/backups', 'datastore', {
     request: z.object({ claim: claimSchema }),
-    answer: outcomeSchemaOf(backupsSchema),
+    answer: buildOutcomeSchema(backupsSchema),
     timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
   /** Starts a backup, restore or move. `localVolumes` reports its progress. */
   orderVolume: post('/v1/volumes/orders', 'datastore', {
     request: requestSchema,
-    answer: outcomeSchemaOf(plannedSchema),
+    answer: buildOutcomeSchema(plannedSchema),
     needsServer: true,
   }),
   /**
@@ -61,18 +61,20 @@ export const VOLUME_ROUTES = {
     needsServer: true,
   }),
   deletedClaims: get('/v1/volumes/deleted', 'datastore', {
-    answer: outcomeSchemaOf(z.object({ claims: z.array(claimSchema), silent: unreachableSchema })),
+    answer: buildOutcomeSchema(z.object({ claims: z.array(claimSchema), silent: unreachableSchema })),
     timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
   setAsideCopies: get('/v1/volumes/set-aside', 'datastore', {
-    answer: outcomeSchemaOf(z.object({ copies: z.array(quarantinedCopySchema), silent: unreachableSchema })),
+    answer: buildOutcomeSchema(
+      z.object({ copies: z.array(quarantinedCopySchema), silent: unreachableSchema }),
+    ),
     timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
   discardCopy: post('/v1/volumes/discard', 'datastore', {
     request: copyRequestSchema.strict(),
-    answer: outcomeSchemaOf(z.object({})),
+    answer: buildOutcomeSchema(z.object({})),
     timeoutMs: 5 * COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
@@ -81,13 +83,13 @@ export const VOLUME_ROUTES = {
 export const CLAIM_ROUTES = {
   /** Lists the claims that need a backup before they are deleted. */
   claims: get('/v1/volumes/claims', 'read', {
-    answer: outcomeSchemaOf(z.object({ claims: z.array(claimStateSchema) })),
+    answer: buildOutcomeSchema(z.object({ claims: z.array(claimStateSchema) })),
     timeoutMs: COMMAND_TIMEOUT_MS,
   }),
   /** Sets whether these claims, once deleted, stay until their volumes are backed up. */
   holdClaims: post('/v1/volumes/claims', 'datastore', {
     request: z.strictObject({ claims: z.array(claimSchema).max(4_096), isHeld: z.boolean() }),
-    answer: outcomeSchemaOf(z.object({})),
+    answer: buildOutcomeSchema(z.object({})),
     needsServer: true,
   }),
 } satisfies RouteTable

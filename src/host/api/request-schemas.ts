@@ -53,7 +53,7 @@ const commandRequestSchema = z.looseObject({
 })
 
 /** Builds the schema of a cluster command's request body: its arguments plus metadata, such as who sent it and why. */
-export const commandRequestSchemaOf = (verb: Command['verb']) =>
+export const buildCommandRequestSchema = (verb: Command['verb']) =>
   commandRequestSchema.transform(
     (
       { who, why, operator, once, basis, listsSettings, allowUnchecked, drain, ...commandFields },

@@ -14,7 +14,7 @@ import { revokedKeysSchema } from '../../core/plan/revoked-keys.ts'
 import { volumeSchema } from '../../core/status/apps/volumes.ts'
 import { historyEntrySchema } from '../../core/status/status.ts'
 import { logEventSchema } from '../base/log/log-event.ts'
-import { outcomeSchemaOf } from '../base/outcome.ts'
+import { buildOutcomeSchema } from '../base/outcome.ts'
 import { peerTrafficSchema } from '../net/mesh/wg.ts'
 import { logLineSchema } from '../observe/journal/log-line.ts'
 import { supportChunkSchema } from '../observe/support/support-files.ts'
@@ -29,7 +29,7 @@ import {
 import { apiDocumentSchema, settingsSchema } from './answer-schemas.ts'
 import type { PermissionName } from './remote-access.ts'
 import {
-  commandRequestSchemaOf,
+  buildCommandRequestSchema,
   departureOptionsSchema,
   generationSignatureSchema,
   issuerSchema,
@@ -59,7 +59,7 @@ const UPLOAD_CHUNK_ROUTE = {
   timeoutMs: UPLOAD_CHUNK_TIMEOUT_MS,
 } as const
 
-const storedFileSchema = outcomeSchemaOf(z.object({ sha256: z.string() }))
+const storedFileSchema = buildOutcomeSchema(z.object({ sha256: z.string() }))
 
 export const ROUTES = {
   status: STATUS_ROUTES.status,
@@ -180,7 +180,7 @@ export const ROUTES = {
   uploadPiece: post('/v1/uploads/piece', 'prepare', { ...UPLOAD_CHUNK_ROUTE, answer: uploadAnswerSchema }),
   compareBlocks: post('/v1/uploads/blocks', 'prepare', {
     ...UPLOAD_CHUNK_ROUTE,
-    answer: outcomeSchemaOf(blockComparisonSchema),
+    answer: buildOutcomeSchema(blockComparisonSchema),
   }),
   /** Stores a manifest. It is applied to Kubernetes only after a command adds its checksum to the plan. */
   takeManifest: post('/v1/manifests', 'prepare', {
@@ -209,7 +209,7 @@ export const ROUTES = {
   /** Returns a kubeconfig. `address` selects its endpoint: `lan`, `mesh`, `vip`, or a host name or IP address. */
   kubeconfig: get('/v1/kubeconfig', 'datastore', {
     request: z.object({ address: z.string().default('lan') }),
-    answer: outcomeSchemaOf(z.object({ kubeconfig: z.string() })),
+    answer: buildOutcomeSchema(z.object({ kubeconfig: z.string() })),
     isSecret: true,
     needsServer: true,
   }),
@@ -275,7 +275,7 @@ const COMMAND_PERMISSIONS: Readonly<Record<Command['verb'], PermissionName>> = {
 
 export const commandRoute = (verb: Command['verb']) =>
   post(`/v1/commands/${verb}`, COMMAND_PERMISSIONS[verb], {
-    request: commandRequestSchemaOf(verb),
+    request: buildCommandRequestSchema(verb),
     answer: commandAnswerSchema,
   })
 

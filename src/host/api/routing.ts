@@ -11,7 +11,7 @@ import { pipe } from 'it-pipe'
 import * as z from 'zod'
 import type { NodeId } from '../../core/base/ids.ts'
 import { PeerCallError } from '../net/rpc/protocol.ts'
-import { peerIdOf } from '../state/identity/peer-id.ts'
+import { peerIdFromKey } from '../state/identity/peer-id.ts'
 import { isMissingSignature, type RemoteCaller, UNSIGNED_COMMAND } from './remote-access.ts'
 import type { ErrorDocument, Route, RouteSchemaType, RouteTable } from './route.ts'
 import { acceptTunnel, isTunnelRequest } from './tunnel.ts'
@@ -129,7 +129,7 @@ export function serveRoute(routes: Routes, route: BoundRoute, caller: RemoteCall
 function identifyRemoteClient(env: HttpBindings | undefined, role: RemoteCaller): RemoteClient | null {
   const socket = env?.incoming.socket
   const key = socket instanceof TLSSocket ? socket.getPeerX509Certificate()?.publicKey : undefined
-  const id = key && peerIdOf(key)
+  const id = key && peerIdFromKey(key)
   return id ? { id, role } : null
 }
 

@@ -16,7 +16,7 @@ const POD_CGROUP = /pod([0-9a-f_-]{32,36})(?:\.slice)?$/
 /** The depth of the search for pod cgroups. It allows for a kubelet `--cgroup-root` of two levels. */
 const SEARCH_DEPTH_MAX = 5
 
-export const podUidOf = (group: string): string | undefined =>
+export const parsePodUid = (group: string): string | undefined =>
   POD_CGROUP.exec(group)?.[1]?.replaceAll('_', '-')
 
 /** A removed cgroup has no children. Any other error is thrown, because it could hide a pod that writes to a volume. */

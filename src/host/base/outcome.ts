@@ -1,7 +1,7 @@
 import * as z from 'zod'
 
 /** Builds the schema of a result: either success with the given fields, or failure with a message and a hint. */
-export const outcomeSchemaOf = <Shape extends z.ZodRawShape, Config extends z.core.$ZodObjectConfig>(
+export const buildOutcomeSchema = <Shape extends z.ZodRawShape, Config extends z.core.$ZodObjectConfig>(
   fields: z.ZodObject<Shape, Config>,
 ) =>
   z.discriminatedUnion('ok', [

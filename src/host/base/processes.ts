@@ -42,12 +42,12 @@ export async function isDirectoryInUse(directoryName: string): Promise<boolean> 
   return binaries.some((binary) => binary.includes(`/${directoryName}/`))
 }
 
-export function commandLineOf(pid: number): string[] {
+export function readCommandLine(pid: number): string[] {
   return readTextOrNull(`/proc/${pid}/cmdline`)?.split('\0').slice(0, -1) ?? []
 }
 
 /** Returns a process's start time in clock ticks since boot, or null if it has exited or is a zombie. */
-export function startTimeOf(pid: number): string | null {
+export function readStartTime(pid: number): string | null {
   const fields = processStat(pid)
   const state = fields[0]
   const startTime = fields[19]

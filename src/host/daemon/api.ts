@@ -26,7 +26,7 @@ import { startHealthPoller } from '../observe/health/health-poller.ts'
 import { Redactor } from '../observe/journal/redactor.ts'
 import { pastUpgrades } from '../os/failed-images.ts'
 import { architectureMismatch } from '../os/sources/architecture-mismatch.ts'
-import { signingKeyOf } from '../state/identity/crypto.ts'
+import { deriveSigningKey } from '../state/identity/crypto.ts'
 import type { DaemonContext } from './context.ts'
 import { createDepartures } from './departures.ts'
 import type { DaemonComponents } from './parts.ts'
@@ -46,7 +46,7 @@ export async function startApiServers(context: DaemonContext, view: DaemonView):
   const localApi = await startLocalApi({ ...routeOptions, socketPath: config.socketPath })
 
   if (config.remote.port !== 0) {
-    const credentials = await createTlsCredentials(signingKeyOf(identity))
+    const credentials = await createTlsCredentials(deriveSigningKey(identity))
     const remoteApi = startRemoteApi({ ...routeOptions, ...config.remote, credentials, log: log.write })
     cleanup.defer(remoteApi.close)
     context.problemSources.push(remoteApi.problems)

@@ -28,8 +28,13 @@ import { ephemeralReason } from '../state/ephemeral.ts'
 import { machineClaim } from '../state/identity/claim.ts'
 import { bootId, machineFingerprint, machineHardwareIds } from '../state/identity/fingerprint.ts'
 import type { DaemonContext } from './context.ts'
-import { replicatedVolumesOf } from './feature.ts'
-import { controlPlaneOf, type FileComponents, type MeshComponents, type SystemComponents } from './parts.ts'
+import { createReplicatedVolumesReader } from './feature.ts'
+import {
+  createControlPlane,
+  type FileComponents,
+  type MeshComponents,
+  type SystemComponents,
+} from './parts.ts'
 
 interface Components extends MeshComponents, FileComponents, SystemComponents {
   readonly distribution: Distribution
@@ -148,11 +153,11 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
     applyFailoverSpec: parts.failover.apply,
     isKubeletUnreachable,
     appsMissingReplicas: () =>
-      observeKubernetes(controlPlaneOf(context, distribution), ({ api }) =>
+      observeKubernetes(createControlPlane(context, distribution), ({ api }) =>
         findUnderReplicatedApps(
           api,
           context.core.driver.status().nodes,
-          replicatedVolumesOf(context.features),
+          createReplicatedVolumesReader(context.features),
         ),
       ),
     applyOsSpec: (spec) => void slots.then((osUpdater) => osUpdater.apply(spec)),

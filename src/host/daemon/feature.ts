@@ -114,7 +114,7 @@ interface FeatureHooks {
   recentEvents?(): readonly ClusterEvent[]
 }
 
-export const replicatedVolumesOf =
+export const createReplicatedVolumesReader =
   (features: readonly Feature[]): ReadReplicatedVolumes =>
   async (api) =>
     (await Promise.all(features.map((feature) => feature.replicatedVolumes?.(api) ?? []))).flat()

@@ -52,7 +52,7 @@ import { queryDrainHolds } from '../serving/drain-holds.ts'
 import { type Serving, startServing } from '../serving/serving.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
-import { replicatedVolumesOf } from './feature.ts'
+import { createReplicatedVolumesReader } from './feature.ts'
 import { requireRebootAllowed } from './vetoes.ts'
 
 export interface MeshComponents {
@@ -197,7 +197,10 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
 }
 
 /** Returns accessors for the local Kubernetes control plane. They work only once muster's state machine has started. */
-export const controlPlaneOf = ({ core }: DaemonContext, distribution: Distribution): LocalControlPlane => ({
+export const createControlPlane = (
+  { core }: DaemonContext,
+  distribution: Distribution,
+): LocalControlPlane => ({
   distribution: () => {
     const planned = core.committedSettings()
     return planned && { kind: planned.settings.distribution, index: planned.index }
@@ -208,8 +211,8 @@ export const controlPlaneOf = ({ core }: DaemonContext, distribution: Distributi
 
 export function startFailoverComponent(context: DaemonContext, distribution: Distribution): Failover {
   const failover = startFailover({
-    ...controlPlaneOf(context, distribution),
-    replicatedVolumes: replicatedVolumesOf(context.features),
+    ...createControlPlane(context, distribution),
+    replicatedVolumes: createReplicatedVolumesReader(context.features),
     log: context.report.log,
   })
   context.cleanup.defer(failover.stop)
@@ -223,7 +226,7 @@ export const notesPathOf = ({ socketPath }: DaemonContext['config']): string =>
 export function startServingComponent(context: DaemonContext, distribution: Distribution): Serving {
   const { config, core, peerClient, redactor } = context
   const serving = startServing({
-    ...controlPlaneOf(context, distribution),
+    ...createControlPlane(context, distribution),
     stateDirectory: config.stateDirectory,
     dataDirectory: config.k3s.dataDirectory,
     settings: () => core.settings(),
@@ -376,7 +379,7 @@ export function startControllers(
   { distribution, rebooters, names }: DaemonComponents,
 ): void {
   const { config, core, cleanup, log } = context
-  const controlPlane = controlPlaneOf(context, distribution)
+  const controlPlane = createControlPlane(context, distribution)
   rebooters.join(controlPlane)
 
   // Start the controller that publishes machine names in CoreDNS even if that feature is disabled (`config.names`),

@@ -33,7 +33,7 @@ import {
 import { APP_WARNINGS_CALL, APPS_CALL, HEALTH_CALL } from '../observe/health/health-poller.ts'
 import { createLocalHealth } from '../observe/health/local-health.ts'
 import { daemonSecrets, passwordsInFiles } from '../observe/journal/daemon-secrets.ts'
-import { createDistributionLog, secretPathsOf } from '../observe/journal/distribution-logs.ts'
+import { createDistributionLog, listSecretPaths } from '../observe/journal/distribution-logs.ts'
 import { startJournal } from '../observe/journal/journal.ts'
 import { currentSystemdUnit } from '../observe/journal/journald.ts'
 import { encodingsOfText, readSecretsIn } from '../observe/journal/known-secrets.ts'
@@ -45,9 +45,9 @@ import { FAILED_IMAGES_CALL, trackFailedImages } from '../os/failed-images.ts'
 import { guardedCommandDirectory, readGuardedCommandOutput } from '../os/guarded-commands/output.ts'
 import { CONVERSIONS_CALL } from '../os/sources/image-peers.ts'
 import type { DaemonContext } from './context.ts'
-import { replicatedVolumesOf } from './feature.ts'
+import { createReplicatedVolumesReader } from './feature.ts'
 import type { DaemonComponents } from './parts.ts'
-import { controlPlaneOf } from './parts.ts'
+import { createControlPlane } from './parts.ts'
 
 export function startPeerCalls(context: DaemonContext, parts: DaemonComponents): Peers {
   const { driver, content, distribution } = parts
@@ -113,7 +113,7 @@ export const knownSecrets = async ({
   ...daemonSecrets(identity, token.all(), config),
   ...passwordsInFiles(config),
   ...features.flatMap((feature) => feature.secrets?.() ?? []).flatMap(encodingsOfText),
-  ...(await readSecretsIn(secretPathsOf(config))),
+  ...(await readSecretsIn(listSecretPaths(config))),
 ]
 
 /** Returns the peer RPC handlers for logs, health and support archives. Secrets are removed from the responses. */
@@ -170,7 +170,7 @@ function createHealthHandlers(
 ): PeerCallHandler[] {
   const { config, core, features } = context
   const health = createLocalHealth({
-    ...controlPlaneOf(context, distribution),
+    ...createControlPlane(context, distribution),
     directory: config.stateDirectory,
     imageDirectory() {
       const kind = core.settings().distribution
@@ -180,7 +180,7 @@ function createHealthHandlers(
     newestBackup: () => features.flatMap((feature) => feature.newestBackup?.() ?? [])[0] ?? null,
     volumeAges: async () =>
       (await Promise.all(features.map((feature) => feature.volumeAges?.() ?? []))).flat(),
-    replicatedVolumes: replicatedVolumesOf(features),
+    replicatedVolumes: createReplicatedVolumesReader(features),
     settings: () => core.committedSettings()?.settings.k3s ?? null,
   })
 

@@ -5,10 +5,10 @@ import type { DaemonView } from '../api/handlers.ts'
 import { createTlsCredentials } from '../api/remote/certificate.ts'
 import { SYSTEM_CLOCK } from '../base/clock.ts'
 import type { PeerClient } from '../net/rpc/peers.ts'
-import { signingKeyOf } from '../state/identity/crypto.ts'
+import { deriveSigningKey } from '../state/identity/crypto.ts'
 import type { DaemonContext } from './context.ts'
 import type { Feature, FeatureContext } from './feature.ts'
-import { controlPlaneOf, type DaemonComponents } from './parts.ts'
+import { createControlPlane, type DaemonComponents } from './parts.ts'
 
 export function runFeatures(
   daemon: DaemonContext,
@@ -22,7 +22,7 @@ export function runFeatures(
     ...daemon,
     ...daemon.report,
     ...parts,
-    ...controlPlaneOf(daemon, parts.distribution),
+    ...createControlPlane(daemon, parts.distribution),
     self: daemon.identity.id,
     isNew: daemon.damaged === null && (daemon.durable?.genesis ?? null) === null,
     datastore: parts.distribution,
@@ -34,7 +34,7 @@ export function runFeatures(
     onBug: daemon.bugs.report,
     origin: buildOriginOptions(config),
     settings: () => daemon.core.settings(),
-    credentials: () => createTlsCredentials(signingKeyOf(daemon.identity)),
+    credentials: () => createTlsCredentials(deriveSigningKey(daemon.identity)),
     withoutSecrets: (text) => daemon.redactor.text(text),
   })
 

@@ -12,7 +12,7 @@ import { type FileHandle, open, readdir, readFile, rename, rm, stat } from 'node
 import { join } from 'node:path'
 import { errorCode } from '../../core/base/error-text.ts'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
-import { sha256Of } from '../base/files/checksum.ts'
+import { computeFileSha256 } from '../base/files/checksum.ts'
 import { makeDirectoryDurably, syncDirectory, writeDurably } from '../base/files/durable-file.ts'
 import { formatMebibytes, freeBytes } from '../base/files/free-space.ts'
 import { bootId } from '../state/identity/fingerprint.ts'
@@ -161,7 +161,8 @@ export class ContentStore {
     const path = this.path(sha256)
     try {
       const { size } = await stat(path)
-      if ((await sha256Of(path, this.#closing.signal)) === sha256) return this.#register(sha256, size)
+      if ((await computeFileSha256(path, this.#closing.signal)) === sha256)
+        return this.#register(sha256, size)
     } catch (error) {
       if (errorCode(error) === 'ENOENT' || this.#closing.signal.aborted) return null
       throw error
@@ -195,7 +196,7 @@ export class ContentStore {
     )
     if (candidates.length === 0) return null
 
-    const actualSha256 = await sha256Of(source)
+    const actualSha256 = await computeFileSha256(source)
     return candidates.includes(actualSha256) && (await this.openVerified(actualSha256)) !== null
       ? actualSha256
       : null

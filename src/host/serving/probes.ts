@@ -71,7 +71,7 @@ export async function probeEntryPoint(
 }
 
 /** Returns this machine's IPv4 address in the same subnet as `otherAddress`, or null if it has no such address. */
-export function addressInSubnetOf(otherAddress: string | undefined): string | null {
+export function findLocalAddressInSubnet(otherAddress: string | undefined): string | null {
   if (otherAddress === undefined || !ipaddr.IPv4.isValid(otherAddress)) return null
 
   const match = Object.values(networkInterfaces())

@@ -34,8 +34,8 @@ import { type EntryPoint, findEntryPoint, type NodeScan, nodeScanSchema, scanNod
 import { probeFromPod } from './pod-probes.ts'
 import { readPrerequisites } from './prerequisites.ts'
 import {
-  addressInSubnetOf,
   connectionError,
+  findLocalAddressInSubnet,
   probeEntryPoint,
   probeTcp,
   probeVolumes,
@@ -109,7 +109,7 @@ export function startServing(options: ServingOptions): Serving {
   const baselinePath = join(options.stateDirectory, 'serving-baseline.json')
 
   const probe = (entryPoint: EntryPoint): Promise<CheckOutcome> =>
-    probeEntryPoint(entryPoint, addressInSubnetOf(options.settings().address))
+    probeEntryPoint(entryPoint, findLocalAddressInSubnet(options.settings().address))
 
   const hasKubernetes = (): boolean => options.settings().k3s != null
   const checks = new RolloutChecks(
@@ -220,7 +220,7 @@ async function scanLocalNode(options: ServingOptions, pod: TestPodRequest): Prom
 /** Asks the other servers to connect to this machine's LAN address, which tests the firewall as a client would. */
 async function probeFromLan(options: ServingOptions, port: number): Promise<CheckOutcome> {
   const status = options.status()
-  const host = addressInSubnetOf(options.settings().address)
+  const host = findLocalAddressInSubnet(options.settings().address)
   if (host === null || status.self.role !== 'server') return skippedOutcome('cannot hold a shared address')
 
   const servers = otherServers(options)
@@ -250,11 +250,11 @@ function createProbeHandlers(options: ServingOptions): PeerCallHandler[] {
 
   return [
     handleCall(PROBE_CALL, async (request, _, from) => {
-      const localAddress = addressInSubnetOf(options.settings().address)
+      const localAddress = findLocalAddressInSubnet(options.settings().address)
       const isNeighbour =
         memberOf(from)?.role === 'server' &&
         localAddress !== null &&
-        localAddress === addressInSubnetOf(request.host)
+        localAddress === findLocalAddressInSubnet(request.host)
       return isNeighbour ? [(await probeTcp(request, sendFullSize)).state === 'passed'] : []
     }),
     handleCall(INBOUND_CALL, async (_request, _signal, from) => {

@@ -9,7 +9,7 @@ import { nullOnStatus } from '../distribution/kubernetes/api-error.ts'
 import { type ApiRequester, listObjects } from '../distribution/kubernetes/objects.ts'
 import { deletePod, listPods } from '../distribution/kubernetes/pods.ts'
 import { eventSchema, type Pod } from '../distribution/kubernetes/schemas.ts'
-import { rootCauseOf } from '../observe/health/read-workloads.ts'
+import { extractRootCause } from '../observe/health/read-workloads.ts'
 import { toAppPod } from '../observe/health/workload-schemas.ts'
 
 const TEST_POD_LABEL = 'muster.dev/serving-check'
@@ -93,7 +93,7 @@ async function readTestPodState(api: ApiRequester, pod: Pod): Promise<TestPod> {
   const fieldSelector = `involvedObject.uid=${pod.metadata.uid},type=Warning`
   const events = await listObjects(api, `${NAMESPACE_PATH}/events`, eventSchema, { fieldSelector })
   const message = events.at(-1)?.message
-  return message === undefined ? STARTING : { state: 'failing', reason: rootCauseOf(message) }
+  return message === undefined ? STARTING : { state: 'failing', reason: extractRootCause(message) }
 }
 
 async function createTestPod(

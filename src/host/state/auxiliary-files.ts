@@ -7,7 +7,7 @@ import { savedDowntimeSchema } from '../../core/membership/state.ts'
 import { reachedMembersSchema } from '../../core/os/state.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
 import { readJsonFile } from '../base/files/json.ts'
-import { storeErrorOf } from './store-errors.ts'
+import { toStoreError } from './store-errors.ts'
 
 interface AuxiliaryFile<T> {
   /** Returns null if the file is missing or damaged. */
@@ -22,7 +22,7 @@ const auxiliaryFile = <T>(name: string, schema: ZodType<T>): AuxiliaryFile<T> =>
     try {
       await writeDurably(path, JSON.stringify(value))
     } catch (error) {
-      throw storeErrorOf(error, `cannot write ${path}`)
+      throw toStoreError(error, `cannot write ${path}`)
     }
   },
 })

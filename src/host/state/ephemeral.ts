@@ -4,7 +4,7 @@
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { mountOf, parseMountInfo, resolveSymlinks } from '../base/files/mounts.ts'
+import { findMount, parseMountInfo, resolveSymlinks } from '../base/files/mounts.ts'
 import { readTextOrNull } from '../base/files/read.ts'
 
 /** The marker files of the Kairos boot modes that have no persistent storage. */
@@ -29,7 +29,7 @@ export function ephemeralReason(directory: string, root = '/'): string | null {
   for (const [file, reason] of EPHEMERAL_BOOT_MODES) if (existsSync(join(root, file))) return reason
 
   const mounts = parseMountInfo(readTextOrNull(join(root, 'proc/self/mountinfo')) ?? '')
-  const mount = mountOf(mounts, resolveSymlinks(directory))
+  const mount = findMount(mounts, resolveSymlinks(directory))
   if (mount === null) return null
   if (VOLATILE_FILE_SYSTEMS.has(mount.type)) return `${mount.mountPoint} is a ${mount.type}`
 
@@ -38,7 +38,7 @@ export function ephemeralReason(directory: string, root = '/'): string | null {
     return `${mount.mountPoint} is the overlay of a live system`
   }
 
-  const upperMount = mount.upperDirectory === null ? null : mountOf(mounts, mount.upperDirectory)
+  const upperMount = mount.upperDirectory === null ? null : findMount(mounts, mount.upperDirectory)
   // An overlay file system loses its data at reboot if its upper directory is in memory. If that directory's mount is
   // not visible, as in a container, assume that it is on disk.
   return upperMount !== null && upperMount.mountPoint !== '/' && VOLATILE_FILE_SYSTEMS.has(upperMount.type)

@@ -4,7 +4,7 @@
  */
 import { closeSync, constants, ftruncateSync, openSync, readSync, writeSync } from 'node:fs'
 import { startProgram } from '../base/start-program.ts'
-import { StoreError, storeErrorOf } from './store-errors.ts'
+import { StoreError, toStoreError } from './store-errors.ts'
 
 export interface Lock {
   release(): void
@@ -15,7 +15,7 @@ export async function takeLock(path: string): Promise<Lock> {
   try {
     fd = openSync(path, constants.O_RDWR | constants.O_CREAT, 0o600)
   } catch (error) {
-    throw storeErrorOf(error, `cannot open the lock ${path}`)
+    throw toStoreError(error, `cannot open the lock ${path}`)
   }
 
   try {

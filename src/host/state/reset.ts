@@ -9,7 +9,7 @@ import { compareText } from '../../core/base/ids.ts'
 import { syncDirectory } from '../base/files/durable-file.ts'
 import { takeLock } from './lock.ts'
 import { IDENTITY_FILE, LOCK_FILE, STATE_FILE } from './store.ts'
-import { storeErrorOf } from './store-errors.ts'
+import { toStoreError } from './store-errors.ts'
 
 export interface ResetOutcome {
   /** The backup directory, or null if there was nothing to move. */
@@ -45,7 +45,7 @@ export async function resetDirectory(
     }
     return { backupDirectory, moved }
   } catch (error) {
-    throw storeErrorOf(error, `cannot move the content of ${directory} aside`)
+    throw toStoreError(error, `cannot move the content of ${directory} aside`)
   } finally {
     lock.release()
   }
@@ -65,7 +65,7 @@ async function listMovableNames(directory: string): Promise<string[]> {
     names = await readdir(directory)
   } catch (error) {
     if (errorCode(error) === 'ENOENT') return []
-    throw storeErrorOf(error, `cannot read the state directory ${directory}`)
+    throw toStoreError(error, `cannot read the state directory ${directory}`)
   }
 
   const otherNames = names.filter(

@@ -33,7 +33,7 @@ export class StoreError extends HintedError<StoreErrorCode> {
   }
 }
 
-export function storeErrorOf(error: unknown, context: string): StoreError {
+export function toStoreError(error: unknown, context: string): StoreError {
   if (error instanceof StoreError) return error
   const errno = errorCode(error) ?? ''
   const [code, hint] = codeAndHintFor(errno)

@@ -23,7 +23,7 @@ import { SerialQueue } from '../base/serial-queue.ts'
 import { openEnvelope, STATE_FILE_BYTES_MAX, wrapInEnvelope } from './envelope.ts'
 import { takeLock } from './lock.ts'
 import { type OpenedDirectory, openDirectory } from './opened-directory.ts'
-import { StoreError, storeErrorOf } from './store-errors.ts'
+import { StoreError, toStoreError } from './store-errors.ts'
 
 export const STATE_FILE = 'state'
 export const IDENTITY_FILE = 'identity'
@@ -70,7 +70,7 @@ export async function openStateStore<T>(directory: string, format: StateFormat<T
   try {
     await makeDirectoryDurably(directory)
   } catch (error) {
-    throw storeErrorOf(error, `cannot create the state directory ${directory}`)
+    throw toStoreError(error, `cannot create the state directory ${directory}`)
   }
 
   const resources = new DisposableStack()
@@ -86,7 +86,7 @@ export async function openStateStore<T>(directory: string, format: StateFormat<T
     requireInPlace(directory, openedDirectory)
   } catch (error) {
     resources.dispose()
-    throw storeErrorOf(error, `cannot use the state directory ${directory}`)
+    throw toStoreError(error, `cannot use the state directory ${directory}`)
   }
 
   const path = join(directory, STATE_FILE)
@@ -167,7 +167,7 @@ async function writeFileIn(
     // A write must not count if the next start would not find it.
     requireInPlace(directory, openedDirectory)
   } catch (error) {
-    throw storeErrorOf(error, `cannot save the ${name} to ${join(directory, name)}`)
+    throw toStoreError(error, `cannot save the ${name} to ${join(directory, name)}`)
   }
 }
 

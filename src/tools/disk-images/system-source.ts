@@ -3,7 +3,7 @@ import { createWriteStream, existsSync } from 'node:fs'
 import { mkdir, rm, stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import { sha256Of } from '../../host/base/files/checksum.ts'
+import { computeFileSha256 } from '../../host/base/files/checksum.ts'
 import { requireFreeSpace } from '../../host/os/images/file-system.ts'
 import { filesInImage } from '../../host/os/images/image-files.ts'
 import { readImageFormat } from '../../host/os/images/image-format.ts'
@@ -92,7 +92,7 @@ export async function buildSlotImage(
     await makeReproducible(image.path)
     // A system with additions differs from the result of an upgrade to its container image.
     const container = isChanged ? undefined : image.container
-    return { ...image, container, digest: await sha256Of(image.path) }
+    return { ...image, container, digest: await computeFileSha256(image.path) }
   }
 
   if (customize !== undefined) {

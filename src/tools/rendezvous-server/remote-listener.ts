@@ -15,7 +15,7 @@ import {
 } from '../../host/api/remote/relay-protocol.ts'
 import { TCP_KEEP_ALIVE_DELAY_MS } from '../../host/api/remote/sockets.ts'
 import { rateLimitKey, widenRateLimitKey } from '../../host/base/rate-limit.ts'
-import { peerIdOf } from '../../host/state/identity/peer-id.ts'
+import { peerIdFromKey } from '../../host/state/identity/peer-id.ts'
 import { createConnectionLimiter } from './limits.ts'
 import type { RelayPolicy } from './quotas.ts'
 import { RemoteRelay } from './remote-relay.ts'
@@ -36,7 +36,7 @@ export async function serveRemoteRelay(
   const serveCaller = async (socket: TLSSocket): Promise<void> => {
     socket.on('error', () => undefined)
     const key = socket.getPeerX509Certificate()?.publicKey
-    const id = key === undefined ? null : peerIdOf(key)
+    const id = key === undefined ? null : peerIdFromKey(key)
     if (id === null) throw new Error('the caller has no Ed25519 key')
 
     const address = rateLimitKey(socket.remoteAddress ?? '')

@@ -18,7 +18,7 @@ import { listenError } from '../../host/net/p2p/addresses/listen-error.ts'
 import { confirmedListenAddresses } from '../../host/net/p2p/addresses/local-addresses.ts'
 import { startPublicNode } from '../../host/net/rendezvous/public-node.ts'
 import { readStateFileIfExists } from '../../host/state/store.ts'
-import { storeErrorOf } from '../../host/state/store-errors.ts'
+import { toStoreError } from '../../host/state/store-errors.ts'
 import { createLimitReporter, type Limits } from './limits.ts'
 import { RelayQuotas } from './quotas.ts'
 import { serveRelayGroups } from './relay-group-server.ts'
@@ -117,6 +117,6 @@ async function loadOrCreateServerKey(path: string): Promise<PrivateKey> {
 
     return await generateKeyPairFromSeed('Ed25519', Buffer.from(keyHex, 'hex'))
   } catch (error) {
-    throw storeErrorOf(error, `cannot load or save the key of this rendezvous server in ${path}`)
+    throw toStoreError(error, `cannot load or save the key of this rendezvous server in ${path}`)
   }
 }

@@ -3,7 +3,7 @@ import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { K3S_FILES, type ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
-import { sha256Of } from '../../host/base/files/checksum.ts'
+import { computeFileSha256 } from '../../host/base/files/checksum.ts'
 import { runProgram } from '../../host/base/run-program.ts'
 import { K0S } from '../../host/distribution/k0s/binary.ts'
 import { K3S } from '../../host/distribution/k3s/binary.ts'
@@ -59,7 +59,9 @@ export async function fetchKubernetesBinary(
   const { sha256, url } = artefact
   const file = kind === 'k3s' ? K3S_FILES[arch] : kind
   const localPath = join(binaryDirectory, file)
-  const localSha256 = (await stat(localPath).catch(() => null))?.isFile() ? await sha256Of(localPath) : null
+  const localSha256 = (await stat(localPath).catch(() => null))?.isFile()
+    ? await computeFileSha256(localPath)
+    : null
   if (localSha256 === sha256) {
     onStep(`taking ${name} from ${localPath}`)
     return localPath
@@ -121,7 +123,7 @@ export async function hasDesiredKubernetes(
   if (path === null) return false
 
   const artefact = k3s?.artefacts.find((candidate) => candidate.arch === arch)
-  if (artefact !== undefined) return (await sha256Of(join(root, path))) === artefact.sha256
+  if (artefact !== undefined) return (await computeFileSha256(join(root, path))) === artefact.sha256
   if (k3s === null || k3s.version === null) return true
   return (await probeKubernetesVersion(root, kind, signal, path)) === k3s.version
 }

@@ -4,7 +4,7 @@ import { mkdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'
-import { sha256Of } from '../../host/base/files/checksum.ts'
+import { computeFileSha256 } from '../../host/base/files/checksum.ts'
 import { moveDurably } from '../../host/base/files/durable-file.ts'
 import { CONTAINERD_NAME_ANNOTATION, OCI_REF_NAME_ANNOTATION } from '../../host/base/files/image-archive.ts'
 import type { OciDescriptor } from '../../host/os/images/oci.ts'
@@ -32,7 +32,7 @@ export async function writeOciArchive(
     const { size } = await stat(scratchFile)
     const blob = {
       mediaType: `${MEDIA_TYPE_PREFIX}.${type}`,
-      digest: `sha256:${await sha256Of(scratchFile)}`,
+      digest: `sha256:${await computeFileSha256(scratchFile)}`,
       size,
     }
     await rename(scratchFile, join(workDirectory, blobPath(blob)))
@@ -52,7 +52,7 @@ export async function writeOciArchive(
     ]
     const layerTar = join(workDirectory, 'layer.tar')
     await runDiskTool('tar', ['-cf', layerTar, ...tarOptions, '-C', root, '.'], { signal })
-    const diffId = `sha256:${await sha256Of(layerTar)}`
+    const diffId = `sha256:${await computeFileSha256(layerTar)}`
 
     // Docker's containerd image store pushes a layer as it was loaded, without compressing it.
     const compression = pipeline(createReadStream(layerTar), createGzip(), createWriteStream(scratchFile), {

@@ -29,10 +29,10 @@ import {
   readMessage,
   sendMessage,
 } from '../../../src/host/api/remote/relay-protocol.ts'
-import { siteIdOf, siteProofOf } from '../../../src/host/api/remote/site-key.ts'
+import { deriveSiteId, signSiteProof } from '../../../src/host/api/remote/site-key.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { TokenHistory } from '../../../src/host/net/p2p/admission/token-history.ts'
-import { peerIdOf } from '../../../src/host/state/identity/peer-id.ts'
+import { peerIdFromKey } from '../../../src/host/state/identity/peer-id.ts'
 import {
   createLimitReporter,
   DEFAULT_LIMITS,
@@ -49,7 +49,7 @@ const PSK = deriveKeys(TOKEN).psk.reveal()
 
 async function newIdentity() {
   const { privateKey } = generateKeyPairSync('ed25519')
-  return { id: peerIdOf(privateKey) as NodeId, credentials: await createTlsCredentials(privateKey) }
+  return { id: peerIdFromKey(privateKey) as NodeId, credentials: await createTlsCredentials(privateKey) }
 }
 
 /** Starts a rendezvous, and creates the CLI context that `muster image build` would save. */
@@ -209,7 +209,7 @@ it('an unauthorized client of the rendezvous cannot pose as a site’s server or
   const { credentials } = await newIdentity()
   const ask = async (request: RelayRequest) =>
     readMessage(await dialRendezvous(at, credentials, request, NEVER), answerSchema, 60_000)
-  const copied = { site: siteIdOf(PSK), proof: siteProofOf(PSK, server.id) }
+  const copied = { site: deriveSiteId(PSK), proof: signSiteProof(PSK, server.id) }
   await expect(ask({ kind: 'register', announcement: { keys: [], sites: [copied] } })).rejects.toThrow(
     'ended',
   )
@@ -232,7 +232,7 @@ it('the remote CLI rejects a machine that a malicious rendezvous presents as one
           if (isLookup)
             sendMessage(socket, {
               kind: 'servers',
-              servers: [{ id, proof: siteProofOf(randomBytes(32), id) }],
+              servers: [{ id, proof: signSiteProof(randomBytes(32), id) }],
             })
           else socket.write('{"kind":"ok"}\n', () => inner.emit('connection', socket))
         }),
@@ -400,7 +400,7 @@ it('the rendezvous counts the signatures in a registration towards --max-connect
   const stopped = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
   onTestFinished(() => stopped.mockRestore())
   const { id, credentials } = await newIdentity()
-  const sites = Array.from({ length: 10 }, () => ({ site: siteIdOf(PSK), proof: siteProofOf(PSK, id) }))
+  const sites = Array.from({ length: 10 }, () => ({ site: deriveSiteId(PSK), proof: signSiteProof(PSK, id) }))
   for (const answer of [{ kind: 'ok' }, { kind: 'limit', limit: '--max-connection-rate 1' }]) {
     const socket = await dialRendezvous(
       at,

@@ -3,8 +3,8 @@ import { once } from 'node:events'
 import { expect, it, onTestFinished } from 'vitest'
 import {
   findProcess,
+  readStartTime,
   signalIfRunning,
-  startTimeOf,
   terminateProcess,
 } from '../../../src/host/base/processes.ts'
 import { defined } from '../../defined.ts'
@@ -21,8 +21,8 @@ it.each([
   ['SIGKILL', 'still runs after the grace period', 'trap "" TERM;', 50],
 ])('terminateProcess uses %s for a process that %s', async (signal, _, prefix, graceMs) => {
   const { pid, exit } = await startSleeper(prefix)
-  await terminateProcess(pid, () => startTimeOf(pid) !== null, graceMs)
-  expect(startTimeOf(pid)).toBeNull()
+  await terminateProcess(pid, () => readStartTime(pid) !== null, graceMs)
+  expect(readStartTime(pid)).toBeNull()
   expect(await exit).toEqual([null, signal])
 })
 

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { startTimeOf } from '../../../src/host/base/processes.ts'
+import { readStartTime } from '../../../src/host/base/processes.ts'
 import { ResidentShell } from '../../../src/host/base/resident-shell.ts'
 import { eventually } from '../../eventually.ts'
 
@@ -40,7 +40,7 @@ it('the persistent shell is replaced, and the old one exits, if the environment 
   const before = await parent()
   const outcome = await shell.run('sh', ['-c', 'echo $WORD'], { PATH: '/usr/bin:/bin', WORD: 'new' }, 20_000)
   expect(outcome.stdout).toBe('new')
-  await eventually(() => expect(startTimeOf(before)).toBeNull())
+  await eventually(() => expect(readStartTime(before)).toBeNull())
 })
 
 it('a failure to start the persistent shell is reported as the program’s failure, and the next call works', async () => {

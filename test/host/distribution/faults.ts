@@ -10,7 +10,7 @@ import { expect, onTestFinished, vi } from 'vitest'
 import { createAuthority, sign } from '../../../lab/kubernetes/pki.ts'
 import { digest } from '../../../src/core/base/ids.ts'
 import type { HostProblem } from '../../../src/core/base/problem.ts'
-import { startTimeOf } from '../../../src/host/base/processes.ts'
+import { readStartTime } from '../../../src/host/base/processes.ts'
 import {
   type ClientCredentials,
   connectKubernetes,
@@ -107,7 +107,7 @@ export async function afterTimeout<T>(path: string, timeoutMs: number, run: () =
 
 /** Waits until the process has exited, even if nobody has collected its exit status yet. */
 export const untilExited = (pid: number): Promise<void> =>
-  eventually(() => expect(startTimeOf(pid)).toBeNull())
+  eventually(() => expect(readStartTime(pid)).toBeNull())
 
 export const BACKUP = digest('b7'.repeat(32))
 

@@ -4,7 +4,7 @@ import { mkdir, realpath, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { packTar, type TarSource } from 'modern-tar/fs'
-import { sha256Of } from '../../../host/base/files/checksum.ts'
+import { computeFileSha256 } from '../../../host/base/files/checksum.ts'
 import { moveDurably } from '../../../host/base/files/durable-file.ts'
 import { type Content, startContent } from '../../../host/downloads/content.ts'
 import { ContentError, diskError } from '../../../host/downloads/errors.ts'
@@ -216,7 +216,7 @@ async function describeFile(requestedPath: string): Promise<LocalFile> {
     const path = await realpath(requestedPath)
     const stats = await stat(path)
     if (!stats.isFile()) throw new Error('it is not a file')
-    return { path, sha256: await sha256Of(path), size: stats.size }
+    return { path, sha256: await computeFileSha256(path), size: stats.size }
   } catch (error) {
     throw diskError(error, `cannot read ${requestedPath}`)
   }

@@ -16,7 +16,7 @@ import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { RouteSchemaType } from '../../../host/api/route.ts'
-import { sha256Of } from '../../../host/base/files/checksum.ts'
+import { computeFileSha256 } from '../../../host/base/files/checksum.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { BUNDLE_ROUTES } from '../api.ts'
 
@@ -78,7 +78,7 @@ async function fetchFile(arg: string, options: Options, context: Context): Promi
 
 /** Returns the file's checksum, null if the file does not exist, or an empty string if it is unreadable. */
 function readFileChecksum(path: string): Promise<string | null> {
-  return nullIfMissing(sha256Of(path)).catch(() => '')
+  return nullIfMissing(computeFileSha256(path)).catch(() => '')
 }
 
 async function download(

@@ -7,7 +7,7 @@
 import { readdir, realpath, rename, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
-import { unmountedDiskOf } from '../../../host/base/files/declared-disks.ts'
+import { findUnmountedDisk } from '../../../host/base/files/declared-disks.ts'
 import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { goOutboundVariables } from '../../../host/base/outbound/proxies.ts'
@@ -83,7 +83,7 @@ export function directoryStore(
       throw new MissingFolder(`${root} does not exist`, 'create that folder, or mount its disk')
     }
 
-    const disk = unmountedDiskOf(realRoot, systemRoot)
+    const disk = findUnmountedDisk(realRoot, systemRoot)
     if (disk !== null) {
       throw new VolumeError(
         `the disk at ${disk.mountPoint} is not mounted`,

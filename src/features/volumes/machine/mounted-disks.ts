@@ -2,10 +2,10 @@
 import { readFile, statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import {
+  findMount,
   fstabMountPoints,
   isWithin,
   type Mount,
-  mountOf,
   parseMountInfo,
 } from '../../../host/base/files/mounts.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
@@ -65,7 +65,7 @@ export async function requireNoMounts(path: string, hint: string): Promise<void>
  * unless another disk is mounted in the volume, whose data could overflow the disk that holds the copy.
  */
 export async function foreignMirrorLimit(volume: string): Promise<number | null> {
-  const parentMount = mountOf(await readMounts(), dirname(volume))
+  const parentMount = findMount(await readMounts(), dirname(volume))
   if ((await mountsWithin(volume)).every(({ source }) => source === parentMount?.source)) return null
   const { blocks, bsize } = await statfs(dirname(volume))
   return FOREIGN_MIRROR_SHARE * blocks * bsize

@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises'
 import { join, relative } from 'node:path'
 import { errorCode } from '../../../core/base/error-text.ts'
 import { childCgroups, podCgroups } from '../../../host/base/cgroups.ts'
-import { type Mount, mountOf, parseMountInfo } from '../../../host/base/files/mounts.ts'
+import { findMount, type Mount, parseMountInfo } from '../../../host/base/files/mounts.ts'
 
 /**
  * The errors that mean that a file describes no process: the process or cgroup has ended, the process is a zombie
@@ -39,7 +39,7 @@ async function mountsOfAny(pids: readonly string[]): Promise<Mount[]> {
 
 /** Returns the cgroups of the pods that mount `path` or a subdirectory read-write. `path` must have no symlinks. */
 export async function findWritingProcesses(path: string, cgroups: string): Promise<string[]> {
-  const disk = mountOf(await mountsOfAny(['self']), path)
+  const disk = findMount(await mountsOfAny(['self']), path)
   if (disk === null) throw new Error(`cannot find the file system that contains ${path}`)
   const pathOnDisk = join(disk.root, relative(disk.mountPoint, path), '/')
 

@@ -13,7 +13,7 @@ import { formatHostPort, type HostPort } from '../../base/host-port.ts'
 import { limitConcurrency } from '../../base/limit-concurrency.ts'
 import type { Variables } from '../../base/outbound/settings.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
-import { peerIdOf } from '../../state/identity/peer-id.ts'
+import { peerIdFromKey } from '../../state/identity/peer-id.ts'
 import { DaemonApiError, NoDaemonError } from '../errors.ts'
 import type { ApiRequest, DaemonTransport } from '../transport.ts'
 import type { KeyCredentials } from './certificate.ts'
@@ -21,7 +21,7 @@ import { connectRelayed, RelayError, relayFailure } from './relay-client.ts'
 import {
   DNS_LOOKUP_OPTIONS,
   describeSocketError,
-  secureContextOf,
+  getCachedSecureContext,
   TCP_KEEP_ALIVE_DELAY_MS,
 } from './sockets.ts'
 
@@ -295,7 +295,7 @@ async function connectTls(
     if (cancelSignal.aborted) return reject(new AddressError(address, 'does not answer in time'))
 
     // The certificates are self-signed, so the `secureConnect` handler checks the public key instead.
-    const options = { secureContext: secureContextOf(credentials), rejectUnauthorized: false } as const
+    const options = { secureContext: getCachedSecureContext(credentials), rejectUnauthorized: false } as const
     const socket = connect({
       ...options,
       servername: '',
@@ -326,7 +326,7 @@ async function connectTls(
 
     socket.once('secureConnect', () => {
       const key = socket.getPeerX509Certificate()?.publicKey
-      const id = key === undefined ? null : peerIdOf(key)
+      const id = key === undefined ? null : peerIdFromKey(key)
       if (id === null) return fail('is not muster: its TLS certificate has an unexpected key type')
 
       // Reject a server whose TLS key belongs to no cluster member. The user is warned of a possible attack, except

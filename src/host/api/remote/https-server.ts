@@ -12,7 +12,7 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import type { Listener } from '../../base/host-port.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { KeyedRateLimits, rateLimitKey, widenRateLimitKey } from '../../base/rate-limit.ts'
-import { peerIdOf } from '../../state/identity/peer-id.ts'
+import { peerIdFromKey } from '../../state/identity/peer-id.ts'
 import { allRoutes, type RouteOptions } from '../handlers.ts'
 import { createHttpServer } from '../http.ts'
 import type { AccessDenied, RemoteCaller } from '../remote-access.ts'
@@ -155,7 +155,7 @@ class ClientConnections {
     socket.on('error', () => undefined)
 
     const key = socket.getPeerX509Certificate()?.publicKey
-    const id = key === undefined ? null : peerIdOf(key)
+    const id = key === undefined ? null : peerIdFromKey(key)
     const role = id === null ? null : this.#roleOf(id)
     if (id === null || role === null) {
       rejectClient(socket, view.settings() === null ? NO_PLAN_ERROR : UNKNOWN_KEY_ERROR)

@@ -15,7 +15,7 @@ import type { KeyCredentials } from './certificate.ts'
 import {
   DNS_LOOKUP_OPTIONS,
   describeSocketError,
-  secureContextOf,
+  getCachedSecureContext,
   TCP_KEEP_ALIVE_DELAY_MS,
 } from './sockets.ts'
 
@@ -170,7 +170,7 @@ function handshake(
     signal.throwIfAborted()
 
     const tlsOptions = {
-      secureContext: secureContextOf(credentials),
+      secureContext: getCachedSecureContext(credentials),
       rejectUnauthorized: false,
       ALPNProtocols: [RELAY_ALPN],
     }

@@ -5,7 +5,7 @@
 import { hkdfSync, type KeyObject, sign, verify } from 'node:crypto'
 import type { NodeId } from '../../../core/base/ids.ts'
 import { ed25519PrivateKey } from '../../state/identity/crypto.ts'
-import { peerIdOf, publicKeyOf } from '../../state/identity/peer-id.ts'
+import { peerIdFromKey, publicKeyFromNodeId } from '../../state/identity/peer-id.ts'
 
 /**
  * Derives the signing key with which servers prove that they know the network token. The input is the token's
@@ -16,12 +16,12 @@ const deriveSiteKey = (psk: Uint8Array): KeyObject =>
 
 const signedStatement = (server: NodeId): Buffer => Buffer.from(`muster site server ${server}`)
 
-export const siteIdOf = (psk: Uint8Array): NodeId => peerIdOf(deriveSiteKey(psk)) as NodeId
+export const deriveSiteId = (psk: Uint8Array): NodeId => peerIdFromKey(deriveSiteKey(psk)) as NodeId
 
-export const siteProofOf = (psk: Uint8Array, server: NodeId): string =>
+export const signSiteProof = (psk: Uint8Array, server: NodeId): string =>
   sign(null, signedStatement(server), deriveSiteKey(psk)).toString('base64')
 
 export function isValidSiteProof(site: NodeId, server: NodeId, proof: string): boolean {
-  const key = publicKeyOf(site)
+  const key = publicKeyFromNodeId(site)
   return key !== null && verify(null, signedStatement(server), key, Buffer.from(proof, 'base64'))
 }

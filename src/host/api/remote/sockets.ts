@@ -10,7 +10,7 @@ export const DNS_LOOKUP_OPTIONS = { lookup: sharedLookup(), autoSelectFamily: tr
 const secureContexts = new WeakMap<KeyCredentials, SecureContext>()
 
 /** Returns the TLS context for a key and certificate. It is cached, so that OpenSSL parses each key only once. */
-export function secureContextOf(credentials: KeyCredentials): SecureContext {
+export function getCachedSecureContext(credentials: KeyCredentials): SecureContext {
   const secureContext =
     secureContexts.get(credentials) ?? createSecureContext({ ...credentials, minVersion: 'TLSv1.3' })
   secureContexts.set(credentials, secureContext)

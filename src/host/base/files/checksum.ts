@@ -34,7 +34,7 @@ export async function hashFile(
   return hash
 }
 
-export async function sha256Of(path: string, signal?: AbortSignal): Promise<string> {
+export async function computeFileSha256(path: string, signal?: AbortSignal): Promise<string> {
   await using file = await open(path)
   return (await hashFile('sha256', file, { signal })).digest('hex')
 }

@@ -4,7 +4,14 @@ import { globSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Explanation } from '../../../core/base/problem.ts'
 import { shellQuotedIfNeeded } from '../../../core/base/shell-quoted.ts'
-import { fstabMountPoints, isWithin, type Mount, mountOf, parseMountInfo, resolveSymlinks } from './mounts.ts'
+import {
+  findMount,
+  fstabMountPoints,
+  isWithin,
+  type Mount,
+  parseMountInfo,
+  resolveSymlinks,
+} from './mounts.ts'
 import { readTextOrNull } from './read.ts'
 
 export interface KnownDisk {
@@ -19,8 +26,8 @@ export const readMounts = (root: string): Mount[] =>
   parseMountInfo(readTextOrEmpty(join(root, 'proc/self/mountinfo')))
 
 /** Explains why no binary at `path` can run if its mount has the noexec option. Returns null otherwise. */
-export function noexecMountOf(path: string, root = '/'): Explanation | null {
-  const mount = mountOf(readMounts(root), resolveSymlinks(path))
+export function findNoexecMount(path: string, root = '/'): Explanation | null {
+  const mount = findMount(readMounts(root), resolveSymlinks(path))
   if (!mount?.isNoexec) return null
   return {
     message: `no program at ${path} can run, because ${mount.mountPoint} is mounted with noexec`,
@@ -46,7 +53,7 @@ export function declaredDisks(root: string): KnownDisk[] {
  * Returns the disk that should hold `path`, if it is not mounted.
  * @param path a path without symbolic links
  */
-export function unmountedDiskOf(
+export function findUnmountedDisk(
   path: string,
   root: string,
   disks: readonly KnownDisk[] = declaredDisks(root),

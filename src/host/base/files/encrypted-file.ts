@@ -94,7 +94,7 @@ export const hasSopsPart = (text: string): boolean =>
   splitSopsParts(text).some(({ format }) => format !== null)
 
 /** Returns the name of the tool that has encrypted the file or one of its documents, or null. */
-export const encryptionOf = (bytes: Uint8Array): string | null =>
+export const detectEncryption = (bytes: Uint8Array): string | null =>
   detectNonSopsEncryption(bytes)?.name ?? (hasSopsPart(decodeText(bytes).text ?? '') ? 'SOPS' : null)
 
 function classifyDocument(text: string): SopsPart {

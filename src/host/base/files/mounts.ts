@@ -42,7 +42,7 @@ export const fstabMountPoints = (text: string): string[] =>
   })
 
 /** Finds the mount that contains `path`. If several share a mount point, the last one hides the others. */
-export function mountOf(mounts: readonly Mount[], path: string): Mount | null {
+export function findMount(mounts: readonly Mount[], path: string): Mount | null {
   let deepestMount: Mount | null = null
   for (const mount of mounts) {
     if (

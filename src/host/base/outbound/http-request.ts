@@ -10,7 +10,7 @@ import { isIP, type Socket } from 'node:net'
 import { connect } from 'node:tls'
 import { asError } from '../as-error.ts'
 import { connectionFailureReason } from './failure-reason.ts'
-import { endpointOf, formatProxySuffix, ProxyError, proxyFor } from './proxies.ts'
+import { findProxy, formatProxySuffix, ProxyError, toHostPort } from './proxies.ts'
 import { connectToProxy, openTunnel } from './proxy-connection.ts'
 import type { Variables } from './settings.ts'
 import { trustedSecureContext } from './trusted-cas.ts'
@@ -68,7 +68,7 @@ export function createHttpAgent(
   signal: AbortSignal,
   keepAlive = false,
 ): HttpAgent {
-  const proxy = proxyFor(url, env)
+  const proxy = findProxy(url, env)
   const options = { keepAlive, autoSelectFamilyAttemptTimeout: CONNECT_ATTEMPT_TIMEOUT_MS }
 
   if (url.protocol !== 'https:') {
@@ -82,7 +82,7 @@ export function createHttpAgent(
   if (proxy === null) return agent
 
   return withSockets(agent, async () => {
-    const { host, port } = endpointOf(url)
+    const { host, port } = toHostPort(url)
     const socket = await openTunnel(proxy, { host, port }, env, signal)
     return connect({ socket, host, servername: isIP(host) === 0 ? host : '', secureContext })
   })

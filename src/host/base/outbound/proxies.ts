@@ -28,7 +28,7 @@ export const isCausedByProxy = (error: unknown): boolean =>
 const SCHEMES = ['http', 'https'] as const
 
 /** Returns the proxy for a URL, or null for a direct connection. @throws ProxyError if the setting is unusable */
-export function proxyFor(target: URL, env: Variables): HttpProxy | null {
+export function findProxy(target: URL, env: Variables): HttpProxy | null {
   const proxy = configuredProxy(target, env)
   if (proxy instanceof ProxyError) throw proxy
   return proxy
@@ -40,7 +40,7 @@ export function formatProxySuffix(target: URL, env: Variables): string {
   return proxy === null || proxy instanceof ProxyError ? '' : ` through ${proxy.name}`
 }
 
-/** Like `proxyFor`, but returns the error of an unusable setting instead of throwing it. */
+/** Like `findProxy`, but returns the error of an unusable setting instead of throwing it. */
 export function configuredProxy(target: URL, env: Variables): HttpProxy | ProxyError | null {
   const variable = findProxyVariable(target.protocol.slice(0, -1), env)
   if (variable === undefined || noProxyEntries(env).some((entry) => matchesNoProxyEntry(entry, target))) {
@@ -79,7 +79,7 @@ export function goOutboundVariables(env: Variables): Record<string, string> {
   return Object.fromEntries([...proxies, ...Object.entries(otherVariables)].filter(([, value]) => value))
 }
 
-export const endpointOf = ({ hostname, port, protocol }: URL): HostPort => ({
+export const toHostPort = ({ hostname, port, protocol }: URL): HostPort => ({
   host: hostname.replace(/^\[|\]$/g, ''),
   port: Number(port || (protocol === 'https:' ? 443 : 80)),
 })
@@ -102,7 +102,7 @@ function readProxy(variable: string, env: Variables): HttpProxy | ProxyError {
     )
   }
 
-  return { url, name: `the proxy ${url.hostname}:${endpointOf(url).port} (${variable})` }
+  return { url, name: `the proxy ${url.hostname}:${toHostPort(url).port} (${variable})` }
 }
 
 function parseProxyUrl(text = ''): URL | null {
@@ -124,7 +124,7 @@ const noProxyEntries = (env: Variables): string[] =>
     .filter((entry) => entry !== '')
 
 function matchesNoProxyEntry(entry: string, target: URL): boolean {
-  const { host, port } = endpointOf(target)
+  const { host, port } = toHostPort(target)
   if (entry === '*' || entry === host) return true
 
   if (ipaddr.isValidCIDR(entry)) {

@@ -7,7 +7,7 @@ import { connect as connectTls } from 'node:tls'
 import { asError } from '../as-error.ts'
 import { formatHostPort, type HostPort } from '../host-port.ts'
 import { connectionFailureReason } from './failure-reason.ts'
-import { configuredProxy, endpointOf, type HttpProxy, ProxyError } from './proxies.ts'
+import { configuredProxy, type HttpProxy, ProxyError, toHostPort } from './proxies.ts'
 import type { Variables } from './settings.ts'
 import { trustedSecureContext } from './trusted-cas.ts'
 
@@ -25,7 +25,7 @@ export async function connectToProxy(
   env: Variables,
   signal: AbortSignal,
 ): Promise<Socket> {
-  const endpoint = { ...endpointOf(url), noDelay: true }
+  const endpoint = { ...toHostPort(url), noDelay: true }
   const isSecure = url.protocol === 'https:'
   const socket = isSecure
     ? connectTls({

@@ -63,5 +63,5 @@ export function possibleBuckets(address: string): BucketAddress[] {
   return [pathStyle, ...virtualHosted, ...bucketInHost]
 }
 
-export const awsRegionOf = (address: string): string | null =>
+export const parseAwsRegion = (address: string): string | null =>
   AWS_HOST.exec(new URL(address).hostname)?.groups?.region ?? null

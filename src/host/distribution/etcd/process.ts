@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { basename } from 'node:path'
 import { isExecutable } from '../../base/files/read.ts'
-import { commandLineOf, findProcess } from '../../base/processes.ts'
+import { findProcess, readCommandLine } from '../../base/processes.ts'
 import { runProgram } from '../../base/run-program.ts'
 import {
   brokenEtcd,
@@ -64,7 +64,7 @@ export async function findEtcdPid(binary: string, dataDirectory: string): Promis
   if (directoryIdentity === null) return null
 
   return findProcess(async (pid) => {
-    const [command = '', ...args] = commandLineOf(pid)
+    const [command = '', ...args] = readCommandLine(pid)
     if (basename(command) !== basename(binary) || !args.includes(`--data-dir=${dataDirectory}`)) return false
     return (await inodeIdentity(`/proc/${pid}/root${dataDirectory}`)) === directoryIdentity
   })

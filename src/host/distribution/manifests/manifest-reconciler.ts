@@ -11,7 +11,7 @@ import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../
 import type { Manifest } from '../../../core/kubernetes/settings.ts'
 import type { ManifestsSpec } from '../../../core/plan/specs.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
-import { encryptionOf } from '../../base/files/encrypted-file.ts'
+import { detectEncryption } from '../../base/files/encrypted-file.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { Content } from '../../downloads/content.ts'
 import { problemFromError } from '../datastore-problems.ts'
@@ -150,7 +150,7 @@ export class ManifestReconciler {
       else this.#downloads.delete(downloadKey(manifest))
       if (source === null || !this.#isDue(manifest)) continue
 
-      const encryptionTool = encryptionOf(await readFile(source))
+      const encryptionTool = detectEncryption(await readFile(source))
       if (encryptionTool !== null) this.#encrypted.set(sha256, encryptedProblem(name, encryptionTool))
       if (encryptionTool !== null || !this.#isDue(manifest)) continue
 

@@ -5,7 +5,7 @@
 import { closeSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import type { OutputLog } from '../../base/log/output-log.ts'
-import { commandLineOf, startTimeOf, terminateProcess } from '../../base/processes.ts'
+import { readCommandLine, readStartTime, terminateProcess } from '../../base/processes.ts'
 import { pollEvery } from '../../base/shared-timer.ts'
 import { type StartedProgram, startProgram } from '../../base/start-program.ts'
 import { ADOPTED_POLL_INTERVAL_MS } from '../timing.ts'
@@ -69,11 +69,11 @@ export async function startDetached(
 }
 
 export function adoptDetached(pid: number, log: OutputLog, onExit: OnExit): DetachedProcess | null {
-  const args = commandLineOf(pid).slice(1)
-  const startTime = startTimeOf(pid)
+  const args = readCommandLine(pid).slice(1)
+  const startTime = readStartTime(pid)
   if (startTime === null) return null
 
-  const isRunning = (): boolean => startTimeOf(pid) === startTime
+  const isRunning = (): boolean => readStartTime(pid) === startTime
   const stopPolling = pollEvery(ADOPTED_POLL_INTERVAL_MS, () => {
     if (isRunning()) return
     stopPolling()

@@ -9,7 +9,7 @@ import {
   BLOCK_BYTES,
   BLOCK_ID_BYTES,
   BLOCKS_PER_STEP,
-  blockIdOf,
+  computeBlockId,
   PartialChunk,
   splitIntoBlocks,
   ZERO_BLOCK_ID,
@@ -90,7 +90,7 @@ export class BlockIndex {
         const part = bytes.subarray(firstBlock * BLOCK_BYTES, (firstBlock + count) * BLOCK_BYTES)
         await file.read(part, 0, part.length, (location - baseLocation) * BLOCK_BYTES)
         for (const [i, block] of splitIntoBlocks(part).entries()) {
-          if (blockIdOf(block).equals(idAt(firstBlock + i))) gaps.delete(firstBlock + i)
+          if (computeBlockId(block).equals(idAt(firstBlock + i))) gaps.delete(firstBlock + i)
         }
       }
     })

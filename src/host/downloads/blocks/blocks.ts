@@ -28,7 +28,7 @@ function computeId(block: Uint8Array): Buffer {
 
 export const ZERO_BLOCK_ID = computeId(ZERO_BLOCK)
 
-export const blockIdOf = (block: Uint8Array): Buffer =>
+export const computeBlockId = (block: Uint8Array): Buffer =>
   ZERO_BLOCK.equals(block) ? ZERO_BLOCK_ID : computeId(block)
 
 /** Splits a chunk of an OS image into fixed-size blocks for delta transfer. The last block may be shorter. */
@@ -40,7 +40,7 @@ export const splitIntoBlocks = (chunk: Uint8Array): Uint8Array[] =>
 export async function computeBlockIds(chunk: Uint8Array): Promise<Buffer> {
   const ids: Buffer[] = []
   for (const block of splitIntoBlocks(chunk)) {
-    if (ids.push(blockIdOf(block)) % BLOCKS_PER_STEP === 0) await breathe()
+    if (ids.push(computeBlockId(block)) % BLOCKS_PER_STEP === 0) await breathe()
   }
   return Buffer.concat(ids)
 }

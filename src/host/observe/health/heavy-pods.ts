@@ -9,8 +9,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { HeavyPods, MachineHealth, PodUsage } from '../../../core/status/health.ts'
 import {
   cgroupRoot,
+  parsePodUid,
   podCgroups,
-  podUidOf,
   readCgroupCounter,
   unreclaimableBytes,
 } from '../../base/cgroups.ts'
@@ -70,7 +70,7 @@ async function findCpuHeavyPods(hierarchy: string): Promise<PodMeasurement[]> {
     const cpuBeforeMs = cpuTimeMs(cgroup)
     const startedAt = performance.now()
     await sleep(CPU_SAMPLE_DURATION_MS)
-    return [podUidOf(cgroup), (cpuTimeMs(cgroup) - cpuBeforeMs) / (performance.now() - startedAt)]
+    return [parsePodUid(cgroup), (cpuTimeMs(cgroup) - cpuBeforeMs) / (performance.now() - startedAt)]
   }
 
   const cgroups = await podCgroups(hierarchy)
@@ -80,7 +80,7 @@ async function findCpuHeavyPods(hierarchy: string): Promise<PodMeasurement[]> {
 
 async function findMemoryHeavyPods(hierarchy: string): Promise<PodMeasurement[]> {
   return (await podCgroups(hierarchy))
-    .map((cgroup): PodMeasurement => [podUidOf(cgroup), unreclaimableBytes(cgroup)])
+    .map((cgroup): PodMeasurement => [parsePodUid(cgroup), unreclaimableBytes(cgroup)])
     .filter(([, bytes]) => bytes >= HEAVY_MEMORY_SHARE * totalmem())
 }
 

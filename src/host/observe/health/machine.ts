@@ -2,7 +2,7 @@
 import { readFile, statfs } from 'node:fs/promises'
 import { availableParallelism, freemem, loadavg, totalmem } from 'node:os'
 import type { DiskHealth, MachineHealth } from '../../../core/status/health.ts'
-import { type Mount, mountOf, parseMountInfo } from '../../base/files/mounts.ts'
+import { findMount, type Mount, parseMountInfo } from '../../base/files/mounts.ts'
 import { withheldCacheBytes } from '../../distribution/service/pod-memory-limit.ts'
 import { findHeavyPods } from './heavy-pods.ts'
 
@@ -15,11 +15,13 @@ export async function measureMachineHealth(
 ): Promise<MachineHealth> {
   const mounts = parseMountInfo(await readFile('/proc/self/mountinfo', 'utf8').catch(() => ''))
   const mountPoints = monitoredMountPoints(mounts, directory)
-  const disks = await Promise.all(mountPoints.map(async (path) => ({ path, used: await diskUsageOf(path) })))
+  const disks = await Promise.all(
+    mountPoints.map(async (path) => ({ path, used: await readDiskUsage(path) })),
+  )
 
   const usage = { load: (loadavg()[0] ?? 0) / availableParallelism(), memory: await memoryInUse() }
   const heavyPods = await findHeavyPods(usage).catch(() => ({}))
-  const imageDiskUsed = imageDirectory === null ? null : await diskUsageOf(imageDirectory)
+  const imageDiskUsed = imageDirectory === null ? null : await readDiskUsage(imageDirectory)
 
   return {
     ...usage,
@@ -41,14 +43,15 @@ async function memoryInUse(): Promise<number> {
  * file systems, where statfs hangs while the server is down.
  */
 export function monitoredMountPoints(mounts: readonly Mount[], directory: string): string[] {
-  const neededMounts = new Set([mountOf(mounts, '/'), mountOf(mounts, directory)])
+  const neededMounts = new Set([findMount(mounts, '/'), findMount(mounts, directory)])
   const disks = new Map<string, string>()
 
   for (const mount of mounts.toSorted(byDepth)) {
     const isDisk = mount.source.startsWith('/dev/') && (mount.root === '/' || mount.type === 'btrfs')
     const { isReadOnly, source, mountPoint } = mount
     // Skip read-only mounts, non-disk mounts that muster does not need, and mounts hidden by another mount.
-    if (isReadOnly || !(isDisk || neededMounts.has(mount)) || mountOf(mounts, mountPoint) !== mount) continue
+    if (isReadOnly || !(isDisk || neededMounts.has(mount)) || findMount(mounts, mountPoint) !== mount)
+      continue
     if (!disks.has(source)) disks.set(source, mountPoint)
   }
   return [...disks.values()].slice(0, DISKS_MAX)
@@ -59,7 +62,7 @@ const byDepth = (a: Mount, b: Mount): number =>
   a.root.length - b.root.length || a.mountPoint.length - b.mountPoint.length
 
 /** Returns the used fraction of blocks or inodes, whichever is higher. Like df, it excludes reserved blocks. */
-export async function diskUsageOf(path: string): Promise<number | null> {
+export async function readDiskUsage(path: string): Promise<number | null> {
   const stats = await statfs(path).catch(() => null)
   if (stats === null || stats.blocks === 0) return null
   const { blocks, bfree, bavail, files, ffree } = stats

@@ -139,13 +139,14 @@ export async function withStartErrors(
 
   return pods.map((pod) => {
     const sandbox = pod.awaitsSandbox ? sandboxErrors.get(pod.uid) : undefined
-    const sandboxError = sandbox && `its sandbox cannot be created on ${pod.machine}: ${rootCauseOf(sandbox)}`
+    const sandboxError =
+      sandbox && `its sandbox cannot be created on ${pod.machine}: ${extractRootCause(sandbox)}`
     return { ...pod, sandboxError, mountError: mountErrors.get(pod.uid) }
   })
 }
 
 /** Shortens a kubelet's chain of errors from the front, because the root cause is at the end. */
-export function rootCauseOf(message: string): string {
+export function extractRootCause(message: string): string {
   const text = message.replace(/rpc error: code = \w+ desc = |"?[0-9a-f]{64}"?/g, '')
   return text.length > ROOT_CAUSE_LENGTH_MAX ? text.slice(-ROOT_CAUSE_LENGTH_MAX).replace(/^.*?: /, '') : text
 }

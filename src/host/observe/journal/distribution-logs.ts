@@ -29,7 +29,7 @@ export function createDistributionLog(
 }
 
 /** Lists the files and directories that hold the keys, tokens and passwords to redact from logs. */
-export function secretPathsOf(paths: DaemonPaths): string[] {
+export function listSecretPaths(paths: DaemonPaths): string[] {
   const { runDirectory, kubernetes } = distributionPaths(paths)
   const { directories, dataDirectory } = kubernetes
   const k3sDataDirectory = dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s

@@ -12,12 +12,12 @@ import { type DistributionKind, isKubernetes } from '../../../core/base/settings
 import { shellQuotedIfNeeded } from '../../../core/base/shell-quoted.ts'
 import {
   declaredDisks,
+  findUnmountedDisk,
   type KnownDisk,
   readMounts,
-  unmountedDiskOf,
 } from '../../base/files/declared-disks.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
-import { isWithin, mountOf, resolveSymlinks } from '../../base/files/mounts.ts'
+import { findMount, isWithin, resolveSymlinks } from '../../base/files/mounts.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { serverPaths } from '../../distribution/k3s/paths.ts'
@@ -70,7 +70,7 @@ function dataPaths({ stateDirectory, settings, k3s }: DiskConfig): string[] {
 export function missingDiskProblem(config: DiskConfig, root = '/'): HostProblem | null {
   const disks = knownDisks(config, root)
   for (const path of dataPaths(config)) {
-    const disk = unmountedDiskOf(resolveSymlinks(path), root, disks)
+    const disk = findUnmountedDisk(resolveSymlinks(path), root, disks)
     if (disk === null) continue
     return {
       code: 'state.not-mounted',
@@ -103,7 +103,7 @@ export async function rememberStateDisks(config: DiskConfig, log: WriteLog, root
   const mounts = readMounts(root)
   const knownMountPoints = new Set(knownDisks(config, root).map(({ mountPoint }) => mountPoint))
   for (const path of dataPaths(config)) {
-    const mountPoint = mountOf(mounts, resolveSymlinks(path))?.mountPoint ?? '/'
+    const mountPoint = findMount(mounts, resolveSymlinks(path))?.mountPoint ?? '/'
     const file = recordFiles(config).find((recordFile) => !isWithin(recordFile, mountPoint))
     if (file === undefined || knownMountPoints.has(mountPoint) || ephemeralReason(path, root) !== null)
       continue

@@ -4,11 +4,11 @@ import { delimiter, join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { isKubernetes } from '../../../core/base/settings.ts'
 import type { DiskHealth } from '../../../core/status/health.ts'
-import { noexecMountOf, readMounts } from '../../base/files/declared-disks.ts'
-import { mountOf, resolveSymlinks } from '../../base/files/mounts.ts'
+import { findNoexecMount, readMounts } from '../../base/files/declared-disks.ts'
+import { findMount, resolveSymlinks } from '../../base/files/mounts.ts'
 import { readOnlyEtc } from '../../distribution/datastore-problems.ts'
 import { DEFAULT_DATA_DIRECTORY, IMAGE_FOLDER, SEARCH_PATH } from '../../distribution/kubernetes/paths.ts'
-import { diskUsageOf } from '../health/machine.ts'
+import { readDiskUsage } from '../health/machine.ts'
 import type { DaemonPaths } from '../leftover-services.ts'
 import type { PreflightConfig } from './environment.ts'
 
@@ -24,7 +24,7 @@ export function noexecProblems(
     alternative: string,
     severity: HostProblem['severity'] = 'error',
   ): HostProblem[] => {
-    const mount = noexecMountOf(path, root)
+    const mount = findNoexecMount(path, root)
     if (mount === null) return []
     return [
       {
@@ -74,7 +74,7 @@ const K3S_ETC_DIRECTORIES = ['/etc/rancher/k3s', '/etc/rancher/node']
 export function readOnlyEtcProblems({ cluster }: Pick<StorageConfig, 'cluster'>, root = '/'): HostProblem[] {
   if (cluster.distribution !== 'k3s') return []
   const mounts = readMounts(root)
-  const readOnlyMount = K3S_ETC_DIRECTORIES.map((path) => mountOf(mounts, resolveSymlinks(path))).find(
+  const readOnlyMount = K3S_ETC_DIRECTORIES.map((path) => findMount(mounts, resolveSymlinks(path))).find(
     (mount) => mount?.isReadOnly,
   )
   return readOnlyMount ? [readOnlyEtc(`${readOnlyMount.mountPoint} is mounted read-only`).problem] : []
@@ -96,9 +96,9 @@ export async function usedDisks({ cluster, stateDirectory, k3s }: StorageConfig)
   const mounts = readMounts('/')
   const disks = new Map<string, DiskHealth>()
   for (const path of paths) {
-    const mount = mountOf(mounts, resolveSymlinks(path))
+    const mount = findMount(mounts, resolveSymlinks(path))
     if (mount === null || mount.isReadOnly || disks.has(mount.source)) continue
-    const used = await diskUsageOf(mount.mountPoint)
+    const used = await readDiskUsage(mount.mountPoint)
     if (used !== null) disks.set(mount.source, { path: mount.mountPoint, used })
   }
   return [...disks.values()]

@@ -9,7 +9,7 @@ import {
   type SettingsWithPasswords,
   tokenEncodings,
 } from '../journal/daemon-secrets.ts'
-import { createDistributionLog, secretPathsOf } from '../journal/distribution-logs.ts'
+import { createDistributionLog, listSecretPaths } from '../journal/distribution-logs.ts'
 import { startJournal } from '../journal/journal.ts'
 import { readSecretsIn } from '../journal/known-secrets.ts'
 import { Redactor } from '../journal/redactor.ts'
@@ -41,7 +41,7 @@ export async function* offlineSupportFiles(
     ...tokenEncodings(config.token),
     ...passwordEncodings(config),
     ...passwordsInFiles(config),
-    ...(await readSecretsIn(secretPathsOf(config))),
+    ...(await readSecretsIn(listSecretPaths(config))),
   ]
 
   const kind = (['k3s', 'k0s', 'etcd'] as const).find((name) => existsSync(join(config.stateDirectory, name)))

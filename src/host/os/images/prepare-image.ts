@@ -7,7 +7,7 @@ import { mkdir, mkdtemp, readdir, rename, rm, stat, writeFile } from 'node:fs/pr
 import { join } from 'node:path'
 import type { Artefact } from '../../../core/file-sources.ts'
 import type { ContainerIdentity } from '../../../core/os/conversions.ts'
-import { sha256Hex, sha256Of } from '../../base/files/checksum.ts'
+import { computeFileSha256, sha256Hex } from '../../base/files/checksum.ts'
 import { syncDirectory } from '../../base/files/durable-file.ts'
 import { formatMebibytes, freeBytes } from '../../base/files/free-space.ts'
 import { type PreparedImage, SlotError } from '../slot-engine.ts'
@@ -169,7 +169,7 @@ async function checkImage(
   request: PrepareRequest,
   options: PrepareOptions,
 ): Promise<PreparedImage> {
-  const digest = await sha256Of(path)
+  const digest = await computeFileSha256(path)
   if (request.digest !== null && digest !== request.digest) {
     throw new SlotError(
       'MUSTER_E_SLOT_DIGEST',
@@ -354,7 +354,7 @@ async function buildImage(
 
     options.onProgress?.('checking the image')
     const inspected = await inspectImage(temporary, options.arch)
-    const digest = await sha256Of(temporary)
+    const digest = await computeFileSha256(temporary)
 
     const path = join(options.directory, `${digest}.img`)
     await rename(temporary, path)

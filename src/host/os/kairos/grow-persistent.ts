@@ -12,7 +12,7 @@ import { basename, dirname, join } from 'node:path'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { mountOf, parseMountInfo } from '../../base/files/mounts.ts'
+import { findMount, parseMountInfo } from '../../base/files/mounts.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { runProgram } from '../../base/run-program.ts'
 
@@ -131,7 +131,7 @@ async function readGrowableEntry({ disk, device, start, sectorBytes }: Partition
 
 /** Returns the partition mounted at `point`, or null unless it is a plain ext4 partition mounted read-write. */
 function findPartition(point: string): Partition | null {
-  const mount = mountOf(parseMountInfo(readFileSync('/proc/self/mountinfo', 'utf8')), point)
+  const mount = findMount(parseMountInfo(readFileSync('/proc/self/mountinfo', 'utf8')), point)
   if (mount?.mountPoint !== point || mount.root !== '/' || mount.type !== 'ext4' || mount.isReadOnly)
     return null
 

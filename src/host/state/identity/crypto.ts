@@ -23,10 +23,10 @@ import { toSignedBytes } from '../../../core/base/codec.ts'
 import type { Crypto } from '../../../core/base/crypto.ts'
 import { digest, type NodeId } from '../../../core/base/ids.ts'
 import type { Secret } from '../../../core/base/secret.ts'
-import { publicKeyOf } from './peer-id.ts'
+import { publicKeyFromNodeId } from './peer-id.ts'
 
 export function createCrypto(identity: Identity): Crypto {
-  const signingKey = signingKeyOf(identity)
+  const signingKey = deriveSigningKey(identity)
   const { publicKey: localSealKey } = identity.sealKey
   const openingKey = x25519PrivateKey(identity.sealKey.privateKey.reveal())
   const cachedPublicKeyOf = publicKeyCache()
@@ -44,7 +44,7 @@ export function createCrypto(identity: Identity): Crypto {
   }
 }
 
-export const signingKeyOf = ({ privateKeyProtobuf }: Pick<Identity, 'privateKeyProtobuf'>): KeyObject =>
+export const deriveSigningKey = ({ privateKeyProtobuf }: Pick<Identity, 'privateKeyProtobuf'>): KeyObject =>
   ed25519PrivateKey(privateKeyFromProtobuf(privateKeyProtobuf.reveal()).raw)
 
 const SIGNATURE_LENGTH = 64
@@ -58,7 +58,7 @@ function publicKeyCache(): (id: NodeId) => KeyObject | null {
   const keys = new Map<NodeId, KeyObject>()
   return (id) => {
     const cachedKey = keys.get(id)
-    const key = cachedKey ?? publicKeyOf(id)
+    const key = cachedKey ?? publicKeyFromNodeId(id)
     if (key === null) return null
     setBounded(keys, id, key, CACHED_KEYS_MAX)
     return key

@@ -13,7 +13,7 @@ import { keySchema } from '../../../core/base/record.ts'
 import { Secret } from '../../../core/base/secret.ts'
 import { openEnvelope, wrapInEnvelope } from '../envelope.ts'
 import { IDENTITY_FILE, readStateFileIfExists, type StateStore } from '../store.ts'
-import { StoreError, storeErrorOf } from '../store-errors.ts'
+import { StoreError, toStoreError } from '../store-errors.ts'
 import { type Identity, x25519PublicKey } from './crypto.ts'
 import { wireguardKeys, wireguardPublicKey } from './wireguard-keys.ts'
 
@@ -31,7 +31,7 @@ type IdentityDocument = z.infer<typeof documentSchema>
 export async function loadIdentity(directory: string): Promise<Identity | null> {
   const path = join(directory, IDENTITY_FILE)
   const bytes = await readStateFileIfExists(path).catch((error: unknown) => {
-    throw storeErrorOf(error, `cannot read the identity ${path}`)
+    throw toStoreError(error, `cannot read the identity ${path}`)
   })
   if (bytes === 'too-large') throw damagedIdentityError(path, 'it is too large')
   return bytes === null ? null : toIdentity(parseDocument(path, bytes))

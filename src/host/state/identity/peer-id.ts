@@ -7,14 +7,14 @@ import { type NodeId, nodeId } from '../../../core/base/ids.ts'
 /** The length of an Ed25519 peer ID. Longer input is rejected early, because base58 decoding takes quadratic time. */
 const PEER_ID_LENGTH_MAX = 52
 
-export function peerIdOf(key: KeyObject): NodeId | null {
+export function peerIdFromKey(key: KeyObject): NodeId | null {
   if (key.asymmetricKeyType !== 'ed25519') return null
   const { x = '' } = (key.type === 'private' ? createPublicKey(key) : key).export({ format: 'jwk' })
   return nodeId(peerIdFromPublicKey(publicKeyFromRaw(Buffer.from(x, 'base64url'))).toString())
 }
 
 /** Extracts the public key from a peer ID. Returns null unless the ID is a canonically encoded Ed25519 ID. */
-export function publicKeyOf(id: NodeId): KeyObject | null {
+export function publicKeyFromNodeId(id: NodeId): KeyObject | null {
   if (id.length > PEER_ID_LENGTH_MAX) return null
   try {
     const peer = peerIdFromString(id)

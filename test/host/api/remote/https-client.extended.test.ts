@@ -15,8 +15,8 @@ import {
 } from '../../../../src/host/api/remote/https-client.ts'
 import { connectRelayed, lookUpSite } from '../../../../src/host/api/remote/relay-client.ts'
 import { answerSchema, readMessage, sendMessage } from '../../../../src/host/api/remote/relay-protocol.ts'
-import { siteIdOf, siteProofOf } from '../../../../src/host/api/remote/site-key.ts'
-import { peerIdOf } from '../../../../src/host/state/identity/peer-id.ts'
+import { deriveSiteId, signSiteProof } from '../../../../src/host/api/remote/site-key.ts'
+import { peerIdFromKey } from '../../../../src/host/state/identity/peer-id.ts'
 import { type RemoteMember, startMember } from '../../../cli/remote-member.ts'
 import { defined } from '../../../defined.ts'
 import { eventually } from '../../../eventually.ts'
@@ -24,7 +24,7 @@ import { failureOf, startFrozenListener, startHungServer, useFakeClock } from '.
 import { listen } from '../../base/outbound/tinyproxy.ts'
 
 const { privateKey } = generateKeyPairSync('ed25519')
-const operator = defined(peerIdOf(privateKey))
+const operator = defined(peerIdFromKey(privateKey))
 const credentials = await createTlsCredentials(privateKey)
 
 const onLoopback = (port: number): MemberAddress => ({ host: '127.0.0.1', port })
@@ -209,7 +209,7 @@ async function startRendezvous(answer: object | null) {
 
 describe('a rendezvous', () => {
   const psk = new Uint8Array(32).fill(7)
-  const servers = [{ id: operator, proof: siteProofOf(psk, operator) }]
+  const servers = [{ id: operator, proof: signSiteProof(psk, operator) }]
   const connectThrough = (address: MemberAddress): Promise<unknown> =>
     failureOf(connectRelayed(address, credentials, operator, new AbortController().signal))
 
@@ -221,7 +221,7 @@ describe('a rendezvous', () => {
     ['does not know the site', async () => (await startRendezvous({ kind: 'servers', servers: [] })).address],
   ])('finds a site’s servers although the first rendezvous %s', async (_, startFault) => {
     const addresses = [await startFault(), (await startRendezvous({ kind: 'servers', servers })).address]
-    expect(await lookUpSite('shop', siteIdOf(psk), addresses, credentials)).toEqual([operator])
+    expect(await lookUpSite('shop', deriveSiteId(psk), addresses, credentials)).toEqual([operator])
   })
 
   it('that is named by its host name is given up four seconds after the name is resolved', async () => {

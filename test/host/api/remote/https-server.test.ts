@@ -10,7 +10,7 @@ import { createDaemonClient } from '../../../../src/host/api/client.ts'
 import { createTlsCredentials } from '../../../../src/host/api/remote/certificate.ts'
 import { createHttpsTransport } from '../../../../src/host/api/remote/https-client.ts'
 import { startRemoteApi } from '../../../../src/host/api/remote/https-server.ts'
-import { peerIdOf } from '../../../../src/host/state/identity/peer-id.ts'
+import { peerIdFromKey } from '../../../../src/host/state/identity/peer-id.ts'
 import { type RemoteMember, startMember } from '../../../cli/remote-member.ts'
 import { defined } from '../../../defined.ts'
 import { eventually } from '../../../eventually.ts'
@@ -18,7 +18,7 @@ import { FakeDaemon } from '../fixtures.ts'
 
 const newKey = async () => {
   const { privateKey } = generateKeyPairSync('ed25519')
-  const id = defined(peerIdOf(privateKey))
+  const id = defined(peerIdFromKey(privateKey))
   return { id, credentials: await createTlsCredentials(privateKey) }
 }
 
@@ -62,12 +62,12 @@ describe('the remote API’s TLS identity', () => {
     const { cert } = await createTlsCredentials(privateKey)
     const read = new X509Certificate(cert)
     expect(read.verify(read.publicKey)).toBe(true)
-    expect(peerIdOf(read.publicKey)).toBe(peerIdOf(privateKey))
+    expect(peerIdFromKey(read.publicKey)).toBe(peerIdFromKey(privateKey))
     expect((await createTlsCredentials(privateKey)).cert).toBe(cert)
   })
 
   it('no libp2p peer ID is derived from an Ed448 key, because only Ed25519 is supported', () => {
-    expect(peerIdOf(generateKeyPairSync('ed448').publicKey)).toBeNull()
+    expect(peerIdFromKey(generateKeyPairSync('ed448').publicKey)).toBeNull()
   })
 })
 

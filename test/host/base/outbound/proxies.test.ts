@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest'
-import { goOutboundVariables, proxyFor } from '../../../../src/host/base/outbound/proxies.ts'
+import { findProxy, goOutboundVariables } from '../../../../src/host/base/outbound/proxies.ts'
 
 const ALL_PROXY = 'http://proxy.example:3128'
 const isDirect = (url: string, NO_PROXY: string): boolean =>
-  proxyFor(new URL(url), { ALL_PROXY, NO_PROXY }) === null
+  findProxy(new URL(url), { ALL_PROXY, NO_PROXY }) === null
 
 it.each([
   ['http://10.86.3.4:9000', '127.0.0.0/8, 10.86.0.0/16'],
@@ -31,7 +31,7 @@ it.each([
 })
 
 it('a proxy URL without a scheme defaults to http://', () => {
-  expect(proxyFor(new URL('https://a.example'), { https_proxy: 'proxy:3128' })?.url.href).toBe(
+  expect(findProxy(new URL('https://a.example'), { https_proxy: 'proxy:3128' })?.url.href).toBe(
     'http://proxy:3128/',
   )
 })

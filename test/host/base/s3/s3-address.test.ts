@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { awsRegionOf, possibleBuckets } from '../../../../src/host/base/s3/s3-address.ts'
+import { parseAwsRegion, possibleBuckets } from '../../../../src/host/base/s3/s3-address.ts'
 
 const interpretations = (address: string): string[] =>
   possibleBuckets(address).map(({ endpoint, bucket, prefix, isVirtualHosted: isByHost }) =>
@@ -18,7 +18,7 @@ it('an AWS S3 URL is parsed into its endpoint, bucket, prefix and region', () =>
   ])
   expect(
     ['backups.s3.eu-central-1', 's3-us-gov-west-1', 's3'].map((host) =>
-      awsRegionOf(`https://${host}.amazonaws.com/a`),
+      parseAwsRegion(`https://${host}.amazonaws.com/a`),
     ),
   ).toEqual(['eu-central-1', 'us-gov-west-1', null])
 })

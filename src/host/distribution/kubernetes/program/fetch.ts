@@ -3,7 +3,7 @@ import { type BigIntStats, statSync } from 'node:fs'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { Artefact } from '../../../../core/file-sources.ts'
-import { sha256Of } from '../../../base/files/checksum.ts'
+import { computeFileSha256 } from '../../../base/files/checksum.ts'
 import type { Content } from '../../../downloads/content.ts'
 import { notFetched } from '../problems/kubernetes-problems.ts'
 
@@ -47,7 +47,7 @@ export class ChecksumCache {
     const cached = this.#checksums.get(path)
     if (cached?.fileIdentity === fileIdentity) return cached.sha256
 
-    const sha256 = await sha256Of(path)
+    const sha256 = await computeFileSha256(path)
     this.#checksums.set(path, { fileIdentity, sha256 })
     return sha256
   }

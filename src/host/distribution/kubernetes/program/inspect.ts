@@ -3,8 +3,8 @@
 import type { Explanation } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import { parseK3sVersion } from '../../../../core/kubernetes/settings.ts'
-import { sha256Of } from '../../../base/files/checksum.ts'
-import { noexecMountOf } from '../../../base/files/declared-disks.ts'
+import { computeFileSha256 } from '../../../base/files/checksum.ts'
+import { findNoexecMount } from '../../../base/files/declared-disks.ts'
 import { isExecutable } from '../../../base/files/read.ts'
 import { runProgram } from '../../../base/run-program.ts'
 import { K0S } from '../../k0s/binary.ts'
@@ -36,11 +36,14 @@ export async function inspectBinaryFile(
     return { message: `${path} is not a program for amd64, arm64 or arm`, hint: releaseHint }
   }
 
-  const sha256 = await sha256Of(path)
+  const sha256 = await computeFileSha256(path)
   if (arch !== localArchitecture) return { path, arch, sha256, version: null }
   if (!(await isExecutable(path))) {
     return (
-      noexecMountOf(path) ?? { message: `${path} is not executable`, hint: `run \`chmod +x ${path}\` first` }
+      findNoexecMount(path) ?? {
+        message: `${path} is not executable`,
+        hint: `run \`chmod +x ${path}\` first`,
+      }
     )
   }
 

@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { readdir, readFile, readlink, rename, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { sha256Of } from '../../../base/files/checksum.ts'
+import { computeFileSha256 } from '../../../base/files/checksum.ts'
 import { syncDirectory, syncTree, writeDurably } from '../../../base/files/durable-file.ts'
 import { isDirectoryInUse } from '../../../base/processes.ts'
 import { runProgram } from '../../../base/run-program.ts'
@@ -94,7 +94,7 @@ async function isIntact(binDirectory: string): Promise<boolean> {
 
   for (const path of files) if (!checksums.has(path) && (await isBlankFile(path))) return false
   for (const [path, checksum] of checksums) {
-    if ((await sha256Of(path).catch(() => null)) !== checksum) return false
+    if ((await computeFileSha256(path).catch(() => null)) !== checksum) return false
   }
 
   for (const [name, listedTarget] of await readTwoColumnFile(binDirectory, '.links')) {

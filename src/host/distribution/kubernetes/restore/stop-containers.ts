@@ -5,11 +5,11 @@
 import { basename } from 'node:path'
 import { readTextOrNull } from '../../../base/files/read.ts'
 import {
-  commandLineOf,
   findProcesses,
   listProcesses,
   processStat,
-  startTimeOf,
+  readCommandLine,
+  readStartTime,
   terminateProcess,
 } from '../../../base/processes.ts'
 import { CONTAINER_GRACE_MS } from '../../timing.ts'
@@ -19,7 +19,9 @@ const KILL_TIMEOUT_MS = 5_000
 
 /** Stops all pods, or those with the given sandbox IDs. Returns the number of pods. */
 export async function stopContainers(sandboxIds?: readonly string[]): Promise<number> {
-  const shimPids = await Array.fromAsync(findProcesses(async (pid) => isShim(commandLineOf(pid), sandboxIds)))
+  const shimPids = await Array.fromAsync(
+    findProcesses(async (pid) => isShim(readCommandLine(pid), sandboxIds)),
+  )
   await Promise.all(shimPids.map(stopPod))
   return shimPids.length
 }
@@ -43,8 +45,8 @@ const listChildPids = async (parentPid: number): Promise<number[]> =>
   (await listProcesses()).filter((pid) => Number(processStat(pid)[1]) === parentPid)
 
 async function stopProcess(pid: number, graceMs: number): Promise<void> {
-  const startTime = startTimeOf(pid)
+  const startTime = readStartTime(pid)
   if (startTime !== null) {
-    await terminateProcess(pid, () => startTimeOf(pid) === startTime, graceMs, KILL_TIMEOUT_MS)
+    await terminateProcess(pid, () => readStartTime(pid) === startTime, graceMs, KILL_TIMEOUT_MS)
   }
 }

@@ -2,7 +2,7 @@
 import { readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorText } from '../../../../core/base/error-text.ts'
-import { sha256Of } from '../../../base/files/checksum.ts'
+import { computeFileSha256 } from '../../../base/files/checksum.ts'
 import { CONTAINERD_NAME_ANNOTATION, OCI_REF_NAME_ANNOTATION } from '../../../base/files/image-archive.ts'
 import { SlotError } from '../../slot-engine.ts'
 import { DOCUMENT_BYTES_MAX, type OciDescriptor, parseOciDocument } from '../oci.ts'
@@ -65,7 +65,7 @@ export function requireSmallDocument(descriptor: OciDescriptor, name: string): O
 
 export async function verifyBlobFile(path: string, { digest, size }: OciDescriptor): Promise<void> {
   const stats = await withReadError(stat(path), path)
-  const isIntact = stats.size === size && `sha256:${await sha256Of(path)}` === digest
+  const isIntact = stats.size === size && `sha256:${await computeFileSha256(path)}` === digest
   if (!isIntact) throw digestMismatchError(path, digest)
 }
 

@@ -5,7 +5,7 @@ import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { signalIfRunning, startTimeOf } from '../../../../../src/host/base/processes.ts'
+import { readStartTime, signalIfRunning } from '../../../../../src/host/base/processes.ts'
 import { StrandedPods } from '../../../../../src/host/distribution/k3s/stranded-pods.ts'
 import { resetPodNetwork } from '../../../../../src/host/distribution/kubernetes/restore/reset-pod-network.ts'
 import { stopContainers } from '../../../../../src/host/distribution/kubernetes/restore/stop-containers.ts'
@@ -32,7 +32,7 @@ async function startPod(container = 'echo $$ >app.pid; exec sleep 600') {
   onTestFinished(() => void (shim.pid && signalIfRunning(-shim.pid, 'SIGKILL')))
   await eventually(() => expect(linesOf(join(cwd, 'app.pid'))[0]).toBeTruthy())
   const running = (): string[] =>
-    ['init', 'app'].filter((name) => startTimeOf(Number(linesOf(join(cwd, `${name}.pid`))[0])) !== null)
+    ['init', 'app'].filter((name) => readStartTime(Number(linesOf(join(cwd, `${name}.pid`))[0])) !== null)
   return { id, cwd, running }
 }
 

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { signalIfRunning, startTimeOf } from '../../../../../src/host/base/processes.ts'
+import { readStartTime, signalIfRunning } from '../../../../../src/host/base/processes.ts'
 import { runHooks } from '../../../../../src/host/distribution/kubernetes/start/hooks.ts'
 import { HOOK_TIMEOUT_MS } from '../../../../../src/host/distribution/timing.ts'
 import { putFile, useEmptyDirectory } from '../../../../directories.ts'
@@ -24,7 +24,7 @@ it('a hook that times out is stopped together with its programs, so that its nex
   const ran = afterTimeout(download, HOOK_TIMEOUT_MS, () => run(`${download} | sh`))
   await expect(ran).rejects.toMatchObject(problem('k3s.hook-failed'))
   const pid = Number(linesOf(`${download}.pid`)[0])
-  onTestFinished(() => void (startTimeOf(pid) && signalIfRunning(pid, 'SIGKILL')))
+  onTestFinished(() => void (readStartTime(pid) && signalIfRunning(pid, 'SIGKILL')))
   await untilExited(pid)
 })
 
@@ -32,5 +32,5 @@ it('a program that a successful hook has started in the background keeps running
   await run(`sleep 600 & echo $! >${root}/pid`)
   const pid = Number(linesOf(join(root, 'pid'))[0])
   onTestFinished(() => signalIfRunning(pid, 'SIGKILL'))
-  expect(startTimeOf(pid)).not.toBeNull()
+  expect(readStartTime(pid)).not.toBeNull()
 })
