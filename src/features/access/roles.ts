@@ -4,7 +4,7 @@ import * as z from 'zod'
 import type { RemoteCaller } from '../../host/api/remote-access.ts'
 import { nullOnStatus } from '../../host/distribution/kubernetes/api-error.ts'
 import { type ApiRequester, listObjects, readObject } from '../../host/distribution/kubernetes/objects.ts'
-import { listOf, metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
+import { listSchema, metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
 
 const apiGroup = 'rbac.authorization.k8s.io'
 const RBAC_API_PATH = `/apis/${apiGroup}/v1`
@@ -19,9 +19,9 @@ const CLUSTER_ROLES: Readonly<Record<RemoteCaller, string>> = {
 const namedObjectSchema = z.object({ metadata: metadataSchema })
 const bindingSchema = z.object({
   roleRef: section({ name: text }),
-  subjects: listOf(z.object({ name: text })),
+  subjects: listSchema(z.object({ name: text })),
 })
-const roleSchema = z.object({ rules: listOf(z.looseObject({ resources: listOf(text) })) })
+const roleSchema = z.object({ rules: listSchema(z.looseObject({ resources: listSchema(text) })) })
 
 export const toKubernetesGroup = (role: RemoteCaller): string => `muster:${role}s`
 

@@ -14,7 +14,7 @@ import {
   readObject,
 } from '../../host/distribution/kubernetes/objects.ts'
 import { listPods } from '../../host/distribution/kubernetes/pods.ts'
-import { listOf, section, stringMap, text } from '../../host/distribution/kubernetes/schemas.ts'
+import { listSchema, section, stringMap, text } from '../../host/distribution/kubernetes/schemas.ts'
 import type { ForwardTarget } from './api.ts'
 
 export class TargetError extends HintedError {
@@ -47,7 +47,7 @@ const serviceSchema = z.object({
   spec: section({
     type: text,
     selector: stringMap,
-    ports: listOf(
+    ports: listSchema(
       z.object({ port: z.number(), protocol: text, targetPort: z.union([z.number(), z.string()]) }),
     ),
   }),

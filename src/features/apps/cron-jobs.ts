@@ -3,9 +3,9 @@ import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { type ApiRequester, listObjects } from '../../host/distribution/kubernetes/objects.ts'
 import {
-  conditionOf,
   conditions,
-  listOf,
+  findCondition,
+  listSchema,
   type Metadata,
   metadataSchema,
   section,
@@ -14,7 +14,7 @@ import {
 const opaque = z.unknown().optional()
 const podTemplate = section({
   spec: section({
-    containers: listOf(z.object({ image: opaque, command: opaque, args: opaque, env: opaque })),
+    containers: listSchema(z.object({ image: opaque, command: opaque, args: opaque, env: opaque })),
   }),
 })
 const cronJobSchema = z.object({
@@ -63,10 +63,10 @@ const belongsTo = ({ metadata }: Job, cronJob: Metadata): boolean =>
   metadata.ownerReferences.some(({ kind, name }) => kind === 'CronJob' && name === cronJob.name)
 
 const isFinished = ({ status }: Job): boolean =>
-  ['Complete', 'Failed'].some((type) => conditionOf(status.conditions, type, 'True') !== undefined)
+  ['Complete', 'Failed'].some((type) => findCondition(status.conditions, type, 'True') !== undefined)
 
 function findJobFailure({ metadata, status }: Job): string | null {
-  const failedCondition = conditionOf(status.conditions, 'Failed', 'True')
+  const failedCondition = findCondition(status.conditions, 'Failed', 'True')
   return failedCondition === undefined
     ? null
     : `the Job ${metadata.name} has failed: ${failedCondition.message ?? 'no reason given'}`

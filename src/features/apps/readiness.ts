@@ -18,9 +18,9 @@ import {
 import type { StatusDocument } from '../../core/status/status.ts'
 import { type ApiRequester, listObjects } from '../../host/distribution/kubernetes/objects.ts'
 import {
-  conditionOf,
   conditions,
   eventSchema,
+  findCondition,
   metadataSchema,
   section,
   stringMap,
@@ -205,7 +205,7 @@ function findBlocker(object: LiveObject, cluster: ClusterState): Blocker | null 
   const podLocation = ['Job', 'Pod'].includes(object.kind) ? formatPodLocation(candidates) : ''
   const [blocker = { reason: reason + podLocation }] = candidates.flatMap(podBlockers)
 
-  const isFinal = conditionOf(object.status.conditions, 'Failed', 'True') !== undefined
+  const isFinal = findCondition(object.status.conditions, 'Failed', 'True') !== undefined
   return {
     ...blocker,
     isFinal,
@@ -275,7 +275,9 @@ function selectAppObjects(manifest: readonly AppObject[], liveObjects: readonly 
     keys.add(job)
 
     if (
-      liveObjects.some(({ key, status }) => key === job && conditionOf(status.conditions, 'Complete', 'True'))
+      liveObjects.some(
+        ({ key, status }) => key === job && findCondition(status.conditions, 'Complete', 'True'),
+      )
     ) {
       continue
     }
@@ -304,7 +306,7 @@ function notReadyReason(object: LiveObject, cluster: ClusterState): string | nul
   const isThisObject = (other: { namespace: string; name: string }): boolean =>
     fullName(other) === fullName(metadata)
 
-  const condition = (type: string) => conditionOf(status.conditions, type, 'True')
+  const condition = (type: string) => findCondition(status.conditions, type, 'True')
   switch (kind) {
     case 'HelmChart':
       return undeployed.has(key) ? 'Helm has not deployed its release' : null

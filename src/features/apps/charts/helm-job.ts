@@ -13,8 +13,8 @@ import {
   readObject,
 } from '../../../host/distribution/kubernetes/objects.ts'
 import {
-  conditionOf,
   conditions,
+  findCondition,
   metadataSchema,
   section,
   stringMap,
@@ -58,7 +58,7 @@ type Job = z.infer<typeof jobSchema>
 type ChartCheck = Pick<ManifestCheck, 'api' | 'isLeader' | 'stalledMs'>
 
 const isComplete = ({ status }: Job): boolean =>
-  conditionOf(status.conditions, 'Complete', 'True') !== undefined
+  findCondition(status.conditions, 'Complete', 'True') !== undefined
 
 const jobPath = (name: string): string =>
   namespacedObjectPath('/apis/batch/v1', 'jobs', { namespace: 'kube-system', name })

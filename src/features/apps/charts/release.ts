@@ -18,7 +18,7 @@ import {
   parseResponse,
   readObject,
 } from '../../../host/distribution/kubernetes/objects.ts'
-import { listOf, metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
+import { listSchema, metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
 import type { AppObject } from '../app-report.ts'
 import { ClusterObjects } from '../cluster-objects.ts'
 import { type DesiredObject, parseManifestContent } from '../manifest-content.ts'
@@ -59,8 +59,8 @@ const contentSchema = z.object({
   info: section({ description: text }),
   chart: section({ metadata: section({ name: text }) }),
   manifest: text,
-  hooks: listOf(
-    z.object({ name: text, manifest: text, events: listOf(text), last_run: section({ phase: text }) }),
+  hooks: listSchema(
+    z.object({ name: text, manifest: text, events: listSchema(text), last_run: section({ phase: text }) }),
   ),
   config: z.record(z.string(), z.unknown()).nullish(),
 })

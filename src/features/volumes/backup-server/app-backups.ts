@@ -8,7 +8,7 @@ import * as z from 'zod'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
 import { listObjects, patchObject, readObject } from '../../../host/distribution/kubernetes/objects.ts'
-import { listOf, metadataSchema, section } from '../../../host/distribution/kubernetes/schemas.ts'
+import { listSchema, metadataSchema, section } from '../../../host/distribution/kubernetes/schemas.ts'
 import type { LocalVolume } from '../core/record.ts'
 import { hashConfiguration, hashCustomResources, hashValues } from '../kubernetes/configuration.ts'
 import { CONFIG_MAPS } from '../kubernetes/records.ts'
@@ -67,7 +67,7 @@ const workloadSchema = z
  * Hashes that show whether a datastore backup is still up to date. `state` is one hash of all watched objects and
  * settings. `volumes` has one hash per volume, which also covers the workloads that mount the volume.
  */
-const contentsSchema = z.object({ state: z.string(), volumes: listOf(z.string()) })
+const contentsSchema = z.object({ state: z.string(), volumes: listSchema(z.string()) })
 type Contents = z.infer<typeof contentsSchema>
 const destinationsSchema = z.record(z.string(), contentsSchema).catch(() => ({}))
 const storedSchema = z.object({ metadata: metadataSchema, data: section({ places: z.string().catch('') }) })

@@ -6,14 +6,14 @@ import {
   namespacedObjectPath,
   patchObject,
 } from '../../../host/distribution/kubernetes/objects.ts'
-import { listOf, metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
+import { listSchema, metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
 import { parentKey } from '../core/claims.ts'
 
 const FINALIZER = 'muster.dev/final-backup'
 
 const ownedSchema = metadataSchema.extend({
-  finalizers: listOf(z.string()),
-  ownerReferences: listOf(z.object({ apiVersion: text, kind: text, name: text })),
+  finalizers: listSchema(z.string()),
+  ownerReferences: listSchema(z.object({ apiVersion: text, kind: text, name: text })),
 })
 type Ancestor = z.infer<typeof ownedSchema>
 

@@ -2,7 +2,7 @@
 import { hash } from 'node:crypto'
 import * as z from 'zod'
 import { type ApiRequester, listObjects, readObject } from '../../../host/distribution/kubernetes/objects.ts'
-import { listOf, metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
+import { listSchema, metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
 
 export const hashValues = (...values: unknown[]): string =>
   hash('sha256', JSON.stringify(values)).slice(0, 16)
@@ -52,7 +52,7 @@ const CUSTOM_API_SELECTOR = { labelSelector: 'kube-aggregator.kubernetes.io/auto
  */
 const K3S_GROUP = 'k3s.cattle.io'
 const apiServiceSchema = z.object({ spec: z.object({ group: z.string(), version: z.string() }) })
-const discoverySchema = z.object({ resources: listOf(z.object({ name: z.string() })) })
+const discoverySchema = z.object({ resources: listSchema(z.object({ name: z.string() })) })
 
 /** Hashes the custom resources of all namespaces, except those with an owner reference, which controllers generate. */
 export async function hashCustomResources(api: ApiRequester): Promise<string> {

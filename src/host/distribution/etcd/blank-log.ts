@@ -6,7 +6,7 @@
 import { join } from 'node:path'
 import { readPart } from '../../base/files/file-part.ts'
 import { listDirectoryNames } from '../data-directory.ts'
-import { commitIndexOf, parseSegment } from './wal.ts'
+import { parseCommitIndex, parseSegment } from './wal.ts'
 
 const FIRST_SEGMENT = '0000000000000000-0000000000000000.wal'
 /** How many bytes of etcd's write-ahead log to read. A new cluster's first commit is in the first few hundred bytes. */
@@ -23,7 +23,7 @@ export function isLogBlank(etcdDirectory: string): boolean {
       readPart(join(walDirectory, FIRST_SEGMENT), 0, INSPECTED_BYTES),
     )
     const hasReachedEnd = trailingBytes.length > 0 && trailingBytes.every((byte) => byte === 0)
-    return hasReachedEnd && !records.some((record) => commitIndexOf(record) > 0n)
+    return hasReachedEnd && !records.some((record) => parseCommitIndex(record) > 0n)
   } catch {
     return false
   }

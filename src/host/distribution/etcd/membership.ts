@@ -11,7 +11,7 @@ import {
 } from '../datastore-problems.ts'
 import type { MemberSpec } from '../reconciler/backend.ts'
 import { type EtcdClient, EtcdError, type MemberList } from './client.ts'
-import { type EtcdObservation, hostOf, type ObservedMember } from './observe.ts'
+import { type EtcdObservation, hostFromUrl, type ObservedMember } from './observe.ts'
 
 export interface JoiningMember {
   readonly name: string
@@ -57,7 +57,7 @@ export async function removeStaleLearner(etcd: EtcdClient, url: string, address:
     // An outdated member list could show a voter as a learner.
     await etcd.linearizableRead(url)
     const { members } = await etcd.members(url)
-    const localMember = members.find(({ peerUrls }) => peerUrls.map(hostOf).includes(address))
+    const localMember = members.find(({ peerUrls }) => peerUrls.map(hostFromUrl).includes(address))
     if (localMember === undefined || !localMember.isLearner || localMember.name === '') return false
 
     await etcd.remove(url, localMember.id)
@@ -155,7 +155,7 @@ function decideRemoval(
   { knownMembers, gone, evict }: PlannedMembers,
   { removalMs, evictMs, unstartedMs }: RemovalDelays,
 ): { event: RemovedMember['event']; delayMs: number } | null {
-  const hosts = member.peerUrls.map(hostOf)
+  const hosts = member.peerUrls.map(hostFromUrl)
   // Never remove the local etcd member, or a member at the address of a machine in the plan. Addresses are checked
   // before names, because a new machine may have reused the name of a removed machine.
   if (member.isLocal || knownMembers.some(({ address }) => hosts.includes(address))) return null

@@ -117,7 +117,7 @@ async function observeStarting(
   const hasQuorum = memberState === 'voter'
 
   const observeMember = async (member: EtcdMember): Promise<ObservedMember> => {
-    const isOwn = member.peerUrls.some((url) => hostOf(url) === address)
+    const isOwn = member.peerUrls.some((url) => hostFromUrl(url) === address)
     // Wait only briefly for a peer. It may be starting too, and a request to a starting etcd hangs.
     const isHealthy = isOwn
       ? hasQuorum
@@ -141,7 +141,7 @@ async function knowsLeader(
 ): Promise<boolean> {
   const hasStarted = url !== undefined && name !== ''
   if (!hasStarted) return false
-  const status = await nullOnEtcdError(etcd.status(etcdUrl(hostOf(url), clientPort)))
+  const status = await nullOnEtcdError(etcd.status(etcdUrl(hostFromUrl(url), clientPort)))
   return status?.hasLeader ?? false
 }
 
@@ -162,11 +162,11 @@ export function nodeOfMember(
     return memberName
   }
 
-  const hosts = peerUrls.map(hostOf)
+  const hosts = peerUrls.map(hostFromUrl)
   return knownMembers.find(({ address }) => hosts.includes(address))?.name ?? memberName ?? hosts[0] ?? id
 }
 
-export const hostOf = (url: string): string => new URL(url).hostname.replace(/^\[|\]$/g, '')
+export const hostFromUrl = (url: string): string => new URL(url).hostname.replace(/^\[|\]$/g, '')
 
 /** Returns the member list of the first other member that answers. */
 function listFromOthers(

@@ -46,7 +46,7 @@ function parseRecord(bytes: Uint8Array): WalRecord {
 }
 
 /** Returns the commit index of a hard state record (field 3 of raftpb.HardState), or 0 for any other record. */
-export function commitIndexOf({ type, data }: WalRecord): bigint {
+export function parseCommitIndex({ type, data }: WalRecord): bigint {
   if (type !== HARD_STATE_RECORD) return 0n
 
   const reader = new BinaryReader(data)

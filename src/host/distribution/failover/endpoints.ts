@@ -1,7 +1,7 @@
 /** Reads EndpointSlices, and marks the endpoints on a failed machine as not ready. */
 import * as z from 'zod'
 import { type ApiRequester, listObjects, namespacedObjectPath, patchObject } from '../kubernetes/objects.ts'
-import { listOf, metadataSchema } from '../kubernetes/schemas.ts'
+import { listSchema, metadataSchema } from '../kubernetes/schemas.ts'
 
 const DISCOVERY_API = '/apis/discovery.k8s.io/v1'
 
@@ -13,7 +13,7 @@ const endpointSchema = z.looseObject({
 })
 type Endpoint = z.infer<typeof endpointSchema>
 
-const sliceSchema = z.object({ metadata: metadataSchema, endpoints: listOf(endpointSchema) })
+const sliceSchema = z.object({ metadata: metadataSchema, endpoints: listSchema(endpointSchema) })
 type Slice = z.infer<typeof sliceSchema>
 
 export function readEndpointSlices(api: ApiRequester): Promise<Slice[]> {

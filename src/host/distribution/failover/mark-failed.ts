@@ -14,7 +14,7 @@ import { type ApiRequester, patchObject, readObject } from '../kubernetes/object
 import { claimsOf, deletePod, listPods, podPath } from '../kubernetes/pods.ts'
 import type { ReadReplicatedVolumes } from '../kubernetes/replicated-volumes.ts'
 import {
-  conditionOf,
+  findCondition,
   leaseSchema,
   type NodeObject,
   nodeSchema,
@@ -129,7 +129,7 @@ async function takePodOutOfService(api: ApiRequester, pod: Pod): Promise<void> {
 }
 
 async function markNotReady(api: ApiRequester, pod: Pod, message = LOST_MESSAGE): Promise<void> {
-  const readyCondition = conditionOf(pod.status.conditions, 'Ready', 'True')
+  const readyCondition = findCondition(pod.status.conditions, 'Ready', 'True')
   if (readyCondition === undefined) return
 
   const lastTransitionTime = `${new Date().toISOString().slice(0, 19)}Z`

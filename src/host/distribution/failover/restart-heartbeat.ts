@@ -14,7 +14,7 @@ import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { type KubernetesApi, nodePath } from '../kubernetes/api.ts'
 import { type ApiRequester, patchObject, readObject } from '../kubernetes/objects.ts'
-import { conditionOf, nodeSchema } from '../kubernetes/schemas.ts'
+import { findCondition, nodeSchema } from '../kubernetes/schemas.ts'
 import type { ExitReason } from '../service/exit-reason.ts'
 import { readLeaseVersion } from './lost-taint.ts'
 
@@ -96,7 +96,7 @@ export class RestartHeartbeat {
   async #sendHeartbeat(api: ApiRequester, restart: Restart): Promise<boolean> {
     const path = nodePath(restart.node)
     const node = await readObject(api, path, nodeSchema)
-    const readyCondition = conditionOf(node?.status.conditions ?? [], 'Ready', 'True')
+    const readyCondition = findCondition(node?.status.conditions ?? [], 'Ready', 'True')
     if (node === null || readyCondition === undefined) return false
 
     const lease = await readLeaseVersion(api, node)

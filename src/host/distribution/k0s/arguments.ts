@@ -14,7 +14,7 @@ import { k3sEnvironmentForRole } from '../../../core/old-formats/settings.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
-import { labelsAndTaintsFor } from '../kubernetes/nodes/labels.ts'
+import { computeLabelsAndTaints } from '../kubernetes/nodes/labels.ts'
 import { ETCD_CLIENT_PORT, serverUrl } from '../kubernetes/paths.ts'
 import { fileHeader } from '../kubernetes/program/binary-info.ts'
 import { K0S } from './binary.ts'
@@ -106,7 +106,7 @@ export const k0sYaml = (config: object): string =>
 export function k0sArguments(spec: KubernetesSpec, paths: K0sPaths, isNewCluster: boolean): string[] {
   const { role, self, settings } = spec
   const { k0s: args, kubelet: userKubeletArgs } = splitKubeletArguments(settings[role].args)
-  const { labels, taints } = labelsAndTaintsFor(settings.rules, self.name, role)
+  const { labels, taints } = computeLabelsAndTaints(settings.rules, self.name, role)
   const kubeletLabels = Object.entries(labels).filter(([label]) => mayKubeletSetLabel(label))
   const kubeletArgs = [`--hostname-override=${self.name}`, `--node-ip=${self.address}`, ...userKubeletArgs]
 

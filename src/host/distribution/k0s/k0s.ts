@@ -15,7 +15,7 @@ import { releasesWithMissingFeature } from '../../../core/kubernetes/releases.ts
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { K0S_CIDRS } from '../cluster-cidrs.ts'
 import { etcdUrl } from '../etcd/arguments.ts'
-import { hostOf } from '../etcd/observe.ts'
+import { hostFromUrl } from '../etcd/observe.ts'
 import { type ClientCredentials, isHttpsReachable, type KubernetesApi } from '../kubernetes/api.ts'
 import { isExpired } from '../kubernetes/certificates/expiry.ts'
 import type {
@@ -305,7 +305,7 @@ class K0sDistro implements Distro {
     if (kubeletTarget === null) return
 
     const localHosts = ['localhost', '127.0.0.1', '[::1]', spec.self.address]
-    const pointsToSelf = localHosts.includes(hostOf(kubeletTarget.server))
+    const pointsToSelf = localHosts.includes(hostFromUrl(kubeletTarget.server))
     const hasOtherCa = kubeletTarget.ca !== this.#authority.readPem(spec)
     const isStale = hasOtherCa || (spec.role === 'agent' && pointsToSelf)
 

@@ -16,7 +16,7 @@ import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { memoize } from '../../base/memoize.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
-import { labelsAndTaintsFor } from '../kubernetes/nodes/labels.ts'
+import { computeLabelsAndTaints } from '../kubernetes/nodes/labels.ts'
 import { serverUrl } from '../kubernetes/paths.ts'
 import { fileHeader } from '../kubernetes/program/binary-info.ts'
 import { K3S } from './binary.ts'
@@ -45,7 +45,7 @@ export function k3sConfig(spec: KubernetesSpec, input: K3sConfigInput): K3sConfi
   const { role, self, settings } = spec
   const { paths, machine, target } = input
   const { args, replaceArgs } = settings[role]
-  const nodeMarks = labelsAndTaintsFor(settings.rules, self.name, role)
+  const nodeMarks = computeLabelsAndTaints(settings.rules, self.name, role)
   const labels = Object.entries(nodeMarks.labels).filter(([label]) => mayKubeletSetLabel(label))
   const { outsideAddress } = machine
   const managesFlannel = !replaceArgs && settings.flannel !== 'none' && !isFlagSet(args, 'flannel-iface')
@@ -68,7 +68,7 @@ export function k3sConfig(spec: KubernetesSpec, input: K3sConfigInput): K3sConfi
   }
 }
 
-export const externalIpIn = (configuration: K3sConfig): string | null =>
+export const findExternalIp = (configuration: K3sConfig): string | null =>
   [configuration['node-external-ip'] ?? []].flat().map(String)[0] ?? null
 
 function serverConfig(spec: KubernetesSpec, input: K3sConfigInput): K3sConfig {

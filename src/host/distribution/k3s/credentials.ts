@@ -9,7 +9,7 @@ import { basename, dirname, join } from 'node:path'
 import { makeDirectoryDurably, syncFiles, writeDurably } from '../../base/files/durable-file.ts'
 import { jsonOrNull } from '../../base/files/json.ts'
 import { readIfExists } from '../kubernetes/managed-files.ts'
-import { discardCorruptFile, filesIn, isBlankFile } from '../kubernetes/power-cut/torn-files.ts'
+import { discardCorruptFile, isBlankFile, listFiles } from '../kubernetes/power-cut/torn-files.ts'
 import type { K3sPaths } from './paths.ts'
 
 /** Discards corrupt credential files and the files that depend on them. Returns their paths. k3s must be stopped. */
@@ -56,9 +56,11 @@ const CREDENTIAL_FILE_PATTERN = /\.(?:crt|key|kubeconfig|json|psk)$|\/(?:passwd|
 
 async function credentialFiles({ server, agent, etcd }: K3sPaths): Promise<string[]> {
   const fileLists = await Promise.all([
-    filesIn(join(server, 'tls'), { recursive: true }),
+    listFiles(join(server, 'tls'), { recursive: true }),
     // Also search containerd's directory for credentials, because k3s keeps its embedded registry's private key there.
-    ...[join(server, 'cred'), etcd, agent, join(agent, 'containerd')].map((directory) => filesIn(directory)),
+    ...[join(server, 'cred'), etcd, agent, join(agent, 'containerd')].map((directory) =>
+      listFiles(directory),
+    ),
   ])
   return fileLists.flat().filter((path) => CREDENTIAL_FILE_PATTERN.test(path))
 }

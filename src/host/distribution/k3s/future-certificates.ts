@@ -10,7 +10,7 @@ import { readJsonFile } from '../../base/files/json.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import { connectKubernetes, secretPath } from '../kubernetes/api.ts'
 import { nullOnApiError } from '../kubernetes/observe-etcd.ts'
-import { filesIn } from '../kubernetes/power-cut/torn-files.ts'
+import { listFiles } from '../kubernetes/power-cut/torn-files.ts'
 import { apiCredentials } from './observe.ts'
 import type { K3sPaths } from './paths.ts'
 
@@ -28,7 +28,7 @@ const API_SERVER_URL = 'https://127.0.0.1:6444'
 
 /** Deletes a server's certificates that are not valid yet, and returns their paths. k3s must be stopped. */
 export async function removeFutureCertificates({ server }: K3sPaths): Promise<string[]> {
-  const files = await filesIn(join(server, 'tls'), { recursive: true })
+  const files = await listFiles(join(server, 'tls'), { recursive: true })
   const certificates = files.filter((path) => path.endsWith('.crt') || path.endsWith(SERVING_SECRET_FILE))
   const futureCertificates = certificates.filter((path) => needsReissue(path, server))
   for (const path of futureCertificates) await rm(path)

@@ -38,7 +38,7 @@ import type { ExitReason } from '../service/exit-reason.ts'
 import type { Launch } from '../service/service.ts'
 import { EVICT_AFTER_MS, MEMBER_REMOVAL_DELAY_MS } from '../timing.ts'
 import {
-  externalIpIn,
+  findExternalIp,
   type K3sConfig,
   k3sArguments,
   k3sConfig,
@@ -70,7 +70,7 @@ import { checkK3sSpec, checkPorts, isEndpointMissing } from './start-checks.ts'
 import { StrandedPods } from './stranded-pods.ts'
 import { answersPing, deleteNodePassword } from './supervisor-api.ts'
 import { ensureNewToken } from './token-rotation.ts'
-import { passwordOf, serverPassword } from './tokens.ts'
+import { extractTokenPassword, serverPassword } from './tokens.ts'
 import { isFlagSet } from './user-flags.ts'
 import { k3sWarnings } from './warnings.ts'
 
@@ -317,7 +317,9 @@ class K3sDistro implements Distro {
     // Refuse to back up if this server's k3s token may be outdated by a rotation. The backup stores the token, and a
     // restore could not decrypt the datastore's CA keys with an outdated token.
     const hasNewestToken =
-      spec.renews && spec.secret !== null && passwordOf(token) === serverPassword(spec.secret, spec.made)
+      spec.renews &&
+      spec.secret !== null &&
+      extractTokenPassword(token) === serverPassword(spec.secret, spec.made)
     if (!hasNewestToken) throw outdatedLocalToken()
 
     const path = join(directory, 'snapshot')
@@ -325,7 +327,7 @@ class K3sDistro implements Distro {
       throw snapshotNotSaved(error.message)
     })
 
-    const secrets = { [SERVER_PASSWORD]: passwordOf(token) }
+    const secrets = { [SERVER_PASSWORD]: extractTokenPassword(token) }
     return { path, secrets, version, status: null }
   }
 
@@ -375,7 +377,7 @@ class K3sDistro implements Distro {
     if (api === null || localNode === null || this.#config === null || isSetByUser) return
 
     // Ignore a failure to update the Node's external IP, because the next poll retries.
-    await setExternalIp(localNode, externalIpIn(this.#config), api).catch(() => false)
+    await setExternalIp(localNode, findExternalIp(this.#config), api).catch(() => false)
   }
 
   async #correctInternalIp({ self }: KubernetesSpec, localNode: KubernetesNode | null): Promise<void> {

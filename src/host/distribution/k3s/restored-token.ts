@@ -20,7 +20,7 @@ import { clearAddress, setInternalIp } from './node-address.ts'
 import type { K3sPaths } from './paths.ts'
 import { deleteNodePassword, rotateToken } from './supervisor-api.ts'
 import { acceptsPassword } from './token-rotation.ts'
-import { passwordOf, serverPassword } from './tokens.ts'
+import { extractTokenPassword, serverPassword } from './tokens.ts'
 
 const restoreRecordSchema = z.strictObject({
   version: z.literal(1),
@@ -61,7 +61,7 @@ export async function recordRestore(
 export function checkTokenCanChange(paths: K3sPaths, password: string): void {
   const version = readLastStart(paths.state)?.k3s ?? null
   const releases = releasesWithMissingFeature('token-rotation', version)
-  if (releases !== null && passwordOf(readFileSync(paths.serverToken, 'utf8')) !== password) {
+  if (releases !== null && extractTokenPassword(readFileSync(paths.serverToken, 'utf8')) !== password) {
     throw tooOldForBackup(`${version}`, releases)
   }
 }

@@ -20,7 +20,7 @@ export function agentPassword(agentSecret: Uint8Array, epoch: number): string {
 export const pinnedToken = (caHash: string, user: 'server' | 'node', password: string): string =>
   `K10${caHash}::${user}:${password}`
 
-export const passwordOf = (token: string): string => token.trim().split(':').at(-1) ?? ''
+export const extractTokenPassword = (token: string): string => token.trim().split(':').at(-1) ?? ''
 
 /**
  * Computes the CA hash for a k3s token. For a certificate chain it hashes the root, so that intermediates can be

@@ -13,7 +13,7 @@ import { KubernetesApiError, nullOnStatus } from './api-error.ts'
 import { type HttpsRequest, type HttpsResponse, sendRequest } from './https-request.ts'
 import { listObjects, parseResponse, readObject } from './objects.ts'
 import { evictPod, listPods, type PodReference } from './pods.ts'
-import { conditionOf, nodeSchema, type Pod } from './schemas.ts'
+import { findCondition, nodeSchema, type Pod } from './schemas.ts'
 
 export { KubernetesApiError }
 
@@ -229,7 +229,7 @@ const versionSchema = z.object({ gitVersion: z.string().max(64) })
 const nodeSummarySchema = nodeSchema.transform(
   ({ metadata, spec, status }): KubernetesNode => ({
     name: metadata.name,
-    ready: conditionOf(status.conditions, 'Ready', 'True') !== undefined,
+    ready: findCondition(status.conditions, 'Ready', 'True') !== undefined,
     isServer: ['control-plane', 'master'].some(
       (role) => `node-role.kubernetes.io/${role}` in metadata.labels,
     ),

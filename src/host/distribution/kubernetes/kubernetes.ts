@@ -50,7 +50,7 @@ import { K3sSupply, type SupplyOptions } from './program/k3s-supply.ts'
 import { FallbackGuard, unlessOlderMinor } from './program/older-minor.ts'
 import { Preparations, type PreparedBinary } from './program/preparation.ts'
 import { SharedFiles } from './program/shared-files.ts'
-import { type Replacement, replacementFor } from './program/skew-guard.ts'
+import { findReplacement, type Replacement } from './program/skew-guard.ts'
 import { EMPTY_VERSION_REPORT, type VersionQuery, type VersionReport } from './program/version-query.ts'
 import { isHealthy, isReady, readinessProblems, unreadyPart } from './readiness.ts'
 import { ReadyMarker } from './ready-marker.ts'
@@ -742,7 +742,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   #replacementFor(settings: KubernetesSettings): Replacement | null {
     const { skewContext } = this.#options
     if (skewContext === undefined) return null
-    return replacementFor(
+    return findReplacement(
       this.kind,
       settings,
       this.#preparations,

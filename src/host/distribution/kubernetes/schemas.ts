@@ -8,7 +8,7 @@ export const text = orEmpty(z.string(), () => '')
 /** Parses a timestamp into milliseconds since the epoch, or null if it is absent. */
 export const time = text.transform((timestamp) => Date.parse(timestamp) || null)
 export const stringMap = orEmpty(z.record(z.string(), z.string()), (): Record<string, string> => ({}))
-export const listOf = <T>(itemSchema: z.ZodType<T>) => orEmpty(z.array(itemSchema), (): T[] => [])
+export const listSchema = <T>(itemSchema: z.ZodType<T>) => orEmpty(z.array(itemSchema), (): T[] => [])
 
 /** Parses a nested object, such as `status`. An absent object is parsed as `{}`. */
 export const section = <Shape extends z.ZodRawShape>(shape: Shape) =>
@@ -23,12 +23,12 @@ export const metadataSchema = z.object({
   deletionTimestamp: z.string().nullish(),
   labels: stringMap,
   annotations: stringMap,
-  ownerReferences: listOf(z.object({ kind: text, name: text, controller: z.boolean().nullish() })),
+  ownerReferences: listSchema(z.object({ kind: text, name: text, controller: z.boolean().nullish() })),
 })
 export type Metadata = z.infer<typeof metadataSchema>
 
 /** Parses status conditions without changing them, because a merge patch writes the whole list back. */
-export const conditions = listOf(
+export const conditions = listSchema(
   z.looseObject({
     type: z.string(),
     status: z.string(),
@@ -38,18 +38,18 @@ export const conditions = listOf(
 )
 export type Conditions = z.infer<typeof conditions>
 
-export const conditionOf = (conditionList: Conditions, type: string, status?: 'True' | 'False') =>
+export const findCondition = (conditionList: Conditions, type: string, status?: 'True' | 'False') =>
   conditionList.find(
     (condition) => condition.type === type && condition.status === (status ?? condition.status),
   )
 
-const containers = listOf(
+const containers = listSchema(
   z.object({
     name: text,
     image: text,
     imagePullPolicy: text,
-    ports: listOf(z.object({ name: z.string().optional(), containerPort: z.number(), protocol: text })),
-    volumeMounts: listOf(z.object({ name: text, readOnly: z.boolean().nullish() })),
+    ports: listSchema(z.object({ name: z.string().optional(), containerPort: z.number(), protocol: text })),
+    volumeMounts: listSchema(z.object({ name: text, readOnly: z.boolean().nullish() })),
   }),
 )
 const containerState = section({
@@ -65,7 +65,7 @@ const containerState = section({
     })
     .nullish(),
 })
-const containerStatuses = listOf(
+const containerStatuses = listSchema(
   z.object({
     name: text,
     ready: z.boolean().nullish(),
@@ -92,9 +92,9 @@ export const podSchema = z
       restartPolicy: z.string().default('Always'),
       initContainers: containers,
       containers,
-      imagePullSecrets: listOf(z.object({ name: text })),
-      volumes: listOf(volumeSchema),
-      tolerations: listOf(z.object({ key: text, effect: text, tolerationSeconds: z.number().nullish() })),
+      imagePullSecrets: listSchema(z.object({ name: text })),
+      volumes: listSchema(volumeSchema),
+      tolerations: listSchema(z.object({ key: text, effect: text, tolerationSeconds: z.number().nullish() })),
     }),
     status: section({
       phase: text,
@@ -109,7 +109,7 @@ export const podSchema = z
   .transform((pod) => ({
     ...pod,
     controller: pod.metadata.ownerReferences.find(({ controller }) => controller === true) ?? null,
-    isReady: conditionOf(pod.status.conditions, 'Ready', 'True') !== undefined,
+    isReady: findCondition(pod.status.conditions, 'Ready', 'True') !== undefined,
     isTerminating: pod.metadata.deletionTimestamp != null,
     restarts: pod.status.containerStatuses.reduce((sum, { restartCount }) => sum + (restartCount ?? 0), 0),
     isFinished: ['Succeeded', 'Failed'].includes(pod.status.phase),
@@ -117,16 +117,16 @@ export const podSchema = z
 export type Pod = z.infer<typeof podSchema>
 
 export const nodeSchema = z.object({
-  metadata: metadataSchema.extend({ name: z.string().max(253), finalizers: listOf(z.string()) }),
+  metadata: metadataSchema.extend({ name: z.string().max(253), finalizers: listSchema(z.string()) }),
   spec: section({
     // Taints keep their unknown fields, because a merge patch writes the whole list back.
-    taints: listOf(z.looseObject({ key: z.string(), value: z.string().optional(), effect: text })),
+    taints: listSchema(z.looseObject({ key: z.string(), value: z.string().optional(), effect: text })),
     unschedulable: z.boolean().default(false),
   }),
   status: section({
     conditions,
-    addresses: listOf(z.object({ type: z.string(), address: z.string() })),
-    images: listOf(z.object({ names: listOf(z.string()) })),
+    addresses: listSchema(z.object({ type: z.string(), address: z.string() })),
+    images: listSchema(z.object({ names: listSchema(z.string()) })),
     nodeInfo: z
       .object({ kubeletVersion: z.string().max(64).optional(), architecture: z.string().max(32).optional() })
       .nullish(),

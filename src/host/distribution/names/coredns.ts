@@ -18,7 +18,7 @@ import {
 } from '../control-plane.ts'
 import type { KubernetesApi } from '../kubernetes/api.ts'
 import { readObject } from '../kubernetes/objects.ts'
-import { corefileBlock, hasOtherBlock, withBlock, withoutBlock, writerIn } from './corefile.ts'
+import { corefileBlock, hasOtherBlock, parseWriter, withBlock, withoutBlock } from './corefile.ts'
 
 export interface PodNamesOptions extends LocalControlPlane {
   readonly isOn: boolean
@@ -139,7 +139,7 @@ export async function clearCoreDns(
     (await readConfigMap(api, 'coredns'))?.data.Corefile,
     (await readConfigMap(api, CUSTOM_CONFIG_MAP))?.data[CUSTOM_KEY],
   ]
-  const writers = texts.flatMap((text) => writerIn(text ?? '') ?? [])
+  const writers = texts.flatMap((text) => parseWriter(text ?? '') ?? [])
   if (writers.length > 0 && writers.every(mayRemove)) await updateCoreDns(api, [], '')
 }
 

@@ -19,7 +19,7 @@ export function corefileBlock(names: readonly MeshName[], writer: string): strin
   return `${BEGIN_MARKER}# Written by ${writer}.\n${domain}:53 {\n    errors\n    hosts /dev/null {\n${lines}        ttl 30\n    }\n}\n${END_MARKER}`
 }
 
-export const writerIn = (text: string): string | null =>
+export const parseWriter = (text: string): string | null =>
   /^# Written by (\S+)\.$/m.exec(text.slice(text.indexOf(BEGIN_MARKER)))?.[1] ?? null
 
 export function withoutBlock(corefile: string): string {

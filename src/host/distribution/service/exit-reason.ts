@@ -170,6 +170,6 @@ function unquote(text: string): string {
   }
 }
 
-export const flagIn = (text: string): string => /(-{1,2}[A-Za-z][\w-]*)/.exec(text)?.[1] ?? text
+export const extractFlagName = (text: string): string => /(-{1,2}[A-Za-z][\w-]*)/.exec(text)?.[1] ?? text
 
 export const truncateMessage = (text: string): string => (text.length > 300 ? `${text.slice(0, 299)}…` : text)

@@ -43,7 +43,7 @@ const MEMORY_PROPERTIES = 'Id,MemoryMin,MemoryMax,MemoryLimit'
 const MEMORY_SETTINGS_TTL_MS = 60_000
 
 /** Finds a unit in the output of `systemctl show`, which has one paragraph for each unit. */
-export function memorySettingsIn(showOutput: string, unit: string): MemorySettings {
+export function parseMemorySettings(showOutput: string, unit: string): MemorySettings {
   const units = showOutput.split('\n\n').map(parseProperties)
   const properties = units.find((unitProperties) => unitProperties.get('Id') === unit)
 
@@ -141,14 +141,14 @@ class Systemd implements InitSystem {
   }
 
   async endedRun(role: NodeRole): Promise<EndedRun> {
-    return endedRunIn(await this.#readJournal(role, SEARCHED_LINES), this.#unitName(role))
+    return parseEndedRun(await this.#readJournal(role, SEARCHED_LINES), this.#unitName(role))
   }
 
   /** Adjusts the memory protection of the services and the memory limit of the pods. */
   async maintain(role: NodeRole): Promise<void> {
     const services = ['muster.service', this.#unitName(role)]
     const showOutput = await this.#showMemorySettings(services)
-    const settingsOf = (unit: string): MemorySettings => memorySettingsIn(showOutput, unit)
+    const settingsOf = (unit: string): MemorySettings => parseMemorySettings(showOutput, unit)
 
     await adjustMemoryProtection(this.#root, services, (unit) => settingsOf(unit).min)
     await limitPodMemory(this.#root, settingsOf('system.slice').min, settingsOf('kubepods.slice').max)
@@ -207,7 +207,7 @@ const OUTPUT_LINES = 200
 const SEARCHED_LINES = 3_000
 
 /** Extracts the last exit status and its output from the journal, because `systemctl show` loses it on a restart. */
-export function endedRunIn(journal: string, unit: string): EndedRun {
+export function parseEndedRun(journal: string, unit: string): EndedRun {
   const runs = journal.split(new RegExp(`^${unit}: Scheduled restart job.*`, 'm'))
   const exitPattern = new RegExp(
     `^${unit}: (?:Main process exited|Failed with result|Deactivated successfully|Succeeded).*`,

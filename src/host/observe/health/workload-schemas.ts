@@ -23,9 +23,9 @@ import { RELEASED_POD_KEY } from '../../distribution/failover/released-pods.ts'
 import { CORDONED_ANNOTATION, SHUTDOWN_ANNOTATION } from '../../distribution/kubernetes/nodes/drain.ts'
 import {
   type Conditions,
-  conditionOf,
   conditions,
-  listOf,
+  findCondition,
+  listSchema,
   type Metadata,
   metadataSchema,
   nodeSchema,
@@ -46,7 +46,7 @@ const affinitySchema = section({
 }).transform(({ nodeAffinity }) => nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution)
 
 const readinessChangedAt = (allConditions: Conditions): number | null =>
-  time.parse(conditionOf(allConditions, 'Ready')?.lastTransitionTime)
+  time.parse(findCondition(allConditions, 'Ready')?.lastTransitionTime)
 
 const toIdentity = ({ name, namespace, creationTimestamp }: Metadata) => ({
   namespace,
@@ -64,7 +64,7 @@ export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
         template: section({
           metadata: section({ labels: stringMap }),
           spec: section({
-            containers: listOf(z.object({ image: optionalText })),
+            containers: listSchema(z.object({ image: optionalText })),
             nodeSelector: stringMap,
             affinity: affinitySchema,
             tolerations: tolerationsSchema,
@@ -99,7 +99,7 @@ export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
         nodeSelector: spec.template.spec.nodeSelector,
         nodeAffinity: spec.template.spec.affinity.nodeSelectorTerms,
         tolerations: spec.template.spec.tolerations,
-        failure: conditionOf(status.conditions, 'ReplicaFailure', 'True')?.message ?? null,
+        failure: findCondition(status.conditions, 'ReplicaFailure', 'True')?.message ?? null,
       }
     })
 
@@ -113,7 +113,7 @@ export const jobSchema: z.ZodType<AppJob> = z
     ...toIdentity(metadata),
     cronJob: metadata.ownerReferences.find(({ kind }) => kind === 'CronJob')?.name ?? null,
     failedPods: status.failed,
-    isOutOfRetries: conditionOf(status.conditions, 'Failed', 'True')?.reason === 'BackoffLimitExceeded',
+    isOutOfRetries: findCondition(status.conditions, 'Failed', 'True')?.reason === 'BackoffLimitExceeded',
     keepsFailedPods: spec.template.spec.restartPolicy === 'Never',
   }))
 
@@ -148,7 +148,7 @@ export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
     spec.nodeName !== '' &&
     !pod.isReady &&
     !pod.isFinished &&
-    conditionOf(status.conditions, 'PodReadyToStartContainers', 'True') === undefined,
+    findCondition(status.conditions, 'PodReadyToStartContainers', 'True') === undefined,
   images: [...spec.initContainers, ...spec.containers].map(({ image, imagePullPolicy }) => ({
     name: image,
     policy: imagePullPolicy || 'IfNotPresent',
@@ -181,7 +181,7 @@ function buildContainerStart(status: Pod['status']): Pick<AppPod, 'container' | 
 
   const running = status.containerStatuses.find(({ state }) => state.running)
   const sidecars = status.initContainerStatuses.filter(({ state }) => state.running)
-  const readyAt = Date.parse(conditionOf(status.conditions, 'ContainersReady')?.lastTransitionTime ?? '')
+  const readyAt = Date.parse(findCondition(status.conditions, 'ContainersReady')?.lastTransitionTime ?? '')
 
   return {
     container: running?.containerID.replace(/^.*\/\//, '') ?? null,
@@ -220,7 +220,7 @@ function findContainerError({
 }
 
 function podError(status: Pod['status']): string | null {
-  const unschedulable = conditionOf(status.conditions, 'PodScheduled', 'False')
+  const unschedulable = findCondition(status.conditions, 'PodScheduled', 'False')
   if (unschedulable !== undefined) {
     return `no machine can run it: ${unschedulable.message ?? 'no reason given'}`
   }
@@ -284,13 +284,13 @@ export const appNodeSchema = nodeSchema.transform(
     const addedAt = time.parse(taint?.timeAdded)
     return {
       name: metadata.name,
-      isReady: conditionOf(status.conditions, 'Ready', 'True') !== undefined,
+      isReady: findCondition(status.conditions, 'Ready', 'True') !== undefined,
       changedAt: readinessChangedAt(status.conditions) ?? 0,
       labels: metadata.labels,
       images: status.images.map(({ names }) => names),
       taints: spec.taints,
       cordon: spec.unschedulable ? cordonOf(metadata) : null,
-      pressures: PRESSURES.filter((type) => conditionOf(status.conditions, type, 'True')),
+      pressures: PRESSURES.filter((type) => findCondition(status.conditions, type, 'True')),
       taint: taint === undefined || addedAt === null ? null : { key: taint.key, addedAt },
     }
   },
@@ -298,7 +298,7 @@ export const appNodeSchema = nodeSchema.transform(
 
 /** Parses the status of a Service or Ingress into the IPs or host names that its load balancer has assigned. */
 const assignedAddressesSchema = section({
-  loadBalancer: section({ ingress: listOf(z.object({ ip: optionalText, hostname: optionalText })) }),
+  loadBalancer: section({ ingress: listSchema(z.object({ ip: optionalText, hostname: optionalText })) }),
 }).transform(({ loadBalancer }) => loadBalancer.ingress.map(({ ip, hostname }) => ip || hostname || ''))
 
 export const serviceSchema: z.ZodType<AppService> = z
@@ -308,7 +308,7 @@ export const serviceSchema: z.ZodType<AppService> = z
       type: optionalText,
       selector: stringMap,
       externalTrafficPolicy: optionalText,
-      ports: listOf(
+      ports: listSchema(
         z.object({
           port: z.number(),
           nodePort: optionalCount,
@@ -342,11 +342,11 @@ export const ingressSchema: z.ZodType<AppIngress> = z
     spec: section({
       ingressClassName: optionalText,
       defaultBackend: backendSchema,
-      tls: listOf(z.object({ hosts: listOf(z.string()) })),
-      rules: listOf(
+      tls: listSchema(z.object({ hosts: listSchema(z.string()) })),
+      rules: listSchema(
         z.object({
           host: optionalText,
-          http: section({ paths: listOf(z.object({ path: optionalText, backend: backendSchema })) }),
+          http: section({ paths: listSchema(z.object({ path: optionalText, backend: backendSchema })) }),
         }),
       ),
     }),

@@ -10,7 +10,7 @@ import {
   promoteLocalLearner,
   removeStaleLearner,
 } from '../../../../src/host/distribution/etcd/membership.ts'
-import { hostOf } from '../../../../src/host/distribution/etcd/observe.ts'
+import { hostFromUrl } from '../../../../src/host/distribution/etcd/observe.ts'
 import { promoteLearner } from '../../../../src/host/distribution/kubernetes/promote-learner.ts'
 import { NOTHING_OBSERVED } from '../../../../src/host/distribution/reconciler/observation.ts'
 
@@ -157,7 +157,7 @@ describe('the clean-up of stale etcd members', () => {
       const { api } = cluster([...members])
       const observed = members.map((each) => ({
         ...each,
-        node: each.name || hostOf(each.peerUrls[0] ?? ''),
+        node: each.name || hostFromUrl(each.peerUrls[0] ?? ''),
         isLocal: each.id === '1',
         isHealthy: each.name !== '' && !each.isLearner,
       }))

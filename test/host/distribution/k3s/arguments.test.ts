@@ -19,7 +19,7 @@ import {
   pinnedToken,
   serverPassword,
 } from '../../../../src/host/distribution/k3s/tokens.ts'
-import { machineNetworkOf } from '../../../../src/host/distribution/kubernetes/machine/machine-network.ts'
+import { detectMachineNetwork } from '../../../../src/host/distribution/kubernetes/machine/machine-network.ts'
 import { k3sOrder, member } from './fixtures.ts'
 
 const node = (n: number) => member(`node-${n}`, `10.86.0.${n}`)
@@ -229,7 +229,7 @@ describe('network detection for k3s', () => {
       eth0: [info(address, `${address}/24`)],
       eth1: [info('192.168.56.11', '192.168.56.11/24')],
     }
-    expect(machineNetworkOf('10.86.0.1', all, 'eth0', () => false, members).lanAddress).toBe(expected)
+    expect(detectMachineNetwork('10.86.0.1', all, 'eth0', () => false, members).lanAddress).toBe(expected)
   })
 
   it('takes the LAN address from the default route’s interface, not from a CNI or mesh interface', () => {
@@ -239,15 +239,15 @@ describe('network detection for k3s', () => {
       eth0: [info('192.168.1.11', '192.168.1.11/24')],
       muster0: [info('10.86.0.1', '10.86.0.1/16')],
     }
-    const machine = machineNetworkOf('10.86.0.1', all, 'eth0')
+    const machine = detectMachineNetwork('10.86.0.1', all, 'eth0')
     expect(machine).toMatchObject({ interface: 'muster0', lanAddress: '192.168.1.11', lanInterface: 'eth0' })
     expect(machine.ranges.map(({ interface: name }) => name)).toEqual(['eth1', 'eth0', 'muster0'])
-    expect(machineNetworkOf('192.168.1.11', { eth0: all.eth0 }, 'eth0')).toMatchObject({
+    expect(detectMachineNetwork('192.168.1.11', { eth0: all.eth0 }, 'eth0')).toMatchObject({
       interface: 'eth0',
       lanAddress: null,
     })
-    expect(machineNetworkOf('10.86.0.1', { eth0: all.eth0 }, null).interface).toBeNull()
+    expect(detectMachineNetwork('10.86.0.1', { eth0: all.eth0 }, null).interface).toBeNull()
     const moved = [info('192.168.1.100', '192.168.1.100/32'), ...all.eth0]
-    expect(machineNetworkOf('10.86.0.1', { ...all, eth0: moved }, 'eth0').lanAddress).toBe('192.168.1.11')
+    expect(detectMachineNetwork('10.86.0.1', { ...all, eth0: moved }, 'eth0').lanAddress).toBe('192.168.1.11')
   })
 })

@@ -5,7 +5,7 @@ import { beforeEach, expect, it, vi } from 'vitest'
 import { digest } from '../../../../src/core/base/ids.ts'
 import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
-import { passwordOf, serverPassword } from '../../../../src/host/distribution/k3s/tokens.ts'
+import { extractTokenPassword, serverPassword } from '../../../../src/host/distribution/k3s/tokens.ts'
 import { writeMarker } from '../../../../src/host/distribution/marker.ts'
 import { DATASTORE_RESET_TIMEOUT_MS } from '../../../../src/host/distribution/timing.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
@@ -115,7 +115,7 @@ it('after a restore, k3s gets the backup’s token and the cluster’s token in 
   const passwords: string[] = []
   for (let starts = 0; starts < 3; starts++) {
     await distro.writeFiles(RESTORE, context)
-    passwords.push(passwordOf(readFileSync(paths.serverToken, 'utf8')))
+    passwords.push(extractTokenPassword(readFileSync(paths.serverToken, 'utf8')))
     distro.exitProblem({ cause: 'token-mismatch', text: '' }, 'code 1', 1, RESTORE)
   }
   expect(passwords).toEqual(['of-the-backup', serverPassword(secret, 1), 'of-the-backup'])

@@ -20,8 +20,8 @@ import {
   hostArchitecture,
   parseBinaryFormat,
 } from '../../../../src/host/distribution/kubernetes/program/elf.ts'
-import { flagIn } from '../../../../src/host/distribution/service/exit-reason.ts'
-import { endedRunIn, parseShow } from '../../../../src/host/distribution/service/systemd.ts'
+import { extractFlagName } from '../../../../src/host/distribution/service/exit-reason.ts'
+import { parseEndedRun, parseShow } from '../../../../src/host/distribution/service/systemd.ts'
 
 import { pathsIn } from './fixtures.ts'
 
@@ -365,7 +365,7 @@ describe('diagnosing a k3s exit from the k3s log', () => {
     const { cause, text } = k3sExitReason(
       `Incorrect Usage: flag provided but not defined: -nonsense\n\n${usage}`,
     )
-    expect([cause, flagIn(text)]).toEqual(['unknown-flag', '-nonsense'])
+    expect([cause, extractFlagName(text)]).toEqual(['unknown-flag', '-nonsense'])
   })
 
   it('takes the cause from an info-level line only if no error line names a cause', () => {
@@ -446,11 +446,11 @@ describe('parsing the journal after systemd restarted k3s', () => {
       'k3s.service: Main process exited, code=exited, status=2/INVALIDARGUMENT',
     )
     const journal = [...earlier, ...run(UNRELATED, LOST, UNRELATED, `k3s.service: ${end}`), ...run(UNRELATED)]
-    const ended = endedRunIn(journal.join('\n'), 'k3s.service')
+    const ended = parseEndedRun(journal.join('\n'), 'k3s.service')
     expect([ended.exitStatus, k3sExitReason(ended.output).text]).toEqual([how, '"leaderelection lost"'])
   })
 
   it('yields no exit status if the journal has no entries', () => {
-    expect(endedRunIn('', 'k3s.service').exitStatus).toBeNull()
+    expect(parseEndedRun('', 'k3s.service').exitStatus).toBeNull()
   })
 })

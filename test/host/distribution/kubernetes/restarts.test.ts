@@ -5,7 +5,11 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
-import { agentPassword, passwordOf, serverPassword } from '../../../../src/host/distribution/k3s/tokens.ts'
+import {
+  agentPassword,
+  extractTokenPassword,
+  serverPassword,
+} from '../../../../src/host/distribution/k3s/tokens.ts'
 import { HUNG_AFTER_MS } from '../../../../src/host/distribution/kubernetes/hang-watch.ts'
 import { KubernetesBackend } from '../../../../src/host/distribution/kubernetes/kubernetes.ts'
 import { restartReason } from '../../../../src/host/distribution/kubernetes/start/restart-reason.ts'
@@ -113,7 +117,7 @@ it('during a token rotation, a k3s agent tries the other token each time the ser
   const tried: string[] = []
   for (let polls = 1; polls <= 3; polls++) {
     expect(await pollAt(polls * LOG_SCAN_DELAY_MS)).toContain('tries the other one')
-    tried.push(passwordOf(readFileSync(paths.agentToken, 'utf8')))
+    tried.push(extractTokenPassword(readFileSync(paths.agentToken, 'utf8')))
   }
   expect(tried).toEqual([NEW, OLD, NEW].map((secret) => agentPassword(secret, 1)))
 })
@@ -134,7 +138,7 @@ it('during a token rotation, a k3s server that exits because of its token gets t
   })
   await expect.poll(() => backend.service.checkExit(0)).toBe(true)
   await pollAt(1)
-  expect(passwordOf(readFileSync(paths.serverToken, 'utf8'))).toBe(serverPassword(OLD, 1))
+  expect(extractTokenPassword(readFileSync(paths.serverToken, 'utf8'))).toBe(serverPassword(OLD, 1))
 })
 
 it('a machine returns to the plan’s preferred token when the plan’s tokens change', () => {

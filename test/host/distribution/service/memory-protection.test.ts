@@ -6,7 +6,7 @@ import {
   protectedCacheBytes,
 } from '../../../../src/host/distribution/service/memory-protection.ts'
 import { withheldCacheBytes } from '../../../../src/host/distribution/service/pod-memory-limit.ts'
-import { memorySettingsIn } from '../../../../src/host/distribution/service/systemd.ts'
+import { parseMemorySettings } from '../../../../src/host/distribution/service/systemd.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
 const MIB = 2 ** 20
@@ -42,7 +42,7 @@ function adjust(...shown: (number | 'infinity')[]): Promise<void> {
   const text = shown
     .map((value, at) => `MemoryMin=${value === 'infinity' ? value : value * MIB}\nId=${units[at]}`)
     .join('\n\n')
-  return adjustMemoryProtection(root, units.slice(1), (unit) => memorySettingsIn(text, unit).min)
+  return adjustMemoryProtection(root, units.slice(1), (unit) => parseMemorySettings(text, unit).min)
 }
 
 describe('the memory protection of system services on cgroup v2', () => {

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { limitPodMemory, podMemoryLimit } from '../../../../src/host/distribution/service/pod-memory-limit.ts'
-import { memorySettingsIn } from '../../../../src/host/distribution/service/systemd.ts'
+import { parseMemorySettings } from '../../../../src/host/distribution/service/systemd.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
 
 const MIB = 2 ** 20
@@ -34,9 +34,13 @@ describe('the memory limit for all pods', () => {
     putFile(join(file, '../memory.stat'), fields.map((field) => `${field} 1024\n`).join(''))
     putFile(join(file, '../memory.current'), '4096')
     putFile(file, '8192')
-    await limitPodMemory(root, 4_096, memorySettingsIn('', 'kubepods.slice').max)
+    await limitPodMemory(root, 4_096, parseMemorySettings('', 'kubepods.slice').max)
     expect(readFileSync(file, 'utf8')).toBe('8192')
-    await limitPodMemory(root, 4_096, memorySettingsIn(`${shown}\nId=kubepods.slice`, 'kubepods.slice').max)
+    await limitPodMemory(
+      root,
+      4_096,
+      parseMemorySettings(`${shown}\nId=kubepods.slice`, 'kubepods.slice').max,
+    )
     expect(readFileSync(file, 'utf8')).toBe(String(MIB))
   })
 })

@@ -40,7 +40,7 @@ export function readMachineNetwork(
   memberAddresses: readonly string[] = [],
   isAway = false,
 ): MachineNetwork {
-  const machine = machineNetworkOf(
+  const machine = detectMachineNetwork(
     address,
     networkInterfaces(),
     defaultRoutes()[0]?.device ?? null,
@@ -52,7 +52,7 @@ export function readMachineNetwork(
   return { ...machine, outsideAddress, mtu: machine.interface === null ? null : readMtu(machine.interface) }
 }
 
-export function machineNetworkOf(
+export function detectMachineNetwork(
   address: string,
   interfaces: Interfaces,
   defaultRoute: string | null,

@@ -9,7 +9,11 @@ export interface LabelsAndTaints {
 }
 
 /** Merges the labels and taints of all rules that match the node. Later rules override earlier rules. */
-export function labelsAndTaintsFor(rules: readonly K3sRule[], name: string, role: NodeRole): LabelsAndTaints {
+export function computeLabelsAndTaints(
+  rules: readonly K3sRule[],
+  name: string,
+  role: NodeRole,
+): LabelsAndTaints {
   const matchingRules = rules.filter((rule) => matchesRule(rule, name, role))
   const taints = matchingRules.flatMap((rule) => rule.taints)
   return {

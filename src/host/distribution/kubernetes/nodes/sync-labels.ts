@@ -8,7 +8,7 @@ import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { jsonOrNull } from '../../../base/files/json.ts'
 import { type KubernetesApi, type KubernetesNode, versionPrecondition } from '../api.ts'
 import { nullOnStatus } from '../api-error.ts'
-import { type LabelsAndTaints, labelsAndTaintsFor, taintWithoutValue } from './labels.ts'
+import { computeLabelsAndTaints, type LabelsAndTaints, taintWithoutValue } from './labels.ts'
 
 export const MANAGED_MARKS_ANNOTATION = 'muster.dev/given'
 /** The Node annotations in which k3s records the external IP and its own command line. */
@@ -29,7 +29,7 @@ export async function syncLabelsAndTaints(
     // A newly registered Node has no control-plane label yet, so also look for its name among the plan's servers.
     const isServer = node.isServer || spec.servers.some(({ name }) => name === node.name)
     const role = isServer ? 'server' : 'agent'
-    const patch = labelPatch(node, labelsAndTaintsFor(spec.settings.rules, node.name, role))
+    const patch = labelPatch(node, computeLabelsAndTaints(spec.settings.rules, node.name, role))
     if (patch === null) continue
     // A conflict means that the Node has changed since it was read. The next pass reads the Node again.
     if ((await nullOnStatus(409, api.patchNode(node.name, patch))) !== null) changedNodes.push(node.name)

@@ -6,7 +6,7 @@ import { readdir, readFile, rename, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 
 /** Lists the regular files in a directory. A missing or unreadable directory yields an empty list. */
-export async function filesIn(directory: string, { recursive = false } = {}): Promise<string[]> {
+export async function listFiles(directory: string, { recursive = false } = {}): Promise<string[]> {
   const entries = await readdir(directory, { recursive, withFileTypes: true }).catch(() => [])
   return entries.filter((entry) => entry.isFile()).map(({ parentPath, name }) => join(parentPath, name))
 }
@@ -33,7 +33,7 @@ export async function discardCorruptFile(path: string): Promise<void> {
 export async function removeBlankCniState(root: string): Promise<string[]> {
   const removedPaths: string[] = []
   for (const subdirectory of ['networks', 'results', 'flannel']) {
-    for (const path of await filesIn(join(root, 'var/lib/cni', subdirectory), { recursive: true })) {
+    for (const path of await listFiles(join(root, 'var/lib/cni', subdirectory), { recursive: true })) {
       if (basename(path) === 'lock' || !(await isBlankFile(path))) continue
       await rm(path, { force: true })
       removedPaths.push(path)

@@ -3,7 +3,7 @@ import { assertNever } from '../../../../core/base/ids.ts'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { damagedData, diskUnwritable, noSpace } from '../../datastore-problems.ts'
-import { type ExitReason, flagIn } from '../../service/exit-reason.ts'
+import { type ExitReason, extractFlagName } from '../../service/exit-reason.ts'
 import { REPORT_AFTER_EXITS } from '../../timing.ts'
 import { API_PORT, type KubernetesPaths } from '../paths.ts'
 import {
@@ -43,7 +43,7 @@ export function kubernetesExitProblem(
 
   switch (cause) {
     case 'unknown-flag':
-      return unknownFlag(kind, flagIn(text))
+      return unknownFlag(kind, extractFlagName(text))
     case 'bad-argument':
       return badArgument(kind, text)
     case 'ca-mismatch':

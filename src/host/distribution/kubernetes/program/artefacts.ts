@@ -10,7 +10,7 @@ export interface NamedArtefacts {
   readonly allChecksums: readonly string[]
 }
 
-export function artefactsOf({ artefacts, images }: KubernetesSettings): NamedArtefacts {
+export function resolveArtefacts({ artefacts, images }: KubernetesSettings): NamedArtefacts {
   const architecture = hostArchitecture()
   return {
     localBinary: artefacts.find(({ arch }) => arch === architecture)?.sha256 ?? null,
@@ -30,7 +30,7 @@ export function keptArtefacts(
   const manifests = settingsList.flatMap(manifestsOf).map(({ sha256 }) => sha256)
   return [
     ...new Set([
-      ...settingsList.flatMap((settings) => artefactsOf(settings).allChecksums),
+      ...settingsList.flatMap((settings) => resolveArtefacts(settings).allChecksums),
       ...manifests,
       ...usedChecksums,
     ]),
@@ -47,7 +47,7 @@ export function artefactsToRecord(
   downloadedSha256: string | null = null,
 ): Pick<LastStart, 'artefacts' | 'before'> {
   const artefacts = [
-    ...artefactsOf(settings).allChecksums,
+    ...resolveArtefacts(settings).allChecksums,
     ...(downloadedSha256 === null ? [] : [downloadedSha256]),
   ].sort()
   if (previousStart === null) return { artefacts, before: [] }

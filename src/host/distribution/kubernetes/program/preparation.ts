@@ -5,7 +5,7 @@ import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
 import { problemFromError } from '../../datastore-problems.ts'
 import { BLOCKED_POLL_INTERVAL_MS, UNPACK_AFTER_MS } from '../../timing.ts'
-import { artefactsOf } from './artefacts.ts'
+import { resolveArtefacts } from './artefacts.ts'
 import { type BinarySources, findBinary, type InstalledBinary } from './binary.ts'
 import { imagePath, installImages } from './images.ts'
 import { unpackAhead } from './unpacked-versions.ts'
@@ -133,7 +133,7 @@ export class Preparations {
     const { store, paths } = this.#sources
     if (store === null) return
 
-    const { localBinary: binarySha256 } = artefactsOf(settings)
+    const { localBinary: binarySha256 } = resolveArtefacts(settings)
     const files = settings.images.map(({ sha256, name }) => ({ sha256, path: imagePath(paths, name) }))
     if (binarySha256 !== null) files.unshift({ sha256: binarySha256, path: binary.path })
     for (const { sha256, path } of files) if (!signal.aborted) await store.offer(sha256, path)

@@ -13,7 +13,7 @@ export interface Replacement {
 }
 
 /** Returns what to start for these settings in place of the machine's own binary, or null if that binary may start. */
-export function replacementFor(
+export function findReplacement(
   kind: KubernetesKind,
   settings: KubernetesSettings,
   preparations: Pick<Preparations, 'result'>,

@@ -9,7 +9,7 @@ import { computeFileSha256 } from '../../../base/files/checksum.ts'
 import { syncDirectory, syncTree, writeDurably } from '../../../base/files/durable-file.ts'
 import { isDirectoryInUse } from '../../../base/processes.ts'
 import { runProgram } from '../../../base/run-program.ts'
-import { filesIn, isBlankFile } from '../power-cut/torn-files.ts'
+import { isBlankFile, listFiles } from '../power-cut/torn-files.ts'
 
 const VERSION_DIRECTORY_PATTERN = /^[0-9a-f]{64}$/
 /** The names of the symlinks with which k3s points to the last two versions that it extracted. */
@@ -88,7 +88,7 @@ async function isIntact(binDirectory: string): Promise<boolean> {
       checksum,
     ]),
   )
-  const files = (await filesIn(binDirectory, { recursive: true })).filter(
+  const files = (await listFiles(binDirectory, { recursive: true })).filter(
     (path) => !basename(path).startsWith('.'),
   )
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { mayKubeletSetLabel } from '../../../../../src/core/kubernetes/labels.ts'
 import { KubernetesApiError } from '../../../../../src/host/distribution/kubernetes/api.ts'
-import { labelsAndTaintsFor } from '../../../../../src/host/distribution/kubernetes/nodes/labels.ts'
+import { computeLabelsAndTaints } from '../../../../../src/host/distribution/kubernetes/nodes/labels.ts'
 import {
   labelPatch,
   parseTaint,
@@ -26,11 +26,11 @@ describe('applying the configured labels and taints to a Node', () => {
   ]
 
   it('merges all configuration rules that match the Node, and the last rule wins a conflict', () => {
-    expect(labelsAndTaintsFor(rules, 'edge-1', 'server')).toEqual({
+    expect(computeLabelsAndTaints(rules, 'edge-1', 'server')).toEqual({
       labels: { 'example.org/a': '2' },
       taints: ['a=b:NoExecute', 'edge:NoSchedule'],
     })
-    expect(labelsAndTaintsFor(rules, 'core-1', 'agent')).toEqual({
+    expect(computeLabelsAndTaints(rules, 'core-1', 'agent')).toEqual({
       labels: { 'example.org/a': '1' },
       taints: [],
     })
@@ -39,7 +39,7 @@ describe('applying the configured labels and taints to a Node', () => {
   it('keeps only the last value for each taint key and effect', () => {
     const taint = (text: string) => ({ match: { names: null, role: null }, labels: {}, taints: [text] })
     const both = [taint('for=web:NoSchedule'), taint('for=ml:NoSchedule'), taint('for=web:NoExecute')]
-    expect(labelsAndTaintsFor(both, 'edge-1', 'agent').taints).toEqual([
+    expect(computeLabelsAndTaints(both, 'edge-1', 'agent').taints).toEqual([
       'for=ml:NoSchedule',
       'for=web:NoExecute',
     ])

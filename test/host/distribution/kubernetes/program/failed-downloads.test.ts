@@ -27,7 +27,7 @@ import { K3sSupply } from '../../../../../src/host/distribution/kubernetes/progr
 import { Preparations } from '../../../../../src/host/distribution/kubernetes/program/preparation.ts'
 import { ReleaseDownloads } from '../../../../../src/host/distribution/kubernetes/program/release-downloads.ts'
 import { SharedFiles } from '../../../../../src/host/distribution/kubernetes/program/shared-files.ts'
-import { replacementFor } from '../../../../../src/host/distribution/kubernetes/program/skew-guard.ts'
+import { findReplacement } from '../../../../../src/host/distribution/kubernetes/program/skew-guard.ts'
 import { BLOCKED_POLL_INTERVAL_MS } from '../../../../../src/host/distribution/timing.ts'
 import { ContentError } from '../../../../../src/host/downloads/errors.ts'
 import { putFile, useEmptyDirectory } from '../../../../directories.ts'
@@ -194,7 +194,7 @@ describe('the preparation of k3s', () => {
     const settings = defaultKubernetesSettings()
     preparations.reconcile([settings], 0)
     await expect
-      .poll(() => replacementFor('k3s', settings, preparations, null, () => context))
+      .poll(() => findReplacement('k3s', settings, preparations, null, () => context))
       .toMatchObject(replacement)
   })
 })
