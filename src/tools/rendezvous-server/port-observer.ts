@@ -6,7 +6,7 @@
 import type { Stream } from '@libp2p/interface'
 import { blake2s } from '@noble/hashes/blake2.js'
 import { KeyedRateLimits, rateLimitKey } from '../../host/base/rate-limit.ts'
-import { endpointAt } from '../../host/net/mesh/nat-traversal/observed-endpoints.ts'
+import { formatEndpoint } from '../../host/net/mesh/nat-traversal/observed-endpoints.ts'
 import type { UdpAddress } from '../../host/net/mesh/nat-traversal/udp-relay.ts'
 import { RELAY_CODEC, textSchema } from '../../host/net/p2p/relay/relay-requests.ts'
 import { TypedStream } from '../../host/net/p2p/streams/typed-stream.ts'
@@ -82,7 +82,9 @@ export class PortObserver {
     const requests = isKnownClient ? clientRequests : [...this.#requests]
 
     if (!this.#handshakeLimits.take(limitKey, now)) return
-    requests.find(({ matchesInitiation: isMeant }) => isMeant(datagram))?.answer(endpointAt(address, port))
+    requests
+      .find(({ matchesInitiation: isMeant }) => isMeant(datagram))
+      ?.answer(formatEndpoint(address, port))
   }
 
   #mayAccept(client: string, now: number): boolean {

@@ -12,7 +12,7 @@ import {
   isVirtualInterface,
   isVirtualOrTunnel,
 } from '../p2p/addresses/interfaces.ts'
-import { endpointAt } from './nat-traversal/observed-endpoints.ts'
+import { formatEndpoint } from './nat-traversal/observed-endpoints.ts'
 import { rankedInterfaces } from './preferred-path/lans.ts'
 
 const ENDPOINTS_MAX = 16
@@ -44,9 +44,9 @@ export function buildAddressesEvent(
   const ips = listIps(sortedAddresses)
   const lanAddresses = sortedAddresses.filter((address) => rank(address) === 0)
   const lanEndpoints = sortByPreference(listIps(lanAddresses), interfaces, rankedNics).map((ip) =>
-    endpointAt(ip, meshPort),
+    formatEndpoint(ip, meshPort),
   )
-  const allEndpoints = endpointsAt(sortedAddresses, meshPort)
+  const allEndpoints = buildMeshEndpoints(sortedAddresses, meshPort)
 
   // Hole punching tries only the first few endpoints. Limit the LAN endpoints, so that the public ones are among those.
   const bestLanEndpoints = lanEndpoints.slice(0, Math.max(PUNCHED_ENDPOINTS_MAX - publicEndpoints.length, 0))
@@ -80,8 +80,8 @@ function sortByPreference(
   return ips.toSorted((a, b) => Number(isIPv4(b)) - Number(isIPv4(a)) || rankOf(a) - rankOf(b))
 }
 
-export const endpointsAt = (addresses: readonly Multiaddr[], meshPort: number): string[] =>
-  listIps(addresses).map((ip) => endpointAt(ip, meshPort))
+export const buildMeshEndpoints = (addresses: readonly Multiaddr[], meshPort: number): string[] =>
+  listIps(addresses).map((ip) => formatEndpoint(ip, meshPort))
 
 /**
  * Returns this machine's `ip:port` for each local address. These endpoints must not be used for a peer, even though a
@@ -93,7 +93,7 @@ export const listLocalEndpoints = (
 ): ReadonlySet<string> =>
   new Set(
     Object.values(interfaces).flatMap((entries = []) =>
-      entries.map(({ address }) => endpointAt(address, meshPort)),
+      entries.map(({ address }) => formatEndpoint(address, meshPort)),
     ),
   )
 

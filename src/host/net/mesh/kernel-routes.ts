@@ -84,7 +84,7 @@ export class KernelRoutes {
     if (device === null || device === interfaceName) return
 
     const localTrafficOnly = podsBypassMesh() ? ['iif', 'lo'] : []
-    const rule = ['rule', 'add', ...localTrafficOnly, ...policyRuleFor(cidr)]
+    const rule = ['rule', 'add', ...localTrafficOnly, ...buildPolicyRule(cidr)]
     const taggedOutcome = await nullOnError(runNetworkTool('ip', [...rule, 'protocol', 'kernel']))
     // Older versions of `ip rule` do not support the `protocol` argument.
     const isProtocolUnsupported = taggedOutcome?.ok === false && !taggedOutcome.stderr.includes('File exists')
@@ -98,7 +98,7 @@ export class KernelRoutes {
 
 const nullOnError = (run: Promise<ProgramOutcome>): Promise<ProgramOutcome | null> => run.catch(() => null)
 
-export const policyRuleFor = (cidr: string): string[] => [
+export const buildPolicyRule = (cidr: string): string[] => [
   ...['to', networkOf(cidr), 'lookup', 'main'],
   ...['priority', String(POLICY_RULE_PRIORITY)],
 ]

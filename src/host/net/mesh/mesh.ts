@@ -43,11 +43,11 @@ import { type NetworkTool, runNetworkTool } from './network-tools.ts'
 import type { NatTypeOf, PeerPath, RouteChange } from './peer-path.ts'
 import { PeerPaths } from './peer-paths.ts'
 import { type PodRoutes, parsePodRoutes, parseUplinks, readKernelRoutes } from './pod-routes.ts'
-import { type Lan, lanOf, readLans } from './preferred-path/lans.ts'
+import { findLan, type Lan, readLans } from './preferred-path/lans.ts'
 import type { Move } from './preferred-path/preferred-path.ts'
 import { freeMeshRange } from './range-conflict.ts'
 import { addressesOutsideMesh, Roaming } from './roaming.ts'
-import { hostOfEndpoint, interfaceSpecKey, selectUsablePeers, trafficOf } from './usable-peers.ts'
+import { collectPeerTraffic, hostOfEndpoint, interfaceSpecKey, selectUsablePeers } from './usable-peers.ts'
 import {
   beaconArguments,
   endpointArguments,
@@ -241,7 +241,7 @@ class MeshReconciler implements Mesh {
 
   async traffic(): Promise<readonly PeerTraffic[]> {
     const dump = await this.#readSharedDump()
-    return trafficOf(
+    return collectPeerTraffic(
       this.#paths.all.map(({ peer }) => peer),
       dump,
     )
@@ -555,7 +555,7 @@ class MeshReconciler implements Mesh {
     const paths = peers.flatMap(({ id, name }) => {
       const endpoint = this.#paths.pathTo(id)?.preferred.degradedEndpoint ?? null
       if (endpoint === null) return []
-      return `${name} at ${hostOfEndpoint(endpoint)} via ${lanOf(endpoint, this.#lans)?.name ?? 'a router or VPN'}`
+      return `${name} at ${hostOfEndpoint(endpoint)} via ${findLan(endpoint, this.#lans)?.name ?? 'a router or VPN'}`
     })
     return paths.length === 0 ? [] : [suboptimalPathsProblem(paths)]
   }

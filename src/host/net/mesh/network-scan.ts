@@ -125,7 +125,7 @@ export function meshMtu(
   const mtuByDevice = new Map(links.map((link) => [link.ifname, link.mtu]))
   const prefixes = routes.flatMap((route) => {
     const prefix = parsePrefix(route)
-    const devices = devicesOf(route)
+    const devices = listDevices(route)
     const isClusterInternal = devices.some((device) => device === meshInterface || isPodInterface(device))
     return prefix === null || isClusterInternal ? [] : [{ prefix, devices }]
   })
@@ -150,7 +150,7 @@ export function meshMtu(
   return Math.max(mtu, MTU_MIN)
 }
 
-export const devicesOf = (route: IpRoute): string[] =>
+export const listDevices = (route: IpRoute): string[] =>
   [route.dev, ...(route.nexthops ?? []).map((hop) => hop.dev)].filter((device) => device !== undefined)
 
 function parsePrefix(route: IpRoute): [ipaddr.IPv4, number] | null {

@@ -58,7 +58,7 @@ export function selectUsablePeers(
   return { peers, refused }
 }
 
-export const trafficOf = (peers: readonly UsablePeer[], dump: WireguardDump | null): PeerTraffic[] =>
+export const collectPeerTraffic = (peers: readonly UsablePeer[], dump: WireguardDump | null): PeerTraffic[] =>
   peers.flatMap(({ id, publicKey }) => {
     const peer = dump?.peers.get(publicKey)
     if (peer === undefined) return []

@@ -12,7 +12,7 @@ import { findProcess, signalIfRunning } from '../../base/processes.ts'
 import { startProgram } from '../../base/start-program.ts'
 import type { Interfaces } from '../p2p/addresses/interfaces.ts'
 import type { PacketCounters } from './interface-activity.ts'
-import { policyRuleFor } from './kernel-routes.ts'
+import { buildPolicyRule } from './kernel-routes.ts'
 import {
   MeshError,
   nameTakenError,
@@ -92,7 +92,7 @@ export async function removeInterface(name: string): Promise<void> {
     }
     for (const { family, local, prefixlen } of link?.addr_info ?? []) {
       if (family === 'inet') {
-        await runNetworkTool('ip', ['rule', 'delete', ...policyRuleFor(`${local}/${prefixlen}`)])
+        await runNetworkTool('ip', ['rule', 'delete', ...buildPolicyRule(`${local}/${prefixlen}`)])
       }
     }
   }

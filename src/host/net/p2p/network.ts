@@ -24,7 +24,7 @@ import { type NetworkProblems, watchNetworkProblems } from './network-problems.t
 import { startRelay } from './relay/relay.ts'
 import type { Relay } from './relay/relay-dialling.ts'
 import { type Messages, startMessages } from './streams/messages.ts'
-import { streamsOf } from './streams/streams.ts'
+import { createStreams } from './streams/streams.ts'
 import { createSwarm, type Swarm } from './swarm.ts'
 import type { Network, NetworkOptions } from './types.ts'
 
@@ -93,7 +93,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
     },
     publish: (key, value) => dhtClient?.publish(key, value),
     lookup: async (key, signal) => (await dhtClient?.lookup(key, signal)) ?? [],
-    streams: streamsOf(swarm, connections),
+    streams: createStreams(swarm, connections),
     problems: () => [...problems.all(), ...relay.problems(), ...revocation.problems()],
     stop: async () => {
       cleanup.dispose()

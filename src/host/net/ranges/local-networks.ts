@@ -1,6 +1,6 @@
 /** Lists the networks, routes and gateways of this machine, except those of the mesh and the pods. */
 import { networkInterfaces } from 'node:os'
-import { devicesOf, type IpRoute } from '../mesh/network-scan.ts'
+import { type IpRoute, listDevices } from '../mesh/network-scan.ts'
 import { type Interfaces, isPodInterface, isVirtualOrTunnel } from '../p2p/addresses/interfaces.ts'
 import { type AddressUse, asCidr } from './conflicts.ts'
 
@@ -22,7 +22,7 @@ export function localNetworks(
     )
 
   const externalRoutes = routes.filter(
-    (route) => route.table !== 'local' && !devicesOf(route).some(isClusterDevice),
+    (route) => route.table !== 'local' && !listDevices(route).some(isClusterDevice),
   )
   return [...addressUses, ...externalRoutes.flatMap(usesOfRoute)]
 }

@@ -14,7 +14,7 @@ import { formatWireguardKey } from '../../state/identity/wireguard-keys.ts'
 import type { Mesh } from '../mesh/mesh.ts'
 import { KEEPALIVE_INTERVAL_S } from '../mesh/mesh-timing.ts'
 import type { ObservedAddressWatch } from '../mesh/nat-traversal/observed-address.ts'
-import { endpointAt } from '../mesh/nat-traversal/observed-endpoints.ts'
+import { formatEndpoint } from '../mesh/nat-traversal/observed-endpoints.ts'
 import { relayRequest, textSchema } from '../p2p/relay/relay-requests.ts'
 import type { Network } from '../p2p/types.ts'
 import { startRequest, viaConnection } from '../rpc/exchange.ts'
@@ -110,7 +110,7 @@ async function ipv4Endpoint(addresses: readonly Multiaddr[]): Promise<string> {
     const [host, port] = address.getComponents()
     if (host?.value === undefined || port?.name !== 'tcp') continue
     const resolved = await lookup(host.value, { family: 4 }).catch(() => null)
-    if (resolved?.family === 4) return endpointAt(resolved.address, Number(port.value))
+    if (resolved?.family === 4) return formatEndpoint(resolved.address, Number(port.value))
   }
   throw new Error('the rendezvous server has no IPv4 address')
 }

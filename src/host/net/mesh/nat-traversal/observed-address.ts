@@ -9,7 +9,7 @@ import { ipOf } from '../../p2p/addresses/addresses.ts'
 import { jsonCodec } from '../../p2p/streams/typed-stream.ts'
 import type { Network } from '../../p2p/types.ts'
 import { type RequestType, respond, sendRequest, viaPeer } from '../../rpc/exchange.ts'
-import { buildAddressesEvent, endpointsAt } from '../endpoints.ts'
+import { buildAddressesEvent, buildMeshEndpoints } from '../endpoints.ts'
 import type { Mesh } from '../mesh.ts'
 import { hostOfEndpoint } from '../usable-peers.ts'
 import { parseEndpoint } from '../wg.ts'
@@ -100,10 +100,11 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
   readonly setLocalAddresses = (newAddresses: readonly Multiaddr[]): void => {
     // Remember the previous local addresses, because peers keep reporting for a while that they see us there. muster
     // would otherwise mistake such an address for our NAT's public address, and advertise an endpoint that is dead.
-    for (const endpoint of endpointsAt(this.#localAddresses, this.#meshPort)) {
+    for (const endpoint of buildMeshEndpoints(this.#localAddresses, this.#meshPort)) {
       this.#formerEndpoints.set(endpoint, performance.now() + OBSERVATION_TTL_MS)
     }
-    for (const endpoint of endpointsAt(newAddresses, this.#meshPort)) this.#formerEndpoints.delete(endpoint)
+    for (const endpoint of buildMeshEndpoints(newAddresses, this.#meshPort))
+      this.#formerEndpoints.delete(endpoint)
 
     this.#localAddresses = newAddresses
     this.#observers.restart()
@@ -199,7 +200,7 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
       if (now >= expiresAt) this.#formerEndpoints.delete(endpoint)
     }
     const localEndpoints = new Set([
-      ...endpointsAt(this.#localAddresses, this.#meshPort),
+      ...buildMeshEndpoints(this.#localAddresses, this.#meshPort),
       ...this.#formerEndpoints.keys(),
     ])
 

@@ -119,14 +119,14 @@ export function derivePublicEndpoints(
   // If a peer could dial our libp2p TCP port at a public IP, our router has port forwarding. Assume that it forwards
   // the WireGuard UDP port too, and list that port on the same IP as an endpoint.
   const forwardedEndpoints = observations.flatMap(({ dialled }) =>
-    dialled === null ? [] : [endpointAt(dialled, meshPort)],
+    dialled === null ? [] : [formatEndpoint(dialled, meshPort)],
   )
 
   // If only the public IP address is known, guess the port: most NATs preserve the source port.
   const guessedEndpoints =
-    seenIp === null || countByIp.has(ipFromEndpoint(endpointAt(seenIp, 0)))
+    seenIp === null || countByIp.has(ipFromEndpoint(formatEndpoint(seenIp, 0)))
       ? []
-      : [endpointAt(seenIp, meshPort)]
+      : [formatEndpoint(seenIp, meshPort)]
 
   const endpoints = new Set([...forwardedEndpoints, ...majorityEndpoints, ...guessedEndpoints])
   return {
@@ -144,7 +144,7 @@ function classifyNat(majorityCount: number, reportCount: number): NatType | null
   return reportCount > 1 ? 'steady' : null
 }
 
-export const endpointAt = (ip: string, port: number): string => `${isIPv6(ip) ? `[${ip}]` : ip}:${port}`
+export const formatEndpoint = (ip: string, port: number): string => `${isIPv6(ip) ? `[${ip}]` : ip}:${port}`
 
 const ipFromEndpoint = (endpoint: string): string => endpoint.slice(0, endpoint.lastIndexOf(':'))
 

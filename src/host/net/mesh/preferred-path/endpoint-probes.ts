@@ -21,7 +21,7 @@ import { POLL_IDLE_INTERVAL_MS } from '../mesh-timing.ts'
 import type { TunnelNetwork } from '../nat-traversal/peer-tunnel.ts'
 import { hostOfEndpoint, type UsablePeer } from '../usable-peers.ts'
 import { buildHandshakeInitiation, isResponseTo } from './initiation.ts'
-import { lanOf, readLans } from './lans.ts'
+import { findLan, readLans } from './lans.ts'
 
 const PROBE_TIMEOUT_MS = 1_000
 /** Outlasts the longest pause between a peer's probes, because the first probe with a new key can arrive too early. */
@@ -114,8 +114,8 @@ export class EndpointProbes {
 
   async #probeBack(peer: UsablePeer, reachedEndpoint: string): Promise<boolean> {
     const lans = readLans([], networkInterfaces())
-    const lan = lanOf(reachedEndpoint, lans)
-    const endpoint = lan && peer.candidates.find((candidate) => lanOf(candidate, lans) === lan)
+    const lan = findLan(reachedEndpoint, lans)
+    const endpoint = lan && peer.candidates.find((candidate) => findLan(candidate, lans) === lan)
     return endpoint !== undefined && (await answersHandshake(this.#reverseKeys, peer, endpoint))
   }
 }

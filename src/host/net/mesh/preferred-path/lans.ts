@@ -47,7 +47,7 @@ export function readLans(listenIps: readonly string[], interfaces: Interfaces): 
   return lans.sort((a, b) => Number(b.isListening) - Number(a.isListening))
 }
 
-export const lanOf = (endpoint: string, lans: readonly Lan[]): Lan | undefined =>
+export const findLan = (endpoint: string, lans: readonly Lan[]): Lan | undefined =>
   lans.find(({ cidrs }) => cidrs.some((cidr) => isInCidr(hostOfEndpoint(endpoint), cidr)))
 
 /**
@@ -59,19 +59,19 @@ export function betterEndpoints(
   candidates: readonly string[],
   lans: readonly Lan[],
 ): string[] {
-  const currentLan = lanOf(currentEndpoint, lans)
+  const currentLan = findLan(currentEndpoint, lans)
   if (currentLan === undefined) return []
-  if (!currentLan.isListening) return candidates.filter((candidate) => lanOf(candidate, lans)?.isListening)
+  if (!currentLan.isListening) return candidates.filter((candidate) => findLan(candidate, lans)?.isListening)
 
   const position = candidates.map(hostOfEndpoint).indexOf(hostOfEndpoint(currentEndpoint))
   const preferredByPeer = position === -1 ? candidates : candidates.slice(0, position)
   return preferredByPeer.filter((candidate) => {
-    const lan = lanOf(candidate, lans)
+    const lan = findLan(candidate, lans)
     if (lan !== currentLan) return lan !== undefined && lans.indexOf(lan) < lans.indexOf(currentLan)
 
     // Within one network, only a second private IPv4 address suggests that the peer has a second interface.
     const siblings = [...new Set([...candidates, currentEndpoint])].filter(
-      (endpoint) => isPrivateIpv4(endpoint) && lanOf(endpoint, lans) === lan,
+      (endpoint) => isPrivateIpv4(endpoint) && findLan(endpoint, lans) === lan,
     )
     return siblings.length > 1 && candidate === siblings[0]
   })

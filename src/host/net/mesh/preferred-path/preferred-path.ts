@@ -1,6 +1,6 @@
 /** Decides when the direct path to a peer moves to a better network, without doing any I/O. */
 import { backOffMs } from '../../../../core/base/back-off.ts'
-import { betterEndpoints, type Lan, lanOf } from './lans.ts'
+import { betterEndpoints, findLan, type Lan } from './lans.ts'
 
 /** How long a better endpoint must answer every probe. Each recent move doubles the time, so a loose cable is avoided. */
 const HOLD_DOWN_MIN_MS = 20_000
@@ -84,12 +84,12 @@ export class PreferredPath {
   /** Updates the endpoints to probe, and returns whether the current endpoint is worse than an earlier one. */
   #compareWithBest(currentEndpoint: string, candidates: readonly string[], lans: readonly Lan[]): boolean {
     const isOnLan = (endpoint: string): boolean =>
-      candidates.includes(endpoint) && lanOf(endpoint, lans) !== undefined
+      candidates.includes(endpoint) && findLan(endpoint, lans) !== undefined
 
     const best = this.#best
     // From a routed or VPN path, return only to an endpoint that has worked. A peer at another site may advertise
     // addresses that merely look local.
-    const hasLeftLan = best !== null && isOnLan(best.used) && lanOf(currentEndpoint, lans) === undefined
+    const hasLeftLan = best !== null && isOnLan(best.used) && findLan(currentEndpoint, lans) === undefined
     this.betterEndpoints = hasLeftLan ? [best.used] : betterEndpoints(currentEndpoint, candidates, lans)
 
     if (best !== null) {
@@ -117,6 +117,6 @@ export class PreferredPath {
 /** Whether a second local interface in the same subnet has taken over the endpoint from one that has disappeared. */
 function hasLostInterface(endpoint: string, previousLans: readonly Lan[], lans: readonly Lan[]): boolean {
   const remaining = previousLans.filter(({ name }) => lans.some((lan) => lan.name === name))
-  const substitute = lanOf(endpoint, remaining)
-  return substitute !== undefined && substitute !== lanOf(endpoint, previousLans)
+  const substitute = findLan(endpoint, remaining)
+  return substitute !== undefined && substitute !== findLan(endpoint, previousLans)
 }

@@ -15,7 +15,7 @@ export interface Streams {
   open(to: NodeId, protocol: string, streamsMax: number, signal: AbortSignal): Promise<Stream>
 }
 
-export function streamsOf(node: Libp2p, connections: Pick<Connections, 'connectionTo'>): Streams {
+export function createStreams(node: Libp2p, connections: Pick<Connections, 'connectionTo'>): Streams {
   return {
     handle: async (protocol, streamsMax, onStream) => {
       const limits = { maxInboundStreams: streamsMax, maxOutboundStreams: streamsMax, force: true } as const
