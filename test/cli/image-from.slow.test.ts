@@ -6,7 +6,7 @@ import { beforeEach, expect, it } from 'vitest'
 import { stringify } from 'yaml'
 import { staticBusybox } from '../../lab/machines/busybox.ts'
 import { sha256Hex } from '../../src/host/base/files/checksum.ts'
-import { KAIROS_PATHS, kairosLayoutOf } from '../../src/host/os/engines/kairos/layout.ts'
+import { KAIROS_PATHS, toKairosLayout } from '../../src/host/os/engines/kairos/layout.ts'
 import { readBootSettings, SLOTS_SCRIPT } from '../../src/host/os/images/boot-settings.ts'
 import { filesInImage } from '../../src/host/os/images/image-files.ts'
 import { measureImage, openImageFile } from '../../src/tools/disk-images/image-file.ts'
@@ -19,7 +19,7 @@ import { run } from './run.ts'
 
 const K3S = '#!/usr/bin/busybox sh\necho "k3s version v1.36.3+k3s1"\n'
 const SLOTS = join(import.meta.dirname, '../../config/debian/initramfs-tools/scripts/slots')
-const CONVERSION = kairosLayoutOf({ ...KAIROS_PATHS, state: '/' }).conversion
+const CONVERSION = toKairosLayout({ ...KAIROS_PATHS, state: '/' }).conversion
 const SETTINGS = { persistent: ['/data'], kernel_args: ['iommu=pt'] }
 
 const directory = useEmptyDirectory()

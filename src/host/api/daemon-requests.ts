@@ -7,7 +7,7 @@ import type { Content } from '../downloads/content.ts'
 import { ContentError } from '../downloads/errors.ts'
 import { SlotError } from '../os/slot-engine.ts'
 import { FailedImageError } from '../os/sources/conversions.ts'
-import { uploadChecksumOf } from '../os/sources/upload-requests.ts'
+import { parseUploadChecksum } from '../os/sources/upload-requests.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
 import { resetDirectory } from '../state/reset.ts'
 import type { AnswerOf } from './routes.ts'
@@ -56,7 +56,7 @@ export async function imageAnswer(
 
     const refusal = { ok: false, message: error.message, hint: error.hint } as const
     if (error instanceof FailedImageError) return { ...refusal, needsRetry: true }
-    const sha256 = uploadChecksumOf(source)
+    const sha256 = parseUploadChecksum(source)
     const uploadPath = sha256 === undefined ? null : await content.find(sha256)
     return uploadPath === null ? refusal : { ...refusal, uploadPath }
   }

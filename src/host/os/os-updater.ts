@@ -12,7 +12,7 @@ import { SerialQueue } from '../base/serial-queue.ts'
 import type { NodeDrainer } from '../distribution/node-drainer.ts'
 import type { Content, EnsureOptions } from '../downloads/content.ts'
 import { type FoundEngine, findSlotEngine, unreadableOsState } from './engines/find-engine.ts'
-import { KAIROS_PATHS, kairosLayoutOf } from './engines/kairos/layout.ts'
+import { KAIROS_PATHS, toKairosLayout } from './engines/kairos/layout.ts'
 import { pinBranch } from './engines/ostree.ts'
 import { unreadImageWarnings, upgradeWarnings } from './images/content-checks.ts'
 import { filesInImage, filesInRoot } from './images/image-files.ts'
@@ -127,7 +127,7 @@ class ImageStorage {
     this.#options = options
 
     const installedConversion = readJsonFile(
-      join(root, kairosLayoutOf(KAIROS_PATHS).conversion),
+      join(root, toKairosLayout(KAIROS_PATHS).conversion),
       conversionSchema,
     )
     this.conversions = new Conversions(join(directory, 'conversions.json'), peers, installedConversion)
@@ -424,7 +424,7 @@ function createSlotController(
  * systems without the Kairos layout, which do not store their images as files.
  */
 function slotFiles(root: string): string[] {
-  const { active, passive } = kairosLayoutOf(KAIROS_PATHS)
+  const { active, passive } = toKairosLayout(KAIROS_PATHS)
   return [active, passive].map((path) => join(root, path)).filter((path) => existsSync(path))
 }
 

@@ -19,9 +19,9 @@ import { DiskReserve, RESERVE_BYTES } from './rollout-step/disk-reserve.ts'
 import type { HealthChecks } from './rollout-step/health-checks.ts'
 import { observeMaintenanceWindow } from './rollout-step/maintenance-window.ts'
 import {
-  armedAttemptOf,
   armedVersionOf,
-  drainedAttemptOf,
+  findArmedLockId,
+  findDrainedLockId,
   recordedImageOf,
   stagedRolloutOf,
 } from './rollout-step/observed-state.ts'
@@ -182,8 +182,8 @@ export class SlotController {
       ...(levelsOf && { levels: await levelsOf(status) }),
       fetched: null,
       ...(await observeMaintenanceWindow(spec)),
-      drained: drainedAttemptOf(state, status, declares),
-      armed: armedAttemptOf(state, status, declares),
+      drained: findDrainedLockId(state, status, declares),
+      armed: findArmedLockId(state, status, declares),
       armedVersion: armedVersionOf(status),
       trial: isTrial ? state.attempt : null,
       isOrdered: isTrial && state.isOrdered,

@@ -5,7 +5,7 @@ import { copyFile, mkdir, rename, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { Conversion } from '../../core/os/conversions.ts'
 import { moveDurably } from '../../host/base/files/durable-file.ts'
-import { kairosLayoutOf, SLOT_LABELS } from '../../host/os/engines/kairos/layout.ts'
+import { SLOT_LABELS, toKairosLayout } from '../../host/os/engines/kairos/layout.ts'
 import { EMPTY_SLOT_RECORD, formatRecord } from '../../host/os/engines/kairos/record.ts'
 import { sealImage } from '../../host/os/engines/kairos/slot-disk.ts'
 import { uuidOfDigest } from '../../host/os/engines/kairos/superblock.ts'
@@ -181,7 +181,7 @@ async function fillPartitions(
   isGeneratedImage: boolean,
   { cloudConfig, oemFiles }: MakeDiskOptions,
 ): Promise<void> {
-  const layout = kairosLayoutOf(trees)
+  const layout = toKairosLayout(trees)
   const uuid = uuidOfDigest(digest)
 
   await (isGeneratedImage

@@ -18,9 +18,9 @@ import { parseElfArchitecture } from '../../host/os/images/inspect-image.ts'
 import { fileWarnings } from '../../host/os/images/unused-content.ts'
 import {
   type CloudConfig,
+  findProviderPath,
   otherProviderProblem,
   PROVIDER_DIRECTORIES,
-  providerFor,
 } from '../../host/os/kairos/other-provider.ts'
 import { DiskError } from './errors.ts'
 
@@ -141,7 +141,7 @@ async function refuseOtherProvider(image: string, cloudConfig: CloudConfig): Pro
     ),
   )
 
-  const provider = providerFor(cloudConfig, paths.flat())
+  const provider = findProviderPath(cloudConfig, paths.flat())
   if (provider === null) return
   const { message, hint } = otherProviderProblem(provider)
   throw unusableImage(message, hint)

@@ -23,7 +23,7 @@ import { errorText } from '../../core/base/error-text.ts'
 import { KAIROS_CLOUD_CONFIG, LAST_CLOUD_CONFIG } from '../../host/os/kairos/cloud-config.ts'
 import {
   type CloudConfig,
-  distributionIn,
+  detectDistribution,
   findOtherProvider,
   otherProviderProblem,
 } from '../../host/os/kairos/other-provider.ts'
@@ -132,7 +132,7 @@ async function bootstrap(data: unknown, machine: ProviderMachine): Promise<Plugi
 async function startIfConfigured(blocks: CloudConfig, machine: ProviderMachine): Promise<PluginResponse> {
   const competingProvider = findOtherProvider(machine.root, blocks)
   if (!hasToken(blocks)) {
-    const enabledDistribution = distributionIn(blocks)
+    const enabledDistribution = detectDistribution(blocks)
     if (enabledDistribution !== null && competingProvider === null) {
       return errorResponse(missingTokenMessage(enabledDistribution))
     }

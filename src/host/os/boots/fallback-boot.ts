@@ -3,10 +3,10 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { FallbackBoot } from '../../../core/state.ts'
 import { DATA_MAPPER_NAME } from '../encrypted-layout/paths.ts'
-import { fallbackTriggerOf } from '../engines/kairos/boot-counting.ts'
+import { findFallbackTrigger } from '../engines/kairos/boot-counting.ts'
 import { bootedSlot, type FallbackTrigger, parseFallbackTrigger } from '../engines/kairos/booted-slot.ts'
 import { parseEnvBlock } from '../engines/kairos/grub-env.ts'
-import { KAIROS_PATHS, kairosLayoutOf } from '../engines/kairos/layout.ts'
+import { KAIROS_PATHS, toKairosLayout } from '../engines/kairos/layout.ts'
 
 /**
  * The files in which the recovery initramfs (config/debian/initramfs-tools/scripts/recovery) reports the state of the
@@ -36,8 +36,8 @@ export function detectFallbackBoot(root: string): FallbackBoot | null {
   const slot = bootedSlot(commandLine)
   if (slot !== 'passive' && slot !== 'recovery') return null
 
-  const { assessment, bootError } = kairosLayoutOf(KAIROS_PATHS)
-  const trigger = fallbackTriggerOf(
+  const { assessment, bootError } = toKairosLayout(KAIROS_PATHS)
+  const trigger = findFallbackTrigger(
     { slot, fallbackTrigger: parseFallbackTrigger(commandLine) },
     parseEnvBlock(readOrEmpty(assessment)),
   )

@@ -10,7 +10,7 @@ import { rejectAutoRebooters } from '../rebooters/rebooters.ts'
 import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { withOciLayout } from './oci-layout.ts'
-import { deploymentOf } from './ostree.ts'
+import { findDeployment } from './ostree.ts'
 import { refusePendingChange, selectingNextBoot } from './pending-change.ts'
 import { deploymentFailure, GREENBOOT_PATH } from './rpm-ostree.ts'
 import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
@@ -106,7 +106,7 @@ export class BootcTool implements SlotTool {
     const { staged, booted, rollback } = await this.#status()
     const commit = [staged, booted, rollback].find((deployment) => digestOf(deployment) === slot)?.ostree
       ?.checksum
-    return commit === undefined ? null : await deploymentOf(this.#shell, commit)
+    return commit === undefined ? null : await findDeployment(this.#shell, commit)
   }
 
   async confirm(): Promise<void> {

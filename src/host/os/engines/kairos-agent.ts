@@ -8,7 +8,7 @@
 
 import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
-import { KAIROS_PATHS, kairosLayoutOf } from './kairos/layout.ts'
+import { KAIROS_PATHS, toKairosLayout } from './kairos/layout.ts'
 import type { FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 
 const SLOTS_BY_BOOT_MODE: Readonly<Record<string, string>> = {
@@ -89,7 +89,7 @@ export class KairosAgentTool implements SlotTool {
 
   /** Returns the path of the active image, a single file that contains the root file system. */
   async rootOf(): Promise<string> {
-    return this.#isUki ? `${IMAGES_DIRECTORY}/active.efi` : kairosLayoutOf(KAIROS_PATHS).active
+    return this.#isUki ? `${IMAGES_DIRECTORY}/active.efi` : toKairosLayout(KAIROS_PATHS).active
   }
 
   async arm(): Promise<void> {

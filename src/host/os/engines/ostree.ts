@@ -72,7 +72,7 @@ export class OstreeTool implements SlotTool {
   }
 
   rootOf(slot: string): Promise<string | null> {
-    return deploymentOf(this.#shell, slot, this.#sysroot())
+    return findDeployment(this.#shell, slot, this.#sysroot())
   }
 
   async arm({ slot }: ArmedSlot): Promise<void> {
@@ -122,7 +122,7 @@ export class OstreeTool implements SlotTool {
 }
 
 /** Returns the root directory of a commit's deployment, or null if the commit is not deployed. */
-export async function deploymentOf(
+export async function findDeployment(
   shell: Shell,
   commit: string,
   sysroot = '/sysroot',

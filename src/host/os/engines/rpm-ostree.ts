@@ -7,7 +7,7 @@ import * as z from 'zod'
 import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { ociLayoutPath, withOciLayout } from './oci-layout.ts'
-import { deploymentOf } from './ostree.ts'
+import { findDeployment } from './ostree.ts'
 import { refusePendingChange, selectingNextBoot } from './pending-change.ts'
 import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
@@ -97,7 +97,7 @@ export class RpmOstreeTool implements SlotTool {
   }
 
   rootOf(slot: string): Promise<string | null> {
-    return deploymentOf(this.#shell, slot)
+    return findDeployment(this.#shell, slot)
   }
 
   async confirm(): Promise<void> {

@@ -25,16 +25,16 @@ const listProviders = (root: string): readonly string[] =>
     readDirectoryOrEmpty(join(root, directory)).map((name) => `${directory}/${name}`),
   )
 
-export const distributionIn = (blocks: CloudConfig): string | null =>
+export const detectDistribution = (blocks: CloudConfig): string | null =>
   DISTRIBUTIONS.find((key) => enabledSchema.safeParse(blocks[key]).success) ?? null
 
 /** Returns the path of an installed Kairos provider, other than muster, that would also act on this cloud-config. */
 export function findOtherProvider(root: string, blocks: CloudConfig): string | null {
   const isForAnyProvider = isForKairos(blocks) || blocks.cluster !== undefined
-  return isForAnyProvider ? providerFor(blocks, listProviders(root)) : null
+  return isForAnyProvider ? findProviderPath(blocks, listProviders(root)) : null
 }
 
-export const providerFor = (blocks: CloudConfig, paths: readonly string[]): string | null =>
+export const findProviderPath = (blocks: CloudConfig, paths: readonly string[]): string | null =>
   paths.find((path) => {
     const name = path.slice(path.lastIndexOf('/') + 1)
     if (!name.startsWith('agent-provider-') || name === 'agent-provider-muster') return false
@@ -42,7 +42,7 @@ export const providerFor = (blocks: CloudConfig, paths: readonly string[]): stri
   }) ?? null
 
 const isForKairos = (blocks: CloudConfig): boolean =>
-  blocks.p2p !== undefined || distributionIn(blocks) !== null
+  blocks.p2p !== undefined || detectDistribution(blocks) !== null
 
 export const otherProviderProblem = (path: string): { readonly message: string; readonly hint: string } => ({
   message: `muster cannot start while another provider of Kairos (/${path}) is installed, because that provider would form a second cluster from the same cloud-config`,

@@ -9,8 +9,8 @@ import { DrainError, type NodeDrainer, PodsRemainError } from '../../distributio
 import { type SlotEngine, SlotError, type SlotStatus, type StageTarget } from '../slot-engine.ts'
 import type { BootedImage } from './booted-image.ts'
 import {
-  armedAttemptOf,
-  drainedAttemptOf,
+  findArmedLockId,
+  findDrainedLockId,
   findImageInSlots,
   isLeftArmed,
   recordedImageOf,
@@ -19,7 +19,7 @@ import {
 import { type RebootOptions, RebootRequest } from './reboot.ts'
 import type { RolloutStepState } from './record-file.ts'
 import { RecoveryRenewal } from './renewal.ts'
-import { isOnTrial, type OffTrial, type RolloutStepRecord, withdrawnStateOf } from './rollout-step.ts'
+import { isOnTrial, type OffTrial, type RolloutStepRecord, toWithdrawnState } from './rollout-step.ts'
 
 /** Manages the cloud-config that is embedded in an OS image. */
 export interface EmbeddedCloudConfig {
@@ -86,7 +86,7 @@ export class RolloutStepActions {
         return
       case 'drain':
         if (isOnTrial(state) || hasFailed(state, step.attempt)) return
-        if (drainedAttemptOf(state, status, engine.traits) === step.attempt) return
+        if (findDrainedLockId(state, status, engine.traits) === step.attempt) return
         if (state.kind === 'up' && state.attempt === step.attempt && state.bootId !== status.bootId) {
           await this.#refuse(
             step.attempt,
@@ -343,14 +343,14 @@ export class RolloutStepActions {
     if (isOnTrial(state)) return
 
     const status = await this.#bootedImage.status()
-    const attempt = armedAttemptOf(state, status, engine.traits)
+    const attempt = findArmedLockId(state, status, engine.traits)
     if (attempt !== null) {
       if (status.trial === null) await engine.unstage?.()
       await this.#record.move(state, { kind: 'withdrawn', attempt })
       if (status.trial !== null) await engine.rollback(attempt, 'the rollout step ended before the reboot')
       log('info', 'slots.disarmed', { attempt })
     } else if (state.kind === 'staging' || state.kind === 'ready') {
-      await this.#record.move(state, withdrawnStateOf(state))
+      await this.#record.move(state, toWithdrawnState(state))
     }
     // A reboot that was already requested (state `down`) cannot be cancelled, so mark the rollout step as finished.
     else if (state.kind === 'down') {
@@ -368,7 +368,7 @@ export class RolloutStepActions {
     const { engine } = this.#options
     const { state, image } = this.#record
     if (state.kind !== 'ready' && state.kind !== 'down') return
-    if (drainedAttemptOf(state, status, engine.traits) !== attempt) return
+    if (findDrainedLockId(state, status, engine.traits) !== attempt) return
 
     if (state.kind === 'ready') await this.#record.move(state, { ...state, kind: 'down' })
     const { armReboots, rollbackReboots } = engine.traits

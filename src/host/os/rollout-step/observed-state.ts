@@ -35,7 +35,7 @@ export function stagedRolloutOf(
 }
 
 /** Returns the attempt number of the current upgrade or rollback if the machine is ready to reboot, or else null. */
-export function drainedAttemptOf(
+export function findDrainedLockId(
   state: RolloutStepState,
   { trial }: SlotStatus,
   { armReboots }: EngineTraits,
@@ -48,7 +48,7 @@ export function drainedAttemptOf(
  * Returns the attempt number of the OS upgrade that is selected for the next boot. Returns null if there is none, or if
  * undoing the selection would need a reboot.
  */
-export function armedAttemptOf(
+export function findArmedLockId(
   state: RolloutStepState,
   { trial, booted, next }: SlotStatus,
   { rollbackReboots }: EngineTraits,

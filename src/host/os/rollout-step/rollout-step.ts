@@ -178,7 +178,7 @@ const formatFallbackReason = ({ reason, evidence }: Fallback): string =>
  * Builds the state of a cancelled rollout step. For a cancelled rollback, it records the number of the upgrade that was
  * being undone, so that a later boot of the old OS image is not reported as a failure of that upgrade.
  */
-export const withdrawnStateOf = (
+export const toWithdrawnState = (
   state: Exclude<RolloutStepState, { readonly kind: 'idle' }>,
 ): RolloutStepState & { kind: 'withdrawn' } => ({
   kind: 'withdrawn',
@@ -194,13 +194,13 @@ function stateAfterBoot(state: RolloutStepState, bootId: string | null): Rollout
     case 'staging':
     case 'ready':
     case 'leaving':
-      return state.bootId === bootId ? state : withdrawnStateOf(state)
+      return state.bootId === bootId ? state : toWithdrawnState(state)
     case 'down':
       return state.bootId === bootId ? state : { ...state, kind: 'up' }
     case 'trial':
       return { kind: 'up', attempt: state.attempt, bootId: null, undoes: null }
     case 'fallen':
-      return withdrawnStateOf(state)
+      return toWithdrawnState(state)
     default:
       return state
   }

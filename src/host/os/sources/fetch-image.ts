@@ -8,7 +8,7 @@ import { platformArchitecture } from '../images/oci.ts'
 import { prepareImage } from '../images/prepare-image.ts'
 import { type PreparedImage, SlotError, type StageTarget } from '../slot-engine.ts'
 import type { SlotKind } from '../slot-settings.ts'
-import { toolReferenceFor, unsignableError } from './image-offer.ts'
+import { buildToolReference, unsignableError } from './image-offer.ts'
 
 interface FetchOptions {
   /** A dedicated working directory with several gigabytes of free space. */
@@ -59,7 +59,7 @@ export async function fetchForUpdateTool(
       if (signature === null) throw unsignedError(`${source} is not signed, and os.keys requires a signature`)
       verifyReference(digest, parseSignature(signature), keys)
     }
-    return { digest, version, path: null, size, ref: toolReferenceFor(kind, source) }
+    return { digest, version, path: null, size, ref: buildToolReference(kind, source) }
   }
 
   const path = await downloadImageFile(target, options)

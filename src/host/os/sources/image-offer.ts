@@ -25,7 +25,7 @@ import type { SlotKind } from '../slot-settings.ts'
 import type { Conversions, ConvertedImage } from './conversions.ts'
 import { parseSource } from './image-source.ts'
 import { checkNativeReference, nameOfNativeReference, nativeReference } from './native-reference.ts'
-import { type UploadRequest, uploadChecksumOf } from './upload-requests.ts'
+import { parseUploadChecksum, type UploadRequest } from './upload-requests.ts'
 
 export interface OfferRequest {
   /** Where the OS image comes from, such as a URL, `oci:REFERENCE`, `ref:VERSION`, `bundle:NAME` or `upload:SHA256`. */
@@ -76,7 +76,7 @@ export async function offerImage(request: OfferRequest, options: OfferOptions): 
   const bundleName = /^bundle:(.+)$/.exec(request.source)?.[1]
   if (bundleName !== undefined) return await offerBundled(bundleName, request, options)
 
-  const sha256 = uploadChecksumOf(request.source)
+  const sha256 = parseUploadChecksum(request.source)
   if (sha256 !== undefined && options.findUpload !== undefined) {
     const { path, size } = await options.findUpload(sha256)
     const isContainer = (await readImageFormat(path)) === 'container'
@@ -403,7 +403,7 @@ function nodeArchitecture(architecture: string): string {
 }
 
 /** Converts an image source to the notation of the system's update tool. */
-export function toolReferenceFor(kind: SlotKind, source: string): string {
+export function buildToolReference(kind: SlotKind, source: string): string {
   const ref = nativeReference(source)
   if (ref !== null) return checkNativeReference(kind, ref)
 

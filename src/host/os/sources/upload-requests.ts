@@ -47,5 +47,5 @@ export const blockComparisonSchema = z.object({
 export type BlockComparison = z.infer<typeof blockComparisonSchema>
 
 /** Returns the checksum in an image source of the form `upload:SHA256`. */
-export const uploadChecksumOf = (source: string): string | undefined =>
+export const parseUploadChecksum = (source: string): string | undefined =>
   /^upload:([0-9a-f]{64})$/.exec(source)?.[1]

@@ -11,10 +11,10 @@ import type { SlotError } from '../../../../src/host/os/slot-engine.ts'
 import type { SlotKind } from '../../../../src/host/os/slot-settings.ts'
 import { fetchForUpdateTool, fetchImage } from '../../../../src/host/os/sources/fetch-image.ts'
 import {
+  buildToolReference,
   type OfferOptions,
   type OfferRequest,
   offerImage,
-  toolReferenceFor,
 } from '../../../../src/host/os/sources/image-offer.ts'
 import { KeptImages } from '../../../../src/host/os/sources/kept-images.ts'
 import { useSharedDirectory } from '../../../directories.ts'
@@ -165,7 +165,7 @@ describe('an OS container image in a registry', () => {
       expect(files.size).toBe(0)
       expect(registry.sent).toBe(0)
       const [image] = offer.images
-      expect(toolReferenceFor(kind, image?.source ?? '')).toBe(
+      expect(buildToolReference(kind, image?.source ?? '')).toBe(
         toReference(`${registry.host}/os/test@sha256:${digestOf(amd().manifest)}`),
       )
     },
@@ -304,10 +304,10 @@ it('the container image reference that muster passes to an OS update tool is alw
       fc.constantFrom<SlotKind>('bootc', 'talos', 'exec'),
       (name, tag, kind) => {
         const sum = 'a'.repeat(64)
-        const given = toolReferenceFor(kind, `docker://${name}${tag}@sha256:${sum}`)
+        const given = buildToolReference(kind, `docker://${name}${tag}@sha256:${sum}`)
         expect(parseReference(given)).toMatchObject({ digest: `sha256:${sum}` })
         expect(given.includes(`${tag}@`) && tag !== '').toBe(kind === 'talos' && tag !== '')
-        expect(() => toolReferenceFor(kind, `${name}${tag}`)).toThrow('cannot use an image')
+        expect(() => buildToolReference(kind, `${name}${tag}`)).toThrow('cannot use an image')
       },
     ),
   )

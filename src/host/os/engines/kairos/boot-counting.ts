@@ -109,7 +109,7 @@ export const clearedBootCounters = (): Record<string, null> => ({
  * Returns why GRUB booted a fallback slot. The reason normally comes from the kernel command line, but the grub.cfg of
  * muster 0.1.0 reports an unloadable image in a GRUB variable instead.
  */
-export function fallbackTriggerOf(
+export function findFallbackTrigger(
   { slot, fallbackTrigger: trigger }: Pick<BootedSlot, 'slot' | 'fallbackTrigger'>,
   env: GrubEnv,
 ): FallbackTrigger | undefined {

@@ -114,7 +114,7 @@ export class KairosEngine implements SlotEngine {
       // If GRUB fell back to the passive slot, the active slot failed to boot. Report the active slot as bad, so that a
       // later upgrade writes the image again instead of reusing it.
       const wasSkipped =
-        booted.slot === 'passive' && assessment.fallbackTriggerOf(booted, state.assessment) !== undefined
+        booted.slot === 'passive' && assessment.findFallbackTrigger(booted, state.assessment) !== undefined
       const isBad = name === 'active' && (hasFailed || wasSkipped)
       const settledState = isBad ? 'bad' : 'good'
       const slotState = isTrial ? 'trial' : settledState

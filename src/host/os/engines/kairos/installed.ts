@@ -12,7 +12,7 @@ import { filesInImage } from '../../images/image-files.ts'
 import { SlotError } from '../../slot-engine.ts'
 import { readBootedSlot } from './booted-slot.ts'
 import type { KairosEngineOptions } from './engine.ts'
-import { KAIROS_PATHS, kairosLayoutOf } from './layout.ts'
+import { KAIROS_PATHS, toKairosLayout } from './layout.ts'
 import { createSlotDisk, type SlotDisk, whileMounted } from './slot-disk.ts'
 
 const STATE_DEVICE = '/dev/disk/by-label/COS_STATE'
@@ -25,7 +25,7 @@ export async function installedSlots(root: string): Promise<KairosEngineOptions>
   const recovery = join(root, KAIROS_PATHS.recovery)
 
   const booted: KairosEngineOptions['booted'] = () => readBootedSlot(root)
-  const layout = kairosLayoutOf({ state, oem, recovery })
+  const layout = toKairosLayout({ state, oem, recovery })
   const hasSlots = existsSync(layout.active) || existsSync(layout.passive)
 
   if (hasSlots || (await booted()).slot !== 'recovery') {
@@ -39,7 +39,7 @@ export async function installedSlots(root: string): Promise<KairosEngineOptions>
   const disk = createSlotDisk({ mountPoint, oemPoint: oem, recoveryPoint: state })
   const withMount: WithMount = (action) => whileMounted(STATE_DEVICE, mountPoint, 'ro', action)
   return {
-    layout: kairosLayoutOf({ state: mountPoint, oem, recovery: state }),
+    layout: toKairosLayout({ state: mountPoint, oem, recovery: state }),
     disk: mountedOnDemand(disk, withMount),
     booted,
   }

@@ -34,7 +34,7 @@ export const KAIROS_PATHS = {
   recovery: '/run/cos/recovery',
 } as const
 
-export function kairosLayoutOf({
+export function toKairosLayout({
   state,
   oem,
   recovery,

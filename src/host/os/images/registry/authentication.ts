@@ -205,12 +205,12 @@ export class RegistryClient {
   }
 
   #settingsFor(host: string): RegistrySettings {
-    return registrySettingsOf(this.#options.registries, host)
+    return findRegistrySettings(this.#options.registries, host)
   }
 }
 
 /** Finds a host's settings. As in URLs, the case and a default port do not matter. */
-export function registrySettingsOf(registries: LoginOptions['registries'], host: string): RegistrySettings {
+export function findRegistrySettings(registries: LoginOptions['registries'], host: string): RegistrySettings {
   for (const [configuredHost, settings] of registries) {
     const scheme = settings.isPlainHttp ? 'http' : 'https'
     if (new URL(`${scheme}://${configuredHost}`).host === new URL(`${scheme}://${host}`).host) return settings

@@ -13,7 +13,7 @@ import { sha256Hex } from '../../../base/files/checksum.ts'
 import { connectionFailureReason } from '../../../base/outbound/failure-reason.ts'
 import { SlotError } from '../../slot-engine.ts'
 import { hexDigestOf, type OciDescriptor } from '../oci.ts'
-import { RegistryClient, RegistryError, readBounded, registrySettingsOf } from './authentication.ts'
+import { findRegistrySettings, RegistryClient, RegistryError, readBounded } from './authentication.ts'
 import { digestMismatchError, type ImageBlobs, requireSmallDocument, verifyBlobFile } from './blobs.ts'
 import {
   DEFAULT_REGISTRY_SETTINGS,
@@ -248,7 +248,7 @@ class RegistryBlobs implements ImageBlobs {
     // A mirror may serve images under a path prefix, as Harbor's proxy projects do.
     const [domain = '', ...prefixSegments] = host.split('/')
     const repository = [...prefixSegments, reference.repository].join('/')
-    const scheme = registrySettingsOf(registries, domain).isPlainHttp ? 'http' : 'https'
+    const scheme = findRegistrySettings(registries, domain).isPlainHttp ? 'http' : 'https'
 
     // The `ns` query parameter tells a mirror which upstream registry has the image, as in containerd.
     const upstream = reference.registry === DOCKER_HUB ? 'docker.io' : reference.registry

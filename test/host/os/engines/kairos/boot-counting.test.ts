@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest'
 import {
   decideAfterBoot,
-  fallbackTriggerOf,
+  findFallbackTrigger,
   triesLeft,
 } from '../../../../../src/host/os/engines/kairos/boot-counting.ts'
 
@@ -80,5 +80,5 @@ it.each([
 })
 
 it('muster reports no fallback reason for a recovery boot if GRUB recorded only that an OS image was unreadable', () => {
-  expect(fallbackTriggerOf({ slot: 'recovery' }, new Map([['muster_why', 'unreadable']]))).toBeUndefined()
+  expect(findFallbackTrigger({ slot: 'recovery' }, new Map([['muster_why', 'unreadable']]))).toBeUndefined()
 })

@@ -26,7 +26,7 @@ import {
 import {
   type KairosLayout,
   type KairosSlot,
-  kairosLayoutOf,
+  toKairosLayout,
 } from '../../../../../src/host/os/engines/kairos/layout.ts'
 import { createSlotDisk, type SlotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
 import { readSuperblock } from '../../../../../src/host/os/engines/kairos/superblock.ts'
@@ -81,7 +81,7 @@ export class KairosTestMachine {
       mkdirSync(join(root, name, 'cOS'), { recursive: true })
       return join(root, name)
     }
-    this.layout = kairosLayoutOf({ state: at('state'), oem: at('oem'), recovery: at('recovery') })
+    this.layout = toKairosLayout({ state: at('state'), oem: at('oem'), recovery: at('recovery') })
     this.#disk = createSlotDisk({
       mountPoint: this.layout.state,
       oemPoint: join(root, 'oem'),
