@@ -19,7 +19,7 @@ import { startRemoteApi } from '../api/remote/https-server.ts'
 import { replicateManifest } from '../api/replicate-manifests.ts'
 import { type LocalApiServer, startLocalApi } from '../api/server.ts'
 import { stackOf } from '../base/as-error.ts'
-import { UPLOAD_RETENTION_MS } from '../downloads/content.ts'
+import { UNUSED_UPLOAD_TTL_MS } from '../downloads/content.ts'
 import { isOnAnotherMember } from '../downloads/file-call.ts'
 import type { QueryPeer } from '../net/rpc/peers.ts'
 import { startHealthPoller } from '../observe/health/health-poller.ts'
@@ -140,9 +140,9 @@ function fileHandlers({ content, driver, slots }: DaemonComponents, ask: QueryPe
     },
     uploadPiece: async ({ body, ...chunk }) => uploadAnswer((await slots).addToUpload(chunk, body)),
     compareBlocks: async ({ body, ...chunk }) => withRefusal((await slots).compareBlocks(chunk, body)),
-    takeFile: ({ path }) => storedFileAnswer(content.adoptLocal(path, UPLOAD_RETENTION_MS)),
+    takeFile: ({ path }) => storedFileAnswer(content.adoptLocal(path, UNUSED_UPLOAD_TTL_MS)),
     takeManifest: async ({ name, text }) => {
-      const stored = await storedFileAnswer(content.adoptText(name, text, UPLOAD_RETENTION_MS))
+      const stored = await storedFileAnswer(content.adoptText(name, text, UNUSED_UPLOAD_TTL_MS))
       const servers = { status: driver.status(), ask }
       return stored.ok ? await replicateManifest({ name, sha256: stored.sha256 }, servers) : stored
     },

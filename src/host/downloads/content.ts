@@ -21,7 +21,7 @@ import { ContentStore } from './store.ts'
 export type { ContentNetwork, Progress } from './download-options.ts'
 
 /** How long an uploaded file is kept although nothing needs it. Its command may still be waiting for a confirmation. */
-export const UPLOAD_RETENTION_MS = 24 * 3_600_000
+export const UNUSED_UPLOAD_TTL_MS = 24 * 3_600_000
 
 export interface ContentOptions extends LogAndCount {
   /** A dedicated subdirectory of the state directory that stores the files. */
@@ -193,7 +193,7 @@ class ContentService implements Content {
 
   readonly adoptFromPeer: Content['adoptFromPeer'] = async ({ name, sha256 }, signal) => {
     this.#withheldFiles.add(sha256)
-    this.#pin(sha256, UPLOAD_RETENTION_MS)
+    this.#pin(sha256, UNUSED_UPLOAD_TTL_MS)
 
     await Promise.allSettled(this.#runningCollections)
     await this.ensure({ name, sha256, size: null, url: null }, { signal })

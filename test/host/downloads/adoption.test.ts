@@ -2,7 +2,7 @@ import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { startContent, UPLOAD_RETENTION_MS } from '../../../src/host/downloads/content.ts'
+import { startContent, UNUSED_UPLOAD_TTL_MS } from '../../../src/host/downloads/content.ts'
 
 async function emptyStore() {
   const directory = await mkdtemp(join(tmpdir(), 'muster-adoption-'))
@@ -39,11 +39,11 @@ it('an uploaded manifest is deleted after a day, unless the plan or the local co
   vi.useFakeTimers({ toFake: ['performance'] })
   onTestFinished(() => void vi.useRealTimers())
   const { content } = await emptyStore()
-  const upload = async (text: string) => (await content.adoptText('shop', text, UPLOAD_RETENTION_MS)).sha256
+  const upload = async (text: string) => (await content.adoptText('shop', text, UNUSED_UPLOAD_TTL_MS)).sha256
   await content.adoptText('shop', 'configured')
   await upload('configured')
   const [replaced, planned] = [await upload('replaced'), await upload('planned')]
-  vi.advanceTimersByTime(UPLOAD_RETENTION_MS - 1)
+  vi.advanceTimersByTime(UNUSED_UPLOAD_TTL_MS - 1)
   expect(await content.keep([planned])).toEqual([])
   vi.advanceTimersByTime(1)
   expect(await content.keep([planned])).toEqual([replaced])

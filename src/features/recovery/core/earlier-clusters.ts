@@ -2,7 +2,7 @@
  * Determines which cluster's backups disaster recovery should restore, if several clusters used the same folder or
  * bucket.
  */
-import { MUCH_NEWER_MS } from '../../backups/core/much-newer.ts'
+import { MUCH_NEWER_THRESHOLD_MS } from '../../backups/core/much-newer.ts'
 
 interface Backup {
   readonly id: string
@@ -47,7 +47,7 @@ export function recoveryCandidates<T extends Backup>(
   // not merely another site that shares the bucket.
   const isRival = (candidate: T, chosen: T): boolean =>
     (canDecrypt(candidate) && wasUsed(candidate) && !canDecrypt(chosen)) ||
-    (candidate.about.at - chosen.about.at > MUCH_NEWER_MS &&
+    (candidate.about.at - chosen.about.at > MUCH_NEWER_THRESHOLD_MS &&
       (canDecrypt(candidate) || candidate.about.network === chosen.about.network))
 
   return newestPerCluster.filter((candidate) =>
@@ -73,5 +73,5 @@ export const isMisdated = (
 /** Whether the date at the end of a backup's default name, such as shop-20261220-073018, is much later than `at`. */
 export function isNamedMuchNewer(name: string, at: number): boolean {
   const digits = /-(\d{8})-(\d{6})$/.exec(name)?.slice(1).join('') ?? ''
-  return digits > new Date(at + MUCH_NEWER_MS).toISOString().replace(/\D/g, '')
+  return digits > new Date(at + MUCH_NEWER_THRESHOLD_MS).toISOString().replace(/\D/g, '')
 }

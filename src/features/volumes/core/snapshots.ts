@@ -1,7 +1,7 @@
 /** Chooses which of a PersistentVolumeClaim's restic snapshots to restore, and which to prune. */
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
-import { MUCH_NEWER_MS } from '../../backups/core/much-newer.ts'
+import { MUCH_NEWER_THRESHOLD_MS } from '../../backups/core/much-newer.ts'
 
 /**
  * How a backup was taken. `unfit` is a possibly inconsistent copy of a running app's files. It is the fallback if a
@@ -125,7 +125,7 @@ export function alternativesTo(
   const isLater = (snapshot: Snapshot): boolean => serialOf(snapshot) > serialOf(chosen)
 
   const isMuchNewer = (snapshot: Snapshot): boolean =>
-    isLater(snapshot) && snapshot.at - chosen.at > MUCH_NEWER_MS
+    isLater(snapshot) && snapshot.at - chosen.at > MUCH_NEWER_THRESHOLD_MS
 
   const isSameCluster = (snapshot: Snapshot): boolean => snapshot.cluster === chosen.cluster
   const isLarger = ({ bytes }: Snapshot): boolean => hasShrunk({ bytes: chosen.bytes, baseline: bytes })

@@ -7,7 +7,7 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ARTEFACT_BYTES_MAX } from '../../../core/file-sources.ts'
 import type { OsRelease as OsTarget } from '../../../core/plan/os.ts'
-import { type Content, UPLOAD_RETENTION_MS } from '../../downloads/content.ts'
+import { type Content, UNUSED_UPLOAD_TTL_MS } from '../../downloads/content.ts'
 import { fileTooLargeError } from '../../downloads/errors.ts'
 import { readImageFormat } from '../images/image-format.ts'
 import { type MinisignKey, parseSignature, verifyReference } from '../images/minisign.ts'
@@ -348,7 +348,7 @@ async function offerPrepared(
     const { path, digest, size } = converted
     if (size > ARTEFACT_BYTES_MAX) throw fileTooLargeError(source, size)
 
-    if (path !== null) await content.adoptLocal(path, UPLOAD_RETENTION_MS)
+    if (path !== null) await content.adoptLocal(path, UNUSED_UPLOAD_TTL_MS)
     if (path?.startsWith(`${directory}/`)) await rm(path, { force: true })
 
     version ??= converted.version
