@@ -77,7 +77,7 @@ export const fleetMutants: readonly FleetMutant[] = [
     name: 'fleet: a fault that is older than the release fails the wave',
     effect: 'stuck',
     file: `${CORE}/site-state.ts`,
-    from: 'baseline?.oldFaults ?? []',
+    from: 'baseline?.oldFaultIds ?? []',
     to: '[]',
   },
   {

@@ -64,8 +64,8 @@ export const generationMutants: readonly Mutant[] = [
     schedule: 'generations-a-recovery-starts-before-all-survivors-confirm-it',
     seedKind: 'quorum-losses',
     file: 'generations/generation.ts',
-    from: '    index: base.index + 1,\n    base: planHashOf',
-    to: '    index: 1,\n    base: planHashOf',
+    from: '    index: base.index + 1,\n    base: computePlanHash',
+    to: '    index: 1,\n    base: computePlanHash',
   },
   {
     name: 'generations: a recovery resets the Raft term',

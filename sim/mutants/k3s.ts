@@ -95,8 +95,8 @@ export const k3sMutants: readonly Mutant[] = [
     to: '  if (target === null || rollout === null || node.length > 0) return target\n',
     also: {
       file: 'datastore/distribution.ts',
-      from: 'revisionsInUse(plan).find(({ revision }) => revision === startedRevision) ?? revisionFor(plan, state.id)',
-      to: 'startedRevision === -1 ? null : revisionFor(plan, state.id)',
+      from: 'revisionsInUse(plan).find(({ revision }) => revision === startedRevision) ?? findRevision(plan, state.id)',
+      to: 'startedRevision === -1 ? null : findRevision(plan, state.id)',
     },
   },
   {

@@ -245,8 +245,8 @@ export const mutants: readonly Mutant[] = [
     name: 'certificate: a plan is accepted without a certificate',
     schedule: 'gossip-a-records-signature-is-not-checked',
     file: 'plan/plan.ts',
-    from: '  return voteOutcome(electorate, signersOf(',
-    to: '  return signatures.length > 0 || voteOutcome(electorate, signersOf(',
+    from: 'voteOutcome(electorate, findValidSigners(',
+    to: 'signatures.length > 0 || voteOutcome(electorate, findValidSigners(',
   },
   // --- addresses, names, admission
   {
@@ -384,7 +384,7 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'plans: a patch is applied without checking its base',
     file: 'consensus/plan-sync.ts',
-    from: 'if (patch.base === planHashOf(step.crypto, localPlan.plan)) {',
+    from: 'if (patch.base === computePlanHash(step.crypto, localPlan.plan)) {',
     to: 'if (patch.baseIndex <= localPlan.index) {',
     also: {
       from: 'if (!verifyCommittedPlan(crypto, root, committed)) {',

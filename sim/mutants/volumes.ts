@@ -17,7 +17,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     rule: 18,
     faults: ['reinstall'],
     file: `${CORE}/protection.ts`,
-    from: 'view.placesWithApp(volume)?.includes(location)',
+    from: 'view.destinationsWithApp(volume)?.includes(location)',
     to: 'true',
   },
   {

@@ -42,7 +42,7 @@ export function declaredDisks(root: string): KnownDisk[] {
   }))
   const mountUnitDisks = globSync(join(root, 'etc/systemd/system/*.{wants,requires}/*.mount')).map(
     (unit) => ({
-      point: /^\s*Where\s*=(.*)/m.exec(readTextOrEmpty(unit))?.[1]?.trim() ?? '',
+      mountPoint: /^\s*Where\s*=(.*)/m.exec(readTextOrEmpty(unit))?.[1]?.trim() ?? '',
       removalHint: 'disable its mount unit',
     }),
   )
