@@ -320,8 +320,9 @@ class Scanner {
   }
 
   #warn(mistake: Mistake): void {
-    if (!this.#mistakes.some(({ description: what }) => what === mistake.description))
+    if (!this.#mistakes.some(({ description: what }) => what === mistake.description)) {
       this.#mistakes.push(mistake)
+    }
   }
 }
 

@@ -161,8 +161,9 @@ export class ContentStore {
     const path = this.path(sha256)
     try {
       const { size } = await stat(path)
-      if ((await computeFileSha256(path, this.#closing.signal)) === sha256)
+      if ((await computeFileSha256(path, this.#closing.signal)) === sha256) {
         return this.#register(sha256, size)
+      }
     } catch (error) {
       if (errorCode(error) === 'ENOENT' || this.#closing.signal.aborted) return null
       throw error

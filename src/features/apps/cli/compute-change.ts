@@ -128,8 +128,9 @@ function manifestDeletions(
 function withChartDeletions(deletions: Deletions, { chart }: AppTarget): Deletions {
   if (chart === undefined) return deletions
   const atRisk = [...deletions.objectsAtRisk, ...chart.objectsAtRisk]
-  if (deletions.deleted === null || chart.deleted === null)
+  if (deletions.deleted === null || chart.deleted === null) {
     return { ...deletions, deleted: null, objectsAtRisk: atRisk }
+  }
   return { ...deletions, deleted: [...deletions.deleted, ...chart.deleted], objectsAtRisk: atRisk }
 }
 

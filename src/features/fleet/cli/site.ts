@@ -151,8 +151,9 @@ export class RemoteSite implements SiteAccess {
 
   async #compareAll(status: StatusDocument): Promise<Comparison> {
     const appParts = this.isSkipped ? [] : await this.#appsToCompare(status)
-    for (const part of this.omittedParts.keys())
+    for (const part of this.omittedParts.keys()) {
       if (!this.#postponed.has(part)) this.omittedParts.delete(part)
+    }
 
     const changes: SiteChange[] = []
     const lines: string[] = []

@@ -98,8 +98,9 @@ const fencingToken = (record: VolumeRecord | null): string =>
  */
 export const changeIfCurrent: typeof changeRecord = (server, volume, change) =>
   changeRecord(server, volume, (record) => {
-    if (fencingToken(record) !== fencingToken(volume.record))
+    if (fencingToken(record) !== fencingToken(volume.record)) {
       throw new Error('another job has superseded this backup')
+    }
     return change(record)
   })
 

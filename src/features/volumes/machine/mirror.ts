@@ -201,8 +201,9 @@ export class Mirror {
   ): Promise<boolean> {
     if (this.#usesReflinks || !isLargeFile(entry) || !isLargeFile(copy)) return false
     const target = joinRawPath(this.path, path)
-    if (!(await patchFile(joinRawPath(this.#volume, path), target, entry, this.#buffers, signal)))
+    if (!(await patchFile(joinRawPath(this.#volume, path), target, entry, this.#buffers, signal))) {
       return false
+    }
     await utimes(target, 0, new Date(this.#clock.now() + FUTURE_MTIME_OFFSET_MS))
     return true
   }

@@ -594,8 +594,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
     await this.#sharedFiles.offer(this.#distro.sharedFiles(spec))
     if (this.isReady(spec, observed)) await runHooks('after', this.#options.hooks, spec, this.#paths.state)
-    if (spec.role === 'server' && observed.apiReady)
+    if (spec.role === 'server' && observed.apiReady) {
       await this.#maintainCluster(spec, observed, installedBinary)
+    }
     return spec.evict.length > 0 || spec.gone.length > 0
   }
 

@@ -50,8 +50,9 @@ export function monitoredMountPoints(mounts: readonly Mount[], directory: string
     const isDisk = mount.source.startsWith('/dev/') && (mount.root === '/' || mount.type === 'btrfs')
     const { isReadOnly, source, mountPoint } = mount
     // Skip read-only mounts, non-disk mounts that muster does not need, and mounts hidden by another mount.
-    if (isReadOnly || !(isDisk || neededMounts.has(mount)) || findMount(mounts, mountPoint) !== mount)
+    if (isReadOnly || !(isDisk || neededMounts.has(mount)) || findMount(mounts, mountPoint) !== mount) {
       continue
+    }
     if (!disks.has(source)) disks.set(source, mountPoint)
   }
   return [...disks.values()].slice(0, DISKS_MAX)

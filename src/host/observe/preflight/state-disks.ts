@@ -105,8 +105,9 @@ export async function rememberStateDisks(config: DiskConfig, log: WriteLog, root
   for (const path of dataPaths(config)) {
     const mountPoint = findMount(mounts, resolveSymlinks(path))?.mountPoint ?? '/'
     const file = recordFiles(config).find((recordFile) => !isWithin(recordFile, mountPoint))
-    if (file === undefined || knownMountPoints.has(mountPoint) || ephemeralReason(path, root) !== null)
+    if (file === undefined || knownMountPoints.has(mountPoint) || ephemeralReason(path, root) !== null) {
       continue
+    }
 
     knownMountPoints.add(mountPoint)
     // The configuration may be read-only, as in a container.

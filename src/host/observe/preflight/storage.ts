@@ -60,8 +60,9 @@ export function noexecProblems(
     unpackDirectory,
     'On a new machine, you can instead set distribution.data_dir and distribution.bin_dir',
   )
-  if (!needsDownload)
+  if (!needsDownload) {
     problems.push(...checkNoexecMount(installedBinary, 'Or move the binary, set distribution.bin'))
+  }
   problems.push(
     ...checkNoexecMount(downloadDirectory, 'Or set distribution.bin_dir', needsDownload ? 'error' : 'info'),
   )

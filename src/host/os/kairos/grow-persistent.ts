@@ -132,8 +132,9 @@ async function readGrowableEntry({ disk, device, start, sectorBytes }: Partition
 /** Returns the partition mounted at `point`, or null unless it is a plain ext4 partition mounted read-write. */
 function findPartition(point: string): Partition | null {
   const mount = findMount(parseMountInfo(readFileSync('/proc/self/mountinfo', 'utf8')), point)
-  if (mount?.mountPoint !== point || mount.root !== '/' || mount.type !== 'ext4' || mount.isReadOnly)
+  if (mount?.mountPoint !== point || mount.root !== '/' || mount.type !== 'ext4' || mount.isReadOnly) {
     return null
+  }
 
   // Identify the device by its major and minor number, because two disks may have the same file system label.
   const sysfsPath = realpathSync(`/sys/dev/block/${deviceNumber(statSync(point).dev)}`)

@@ -147,8 +147,9 @@ export class RolloutStepActions {
 
   /** Saves the running image's embedded cloud-config after the image is confirmed as the boot default. */
   #saveEmbeddedConfig({ trial, reversible, booted, next }: SlotStatus): void {
-    if (trial === null && reversible !== null && next.slot === booted.slot)
+    if (trial === null && reversible !== null && next.slot === booted.slot) {
       this.#options.embeddedCloudConfig?.keep()
+    }
   }
 
   /**

@@ -32,8 +32,9 @@ export function machineFingerprint(root = '/'): Digest | null {
 
   for (const file of MACHINE_ID_FILES) {
     const id = readLine(join(root, file))
-    if (id !== null && /^[0-9a-f]{32}$/.test(id) && !isPlaceholder(id))
+    if (id !== null && /^[0-9a-f]{32}$/.test(id) && !isPlaceholder(id)) {
       return computeFingerprint('machine-id', id)
+    }
   }
   return null
 }

@@ -38,8 +38,9 @@ export class ServerToJoin {
 
     // Delay the first start until the target server responds. Otherwise k3s or k0s would exit, and the restart backoff
     // would slow down the join.
-    if (isJoining && !hasLog && !spec.settings.external && !this.isReachable(target))
+    if (isJoining && !hasLog && !spec.settings.external && !this.isReachable(target)) {
       throw noServerAnswers(spec)
+    }
   }
 
   /**

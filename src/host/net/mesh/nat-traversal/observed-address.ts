@@ -103,8 +103,9 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
     for (const endpoint of buildMeshEndpoints(this.#localAddresses, this.#meshPort)) {
       this.#formerEndpoints.set(endpoint, performance.now() + OBSERVATION_TTL_MS)
     }
-    for (const endpoint of buildMeshEndpoints(newAddresses, this.#meshPort))
+    for (const endpoint of buildMeshEndpoints(newAddresses, this.#meshPort)) {
       this.#formerEndpoints.delete(endpoint)
+    }
 
     this.#localAddresses = newAddresses
     this.#observers.restart()
