@@ -85,6 +85,7 @@ export function createContext(
 
   const connect: Context['connect'] = (options) =>
     remoteCluster?.client ?? connectTo(resolveSocketPath(options))
+
   const printData = (text: string): void => void io.stdout.write(`${text}\n`)
 
   const localNetworkName = async (): Promise<string | undefined> => {

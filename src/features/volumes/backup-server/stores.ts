@@ -51,6 +51,7 @@ export class MissingFolder extends VolumeError {
  * own volumes. docs/volumes.md documents the formula.
  */
 const derivePassword = (key: string, claim: string): string => sha256Hex(`${claim}:${key}`)
+
 const repositoryPath = (key: string, claim: string): string =>
   `volumes/${sha256Hex(key).slice(0, 8)}/${claim}`
 

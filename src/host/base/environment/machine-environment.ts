@@ -50,6 +50,7 @@ export function readMachineEnvironment(env: Variables, root = '/'): MachineEnvir
   // A value that PAM or systemd copied from a file counts as that file's, so that a shell and the service agree.
   const isInherited = (name: string): boolean =>
     files.some(({ systemAssignments }) => systemAssignments.get(name) === env[name])
+
   const processVariables = Object.fromEntries(Object.entries(env).filter(([name]) => !isInherited(name)))
   const musterVariables = [...serviceFile.systemAssignments].filter(([name]) => name.startsWith('MUSTER_'))
 
