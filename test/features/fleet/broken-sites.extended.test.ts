@@ -264,3 +264,24 @@ it('`sites apply` waits for a rollout that keeps a site from telling what a new 
   a.rollout = { ...rollout, state: 'done' }
   expect([await run, commandsOf(a)]).toEqual([exits(0), 'manifest'])
 })
+
+it('`sites apply` waits for a site that could tell what a new app would delete during the preview, but cannot when its wave starts', async () => {
+  const { a, b, write, apply } = await setUp()
+  write('fleet.yaml', `${FLEET}  menu: {source: menu.yaml}\n`)
+  write('menu.yaml', APP.replace('till', 'menu'))
+  a.readiness = () => {
+    if (a.manifestOf('menu') !== null) b.canCheckLeftovers = false
+    return {}
+  }
+  const stderr = new Screen()
+  const run = apply('--yes', stderr)
+  await Promise.race([
+    run,
+    eventually(() => expect(stderr.text).toContain('b: waiting: the app menu may lose')),
+  ])
+  expect(commandsOf(b)).toBe('')
+
+  a.readiness = () => ({})
+  b.canCheckLeftovers = true
+  expect([await run, commandsOf(b)]).toEqual([exits(0), 'manifest'])
+})

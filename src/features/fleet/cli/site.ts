@@ -78,6 +78,8 @@ export class RemoteSite implements SiteAccess {
   readonly #comparisons: ReadonlyMap<Part, ComparePart>
   /** The last rollout that this run has started, and the lowest plan index that can contain it. */
   #startedRollout: { readonly part: OpenRollout['part']; readonly planIndex: number } | null = null
+  /** The comparisons whose guard has let the site continue earlier in this run. */
+  readonly #accepted = new Set<Compare>()
   #hasPreview = false
 
   constructor(site: Omit<Site, 'note' | 'omit'>, isSkipped: boolean) {
@@ -194,6 +196,7 @@ export class RemoteSite implements SiteAccess {
     try {
       difference = await compare(this.site, status)
       await difference?.guard?.()
+      this.#accepted.add(compare)
       await difference?.check?.().catch(async (error: unknown) => {
         if (needsRetryFlag(error) || !(await this.#isBusySince(status))) throw error
       })
@@ -201,8 +204,11 @@ export class RemoteSite implements SiteAccess {
     } catch (error) {
       // A guard may have wrapped the request's error, which the scan's retries need.
       if (isSiteUnreachable(error)) throw error instanceof CliError ? error.cause : error
-      // A rollout can stop Kubernetes during the comparison. The guard runs again before the change is sent.
-      if (isUncertain(error) && (await this.#isBusySince(status))) return { difference, error: null }
+      // A rollout or a brief outage can stop Kubernetes during the comparison. The guard runs again before the change.
+      if (isUncertain(error) && (this.#accepted.has(compare) || (await this.#isBusySince(status)))) {
+        this.#accepted.add(compare)
+        return { difference, error: null }
+      }
       return { difference, error }
     }
   }
@@ -313,6 +319,7 @@ export class RemoteSite implements SiteAccess {
       const problem = toSiteProblem(error, this.site)
       const mayBeTransient =
         isOutdated(error) ||
+        isUncertain(error) ||
         wasBusy ||
         (isSending && (await this.#fetchStatus().then(isSiteBusy, isSiteUnreachable)))
       if (mayBeTransient) return { kind: 'later', why: problem.reason }
