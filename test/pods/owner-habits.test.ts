@@ -3,11 +3,11 @@
  * applies the remedy that it names, and checks that the remedy works.
  */
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { EXAMPLE_APP, supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
+import { EXAMPLE_APP, supplyAddOns, WITH_ADD_ONS, WITHOUT_METRICS } from '../../lab/k3s/with-add-ons.ts'
 import { type LabHost, outputOf } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
-import { type Cluster, logged, startAll } from '../e2e/cluster.ts'
-import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
+import { type Cluster, createCluster, logged, startAll } from '../e2e/cluster.ts'
+import { serversOf } from '../k3s/clusters.ts'
 import { TIMEOUT_MS } from '../k3s/machines.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 
@@ -156,12 +156,17 @@ describeNeeds(['containerd', 'images'], 'muster names the cause, and its remedy 
     )
 
   beforeAll(async () => {
-    cluster = await createK3sCluster({
+    cluster = await createCluster({
       name: 'k3s-habits',
       hosts: 2,
+      distribution: 'k3s',
       ownDirectories: ['/etc', '/var/lib', '/var/log'],
       more: { servers: 1 },
-      settings: { args: WITH_ADD_ONS },
+      settings: {
+        bin: testedK3s.binary,
+        args: WITH_ADD_ONS,
+        agent: { args: WITH_ADD_ONS.filter((flag) => flag !== WITHOUT_METRICS) },
+      },
     })
     const { hosts } = cluster.lab
     await supplyAddOns(cluster.lab, testedK3s.images ?? '')
