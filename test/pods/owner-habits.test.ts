@@ -127,7 +127,7 @@ describeNeeds(['containerd', 'images'], 'muster names the cause, and its remedy 
   async function muster(line: string, input = '', host = server): Promise<string> {
     const { exitCode, stdout, stderr } = await host.muster(line.split(' '), { input, timeoutMs: TIMEOUT_MS })
     expect(exitCode, `${stdout}${stderr}`).toBe(0)
-    return `${stderr}${stdout}`.replaceAll(/\s+/g, ' ')
+    return `${stderr} ${stdout}`.replaceAll(/\s+/g, ' ')
   }
   const applyApp = (name: string, manifest: string) => muster(`app apply - --name ${name} --yes`, manifest)
   const statusOn = async (host: LabHost): Promise<string> =>
@@ -242,6 +242,7 @@ describeNeeds(['containerd', 'images'], 'muster names the cause, and its remedy 
   it('an admission policy that disables the serving checks', async () => {
     const rollOut = async (): Promise<string> => {
       await muster('run --all --accept-downtime --yes -- true')
+      await muster('rollout status --watch')
       return await muster('rollout status')
     }
     const isAdmitted = async (name: string): Promise<boolean> => {
@@ -279,7 +280,7 @@ describeNeeds(['containerd', 'images'], 'muster names the cause, and its remedy 
     await applyApp('notes', notes)
     await untilRunningOn(server, 'app=notes')
 
-    expect(await muster('app remove notes --yes')).toMatch(/notes is removed $/)
+    expect(await muster('app remove notes --yes')).toMatch(/notes is removed$/)
     expect(await shell('kubectl get namespaces')).not.toContain('notes')
   })
 
