@@ -13,6 +13,7 @@ import { fileNameSchema } from '../../core/kubernetes/settings.ts'
 import { pollEvery } from '../../host/base/shared-timer.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { leadsControlPlane, runsControlPlane, withLocalApi } from '../../host/distribution/control-plane.ts'
+import { DatastoreError } from '../../host/distribution/datastore-problems.ts'
 import { KubernetesApiError } from '../../host/distribution/kubernetes/api-error.ts'
 import type { ApiRequester } from '../../host/distribution/kubernetes/objects.ts'
 import { handleCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
@@ -106,8 +107,9 @@ export const noKubernetesApiError = (
     'run the command on a server that `muster status` shows as ready',
   )
 
-/** Rethrows a Kubernetes API error as a PeerCallError, so that the CLI receives its message and a hint. */
+/** Rethrows a failure to use the Kubernetes API as a PeerCallError, so that the CLI receives its message and a hint. */
 export function rethrowForClient(error: unknown): never {
+  if (error instanceof DatastoreError) throw noKubernetesApiError(error.problem.message)
   throw error instanceof KubernetesApiError
     ? noKubernetesApiError(`Kubernetes: ${error.message.slice(0, REASON_LENGTH_MAX)}`)
     : error
