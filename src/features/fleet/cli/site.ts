@@ -79,7 +79,7 @@ export class RemoteSite implements SiteAccess {
   /** The last rollout that this run has started, and the lowest plan index that can contain it. */
   #startedRollout: { readonly part: OpenRollout['part']; readonly planIndex: number } | null = null
   /** The comparisons whose guard has let the site continue earlier in this run. */
-  readonly #accepted = new Set<Compare>()
+  readonly #accepted = new Set<ComparePart>()
   #hasPreview = false
 
   constructor(site: Omit<Site, 'note' | 'omit'>, isSkipped: boolean) {
