@@ -5,6 +5,12 @@ import type { Actor, TestWorld } from '../harness.ts'
 export const commandOrderOf = (actor: Actor): GuardedCommandSpec | null =>
   actor.effects.findLast((effect) => effect.kind === 'errand-order')?.order ?? null
 
+/** The core of 0.8.0 has other names for this state. */
+function hasPendingStart({ state }: Actor): boolean {
+  if ('errand' in state) return (state.errand as { asking: unknown }).asking !== null
+  return state.guardedCommand.pendingStart !== null
+}
+
 /**
  * Returns a function that lets one machine work on its command.
  * @param run returns the command's error on a machine, null for success, or `runs` if it is still running
@@ -22,8 +28,8 @@ export function commandHost(
     const process = `7 ${attempt}`
     if (order.process === null) {
       const request = `begin ${attempt} ${world.now}`
-      const isAsked = actor.state.guardedCommand.pendingStart !== null
-      if (!isAsked) world.dispatch(actor, { kind: 'errand.begin', request, attempt, process, reboots })
+      if (!hasPendingStart(actor))
+        world.dispatch(actor, { kind: 'errand.begin', request, attempt, process, reboots })
       return
     }
     if (known.get(actor) !== attempt) {

@@ -179,7 +179,7 @@ describe('the preview of a recovery', () => {
     expect(answer).not.toHaveProperty('preview.wanted.address')
   })
 
-  it('opens a file on the server only for a local caller', async () => {
+  it('opens a file on the server only for a local caller', { tags: ['iproute2'] }, async () => {
     const { prepare, openWithImages } = serveRecovery('127.0.0.1')
     const file = join(testDirectory(), 'lost.backup')
     expect(await prepare(file, false)).toMatchObject({ ok: false, message: LOCAL_FILE_DENIED.message })

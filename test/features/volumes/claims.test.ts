@@ -122,7 +122,7 @@ it('if a pod has blocked the deletion of a PVC for two minutes, the status repor
   const server = {
     api,
     clock: { monotonic: Date.now },
-    view: () => ({ everyMs: 1, removed: [], machines: [{ name: 'rack-2' }] }),
+    view: () => ({ backupIntervalMs: 1, removed: [], machines: [{ name: 'rack-2' }] }),
   }
   const status = () => ({ self: { role: 'server', stage: 'ready' }, distribution: { healthy: true } })
   const backups = new FinalBackups(

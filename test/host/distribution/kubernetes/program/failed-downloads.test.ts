@@ -181,7 +181,7 @@ describe('the preparation of k3s', () => {
     [
       'an agent waits for the servers’ version',
       { place: 'agent', serverVersions: [] },
-      { substitute: null, prepared: { program: null, problem: null } },
+      { substitute: null, prepared: { installedBinary: null, problem: null } },
     ],
     [
       'a member refuses to skip a minor version',
