@@ -85,7 +85,9 @@ it('a volume backup reports an error if the database dump is empty, or if a rest
   await createRepository(third, PACE)
   await rig.sh(`truncate -s 100 snapshots/${second.snapshot}`, repository.address)
   await Promise.all([
-    expect(listSnapshots(repository, PACE)).rejects.toMatchObject({ readable: [{ id: first.snapshot }] }),
+    expect(listSnapshots(repository, PACE)).rejects.toMatchObject({
+      readableSnapshots: [{ id: first.snapshot }],
+    }),
     expect(checkRepository(repository, 5, PACE)).rejects.toThrow(DamagedRepository),
     expect(copySnapshots(repository, other, [], PACE)).rejects.toThrow('load snapshot'),
     expect(copySnapshots(repository, third, [second.snapshot], PACE)).rejects.toThrow('load snapshot'),
