@@ -10,8 +10,6 @@ const RELEASE_NUMBER = /(?<![\d.v])0\.\d+\.\d+(?!\.?\d)/g
 
 const EXEMPT_PAGES = [
   'docs/earlier-releases.md',
-  // This page is generated from the help texts.
-  'docs/commands.md',
   // These pages say which release a figure was measured with.
   'README.md',
   'docs/performance.md',

@@ -27,7 +27,7 @@ prints the full command line. On the machine that loaded the bundle, you can omi
 Exit codes: 0 success, 1 no machine has the file, or it cannot be written, 2 usage error, 3 daemon unreachable. JSON output: {"file"}.
 
 Example:
-  sudo muster bundle fetch muster-0.3.0-linux-x64.tar.gz@sha256:9f86d081…`
+  sudo muster bundle fetch muster-VERSION-linux-x64.tar.gz@sha256:9f86d081…`
 
 interface Options extends JsonOption, SocketOption {
   readonly output?: string
