@@ -18,6 +18,7 @@ import { k3sFormation } from './bench/k3s.ts'
 import { ready } from './bench/ready.ts'
 import type { Bench } from './bench/setting.ts'
 import { soak } from './bench/soak.ts'
+import { thirtyMachines } from './bench/thirty.ts'
 import { updates } from './bench/updates.ts'
 import { installMissing } from './machines/packages.ts'
 import { findProgram } from './machines/program.ts'
@@ -54,6 +55,7 @@ const BENCHES: Readonly<Record<string, Measure>> = {
       ...(await saveAndMove(shop, say)),
     ]
   }),
+  thirty: thirtyMachines,
   fleet,
   updates,
   soak: inShop(soak),
