@@ -39,7 +39,6 @@ it.each([
       drainTimeoutMs: 0,
       clusterName: 'shop',
       isFallbackBoot: false,
-      onFacts: () => undefined,
       log: () => undefined,
       count: () => undefined,
     }
