@@ -58,7 +58,7 @@ export const guardedCommandMutants: readonly Mutant[] = [
     also: {
       file: 'guarded-commands/queue.ts',
       from: '  const shortfall = acceptDowntime ? null : quorumShortfallIfDown(step, plan, node)\n',
-      to: '  const shortfall = acceptDowntime && quorumShortfallIfDown(step, plan, node)?.all === 0 ? quorumShortfallIfDown(step, plan, node) : null\n',
+      to: '  const shortfall = acceptDowntime && quorumShortfallIfDown(step, plan, node)?.totalCount === 0 ? quorumShortfallIfDown(step, plan, node) : null\n',
     },
   },
   {
