@@ -2,7 +2,7 @@
 import { copyFile } from 'node:fs/promises'
 import { execa } from 'execa'
 import { K3S } from '../../src/host/distribution/k3s/binary.ts'
-import { parseBinaryVersion } from '../../src/host/distribution/kubernetes/program/binary-info.ts'
+import { parseBinaryVersion } from '../../src/host/distribution/kubernetes/binary/binary-info.ts'
 import { installK3s } from './install.ts'
 
 export interface K3sRelease {

@@ -2,7 +2,7 @@
 import { createHash, randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { hostArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../src/host/distribution/kubernetes/binary/elf.ts'
 import { installK3s } from '../k3s/install.ts'
 import { pauseImage } from '../k3s/pause.ts'
 import { k3sVersion } from '../k3s/release.ts'

@@ -8,7 +8,7 @@ import type { ClusterSettings, KubernetesKind } from '../core/base/settings.ts'
 import { needsRollout, parseK3sVersion } from '../core/kubernetes/settings.ts'
 import { type StatusDocument, type StatusRollout, settingsRolloutOf } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
-import { type BinaryFile, inspectBinaryFile } from '../host/distribution/kubernetes/program/inspect.ts'
+import { type BinaryFile, inspectBinaryFile } from '../host/distribution/kubernetes/binary/inspect.ts'
 import {
   type ChangeOptions,
   changeSettings,

@@ -67,7 +67,7 @@ export const COMPONENTS: Readonly<Record<string, Component>> = {
       'api/status-text',
       'daemon',
       'os/encrypted-layout/.*',
-      'distribution/kubernetes/program/inspect',
+      'distribution/kubernetes/binary/inspect',
       'downloads/blocks/blocks',
       'downloads/fetch-text',
       'observe/support/offline-support',

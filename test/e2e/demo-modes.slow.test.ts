@@ -5,7 +5,7 @@ import { installK3s } from '../../lab/k3s/install.ts'
 import { getJson } from '../../lab/machines/api.ts'
 import { cleanStale } from '../../lab/machines/registry.ts'
 import { until } from '../../lab/machines/until.ts'
-import { hostArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../src/host/distribution/kubernetes/binary/elf.ts'
 import { makeNodes, sha256 } from '../host/downloads/nodes.ts'
 import { directoryOf, MODES, runDemo, start, startWith } from './demo.ts'
 

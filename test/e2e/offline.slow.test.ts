@@ -8,7 +8,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { CONFIG_PATH, STATE_PATH } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
-import { hostArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../src/host/distribution/kubernetes/binary/elf.ts'
 import {
   type Cluster,
   createCluster,

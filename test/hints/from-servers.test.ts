@@ -3,7 +3,7 @@ import type { StatusDocument } from '../../src/core/status/status.ts'
 import {
   type BinaryRequest,
   requestBinaryFromServers,
-} from '../../src/host/distribution/kubernetes/program/from-servers.ts'
+} from '../../src/host/distribution/kubernetes/binary/from-servers.ts'
 import { readyStatus } from '../host/api/fixtures.ts'
 
 const REQUEST: BinaryRequest = { kind: 'k3s', arch: 'amd64', version: 'v1.33.10+k3s1' }

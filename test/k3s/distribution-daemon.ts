@@ -10,7 +10,7 @@ import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import { startDistribution } from '../../src/host/distribution/distribution.ts'
-import type { ArtefactStore } from '../../src/host/distribution/kubernetes/program/fetch.ts'
+import type { ArtefactStore } from '../../src/host/distribution/kubernetes/binary/fetch.ts'
 
 const Options = z.object({
   kind: z.enum(['k3s', 'k0s']),

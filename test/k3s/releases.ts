@@ -6,7 +6,7 @@ import type { OriginServer, Published } from '../../lab/machines/origin.ts'
 import {
   type BinaryInfo,
   parseBinaryVersion,
-} from '../../src/host/distribution/kubernetes/program/binary-info.ts'
+} from '../../src/host/distribution/kubernetes/binary/binary-info.ts'
 import type { Cluster } from '../e2e/cluster.ts'
 
 export interface Release {

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { k0sDistro } from '../../../src/host/distribution/k0s/k0s.ts'
 import { k3sDistro } from '../../../src/host/distribution/k3s/k3s.ts'
-import { fileHeader } from '../../../src/host/distribution/kubernetes/program/binary-info.ts'
+import { fileHeader } from '../../../src/host/distribution/kubernetes/binary/binary-info.ts'
 import { putFile, useEmptyDirectory } from '../../directories.ts'
 import { directoriesIn, k3sOrder, MACHINE } from './k3s/fixtures.ts'
 

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { type ChartDownload, STATIC_CHARTS } from '../../../config/manifest/chart-manifest.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { Clock } from '../../../host/base/clock.ts'
-import { replaceFile } from '../../../host/distribution/kubernetes/program/binary.ts'
+import { replaceFile } from '../../../host/distribution/kubernetes/binary/binary.ts'
 import type { Content } from '../../../host/downloads/content.ts'
 
 const RETRY_DELAY_MS = 60_000

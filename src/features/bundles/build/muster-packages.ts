@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'
 import { packTar, type TarSource } from 'modern-tar/fs'
-import { hostArchitecture } from '../../../host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../../host/distribution/kubernetes/binary/elf.ts'
 import { INSTALLED_FILE_PATTERNS, installationPrefix } from '../../../tools/system/installed-files.ts'
 import type { BundlePart } from './parts.ts'
 

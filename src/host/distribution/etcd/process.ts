@@ -13,8 +13,8 @@ import {
   unknownEtcd,
   unusableEtcd,
 } from '../datastore-problems.ts'
+import { hostArchitecture, readBinaryFormat } from '../kubernetes/binary/elf.ts'
 import { SEARCH_PATH } from '../kubernetes/paths.ts'
-import { hostArchitecture, readBinaryFormat } from '../kubernetes/program/elf.ts'
 import { inodeIdentity } from '../service/detached.ts'
 
 /** The supported etcd versions. 3.3 lacks learners; 3.6 and later may reject our flags or migrate data irreversibly. */

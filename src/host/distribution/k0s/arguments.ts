@@ -12,11 +12,11 @@ import { parseFlags, RESERVED_NAMES, splitKubeletArguments } from '../../../core
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { k3sEnvironmentForRole } from '../../../core/old-formats/settings.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
+import { fileHeader } from '../kubernetes/binary/binary-info.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { computeLabelsAndTaints } from '../kubernetes/nodes/labels.ts'
 import { ETCD_CLIENT_PORT, serverUrl } from '../kubernetes/paths.ts'
-import { fileHeader } from '../kubernetes/program/binary-info.ts'
 import { K0S } from './binary.ts'
 import type { K0sPaths } from './paths.ts'
 

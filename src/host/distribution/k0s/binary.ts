@@ -1,5 +1,5 @@
 /** Describes the k0s binary: its service names, its version output, and the log lines that explain an exit. */
-import type { BinaryInfo } from '../kubernetes/program/binary-info.ts'
+import type { BinaryInfo } from '../kubernetes/binary/binary-info.ts'
 import {
   type CausePatterns,
   CONNECTION_REFUSED,

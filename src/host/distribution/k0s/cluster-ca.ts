@@ -7,9 +7,9 @@ import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { sha256Hex } from '../../base/files/checksum.ts'
+import type { ArtefactStore } from '../kubernetes/binary/fetch.ts'
 import { writeIfChanged } from '../kubernetes/managed-files.ts'
 import { noCaCertificate } from '../kubernetes/problems/kubernetes-problems.ts'
-import type { ArtefactStore } from '../kubernetes/program/fetch.ts'
 import type { K0sPaths } from './paths.ts'
 
 export class ClusterCa {

@@ -1,5 +1,5 @@
 /** Describes the k3s binary: its service names, its version output and its release file names. */
-import type { BinaryInfo } from '../kubernetes/program/binary-info.ts'
+import type { BinaryInfo } from '../kubernetes/binary/binary-info.ts'
 import { k3sExitReason, WITHOUT_ETCD } from './exit-reason.ts'
 
 export const K3S: BinaryInfo = {

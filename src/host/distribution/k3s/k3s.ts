@@ -11,6 +11,7 @@ import { etcdUrl } from '../etcd/arguments.ts'
 import { removeStaleLearner } from '../etcd/membership.ts'
 import { saveSnapshot } from '../etcd/snapshot.ts'
 import type { ClientCredentials, KubernetesApi, KubernetesNode } from '../kubernetes/api.ts'
+import type { InstalledBinary } from '../kubernetes/binary/binary.ts'
 import type {
   Distro,
   KubernetesData,
@@ -28,7 +29,6 @@ import { noEndpoint, outdatedLocalToken } from '../kubernetes/problems/kubernete
 import { isTokenError, STILL_RUNS } from '../kubernetes/problems/output-errors.ts'
 import { noTokenInBackup } from '../kubernetes/problems/restore-problems.ts'
 import { podsCutOff } from '../kubernetes/problems/warnings.ts'
-import type { InstalledBinary } from '../kubernetes/program/binary.ts'
 import { promoteLearner } from '../kubernetes/promote-learner.ts'
 import type { PodNetworkState } from '../kubernetes/restore/reset-pod-network.ts'
 import { withNoProxy } from '../kubernetes/start/no-proxy.ts'

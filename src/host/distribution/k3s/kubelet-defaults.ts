@@ -1,8 +1,8 @@
 /** Writes the kubelet settings that keep one pod from filling a machine's disk with logs. */
 import { join } from 'node:path'
 import { stringify } from 'yaml'
+import { fileHeader } from '../kubernetes/binary/binary-info.ts'
 import { writeIfChanged } from '../kubernetes/managed-files.ts'
-import { fileHeader } from '../kubernetes/program/binary-info.ts'
 import type { K3sPaths } from './paths.ts'
 
 const KUBELET_DEFAULTS = {

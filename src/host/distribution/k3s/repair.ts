@@ -1,7 +1,7 @@
 /** Removes files that a power cut has corrupted, and enables durable writes. This runs before each start of k3s. */
 import { join } from 'node:path'
+import { removeTornVersions } from '../kubernetes/binary/unpacked-versions.ts'
 import { writeSyncDropIn } from '../kubernetes/power-cut/synced-images.ts'
-import { removeTornVersions } from '../kubernetes/program/unpacked-versions.ts'
 import { discardTornCredentials, ensureNodePassword } from './credentials.ts'
 import { removeFutureCertificates } from './future-certificates.ts'
 import type { K3sPaths } from './paths.ts'

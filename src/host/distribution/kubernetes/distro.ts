@@ -8,10 +8,10 @@ import type { ClusterObservation } from '../reconciler/observation.ts'
 import type { ExitReason } from '../service/exit-reason.ts'
 import type { Launch } from '../service/service.ts'
 import type { ClientCredentials, KubernetesApi } from './api.ts'
+import type { InstalledBinary } from './binary/binary.ts'
 import type { MachineNetwork } from './machine/machine-network.ts'
 import type { RemovedNode } from './nodes/departed-nodes.ts'
 import type { KubernetesPaths } from './paths.ts'
-import type { InstalledBinary } from './program/binary.ts'
 import type { PodNetworkState } from './restore/reset-pod-network.ts'
 
 /** The state of k3s' or k0s' data on disk. A server's CA keys also count as data. */

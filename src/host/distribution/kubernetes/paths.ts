@@ -1,6 +1,6 @@
 /** Defines the ports and paths that k3s and k0s have in common. */
 import type { KubernetesKind } from '../../../core/base/settings.ts'
-import type { BinaryInfo } from './program/binary-info.ts'
+import type { BinaryInfo } from './binary/binary-info.ts'
 
 export const API_PORT = 6443
 export const ETCD_CLIENT_PORT = 2379

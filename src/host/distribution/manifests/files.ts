@@ -14,8 +14,8 @@ import { dirname, join } from 'node:path'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
 import { makeDirectoryDurably, writeDurably } from '../../base/files/durable-file.ts'
 import { nullIfMissing } from '../../base/files/read.ts'
+import { replaceFile } from '../kubernetes/binary/binary.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../kubernetes/paths.ts'
-import { replaceFile } from '../kubernetes/program/binary.ts'
 
 /** The file name prefix that distinguishes muster's manifests from those of k3s and the user. */
 const MANIFEST_PREFIX = 'muster-app-'

@@ -15,7 +15,7 @@ import { detectEncryption } from '../../base/files/encrypted-file.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { Content } from '../../downloads/content.ts'
 import { problemFromError } from '../datastore-problems.ts'
-import { ChecksumCache, fetchArtefact } from '../kubernetes/program/fetch.ts'
+import { ChecksumCache, fetchArtefact } from '../kubernetes/binary/fetch.ts'
 import { BLOCKED_POLL_INTERVAL_MS } from '../timing.ts'
 import {
   installManifest,

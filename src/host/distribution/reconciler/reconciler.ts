@@ -18,12 +18,12 @@ import type { OnBug } from '../../../core/status/guard.ts'
 import type { LogLevel, WriteLog } from '../../base/log/log.ts'
 import { nothingToSave } from '../datastore-problems.ts'
 import { isLogBlank } from '../etcd/blank-log.ts'
-import type { BinaryOffer, BinaryRequest } from '../kubernetes/program/from-servers.ts'
+import type { BinaryOffer, BinaryRequest } from '../kubernetes/binary/from-servers.ts'
 import {
   EMPTY_VERSION_REPORT,
   type VersionQuery,
   type VersionReport,
-} from '../kubernetes/program/version-query.ts'
+} from '../kubernetes/binary/version-query.ts'
 import { sameDatastore } from '../marker.ts'
 import type { NodeDrainer } from '../node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'

@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import type { NodeRole } from '../kubernetes/program/binary-info.ts'
+import type { NodeRole } from '../kubernetes/binary/binary-info.ts'
 import type { ExitReason } from './exit-reason.ts'
 
 export interface Launch {

@@ -4,8 +4,8 @@
  */
 import { join } from 'node:path'
 import { shellQuotedIfNeeded } from '../../../core/base/shell-quoted.ts'
+import { type BinaryInfo, fileHeader, type NodeRole } from '../kubernetes/binary/binary-info.ts'
 import type { KubernetesPaths } from '../kubernetes/paths.ts'
-import { type BinaryInfo, fileHeader, type NodeRole } from '../kubernetes/program/binary-info.ts'
 import type { Launch } from './service.ts'
 
 export interface UnitSettings {

@@ -16,9 +16,9 @@ import { isKernelModuleMissing } from '../../base/system/kernel-modules.ts'
 import { DatastoreError } from '../../distribution/datastore-problems.ts'
 import { etcdVersion } from '../../distribution/etcd/process.ts'
 import { checkPortFree } from '../../distribution/free-port.ts'
+import { hostArchitecture } from '../../distribution/kubernetes/binary/elf.ts'
 import { API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../../distribution/kubernetes/paths.ts'
 import { noVxlan } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
-import { hostArchitecture } from '../../distribution/kubernetes/program/elf.ts'
 import {
   MeshError,
   noTunError,

@@ -23,7 +23,7 @@ import {
 import { k0sDistro } from '../../../../src/host/distribution/k0s/k0s.ts'
 import { type K0sPaths, k0sPaths } from '../../../../src/host/distribution/k0s/paths.ts'
 import { checkPorts } from '../../../../src/host/distribution/k0s/start-checks.ts'
-import type { ArtefactStore } from '../../../../src/host/distribution/kubernetes/program/fetch.ts'
+import type { ArtefactStore } from '../../../../src/host/distribution/kubernetes/binary/fetch.ts'
 import { writeMarker } from '../../../../src/host/distribution/marker.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'

@@ -13,13 +13,13 @@ import {
   parseFlags,
   reservedKey,
 } from '../../../../src/host/distribution/k3s/user-flags.ts'
-import { kubernetesExitProblem } from '../../../../src/host/distribution/kubernetes/problems/exit-problem.ts'
-import { filesNewerThanDatastore } from '../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
-import { parseBinaryVersion } from '../../../../src/host/distribution/kubernetes/program/binary-info.ts'
+import { parseBinaryVersion } from '../../../../src/host/distribution/kubernetes/binary/binary-info.ts'
 import {
   hostArchitecture,
   parseBinaryFormat,
-} from '../../../../src/host/distribution/kubernetes/program/elf.ts'
+} from '../../../../src/host/distribution/kubernetes/binary/elf.ts'
+import { kubernetesExitProblem } from '../../../../src/host/distribution/kubernetes/problems/exit-problem.ts'
+import { filesNewerThanDatastore } from '../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
 import { extractFlagName } from '../../../../src/host/distribution/service/exit-reason.ts'
 import { parseEndedRun, parseShow } from '../../../../src/host/distribution/service/systemd.ts'
 

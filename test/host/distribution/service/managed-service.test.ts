@@ -2,7 +2,7 @@ import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { K3S } from '../../../../src/host/distribution/k3s/binary.ts'
-import type { NodeRole } from '../../../../src/host/distribution/kubernetes/program/binary-info.ts'
+import type { NodeRole } from '../../../../src/host/distribution/kubernetes/binary/binary-info.ts'
 import {
   type InitSystem,
   managedService,

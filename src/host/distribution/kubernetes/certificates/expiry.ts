@@ -5,10 +5,10 @@ import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { DatastoreError } from '../../datastore-problems.ts'
+import type { NodeRole } from '../binary/binary-info.ts'
 import { readIfExists } from '../managed-files.ts'
 import type { KubernetesPaths } from '../paths.ts'
 import { certificatesExpiring } from '../problems/warnings.ts'
-import type { NodeRole } from '../program/binary-info.ts'
 
 const MINUTE_MS = 60_000
 const DAY_MS = 24 * 60 * MINUTE_MS

@@ -8,11 +8,11 @@ import { parseK3sVersion } from '../../../../core/kubernetes/settings.ts'
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { listDirectoryNames } from '../../data-directory.ts'
 import { DatastoreError } from '../../datastore-problems.ts'
+import type { InstalledBinary } from '../binary/binary.ts'
 import type { Distro } from '../distro.ts'
 import { readIfExists } from '../managed-files.ts'
 import type { KubernetesPaths } from '../paths.ts'
 import { noCgroups } from '../problems/kubernetes-problems.ts'
-import type { InstalledBinary } from '../program/binary.ts'
 import type { LastStart } from '../start/last-start.ts'
 
 const REFUSED_SINCE_MINOR = 35

@@ -3,9 +3,9 @@ import { existsSync, lstatSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { DatastoreError } from '../../datastore-problems.ts'
 import type { DataState } from '../../marker.ts'
+import { type BinaryInfo, fileHeader } from '../binary/binary-info.ts'
 import type { KubernetesPaths } from '../paths.ts'
 import { existingInstallation } from '../problems/kubernetes-problems.ts'
-import { type BinaryInfo, fileHeader } from '../program/binary-info.ts'
 
 export function findExistingCluster(
   { binaryInfo, data, server }: Pick<KubernetesPaths, 'binaryInfo' | 'data' | 'server'>,

@@ -1,6 +1,6 @@
 /** Computes a node's labels and taints from the plan. The kubelet registers with them; sync-labels.ts updates them. */
 import { type K3sRule, matchesRule } from '../../../../core/kubernetes/settings.ts'
-import type { NodeRole } from '../program/binary-info.ts'
+import type { NodeRole } from '../binary/binary-info.ts'
 
 export interface LabelsAndTaints {
   readonly labels: Readonly<Record<string, string>>

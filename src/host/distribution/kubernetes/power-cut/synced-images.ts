@@ -5,8 +5,8 @@
  * The diff service's `sync_fs` covers pulled and imported images, whereas `image_pull_with_sync_fs` covers only pulls.
  */
 import { join } from 'node:path'
+import { type BinaryInfo, fileHeader } from '../binary/binary-info.ts'
 import { writeIfChanged } from '../managed-files.ts'
-import { type BinaryInfo, fileHeader } from '../program/binary-info.ts'
 
 /** Returns the path of muster's containerd drop-in. Its name sorts first, so that the user's drop-ins override it. */
 export const syncDropInPath = (directory: string): string => join(directory, '00-muster.toml')

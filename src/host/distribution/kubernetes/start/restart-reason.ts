@@ -1,8 +1,8 @@
 /** Decides whether a running k3s or k0s must be restarted, and returns the reason. */
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { SWITCH_SERVER_AFTER_MS } from '../../timing.ts'
+import type { InstalledBinary } from '../binary/binary.ts'
 import type { StartContext } from '../distro.ts'
-import type { InstalledBinary } from '../program/binary.ts'
 import type { LastStart } from './last-start.ts'
 
 export interface DesiredStart extends StartContext {

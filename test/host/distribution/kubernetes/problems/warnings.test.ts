@@ -16,12 +16,12 @@ import { createAuthority, sign } from '../../../../../lab/kubernetes/pki.ts'
 import { ensureBackup } from '../../../../../src/host/distribution/k0s/backup.ts'
 import { k0sPaths as k0sPlacesOf } from '../../../../../src/host/distribution/k0s/paths.ts'
 import { checkTokenCanChange } from '../../../../../src/host/distribution/k3s/restored-token.ts'
-import { expiryWarnings } from '../../../../../src/host/distribution/kubernetes/certificates/expiry.ts'
-import { clockSkew } from '../../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
 import {
   removeOldVersions,
   unpackAhead,
-} from '../../../../../src/host/distribution/kubernetes/program/unpacked-versions.ts'
+} from '../../../../../src/host/distribution/kubernetes/binary/unpacked-versions.ts'
+import { expiryWarnings } from '../../../../../src/host/distribution/kubernetes/certificates/expiry.ts'
+import { clockSkew } from '../../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
 import {
   recordSnapshot,
   writeLastStart,

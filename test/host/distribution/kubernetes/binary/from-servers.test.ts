@@ -1,9 +1,9 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { downloadFromServers } from '../../../../../src/host/distribution/kubernetes/program/binary.ts'
+import { downloadFromServers } from '../../../../../src/host/distribution/kubernetes/binary/binary.ts'
 import {
   type ArtefactStore,
   ChecksumCache,
-} from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
+} from '../../../../../src/host/distribution/kubernetes/binary/fetch.ts'
 import { pathsIn } from '../../k3s/fixtures.ts'
 
 it('a machine that is downloading k3s from the servers repeats its request only if the download makes no progress', async () => {

@@ -8,13 +8,13 @@ import {
 import {
   artefactsToRecord,
   keptArtefacts,
-} from '../../../../../src/host/distribution/kubernetes/program/artefacts.ts'
-import { hostArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
+} from '../../../../../src/host/distribution/kubernetes/binary/artefacts.ts'
+import { hostArchitecture } from '../../../../../src/host/distribution/kubernetes/binary/elf.ts'
 import {
   type ArtefactStore,
   ChecksumCache,
-} from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
-import { Preparations } from '../../../../../src/host/distribution/kubernetes/program/preparation.ts'
+} from '../../../../../src/host/distribution/kubernetes/binary/fetch.ts'
+import { Preparations } from '../../../../../src/host/distribution/kubernetes/binary/preparation.ts'
 import type { LastStart } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { putFile, testDirectory } from '../../../../directories.ts'
 import { eventually } from '../../../../eventually.ts'

@@ -5,20 +5,20 @@ import { gzipSync } from 'node:zlib'
 import { beforeEach, describe, expect, it } from 'vitest'
 import type { HostProblem } from '../../../../../src/core/base/problem.ts'
 import { defaultKubernetesSettings } from '../../../../../src/core/kubernetes/settings.ts'
-import type { KubernetesPaths } from '../../../../../src/host/distribution/kubernetes/paths.ts'
 import {
   activateBinary,
   type BinarySources,
   findBinary,
   type InstalledBinary,
-} from '../../../../../src/host/distribution/kubernetes/program/binary.ts'
-import { hostArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
+} from '../../../../../src/host/distribution/kubernetes/binary/binary.ts'
+import { hostArchitecture } from '../../../../../src/host/distribution/kubernetes/binary/elf.ts'
 import {
   type ArtefactStore,
   ChecksumCache,
   type FetchOptions,
-} from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
-import { imagePath, installImages } from '../../../../../src/host/distribution/kubernetes/program/images.ts'
+} from '../../../../../src/host/distribution/kubernetes/binary/fetch.ts'
+import { imagePath, installImages } from '../../../../../src/host/distribution/kubernetes/binary/images.ts'
+import type { KubernetesPaths } from '../../../../../src/host/distribution/kubernetes/paths.ts'
 import { ContentError } from '../../../../../src/host/downloads/errors.ts'
 import { putFile, useEmptyDirectory } from '../../../../directories.ts'
 import { pathsIn } from '../../k3s/fixtures.ts'

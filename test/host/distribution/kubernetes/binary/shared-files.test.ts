@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { sha256Hex } from '../../../../../src/host/base/files/checksum.ts'
-import type { ArtefactStore } from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
-import { SharedFiles } from '../../../../../src/host/distribution/kubernetes/program/shared-files.ts'
+import type { ArtefactStore } from '../../../../../src/host/distribution/kubernetes/binary/fetch.ts'
+import { SharedFiles } from '../../../../../src/host/distribution/kubernetes/binary/shared-files.ts'
 import { startContent } from '../../../../../src/host/downloads/content.ts'
 
 const AUTHORITY = { sha256: 'a'.repeat(64), path: '/var/lib/k0s/pki/ca.crt' }

@@ -10,16 +10,16 @@ import {
   type BinarySources,
   findBinary,
   type InstalledBinary,
-} from '../../../../../src/host/distribution/kubernetes/program/binary.ts'
+} from '../../../../../src/host/distribution/kubernetes/binary/binary.ts'
 import {
   type Architecture,
   hostArchitecture,
-} from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
-import { ChecksumCache } from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
+} from '../../../../../src/host/distribution/kubernetes/binary/elf.ts'
+import { ChecksumCache } from '../../../../../src/host/distribution/kubernetes/binary/fetch.ts'
 import {
   K3sSupply,
   type SupplyOptions,
-} from '../../../../../src/host/distribution/kubernetes/program/k3s-supply.ts'
+} from '../../../../../src/host/distribution/kubernetes/binary/k3s-supply.ts'
 import { writeLastStart } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { putFile } from '../../../../directories.ts'
 import { makeNodes, type Nodes, sha256, type TestOrigin } from '../../../downloads/nodes.ts'

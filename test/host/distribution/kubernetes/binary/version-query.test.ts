@@ -3,7 +3,7 @@ import type { StatusDocument } from '../../../../../src/core/status/status.ts'
 import {
   EMPTY_VERSION_REPORT,
   k3sVersionQuerier,
-} from '../../../../../src/host/distribution/kubernetes/program/version-query.ts'
+} from '../../../../../src/host/distribution/kubernetes/binary/version-query.ts'
 import { readyStatus } from '../../../api/fixtures.ts'
 
 const VERSION = 'v1.33.10+k3s1'

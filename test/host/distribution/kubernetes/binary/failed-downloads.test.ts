@@ -6,8 +6,6 @@ import { dirname, join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { defaultKubernetesSettings } from '../../../../../src/core/kubernetes/settings.ts'
 import type { SkewContext } from '../../../../../src/core/kubernetes/version-skew.ts'
-import { SEARCH_PATH } from '../../../../../src/host/distribution/kubernetes/paths.ts'
-import { noBinary } from '../../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
 import {
   activateBinary,
   type BinarySources,
@@ -15,19 +13,21 @@ import {
   findBinary,
   findDownloadedBinary,
   replaceFile,
-} from '../../../../../src/host/distribution/kubernetes/program/binary.ts'
-import { hostArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
+} from '../../../../../src/host/distribution/kubernetes/binary/binary.ts'
+import { hostArchitecture } from '../../../../../src/host/distribution/kubernetes/binary/elf.ts'
 import {
   type ArtefactStore,
   ChecksumCache,
-} from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
-import { installImages } from '../../../../../src/host/distribution/kubernetes/program/images.ts'
-import { inspectBinaryFile } from '../../../../../src/host/distribution/kubernetes/program/inspect.ts'
-import { K3sSupply } from '../../../../../src/host/distribution/kubernetes/program/k3s-supply.ts'
-import { Preparations } from '../../../../../src/host/distribution/kubernetes/program/preparation.ts'
-import { ReleaseDownloads } from '../../../../../src/host/distribution/kubernetes/program/release-downloads.ts'
-import { SharedFiles } from '../../../../../src/host/distribution/kubernetes/program/shared-files.ts'
-import { findReplacement } from '../../../../../src/host/distribution/kubernetes/program/skew-guard.ts'
+} from '../../../../../src/host/distribution/kubernetes/binary/fetch.ts'
+import { installImages } from '../../../../../src/host/distribution/kubernetes/binary/images.ts'
+import { inspectBinaryFile } from '../../../../../src/host/distribution/kubernetes/binary/inspect.ts'
+import { K3sSupply } from '../../../../../src/host/distribution/kubernetes/binary/k3s-supply.ts'
+import { Preparations } from '../../../../../src/host/distribution/kubernetes/binary/preparation.ts'
+import { ReleaseDownloads } from '../../../../../src/host/distribution/kubernetes/binary/release-downloads.ts'
+import { SharedFiles } from '../../../../../src/host/distribution/kubernetes/binary/shared-files.ts'
+import { findReplacement } from '../../../../../src/host/distribution/kubernetes/binary/skew-guard.ts'
+import { SEARCH_PATH } from '../../../../../src/host/distribution/kubernetes/paths.ts'
+import { noBinary } from '../../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
 import { BLOCKED_POLL_INTERVAL_MS } from '../../../../../src/host/distribution/timing.ts'
 import { ContentError } from '../../../../../src/host/downloads/errors.ts'
 import { putFile, useEmptyDirectory } from '../../../../directories.ts'
