@@ -11,7 +11,7 @@ import type { SavedDowntime } from '../../src/core/membership/state.ts'
 import { nextDeadline, start, step } from '../../src/core/node.ts'
 import { settingsAtLevel } from '../../src/core/old-formats/settings.ts'
 import { messageSchema } from '../../src/core/protocol.ts'
-import { durableSchema } from '../../src/core/state.ts'
+import { durableSchema, type NodeState } from '../../src/core/state.ts'
 import { statusOf } from '../../src/core/status/report.ts'
 
 export const RELEASES = {
@@ -61,6 +61,16 @@ function earlierEvent(event: Event): Event & { readonly silent?: unknown; readon
   return { ...event, short: event.lacking.state === 'known' ? event.lacking.value.short : null }
 }
 
+/** Lets the simulator read a member of an earlier core's state under the member's current name. */
+function addAlias<T extends object>(target: T, currentName: keyof T, earlierName: string): void {
+  Object.defineProperty(target, currentName, { get: () => Reflect.get(target, earlierName) })
+}
+
+/** Adds the current names of the renamed members that the simulator reads. */
+function addCurrentNames(state: NodeState): void {
+  addAlias(state, 'bootstrap', 'founding')
+}
+
 function load(release: Release): Core {
   const { commit, level } = RELEASES[release]
   const root = join(import.meta.dirname, '../..')
@@ -85,6 +95,7 @@ function load(release: Release): Core {
         const settings = { ...given.settings, cluster: settingsAtLevel(level, given.settings.cluster) }
         const earlier = { ...given, settings, silence: given.downtime }
         const { state, effects } = core.start(crypto, now, earlier)
+        addCurrentNames(state)
         return { state, effects: effects.map(currentEffect) }
       },
       step: (crypto, state, now, event, isBehind) => {

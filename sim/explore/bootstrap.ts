@@ -18,7 +18,7 @@ const quorumOf = (expect: number): number => (expect === 1 ? 1 : Math.floor((exp
 
 const genesisText = (genesis: Genesis): string => contentOf(genesis)
 
-const isCandidateIn = ({ founding }: NodeState, term: number): boolean => founding.candidacy?.term === term
+const isCandidateIn = ({ bootstrap }: NodeState, term: number): boolean => bootstrap.candidacy?.term === term
 
 /** Whether the candidacy for this term is over. A new candidacy always uses a term above those on disk. */
 const isCandidacyOver = (state: NodeState, term: number): boolean =>
@@ -47,17 +47,17 @@ export function bootstrapModel(
     moves: [
       {
         name: 'campaigns',
-        nextEvent: ({ founding, durable }) => {
-          if (founding.candidacy !== null || durable.genesis !== null) return null
+        nextEvent: ({ bootstrap, durable }) => {
+          if (bootstrap.candidacy !== null || durable.genesis !== null) return null
           if (durable.founding.term >= bounds.terms) return null
-          founding.nextCandidacyAt = millis(LONG_AGO)
-          founding.readySince = millis(LONG_AGO)
+          bootstrap.nextCandidacyAt = millis(LONG_AGO)
+          bootstrap.readySince = millis(LONG_AGO)
           return TIMER
         },
       },
       {
         name: 'stops waiting for the remaining machines',
-        nextEvent: ({ founding: { candidacy } }) => {
+        nextEvent: ({ bootstrap: { candidacy } }) => {
           if (candidacy === null || candidacy.quorumAt === null || candidacy.proposal !== null) return null
           candidacy.quorumAt = millis(LONG_AGO)
           return TIMER
@@ -69,11 +69,11 @@ export function bootstrapModel(
     shares: () => [],
     settle: (state) => {
       disableTimers(state)
-      const { founding, durable } = state
+      const { bootstrap, durable } = state
       // The replication model covers how a voter starts.
-      founding.hasAccepted = false
+      bootstrap.hasAccepted = false
       // Before another candidacy, a machine writes a new term and so gets new random numbers.
-      if (founding.candidacy === null) state.derivedSecretCount = 0
+      if (bootstrap.candidacy === null) state.derivedSecretCount = 0
       if (durable.genesis === null) return
       state.replication = initialReplicationState(millis(NOW))
       state.staleDiskCheck.until = null
@@ -89,7 +89,7 @@ export function bootstrapModel(
           const about = message.kind === 'promise' ? message.promise.term : message.term
           if (message.kind === 'founding.refused' && message.reason === 'formed') return true
           if (!isCandidateIn(receiver, about)) return term >= about
-          const { candidacy } = receiver.founding
+          const { candidacy } = receiver.bootstrap
           return message.kind === 'promise'
             ? candidacy?.proposal !== null
             : message.kind === 'accepted' && candidacy?.acceptances.has(sender) === true

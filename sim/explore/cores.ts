@@ -231,7 +231,7 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     const { crypto, id } = keysAt(machine)
     const first = startCore(keysAt(machine), machine, settings, durable)
     const { state, effects } = first
-    state.founding.nextCandidacyAt = millis(FAR_FUTURE)
+    state.bootstrap.nextCandidacyAt = millis(FAR_FUTURE)
     for (const peer of others(id)) {
       effects.push(...step(crypto, state, millis(NOW), { kind: 'connected', peer: peer.id }))
       const record = records.get(peer.id)

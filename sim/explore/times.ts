@@ -7,7 +7,7 @@ import { FAR_FUTURE, NOW } from './model.ts'
 
 /** Disables the timers for gossip, heartbeats and problems. Models have transitions for the timers that matter. */
 export function disableTimers(state: NodeState): void {
-  const { founding, gossip, replication, heartbeats, admission, membership, staleDiskCheck: recall } = state
+  const { bootstrap, gossip, replication, heartbeats, admission, membership, staleDiskCheck: recall } = state
   // The models have no stale disks.
   recall.positionAtStartup = null
   recall.hasBegun = false
@@ -51,13 +51,13 @@ export function disableTimers(state: NodeState): void {
   state.downtime.members.clear()
   state.downtime.checkAt = millis(FAR_FUTURE)
   membership.removal = null
-  founding.nextCandidacyAt = millis(FAR_FUTURE)
-  founding.backoffMs = 1
-  founding.readySince = millis(NOW)
-  founding.firstCandidacyAt = null
-  founding.rivalAttemptAt = null
-  founding.rivalRetransmittedAt = null
-  const { candidacy } = founding
+  bootstrap.nextCandidacyAt = millis(FAR_FUTURE)
+  bootstrap.backoffMs = 1
+  bootstrap.readySince = millis(NOW)
+  bootstrap.firstCandidacyAt = null
+  bootstrap.rivalAttemptAt = null
+  bootstrap.rivalRetransmittedAt = null
+  const { candidacy } = bootstrap
   if (candidacy !== null) {
     candidacy.retryAt = millis(FAR_FUTURE)
     candidacy.retryMs = 0

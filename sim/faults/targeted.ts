@@ -78,7 +78,7 @@ function isTarget({ state, paused, keys, os }: Machine, { holder, beside, trial 
   if (trial === true && os?.isOnTrial !== true) return false
   return holder === true || trial === true
     ? plan?.act?.node === keys.id
-    : state.replication.leadership !== null || state.founding.candidacy !== null
+    : state.replication.leadership !== null || state.bootstrap.candidacy !== null
 }
 
 function faultFor(

@@ -187,7 +187,7 @@ function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): No
     latencies: new Map(),
     lastSeen: new Map(),
     gossip: initialGossipState(now, durable.seq),
-    founding: {
+    bootstrap: {
       ...initialBootstrapState(now),
       problems: (startInfo.preflight ?? []).filter(blocksBootstrap),
     },
@@ -327,7 +327,7 @@ function handleEvent(step: Step, event: Event): void {
       handleServingEvent(state, event)
       return
     case 'preflight':
-      state.founding.problems = event.codes.filter(blocksBootstrap)
+      state.bootstrap.problems = event.codes.filter(blocksBootstrap)
       return
     case 'leader-records':
       handleLeaderRecords(step, event.records)
@@ -468,7 +468,7 @@ function publishState(step: Step): void {
 function enterCluster(step: Step): void {
   const { state, crypto } = step
   const { genesis, certified: committed, founding: bootstrap } = state.durable
-  const { hasAccepted } = state.founding
+  const { hasAccepted } = state.bootstrap
   if (genesis === null || committed !== null || state.blocked !== null) return
 
   const genesisId = computeGenesisId(crypto, genesis.genesis)

@@ -224,7 +224,7 @@ export interface NodeState extends StateOfGeneration {
   readonly lastSeen: Map<NodeId, Millis>
   gossip: GossipState
   /** The state of the protocol that bootstraps a new cluster. */
-  founding: BootstrapState
+  bootstrap: BootstrapState
   /** The format level that each initial member of the cluster supports, as stored on disk (consensus/level.ts). */
   bootstrapLevels: ReadonlyMap<NodeId, number>
   readonly recover: RecoverState

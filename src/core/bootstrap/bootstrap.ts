@@ -86,7 +86,7 @@ export function eligibleBootstrapMembers(state: NodeState, now: Millis): NodeRec
 
 export function tickBootstrap(step: Step): void {
   const { state, now } = step
-  const { founding: bootstrap } = state
+  const { bootstrap } = state
 
   // Once the nodes have agreed on a genesis, abandon this node's own attempt to form a cluster.
   if (state.durable.genesis !== null) {
@@ -121,7 +121,7 @@ const SETTLE_MULTIPLE_MAX = 6
 
 /** Returns when this node should propose a new cluster, or null if it cannot do so yet. */
 function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
-  const { founding: bootstrap, settings } = state
+  const { bootstrap, settings } = state
   const eligible = eligibleBootstrapMembers(state, now)
   const rank = eligible.findIndex((record) => record.id === state.id)
   const quorum = bootstrapQuorum(settings.expect)
@@ -153,7 +153,7 @@ function mayPropose({ claim, durable }: NodeState): boolean {
 
 function startCandidacy(step: Step): void {
   const { state } = step
-  const { founding: bootstrap, durable } = state
+  const { bootstrap, durable } = state
 
   const nextTerm = term(durable.founding.term + 1)
   bootstrap.firstCandidacyAt ??= step.now
@@ -192,7 +192,7 @@ function advanceCandidacy(step: Step, candidacy: Candidacy): void {
     if (now >= promiseDeadline(state, candidacy.quorumAt, unansweredIds)) propose(step, candidacy)
   }
 
-  if (state.founding.candidacy === null || now < candidacy.retryAt) return
+  if (state.bootstrap.candidacy === null || now < candidacy.retryAt) return
   candidacy.retryAt = deadlineAfter(step, candidacy.retryMs)
   // Back off once this node has accepted a proposal for the new cluster, because the Paxos messages then carry that
   // large proposal. Resending it every 400 ms would congest a 32 kbit/s link until all replies arrive too late.
@@ -234,7 +234,7 @@ const promiseDeadline = ({ links }: NodeState, quorumAt: Millis, unansweredIds: 
 
 /** Abandons this node's candidacy, and delays the next one with exponential backoff. */
 function backOff(step: Step): void {
-  const { founding: bootstrap } = step.state
+  const { bootstrap } = step.state
   if (bootstrap.candidacy === null) return
 
   bootstrap.candidacy = null
@@ -285,20 +285,20 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
     return
   }
   if ((persisted.accepted?.layers.at(-1)?.term ?? -1) >= message.term) {
-    recordRetransmission(state.founding, from, step.now)
+    recordRetransmission(state.bootstrap, from, step.now)
     return
   }
 
   if (isMeasuringLatency(state, from, step.now)) {
     // Another node is trying to form the cluster, so this node postpones its own attempt.
-    state.founding.rivalAttemptAt ??= step.now
+    state.bootstrap.rivalAttemptAt ??= step.now
     return
   }
 
   if (!isRetransmission) {
-    if (!recordCandidacy(state.founding.candidacyCounts, from, step.now)) return
+    if (!recordCandidacy(state.bootstrap.candidacyCounts, from, step.now)) return
     backOff(step)
-    state.founding.rivalAttemptAt = step.now
+    state.bootstrap.rivalAttemptAt = step.now
   }
 
   const { accepted } = persisted
@@ -338,7 +338,7 @@ function sendRefusal(step: Step, to: NodeId, requestedTerm: Term, reason: Bootst
 
 export function handleRefused(step: Step, from: NodeId, message: MessageOf<'founding.refused'>): void {
   const { state } = step
-  const { candidacy } = state.founding
+  const { candidacy } = state.bootstrap
   if (candidacy === null || message.term !== candidacy.term || candidacy.acceptances.has(from)) return
 
   if (message.reason === 'term' && message.promised >= candidacy.term) {
@@ -361,8 +361,8 @@ function yieldToTerm(step: Step, candidacy: Candidacy, blockingTerm: Term): void
   const { founding: persisted } = state.durable
   if (blockingTerm > candidacy.term) {
     // Another node is trying to form the cluster in a higher Paxos term. Withdraw, so that its attempt can finish.
-    state.founding.candidacy = null
-    state.founding.rivalAttemptAt = now
+    state.bootstrap.candidacy = null
+    state.bootstrap.rivalAttemptAt = now
   } else {
     backOff(step)
   }
@@ -374,7 +374,7 @@ function yieldToTerm(step: Step, candidacy: Candidacy, blockingTerm: Term): void
 }
 
 export function handlePromise(step: Step, from: NodeId, message: MessageOf<'promise'>): void {
-  const { candidacy } = step.state.founding
+  const { candidacy } = step.state.bootstrap
   const { promise, proposal } = message
   if (candidacy === null || promise.term !== candidacy.term || candidacy.proposal !== null) return
   // A genesis has room for only this many members. The other machines join afterwards.
@@ -478,7 +478,7 @@ export function handlePropose(step: Step, from: NodeId, message: MessageOf<'prop
       logRejectedMessage(step, from, 'propose', 'a second genesis in one term')
       return
     }
-    recordRetransmission(state.founding, from, step.now)
+    recordRetransmission(state.bootstrap, from, step.now)
   } else {
     const error =
       lastLayer?.term !== message.term || lastLayer.candidate !== from
@@ -491,7 +491,7 @@ export function handlePropose(step: Step, from: NodeId, message: MessageOf<'prop
     }
     backOff(step)
     acceptProposal(step, message.term, from, proposal)
-    state.founding.rivalAttemptAt = step.now
+    state.bootstrap.rivalAttemptAt = step.now
   }
 
   const signature = signAcceptance(step, message.term, genesisId)
@@ -504,7 +504,7 @@ export function handlePropose(step: Step, from: NodeId, message: MessageOf<'prop
 }
 
 function acceptProposal(step: Step, inTerm: Term, candidate: NodeId, accepted: Proposal): void {
-  step.state.founding.hasAccepted = true
+  step.state.bootstrap.hasAccepted = true
   persist(step, { founding: { term: inTerm, candidate, accepted } })
 }
 
@@ -515,7 +515,7 @@ function signAcceptance(step: Step, inTerm: Term, genesisId: Digest): Uint8Array
 
 export function handleAccepted(step: Step, from: NodeId, message: MessageOf<'accepted'>): void {
   const { state } = step
-  const { candidacy } = state.founding
+  const { candidacy } = state.bootstrap
   if (candidacy?.proposal == null || message.term !== candidacy.term) return
 
   const { networkId, expect } = state.settings
@@ -540,7 +540,7 @@ function commitIfAccepted(step: Step, candidacy: Candidacy): void {
     signature,
   }))
 
-  step.state.founding.candidacy = null
+  step.state.bootstrap.candidacy = null
   persist(step, {
     genesis: {
       genesis: candidacy.proposal.value.genesis,
@@ -550,7 +550,7 @@ function commitIfAccepted(step: Step, candidacy: Candidacy): void {
 }
 
 export function bootstrapDeadlines(state: NodeState, now: Millis): Deadline[] {
-  const { candidacy } = state.founding
+  const { candidacy } = state.bootstrap
   if (state.genesisId !== null || bootstrapRefusal(state, now) !== null) return []
   if (candidacy === null) return [{ at: candidacyDueAt(state, now) ?? NEVER, why: 'standing as candidate' }]
 

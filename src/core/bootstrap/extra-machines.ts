@@ -33,11 +33,7 @@ export function discoveryEndsAt({ settings, gossip }: NodeState, eligibleCount: 
  * Returns how many promises and acceptances this candidate needs now. Other nodes cannot verify which machines it
  * knows, so they check only `bootstrapQuorum`.
  */
-export function votesNeeded(
-  { settings, founding: bootstrap }: NodeState,
-  eligibleCount: number,
-  now: Millis,
-): number {
+export function votesNeeded({ settings, bootstrap }: NodeState, eligibleCount: number, now: Millis): number {
   const quorum = bootstrapQuorum(settings.expect)
   const campaignedMs = now - (bootstrap.firstCandidacyAt ?? now)
   if (settings.expect === 1 || campaignedMs >= BOOTSTRAP_MAJORITY_TIMEOUT_MS) return quorum

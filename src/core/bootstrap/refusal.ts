@@ -17,7 +17,7 @@ export const blocksBootstrap = (code: string): boolean =>
 
 /** Returns the reason that keeps this node from taking part in bootstrap, or null if there is none. */
 export function bootstrapRefusal(state: NodeState, now: Millis): BootstrapRefusal | null {
-  if (state.blocked !== null || state.founding.problems.length > 0) return 'blocked'
+  if (state.blocked !== null || state.bootstrap.problems.length > 0) return 'blocked'
   if (state.genesisId !== null) return 'formed'
   if (state.settings.pin !== null) return 'pinned'
   if (state.distribution.dataPresent) return 'datastore'

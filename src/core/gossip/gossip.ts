@@ -151,7 +151,7 @@ export const gossipSlowdownFactor = ({ durable }: NodeState, members: number): n
 export function mayTakePartInBootstrap(state: NodeState): boolean {
   return (
     state.blocked === null &&
-    state.founding.problems.length === 0 &&
+    state.bootstrap.problems.length === 0 &&
     state.genesisId === null &&
     state.settings.pin === null &&
     !state.distribution.dataPresent

@@ -11,7 +11,7 @@ import type { NodeStage } from '../status/status.ts'
 export function computeStage(state: NodeState, now: Millis): NodeStage {
   if (state.blocked !== null) return 'blocked'
   if (state.genesisId === null) {
-    if (state.founding.candidacy !== null) return 'founding'
+    if (state.bootstrap.candidacy !== null) return 'founding'
     const eligibleCount = eligibleBootstrapMembers(state, now).length
     return eligibleCount >= bootstrapQuorum(state.settings.expect) ? 'founding' : 'discovering'
   }

@@ -292,7 +292,7 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
       }
     case 'held':
       // If a problem on this machine blocks bootstrap, the status already shows that problem, so add no warning.
-      if (state.founding.problems.length > 0) return null
+      if (state.bootstrap.problems.length > 0) return null
       return {
         code: 'founding.held',
         severity: 'warning',
@@ -512,7 +512,7 @@ function bootstrapWait(state: NodeState, now: Millis): { key: string; text: stri
   }
 
   const isDiscovering =
-    state.founding.firstCandidacyAt === null && now < discoveryEndsAt(state, eligibleCount)
+    state.bootstrap.firstCandidacyAt === null && now < discoveryEndsAt(state, eligibleCount)
   if (isDiscovering && expect > 1) {
     return {
       key: 'newcomers',

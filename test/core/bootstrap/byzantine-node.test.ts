@@ -126,7 +126,7 @@ describe('bootstrap', () => {
     const { world, initialMembers, attacker } = await withAttacker(2)
     world.drop = (_from, _to, message) => message.kind === 'prepare'
     for (const founder of initialMembers) world.switchOn(founder)
-    world.until(() => initialMembers.every(({ state }) => state.founding.candidacy?.term === 1))
+    world.until(() => initialMembers.every(({ state }) => state.bootstrap.candidacy?.term === 1))
     world.drop = () => false
     const ms = delayMs(world, initialMembers, (round) => {
       if (round % 50 === 0) attacker.show({ founding: true })

@@ -85,7 +85,7 @@ describe('a candidate that knows more machines than expected', () => {
     const world = await rack(8, 4)
     const mute = world.actors.slice(3)
     world.drop = (from, _to, { kind }) => mute.includes(from) && ['prepare', 'promise'].includes(kind)
-    world.until(() => world.actors.some(({ state }) => state.founding.candidacy?.quorumAt != null))
+    world.until(() => world.actors.some(({ state }) => state.bootstrap.candidacy?.quorumAt != null))
     for (const actor of world.actors.slice(4)) world.switchOn(actor)
     world.pass(5_000)
     expect(clusterCount(world)).toBe(0)

@@ -223,7 +223,7 @@ describe('in the Paxos round of bootstrap, a node', () => {
     world.receive(acceptor, third.id, message)
     expect(refused(acceptor)).toHaveLength(2)
     expect(acceptor.state.durable.founding).toBe(founding)
-    acceptor.state.founding.problems = ['datastore.port-taken']
+    acceptor.state.bootstrap.problems = ['datastore.port-taken']
     world.receive(acceptor, candidate.id, message)
     expect(sent(acceptor, 'founding.refused').at(-1)?.reason).toBe('blocked')
     expect(sent(acceptor, 'accepted')).toEqual([])
@@ -243,7 +243,7 @@ describe('a Paxos promise during bootstrap', () => {
     const { promise } = signers({ world, candidate })
     const counts = (from: Actor, message: MessageOf<'promise'>): boolean => {
       world.receive(candidate, from.id, message)
-      return candidate.state.founding.candidacy?.promises.has(node.id) === true
+      return candidate.state.bootstrap.candidacy?.promises.has(node.id) === true
     }
     expect(counts(other, promised)).toBe(false)
     const accepted = { term: term(0), genesis: OTHER_ID }

@@ -34,7 +34,7 @@ test.each([
 test('another machine takes over within a minute if the candidate of a late round loses power', async () => {
   const world = await losingAcceptances(5, () => true)
   world.pass(300_000)
-  const candidates = world.actors.filter(({ state }) => state.founding.candidacy !== null)
+  const candidates = world.actors.filter(({ state }) => state.bootstrap.candidacy !== null)
   expect(candidates).toHaveLength(1)
   for (const candidate of candidates) world.switchOff(candidate)
   world.drop = () => false
