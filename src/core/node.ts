@@ -229,7 +229,7 @@ function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): No
       permittedRevision: null,
       os: '',
       guardedCommand: '',
-      shown: [],
+      recordInputs: [],
       shunned: '',
       network: '',
     },
@@ -518,9 +518,9 @@ function publishRecordChanges(step: Step): void {
     lanAddress,
     name,
   ]
-  if (sameItems(lastSent.shown, recordInputs)) return
+  if (sameItems(lastSent.recordInputs, recordInputs)) return
 
-  lastSent.shown = recordInputs
+  lastSent.recordInputs = recordInputs
   renewRecord(step)
 }
 

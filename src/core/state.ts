@@ -266,7 +266,8 @@ export interface NodeState extends StateOfGeneration {
     permittedRevision: number | null
     os: string
     guardedCommand: string
-    shown: readonly unknown[]
+    /** The values from which this node's gossip record was last built. */
+    recordInputs: readonly unknown[]
     /** The comma-separated IDs of the revoked nodes that the host layer blocks. */
     shunned: string
     /** Identifies the last network token rotation that this daemon applied, so that it is not applied twice. */
