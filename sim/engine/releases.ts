@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import { isAlive } from '../../src/core/consensus/heartbeats.ts'
 import type { Effect, Event } from '../../src/core/events.ts'
@@ -48,11 +49,17 @@ export function coreOf(release: Release | 'present'): Core {
   return loaded[release]
 }
 
-/** Cores before 0.4.0 say `silence` for `downtime`, and `silent` for `unanswered`. */
-type EarlierEffect = Effect | { readonly kind: 'silence'; readonly silence: SavedDowntime }
+/** The effects that earlier cores emit under other names. Only cores before 0.4.0 emit `silence`. */
+type EarlierEffect =
+  | Effect
+  | { readonly kind: 'silence'; readonly silence: SavedDowntime }
+  | { readonly kind: 'shun'; readonly peers: readonly NodeId[] }
 
-const currentEffect = (effect: EarlierEffect): Effect =>
-  effect.kind === 'silence' ? { kind: 'downtime', downtime: effect.silence } : effect
+function currentEffect(effect: EarlierEffect): Effect {
+  if (effect.kind === 'silence') return { kind: 'downtime', downtime: effect.silence }
+  if (effect.kind === 'shun') return { kind: 'block-peers', peers: effect.peers }
+  return effect
+}
 
 /** Adds the fields under which earlier cores expect an event's values. */
 function earlierEvent(event: Event): Event & { readonly silent?: unknown; readonly short?: unknown } {

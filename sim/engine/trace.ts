@@ -180,7 +180,7 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
       return `${effect.secret === null ? 'hears of' : 'knows'} the network’s token of generation ${effect.generation}`
     case 'surveyed':
       return `answers ${effect.request}: ${surveyText(effect.survey)}`
-    case 'shun':
+    case 'block-peers':
       return `blocks ${effect.peers.map(nameOf).join(', ') || 'nobody'}`
     case 'bug':
       return `has a bug in ${effect.part}`

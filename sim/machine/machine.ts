@@ -394,7 +394,7 @@ export function createMachine(
       case 'surveyed':
         world.operator.surveyed(machine, effect.request, effect.survey)
         return
-      case 'shun':
+      case 'block-peers':
         counters.add('shunned')
         // The daemon waits about 500 ms before it redials a peer that rejected it (dialling/redial.ts).
         for (const other of world.machines)

@@ -207,7 +207,7 @@ export type Effect =
   | ({ readonly kind: 'answer'; readonly request: string } & CommandAnswer)
   | { readonly kind: 'surveyed'; readonly request: string; readonly survey: RecoveryScan }
   /** Disconnects and blocks revoked peers. `peers` is always the complete list. */
-  | { readonly kind: 'shun'; readonly peers: readonly NodeId[] }
+  | { readonly kind: 'block-peers'; readonly peers: readonly NodeId[] }
   /**
    * Delivers the secret of the rotated network token. `secret` is null until this node has received it, and
    * `generation` counts the token rotations.

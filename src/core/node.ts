@@ -230,7 +230,7 @@ function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): No
       os: '',
       guardedCommand: '',
       recordInputs: [],
-      shunned: '',
+      blockedPeers: '',
       network: '',
     },
     nextProblemCheckAt: now,

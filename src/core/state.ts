@@ -269,7 +269,7 @@ export interface NodeState extends StateOfGeneration {
     /** The values from which this node's gossip record was last built. */
     recordInputs: readonly unknown[]
     /** The comma-separated IDs of the revoked nodes that the host layer blocks. */
-    shunned: string
+    blockedPeers: string
     /** Identifies the last network token rotation that this daemon applied, so that it is not applied twice. */
     network: string
   }

@@ -55,18 +55,18 @@ export function disconnectRevoked(step: Step, connectedPeer: NodeId | null = nul
   const { state } = step
   const plan = planOf(state)
   if (plan === null) return
-  if (plan.departed.length === 0 && state.lastSpecs.shunned === '') return
+  if (plan.departed.length === 0 && state.lastSpecs.blockedPeers === '') return
 
   const revokedIds = plan.departed.filter(({ why: reason }) => reason === 'revoked').map(({ id }) => id)
   const revokedText = revokedIds.join()
   if (
-    revokedText === state.lastSpecs.shunned &&
+    revokedText === state.lastSpecs.blockedPeers &&
     (connectedPeer === null || !revokedIds.includes(connectedPeer))
   ) {
     return
   }
 
-  state.lastSpecs.shunned = revokedText
+  state.lastSpecs.blockedPeers = revokedText
   // Send the plan before disconnecting, so that the node learns that it was revoked.
   const committed = committedOf(state)
   for (const id of connectedPeer === null ? revokedIds : []) {
@@ -74,7 +74,7 @@ export function disconnectRevoked(step: Step, connectedPeer: NodeId | null = nul
       send(step, id, { kind: 'plan.share', certified: committed })
     }
   }
-  step.effects.push({ kind: 'shun', peers: revokedIds })
+  step.effects.push({ kind: 'block-peers', peers: revokedIds })
 }
 
 /**

@@ -129,7 +129,7 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
   const { bugs, config, identity, log, network, report, redactor, token } = context
   const { stateDirectory } = config
   const { mesh, names, sharedAddress, distribution, slots, commandWatch, guardedCommandRunner } = parts
-  const { send, dial, publish, lookup, setRevoked: shun } = network
+  const { send, dial, publish, lookup, setRevoked } = network
 
   const readProblemsSafely = (problems: CoreHost['problems']) =>
     guarded(bugs.report, 'status.problems.machine', problems, [])
@@ -140,7 +140,7 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
     dial,
     publish,
     lookup,
-    blockPeers: shun,
+    blockPeers: setRevoked,
     save: context.store.save,
     saveBootstrapLevels: (levels) => BOOTSTRAP_LEVELS_FILE.save(stateDirectory, levels),
     applyMeshSpec: (spec) => {

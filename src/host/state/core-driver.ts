@@ -592,7 +592,7 @@ class RunningCoreDriver implements CoreDriver {
         this.#pendingSurveys.get(effect.request)?.(effect.survey)
         this.#pendingSurveys.delete(effect.request)
         return
-      case 'shun':
+      case 'block-peers':
         host.blockPeers(effect.peers)
         return
       case 'network-secret':

@@ -196,7 +196,7 @@ describe('taking a node out of the cluster', () => {
     const { plan } = planIn(leader)
     expect(plan.settings.admission).toBe('approve')
     expect(plan.departed).toMatchObject([{ id: agent.id, why: 'revoked' }])
-    expect(leader.effects).toContainEqual({ kind: 'shun', peers: [agent.id] })
+    expect(leader.effects).toContainEqual({ kind: 'block-peers', peers: [agent.id] })
     const open: Command = { verb: 'config', settings: { admission: 'open' }, acceptDowntime: false }
     expect(run(world, leader, open)).toMatchObject({ ok: false })
     expect(run(world, leader, { verb: 'approve', node: agent.id, as: 'agent' })).toMatchObject({ ok: false })
