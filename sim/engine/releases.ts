@@ -8,6 +8,7 @@ import type { NodeId } from '../../src/core/base/ids.ts'
 import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import { isAlive } from '../../src/core/consensus/heartbeats.ts'
 import type { Effect, Event } from '../../src/core/events.ts'
+import type { HardwareIds } from '../../src/core/membership/hardware-ids.ts'
 import type { SavedDowntime } from '../../src/core/membership/state.ts'
 import { nextDeadline, start, step } from '../../src/core/node.ts'
 import { settingsAtLevel } from '../../src/core/old-formats/settings.ts'
@@ -54,10 +55,12 @@ type EarlierEffect =
   | Effect
   | { readonly kind: 'silence'; readonly silence: SavedDowntime }
   | { readonly kind: 'shun'; readonly peers: readonly NodeId[] }
+  | { readonly kind: 'signs'; readonly signs: HardwareIds }
 
 function currentEffect(effect: EarlierEffect): Effect {
   if (effect.kind === 'silence') return { kind: 'downtime', downtime: effect.silence }
   if (effect.kind === 'shun') return { kind: 'block-peers', peers: effect.peers }
+  if (effect.kind === 'signs') return { kind: 'hardware-ids', hardwareIds: effect.signs }
   return effect
 }
 
@@ -100,7 +103,13 @@ function load(release: Release): Core {
       start: (crypto, now, given) => {
         // The release's own daemon reads the configuration in the format of its level.
         const settings = { ...given.settings, cluster: settingsAtLevel(level, given.settings.cluster) }
-        const earlier = { ...given, settings, silence: given.downtime }
+        const earlier = {
+          ...given,
+          settings,
+          silence: given.downtime,
+          signs: given.hardwareIds,
+          knownSigns: given.storedHardwareIds,
+        }
         const { state, effects } = core.start(crypto, now, earlier)
         addCurrentNames(state)
         return { state, effects: effects.map(currentEffect) }

@@ -163,7 +163,7 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
       return null
     case 'os':
       return `orders its slots to ${effect.order.step.kind} (rollout ${effect.order.number})`
-    case 'signs':
+    case 'hardware-ids':
     case 'downtime':
     case 'reached-members':
     case 'bootstrap-levels':

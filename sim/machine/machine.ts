@@ -133,13 +133,13 @@ export function createMachine(
 
   const reportAddresses = (): void => handle(addressesOf(lanAddress(), endpoint))
 
-  const hardware = (): Pick<NodeStart, 'fingerprint' | 'signs'> => {
+  const hardware = (): Pick<NodeStart, 'fingerprint' | 'hardwareIds'> => {
     const idOf = (text: string) => sha256(new TextEncoder().encode(text))
     if (plan.board === undefined)
       return { fingerprint: hasFingerprint ? idOf(`machine ${index} ${life}`) : null }
     return {
       fingerprint: idOf(`machine ${index} boot ${run}`),
-      signs: { board: idOf(plan.board), networks: [idOf(`MAC ${index}`)], disks: [] },
+      hardwareIds: { board: idOf(plan.board), networks: [idOf(`MAC ${index}`)], disks: [] },
     }
   }
 
@@ -325,7 +325,7 @@ export function createMachine(
     switch (effect.kind) {
       case 'persist':
       case 'bootstrap-levels':
-      case 'signs':
+      case 'hardware-ids':
       case 'network-secret':
         return
       case 'downtime':

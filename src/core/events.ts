@@ -46,9 +46,9 @@ export interface NodeStart {
   /** A hash of this machine's unique ID. */
   readonly fingerprint: Digest | null
   /** This machine's hardware IDs, such as serial numbers. They reveal whether its disk came from another machine. */
-  readonly signs?: HardwareIds
+  readonly hardwareIds?: HardwareIds
   /** The hardware IDs of the machine that created the state, or null if they are unknown. */
-  readonly knownSigns?: HardwareIds | null
+  readonly storedHardwareIds?: HardwareIds | null
   /** How long other members had been unreachable when the daemon last ran. */
   readonly downtime?: SavedDowntime | null
   readonly bootstrapLevels?: BootstrapLevels
@@ -192,7 +192,7 @@ export type Effect =
   | { readonly kind: 'os'; readonly order: OsSpec }
   | { readonly kind: 'serving'; readonly order: ServingSpec | null }
   /** Saves this machine's hardware IDs in a separate file. */
-  | { readonly kind: 'signs'; readonly signs: HardwareIds }
+  | { readonly kind: 'hardware-ids'; readonly hardwareIds: HardwareIds }
   /** Saves how long members have been unreachable, in a separate file. A failed write is harmless. */
   | { readonly kind: 'downtime'; readonly downtime: SavedDowntime }
   /** Saves a list in a separate file. After a failed write, all members count as reached. */

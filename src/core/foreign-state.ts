@@ -68,7 +68,7 @@ function saveHardwareIds({ state, effects }: Step, hardwareIds: HardwareIds): vo
   if (sameHardwareIds(state.storedHardwareIds ?? NO_HARDWARE_IDS, hardwareIds)) return
 
   state.storedHardwareIds = hardwareIds
-  if (!isHardwareInState(state.durable)) effects.push({ kind: 'signs', signs: hardwareIds })
+  if (!isHardwareInState(state.durable)) effects.push({ kind: 'hardware-ids', hardwareIds })
 }
 
 /** Whether to store hardware IDs in the main state file: the format level allows it, or the file already has them. */

@@ -156,14 +156,18 @@ describe('a node whose disk was moved or copied to another machine', () => {
       ...NO_HARDWARE_IDS,
       board: digest(part.repeat(64)),
     })
-    const startWith = (knownSigns: HardwareIds | null) => {
+    const startWith = (storedHardwareIds: HardwareIds | null) => {
       const fingerprint = a.disk?.fingerprint ?? null
-      const more = { signs: hardwareIdsOf('b'), knownSigns, fingerprint }
+      const more = { hardwareIds: hardwareIdsOf('b'), storedHardwareIds, fingerprint }
       return start(a.keys.crypto, world.now, { ...startOf(a), ...more })
     }
     // Before bootstrap, and at format level 15, the hardware IDs are stored outside the state file.
-    const fresh = start(a.keys.crypto, world.now, { ...startOf(a), durable: null, signs: hardwareIdsOf('b') })
-    expect(fresh.effects).toContainEqual({ kind: 'signs', signs: hardwareIdsOf('b') })
+    const fresh = start(a.keys.crypto, world.now, {
+      ...startOf(a),
+      durable: null,
+      hardwareIds: hardwareIdsOf('b'),
+    })
+    expect(fresh.effects).toContainEqual({ kind: 'hardware-ids', hardwareIds: hardwareIdsOf('b') })
     expect(fresh.state.durable).not.toHaveProperty('hardware')
     expect(startWith(null).state.durable.hardware).toEqual(hardwareIdsOf('b'))
     const moved = startWith(hardwareIdsOf('a')).state

@@ -573,8 +573,8 @@ class RunningCoreDriver implements CoreDriver {
         this.#pendingCommands.delete(request)
         return
       }
-      case 'signs':
-        host.saveHardwareIds(effect.signs)
+      case 'hardware-ids':
+        host.saveHardwareIds(effect.hardwareIds)
         return
       case 'downtime':
         host.saveDowntime(effect.downtime)

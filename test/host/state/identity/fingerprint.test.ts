@@ -132,7 +132,7 @@ describe('a machine that restarts with its saved state', () => {
       for (const [name, file] of Object.entries(FILES)) putFile(join(root, file), values[name] ?? '')
       const hardware = {
         fingerprint: machineFingerprint(root),
-        signs: machineHardwareIds(root, durable.hardware?.board),
+        hardwareIds: machineHardwareIds(root, durable.hardware?.board),
       }
       return start(keys.crypto, millis(0), { ...FIRST_START, id, settings, claim, durable, ...hardware })
         .state
