@@ -109,6 +109,7 @@ function load(release: Release): Core {
           silence: given.downtime,
           signs: given.hardwareIds,
           knownSigns: given.storedHardwareIds,
+          standIn: given.fallbackBoot,
         }
         const { state, effects } = core.start(crypto, now, earlier)
         addCurrentNames(state)

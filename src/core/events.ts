@@ -59,7 +59,7 @@ export interface NodeStart {
   /** The reason why the state directory does not survive a reboot, or null if it does. */
   readonly ephemeral: string | null
   /** Set if the machine booted its previous OS image or its recovery OS (a fallback boot). */
-  readonly standIn?: FallbackBoot | null
+  readonly fallbackBoot?: FallbackBoot | null
   /** The problem to report if the state file was unreadable, and null otherwise. */
   readonly damaged: { readonly message: string; readonly hint: string } | null
   /** 32 random bytes, new at every start. */

@@ -25,9 +25,9 @@ export function blockIfForeign(step: Step, startInfo: NodeStart): void {
   const { state } = step
   const storedFingerprint = state.durable.fingerprint
 
-  if (startInfo.standIn?.code === 'boot.recovery') {
+  if (startInfo.fallbackBoot?.code === 'boot.recovery') {
     // A machine that booted its recovery OS must never vote, because it would forget its votes at the next reboot.
-    state.blocked = { ...startInfo.standIn, code: 'boot.recovery' }
+    state.blocked = { ...startInfo.fallbackBoot, code: 'boot.recovery' }
   } else if (startInfo.damaged !== null) {
     // The state file is damaged, so the node has forgotten its earlier votes and must never vote again (rule 2 of
     // docs/protocol.md).

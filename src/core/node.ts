@@ -182,7 +182,7 @@ function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): No
     ...initialStateOfGeneration(now, rootOnDisk(crypto, durable)),
     blocked: null,
     shutdown: startInfo.shutdown ?? null,
-    fallbackBoot: startInfo.standIn ?? null,
+    fallbackBoot: startInfo.fallbackBoot ?? null,
     links: new Map(),
     latencies: new Map(),
     lastSeen: new Map(),

@@ -77,7 +77,7 @@ export interface WorldOptions {
   readonly architecture?: (index: number) => string
   readonly ephemeral?: (index: number) => string | null
   /** Reports whether the machine booted its passive slot or recovery system. It is called at every start. */
-  readonly standIn?: (index: number) => FallbackBoot | null
+  readonly fallbackBoot?: (index: number) => FallbackBoot | null
   readonly distribution?: (index: number) => ObservedDistributionState
   /** Returns the boot ID for the n-th power-on. By default, the boot ID is unknown. */
   readonly boot?: (index: number, boots: number) => string
@@ -129,7 +129,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
       fingerprint: sha256(new TextEncoder().encode(`machine ${index}`)),
       ...(options.architecture && { architecture: options.architecture(index) }),
       ephemeral: ephemeral(index),
-      standIn: options.standIn?.(index) ?? null,
+      fallbackBoot: options.fallbackBoot?.(index) ?? null,
       damaged: null,
       hasServingChecks: options.hasServingChecks === true,
       boot: options.boot?.(index, boots.get(actor) ?? 0) ?? null,

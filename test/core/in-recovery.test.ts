@@ -27,7 +27,7 @@ async function withFallbackBoot(code: FallbackBoot['code'], count = 3) {
     count,
     cluster: { replaceAfterMs: 120_000 },
     settings: () => ({ allowEphemeral: true }),
-    standIn: (index) => slots.get(index) ?? null,
+    fallbackBoot: (index) => slots.get(index) ?? null,
   })
   world.pass(10_000)
   const [machine, other] = followersOf(world)

@@ -92,7 +92,7 @@ export function startCore(
     boot: bootId(),
     shutdown: shutdownHoldOf(context.shutdown),
     ephemeral: ephemeralReason(stateDirectory),
-    standIn: context.fallbackBoot,
+    fallbackBoot: context.fallbackBoot,
     damaged: context.damaged,
     entropy: randomBytes(32),
     wallMs: Date.now(),
