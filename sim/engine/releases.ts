@@ -64,11 +64,14 @@ function currentEffect(effect: EarlierEffect): Effect {
   return effect
 }
 
-/** Adds the fields under which earlier cores expect an event's values. */
-function earlierEvent(event: Event): Event & { readonly silent?: unknown; readonly short?: unknown } {
-  if (event.kind === 'probed') return { ...event, silent: event.unanswered }
-  if (event.kind !== 'apps') return event
-  return { ...event, short: event.lacking.state === 'known' ? event.lacking.value.short : null }
+/** Returns the fields under which earlier cores expect an event's values. */
+function earlierEventFields(event: Event): object {
+  if (event.kind === 'probed') return { silent: event.unanswered }
+  if (event.kind === 'apps') {
+    const { degraded } = event
+    return { lacking: degraded, short: degraded.state === 'known' ? degraded.value.short : null }
+  }
+  return {}
 }
 
 /** Lets the simulator read a member of an earlier core's state under the member's current name. */
@@ -116,7 +119,8 @@ function load(release: Release): Core {
         return { state, effects: effects.map(currentEffect) }
       },
       step: (crypto, state, now, event, isBehind) => {
-        return core.step(crypto, state, now, earlierEvent(event), isBehind).map(currentEffect)
+        const earlier = { ...event, ...earlierEventFields(event) }
+        return core.step(crypto, state, now, earlier, isBehind).map(currentEffect)
       },
     }
   } finally {

@@ -364,7 +364,7 @@ export function createMachine(
         return
       case 'ask-apps':
         world.at(world.now, () =>
-          handle({ kind: 'apps', at: effect.at, lacking: lackingApps(world, machine) }),
+          handle({ kind: 'apps', at: effect.at, degraded: lackingApps(world, machine) }),
         )
         return
       case 'serving':

@@ -107,7 +107,7 @@ export type Event =
   /** The result of probing kubelet ports. `unanswered` lists the nodes that did not respond in time. */
   | { readonly kind: 'probed'; readonly at: Millis; readonly unanswered: readonly NodeId[] }
   /** The result of an `ask-apps` effect, which lists the apps that lack replicas. */
-  | { readonly kind: 'apps'; readonly at: Millis; readonly lacking: Observation<DegradedApps> }
+  | { readonly kind: 'apps'; readonly at: Millis; readonly degraded: Observation<DegradedApps> }
   /** The state of the OS slots. `facts` is null if this machine has no A/B slots. */
   | { readonly kind: 'os'; readonly facts: ObservedOsState | null }
   /** The codes of the problems that the preflight checks found on this machine. */

@@ -186,7 +186,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
             world.dispatch(actor, {
               kind: 'apps',
               at: effect.at,
-              lacking:
+              degraded:
                 world.shortApps === null
                   ? { state: 'unknown', reason: 'timeout' }
                   : {

@@ -120,7 +120,7 @@ function queryWhenDue(step: Step, gap: StepGap): void {
 
   if (gap.askedAt !== null) {
     const degraded = { state: 'unknown', reason: 'the query timed out' } as const
-    handleAppsStatus(step, { kind: 'apps', at: gap.askedAt, lacking: degraded })
+    handleAppsStatus(step, { kind: 'apps', at: gap.askedAt, degraded })
     return
   }
 
@@ -134,7 +134,7 @@ function queryWhenDue(step: Step, gap: StepGap): void {
 /** Handles the result of a query. The rollout continues once `gap.short` is empty. */
 export function handleAppsStatus(
   step: Step,
-  { at: queriedAt, lacking: degraded }: Extract<Event, { kind: 'apps' }>,
+  { at: queriedAt, degraded }: Extract<Event, { kind: 'apps' }>,
 ): void {
   for (const [kind, wait] of step.state.appsWaits) {
     const { gap } = wait

@@ -559,7 +559,7 @@ class RunningCoreDriver implements CoreDriver {
       case 'ask-apps':
         void host
           .appsMissingReplicas()
-          .then((lacking) => this.handle({ kind: 'apps', at: effect.at, lacking }))
+          .then((degraded) => this.handle({ kind: 'apps', at: effect.at, degraded }))
         return
       case 'serving':
         host.applyServingSpec(effect.order)
