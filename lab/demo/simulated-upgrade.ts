@@ -45,8 +45,8 @@ function progressTrace(narrator: Narrator): Trace {
       world = attached
     },
     event: ({ index }, event) => {
-      if (world === null || event.kind !== 'os' || event.facts === null) return
-      const step = stepOf(event.facts)
+      if (world === null || event.kind !== 'os' || event.observed === null) return
+      const step = stepOf(event.observed)
       if (step === null || printed.has(`${index} ${step}`)) return
       printed.add(`${index} ${step}`)
       narrator.event(world.now - START_MS, { name: `node-${index + 1}`, index: index + 1 }, step)

@@ -66,6 +66,7 @@ function currentEffect(effect: EarlierEffect): Effect {
 
 /** Returns the fields under which earlier cores expect an event's values. */
 function earlierEventFields(event: Event): object {
+  if ('observed' in event) return { facts: event.observed }
   if (event.kind === 'probed') return { silent: event.unanswered }
   if (event.kind === 'apps') {
     const { degraded } = event
@@ -82,6 +83,7 @@ function addAlias<T extends object>(target: T, currentName: keyof T, earlierName
 /** Adds the current names of the renamed members that the simulator reads. */
 function addCurrentNames(state: NodeState): void {
   addAlias(state, 'bootstrap', 'founding')
+  addAlias(state.os, 'observed', 'facts')
 }
 
 function load(release: Release): Core {

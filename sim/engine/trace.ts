@@ -81,9 +81,9 @@ function eventText(event: Event, nameOf: (id: string) => string): string | null 
     case 'latencies':
       return `is far from ${event.peers.map(({ id, ms }) => `${nameOf(id)} ${ms ?? '?'} ms`).join(', ') || 'nobody'}`
     case 'mesh':
-      return `mesh: ${event.facts.up ? 'up' : 'down'}, ${event.facts.peers.map((p) => `${nameOf(p.id)} ${p.path}`).join(', ') || 'no peers'}`
+      return `mesh: ${event.observed.up ? 'up' : 'down'}, ${event.observed.peers.map((p) => `${nameOf(p.id)} ${p.path}`).join(', ') || 'no peers'}`
     case 'distribution': {
-      const { running, healthy, clusterId, dataEpoch } = event.facts
+      const { running, healthy, clusterId, dataEpoch } = event.observed
       return `datastore: ${running ? `runs ${clusterId ?? ''}` : 'does not run'}, ${healthy ? 'healthy' : 'not healthy'}, data ${dataEpoch === null ? 'none' : `of epoch ${dataEpoch}`}`
     }
     case 'address':
@@ -99,8 +99,8 @@ function eventText(event: Event, nameOf: (id: string) => string): string | null 
     case 'address.drain':
       return event.isDraining ? 'is drained for its departure' : 'returns to service'
     case 'os': {
-      if (event.facts === null) return 'os: has no A/B slots'
-      const { booted, staged, drained, trial, fallback } = event.facts
+      if (event.observed === null) return 'os: has no A/B slots'
+      const { booted, staged, drained, trial, fallback } = event.observed
       return `os: runs ${booted.digest}, staged ${staged ?? 'nothing'}, drained for ${drained ?? 'nothing'}, trial ${trial ?? 'none'}, fallback ${fallback?.attempt ?? 'none'}`
     }
     case 'leader-records':

@@ -59,7 +59,7 @@ export function createAddressPart(world: World, machine: Machine): AddressPart {
         const isSet = address !== null
         machine.handle({
           kind: 'address',
-          facts: { address: asked, canHold: true, isSet, done, problems: [] },
+          observed: { address: asked, canHold: true, isSet, done, problems: [] },
         })
       })
     },

@@ -147,7 +147,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     if (key === lastReport) return
     lastReport = key
     reportedProblems = current.problems
-    machine.handle({ kind: 'distribution', facts: current })
+    machine.handle({ kind: 'distribution', observed: current })
   }
 
   const startMember = (member: Member): void => {

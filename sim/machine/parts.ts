@@ -123,7 +123,7 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
       return
     const problems = fails ? [COMMAND_FAILED] : []
     lastReport = { up, peers: peers.map(({ id }, i) => ({ id, path: paths[i] ?? 'none' })), problems }
-    machine.handle({ kind: 'mesh', facts: lastReport })
+    machine.handle({ kind: 'mesh', observed: lastReport })
   }
 
   const pollAgain = (): void => {

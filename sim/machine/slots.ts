@@ -239,7 +239,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
     const text = JSON.stringify({ ...now, trialForMs: 0 })
     if (text === lastReport) return
     lastReport = text
-    machine.handle({ kind: 'os', facts: now })
+    machine.handle({ kind: 'os', observed: now })
   }
 
   const takes = (key: string, times: readonly number[]): boolean => {

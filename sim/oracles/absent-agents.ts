@@ -87,7 +87,7 @@ export function workBlockedByAbsence(world: World): string | null {
   const isUntouched = os?.state === 'running' && os.moved.length === 0 && os.under.length === 0
   const canBegin = isUntouched && plan.voters.length >= 3 && os.target.version?.startsWith('good') === true
   const isPrepared = world.machines.every(
-    ({ state }) => state === null || state.os.facts?.staged === os?.number,
+    ({ state }) => state === null || state.os.observed?.staged === os?.number,
   )
   return hasSettings && canBegin && isPrepared
     ? 'an agent that is off still blocks the OS upgrade (rule 32)'

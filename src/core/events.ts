@@ -74,8 +74,8 @@ export interface NodeStart {
 }
 
 /**
- * An input to the core. `facts` is the observed state of a component, `errand.*` events concern guarded commands
- * (`muster run`), and `attempt` is the ID of a disruption lock.
+ * An input to the core. The `errand.*` events concern guarded commands (`muster run`), and
+ * `attempt` is the ID of a disruption lock.
  */
 export type Event =
   | { readonly kind: 'timer' }
@@ -97,9 +97,9 @@ export type Event =
       readonly kind: 'latencies'
       readonly peers: readonly { readonly id: NodeId; readonly ms: number | null }[]
     }
-  | { readonly kind: 'mesh'; readonly facts: ObservedMeshState }
-  | { readonly kind: 'distribution'; readonly facts: ObservedDistributionState }
-  | { readonly kind: 'address'; readonly facts: ObservedAddressState }
+  | { readonly kind: 'mesh'; readonly observed: ObservedMeshState }
+  | { readonly kind: 'distribution'; readonly observed: ObservedDistributionState }
+  | { readonly kind: 'address'; readonly observed: ObservedAddressState }
   /** The daemon is stopping, so another server should take over the cluster's virtual IP. */
   | { readonly kind: 'address.leave' }
   /** This machine is being drained for its departure, or has returned to service (departure-drain.ts). */
@@ -108,8 +108,8 @@ export type Event =
   | { readonly kind: 'probed'; readonly at: Millis; readonly unanswered: readonly NodeId[] }
   /** The result of an `ask-apps` effect, which lists the apps that lack replicas. */
   | { readonly kind: 'apps'; readonly at: Millis; readonly degraded: Observation<DegradedApps> }
-  /** The state of the OS slots. `facts` is null if this machine has no A/B slots. */
-  | { readonly kind: 'os'; readonly facts: ObservedOsState | null }
+  /** The state of the OS slots. `observed` is null if this machine has no A/B slots. */
+  | { readonly kind: 'os'; readonly observed: ObservedOsState | null }
   /** The codes of the problems that the preflight checks found on this machine. */
   | { readonly kind: 'preflight'; readonly codes: readonly string[] }
   /** Leader records found in the DHT. Their signatures have not been verified yet. */

@@ -301,15 +301,15 @@ function handleEvent(step: Step, event: Event): void {
       handleAppsStatus(step, event)
       return
     case 'mesh':
-      recordLostDirectPaths(step, event.facts)
-      state.mesh = event.facts
-      state.meshUpAt = event.facts.up ? (state.meshUpAt ?? now) : null
+      recordLostDirectPaths(step, event.observed)
+      state.mesh = event.observed
+      state.meshUpAt = event.observed.up ? (state.meshUpAt ?? now) : null
       return
     case 'distribution':
-      state.distribution = event.facts
+      state.distribution = event.observed
       return
     case 'address':
-      state.address.observed = event.facts
+      state.address.observed = event.observed
       return
     case 'address.leave':
       state.address.isLeaving = true
@@ -318,7 +318,7 @@ function handleEvent(step: Step, event: Event): void {
       state.address.isDraining = event.isDraining
       return
     case 'os':
-      handleObservedOsState(step, event.facts)
+      handleObservedOsState(step, event.observed)
       return
     case 'serving.baseline':
     case 'serving.drain':

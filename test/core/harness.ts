@@ -178,7 +178,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
           break
         case 'mesh': {
           const peers = effect.order.peers.map(({ id }) => ({ id, path: 'direct' as const }))
-          world.dispatch(actor, { kind: 'mesh', facts: { up: true, peers, problems: [] } })
+          world.dispatch(actor, { kind: 'mesh', observed: { up: true, peers, problems: [] } })
           break
         }
         case 'ask-apps':
@@ -209,7 +209,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
           actor.effects.push(effect)
           const isSet = typeof hold === 'object'
           const facts = { address, canHold: true, isSet, done, problems: [], isLeased: true } as const
-          world.dispatch(actor, { kind: 'address', facts })
+          world.dispatch(actor, { kind: 'address', observed: facts })
           break
         }
         default:

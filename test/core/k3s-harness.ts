@@ -64,7 +64,7 @@ export function reconcile(
     if (!actor.isOn || (actor.order?.kind !== 'k3s' && actor.order?.kind !== 'k0s')) continue
     const changes = except(actor)
     if (changes !== null)
-      world.dispatch(actor, { kind: 'distribution', facts: factsOf(world, actor, changes) })
+      world.dispatch(actor, { kind: 'distribution', observed: factsOf(world, actor, changes) })
   }
 }
 

@@ -113,7 +113,7 @@ describe('k3s servers', () => {
     const members = planIn(server).plan.members.map(({ name }) => ({ name, voter: true, healthy: false }))
     world.dispatch(server, {
       kind: 'distribution',
-      facts: factsOf(world, server, { healthy: false, members }),
+      observed: factsOf(world, server, { healthy: false, members }),
     })
     const lost = () => statusIn(world, server).problems.find(({ code }) => code === 'datastore-lost')
     world.pass(6_000)
@@ -131,7 +131,7 @@ describe('k3s servers', () => {
     world.dispatch(server, { kind: 'shutdown', hold: 'returning' })
     world.dispatch(server, {
       kind: 'distribution',
-      facts: factsOf(world, server, { healthy: false, members: [] }),
+      observed: factsOf(world, server, { healthy: false, members: [] }),
     })
     world.pass(30_000)
     const errors = () =>
@@ -183,7 +183,7 @@ describe('k3s servers', () => {
     const world = await running({ count: 3 })
     const server = defined(serversOf(world)[0])
     expect(statusIn(world, server).self.stage).toBe('ready')
-    world.dispatch(server, { kind: 'distribution', facts: factsOf(world, server, { ready: false }) })
+    world.dispatch(server, { kind: 'distribution', observed: factsOf(world, server, { ready: false }) })
     expect(statusIn(world, server).self.stage).toBe('distributing')
   })
 })
@@ -286,7 +286,7 @@ describe('k3s agents', () => {
     const world = await running({ count: 4 })
     const agent = defined(agentsOf(world)[0])
     for (const server of serversOf(world)) world.switchOff(server)
-    world.dispatch(agent, { kind: 'distribution', facts: factsOf(world, agent, { ready: false }) })
+    world.dispatch(agent, { kind: 'distribution', observed: factsOf(world, agent, { ready: false }) })
     world.pass(10_000)
     const codes = statusIn(world, agent).problems.map(({ code }) => code)
     expect(codes).toContain('distribution.no-server')

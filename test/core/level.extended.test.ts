@@ -285,7 +285,7 @@ test('the cluster refuses to raise its format level during an OS rollout, and re
   const reportSlots = (fallback: number): void => {
     for (const [actor, slots] of world.slots) {
       slots.facts = { ...slots.facts, levels: { fallback, recovery: null } }
-      world.dispatch(actor, { kind: 'os', facts: slots.facts })
+      world.dispatch(actor, { kind: 'os', observed: slots.facts })
     }
     world.pass(5_000)
   }

@@ -87,7 +87,7 @@ describe('a muster node', () => {
       .filter((actor) => actor !== a)
       .map(({ id }) => ({ id, path: id === b.id ? ('none' as const) : ('direct' as const) }))
     a.state.meshed = false
-    world.dispatch(a, { kind: 'mesh', facts: { up: true, peers, problems: [] } })
+    world.dispatch(a, { kind: 'mesh', observed: { up: true, peers, problems: [] } })
     world.pass(5_000)
     expect(statusIn(world, a).self.stage).toBe('meshing')
     world.pass(20_000)

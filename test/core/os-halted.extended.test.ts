@@ -116,7 +116,7 @@ async function endedOnTrial(role: 'server' | 'agent') {
   const unhealthy = actorOf(world, node)
   const slot = defined(world.slots.get(unhealthy))
   slot.facts = { ...slot.facts, failedCheck: 'a check fails' }
-  world.dispatch(unhealthy, { kind: 'os', facts: slot.facts })
+  world.dispatch(unhealthy, { kind: 'os', observed: slot.facts })
   expect(command(world, leaderOf(world), { verb: 'act-break', attempt })).toBe('ok')
   return { world, unhealthy, slot }
 }
@@ -127,7 +127,7 @@ describe.for(['server', 'agent'] as const)('an unhealthy %s in a trial boot', (r
     expect(steer(world, 'rollback')).toBe('ok')
     world.reconcileUntil(() => world.boots.length === 2)
     expect(slot.facts.booted.digest).toBe(OLD)
-    world.dispatch(unhealthy, { kind: 'os', facts: { ...slot.facts, failedCheck: null } })
+    world.dispatch(unhealthy, { kind: 'os', observed: { ...slot.facts, failedCheck: null } })
     world.reconcileUntil(() => osIn(world)?.moved.length === 5)
     expect(osIn(world)?.state).toBe('running')
   })
@@ -139,7 +139,7 @@ describe('a machine that stays unhealthy in a trial boot after an operator cance
     expect(steer(world, 'resume')).toBe('ok')
     world.reconcileUntil(() => slot.facts.booted.digest === OLD)
     slot.facts = { ...slot.facts, failedCheck: null }
-    world.dispatch(unhealthy, { kind: 'os', facts: slot.facts })
+    world.dispatch(unhealthy, { kind: 'os', observed: slot.facts })
     world.reconcileUntil(() => osIn(world)?.state === 'halted')
     expect(osIn(world)?.failed).toMatchObject([
       { node: unhealthy.id, reason: expect.stringMatching(/a check fails/) },
@@ -151,7 +151,7 @@ describe('a machine that stays unhealthy in a trial boot after an operator cance
     expect(upgrade(world, leaderOf(world), 'good-2')).toBe('ok')
     world.reconcileUntil(() => slot.facts.booted.digest === OLD)
     slot.facts = { ...slot.facts, failedCheck: null }
-    world.dispatch(unhealthy, { kind: 'os', facts: slot.facts })
+    world.dispatch(unhealthy, { kind: 'os', observed: slot.facts })
     world.reconcileUntil(() => osIn(world)?.moved.length === 5)
     expect(slot.facts.booted.digest).toBe('good-2')
   })
@@ -180,7 +180,7 @@ describe('an OS rollout in which a server falls back to its previous image', () 
     const world = await slotCluster({ count: 5 })
     for (const [actor, slot] of world.slots) {
       slot.facts = { ...slot.facts, failedCheck: 'a check fails' }
-      world.dispatch(actor, { kind: 'os', facts: slot.facts })
+      world.dispatch(actor, { kind: 'os', observed: slot.facts })
     }
     world.bad.set('panics-1', 'it died')
     upgrade(world, leaderOf(world), 'panics-1')
@@ -258,7 +258,7 @@ describe('in an OS rollout, a server without A/B slots', () => {
   test('is not counted among the nodes that are left to upgrade', async () => {
     const world = await slotCluster({ count: 5 })
     const without = defined(followersOf(world)[0])
-    world.dispatch(without, { kind: 'os', facts: null })
+    world.dispatch(without, { kind: 'os', observed: null })
     upgrade(world, leaderOf(world), 'good-1', { canary: 1 })
     world.reconcileUntil(() => osIn(world)?.state === 'paused')
     const { problems } = statusIn(world, leaderOf(world))
@@ -270,7 +270,7 @@ describe('in an OS rollout, a server without A/B slots', () => {
   test('is not shown in the status as holding up the agents’ upgrades', async () => {
     const world = await slotCluster({ count: 5 })
     const without = defined(followersOf(world)[0])
-    world.dispatch(without, { kind: 'os', facts: null })
+    world.dispatch(without, { kind: 'os', observed: null })
     upgrade(world, leaderOf(world), 'good-1')
     world.reconcileUntil(() => osIn(world)?.under.length === 1)
     const waiting = statusIn(world, leaderOf(world)).rollout?.nodes.filter(({ state }) => state === 'waiting')

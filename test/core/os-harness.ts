@@ -103,7 +103,7 @@ export async function slotCluster(options: WorldOptions, first: string | null = 
     const slot = slots.get(actor)
     if (slot === undefined) throw new RangeError(`${actor.name} has no slots`)
     slot.facts = { ...slot.facts, ...changes }
-    if (actor.isOn) world.dispatch(actor, { kind: 'os', facts: slot.facts })
+    if (actor.isOn) world.dispatch(actor, { kind: 'os', observed: slot.facts })
   }
 
   const reboot = (actor: Actor, slot: Slots): void => {
@@ -308,7 +308,7 @@ export function rolloutAfter(
 export function reportSlots(world: SlotWorld, actor: Actor, changes: Partial<ObservedOsState>): void {
   const slot = defined(world.slots.get(actor))
   slot.facts = { ...slot.facts, ...changes }
-  world.dispatch(actor, { kind: 'os', facts: slot.facts })
+  world.dispatch(actor, { kind: 'os', observed: slot.facts })
 }
 
 export const serversIn = (world: TestWorld): Actor[] =>

@@ -10,7 +10,7 @@ const WINDOW = '02:00-05:00'
 function setWindowOpen(world: SlotWorld, isOpen: boolean): void {
   for (const [actor, slot] of world.slots) {
     slot.facts = { ...slot.facts, isOpen }
-    if (actor.isOn) world.dispatch(actor, { kind: 'os', facts: slot.facts })
+    if (actor.isOn) world.dispatch(actor, { kind: 'os', observed: slot.facts })
   }
 }
 
@@ -68,7 +68,7 @@ describe.for(['server', 'agent'] as const)(
       const slot = world.slots.get(holder)
       const { attempt } = planOf(world).act ?? planOf(world).os?.under[0] ?? {}
       if (slot === undefined || attempt === undefined) throw new Error('nobody is mid-step')
-      world.dispatch(holder, { kind: 'os', facts: { ...slot.facts, isOpen: false, drained: attempt } })
+      world.dispatch(holder, { kind: 'os', observed: { ...slot.facts, isOpen: false, drained: attempt } })
       world.pass(1_000)
       expect(osOrderOf(holder)?.step).toEqual({ kind: 'stage' })
       expect(world.boots).toHaveLength(boots)

@@ -23,7 +23,7 @@ export function memberHeartbeatMs(state: NodeState): number {
  * Whether the machine is test-booting a new OS image. It then sends heartbeats more often, to notice sooner if the
  * image has broken its network.
  */
-const isTrialBoot = ({ os: { facts: observedOs } }: NodeState): boolean => observedOs?.trial != null
+const isTrialBoot = ({ os: { observed: observedOs } }: NodeState): boolean => observedOs?.trial != null
 
 export function agentHeartbeatMs(state: NodeState): number {
   // An agent that is being promoted to server already has a Raft role, and sends heartbeats more often.

@@ -275,7 +275,7 @@ function decideStart(step: Step, { era: generationId }: Plan, lockId: number): G
 function noPermitReason(state: NodeState): string {
   const plan = planOf(state)
   if (awaitsBaseline(state)) return RECORDING_BASELINE_TEXT
-  if (state.os.facts?.armed != null) {
+  if (state.os.observed?.armed != null) {
     return 'this machine must first cancel the pending boot into another OS image'
   }
 

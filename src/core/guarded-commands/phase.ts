@@ -36,7 +36,7 @@ export function guardedCommandDecision(
 export const wantsGuardedCommandPermit = (
   { guardedCommand: commandState, os }: NodeState,
   { attempt: lockId }: SelfExecutedLock,
-): boolean => commandState.pendingStart?.attempt === lockId && (os.facts?.armed ?? null) === null
+): boolean => commandState.pendingStart?.attempt === lockId && (os.observed?.armed ?? null) === null
 
 /** Returns the disruption lock if it was taken for a rollout step of `muster run --all`, or else null. */
 export const commandRolloutStep = ({ act: lock, errand: commandRollout }: Plan): SelfExecutedLock | null =>
@@ -77,7 +77,7 @@ export function isRestartPermitted(state: NodeState, plan: Plan): boolean {
     case 'upgrade':
     case 'reboot':
     case 'reset':
-      return isPermitted(state) || state.os.facts?.trial === lock.attempt
+      return isPermitted(state) || state.os.observed?.trial === lock.attempt
     default:
       return assertNever(lock)
   }

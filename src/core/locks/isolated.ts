@@ -46,7 +46,7 @@ export function tickIsolated({ state, now }: Step): void {
     os.selfRollbackAt = null
   }
 
-  const isOnTrial = plan !== null && os.facts?.trial != null
+  const isOnTrial = plan !== null && os.observed?.trial != null
   // During the trial boot of a new OS image, track how long this node has been without a leader. A long time suggests
   // that the image has broken the network.
   os.leaderless = isOnTrial

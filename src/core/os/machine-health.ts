@@ -12,7 +12,7 @@ export const isMachineHealthy = (state: NodeState): boolean =>
 export function isSystemHealthy(state: NodeState): boolean {
   return (
     state.blocked === null &&
-    (state.os.facts?.failedCheck ?? null) === null &&
+    (state.os.observed?.failedCheck ?? null) === null &&
     state.mesh.up &&
     state.meshed &&
     state.replication.leader !== null &&
@@ -34,5 +34,5 @@ export function machineHealthError(state: NodeState, plan: Plan): string {
   if (!isDistributionInDesiredState(state)) {
     return state.distribution.problems[0]?.message ?? 'the distribution is not ready'
   }
-  return state.os.facts?.failedCheck ?? servingFailure(state) ?? 'it was not healthy for long enough'
+  return state.os.observed?.failedCheck ?? servingFailure(state) ?? 'it was not healthy for long enough'
 }

@@ -38,7 +38,7 @@ import { machineHealthError } from './machine-health.ts'
 import type { OsState, ReachedMembers } from './state.ts'
 
 export const initialOsState = (reached: ReachedMembers | null): OsState => ({
-  facts: null,
+  observed: null,
   hasNoSlots: false,
   trialSince: null,
   healthySince: null,
@@ -78,7 +78,7 @@ export type OsPhase =
   | 'landed'
 
 export function osPhase(state: NodeState, plan: Plan, now: Millis): OsPhase {
-  const { facts: observed } = state.os
+  const { observed } = state.os
   const { os } = plan
   const rolloutStep = osRolloutStepOf(plan, state.id)
 
@@ -142,7 +142,7 @@ export const isSteadilyHealthy = (state: NodeState, now: Millis): boolean =>
  * times (rule 17 of docs/protocol.md).
  */
 const hasPassedServingCheck = (state: NodeState): boolean =>
-  state.os.facts?.trial == null || servingFailure(state) === null
+  state.os.observed?.trial == null || servingFailure(state) === null
 
 /**
  * Whether to cancel this machine's OS upgrade, because the maintenance window has closed or the rollout was aborted.
@@ -192,7 +192,7 @@ function reachesMajority(state: NodeState): boolean {
  * grace period, but not if it belongs to an earlier, cancelled upgrade.
  */
 export function trialBootError(state: NodeState, plan: Plan, now: Millis): string | null {
-  const { facts: observed, healthySince: wellSince, trialSince } = state.os
+  const { observed, healthySince: wellSince, trialSince } = state.os
   const { os } = plan
   const rolloutStep = osRolloutStepOf(plan, state.id)
   if (os === null || observed === null || rolloutStep === null) return null

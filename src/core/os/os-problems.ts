@@ -83,7 +83,7 @@ function restoreProblems(plan: Plan, os: OsRollout): HostProblem[] {
   ]
 }
 
-function stagingProblems({ os: { facts: observed } }: NodeState, plan: Plan): HostProblem[] {
+function stagingProblems({ os: { observed } }: NodeState, plan: Plan): HostProblem[] {
   if (observed === null) return []
 
   const { problem } = osReadiness(plan, observed)
@@ -99,7 +99,7 @@ function stagingProblems({ os: { facts: observed } }: NodeState, plan: Plan): Ho
 }
 
 function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
-  const { facts: observed } = state.os
+  const { observed } = state.os
   if (observed === null) return []
 
   const problems = stagingProblems(state, plan)
@@ -134,7 +134,7 @@ function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[]
  * Warns if a machine's OS upgrade has ended, but its new image is still being test-booted and is not the boot default.
  */
 function strayTrialProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
-  const { facts: observed } = state.os
+  const { observed } = state.os
   if (
     observed === null ||
     observed.trial === null ||

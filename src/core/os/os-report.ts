@@ -7,7 +7,7 @@ import type { NodeState } from '../state.ts'
 import { isImageStaged, isSteadilyHealthy } from './os-phase.ts'
 
 export function buildOsReport(state: NodeState, now: Millis): Omit<OsReport, 'landing'> | null {
-  const { facts: observed } = state.os
+  const { observed } = state.os
   if (observed === null) return null
 
   const plan = planOf(state)

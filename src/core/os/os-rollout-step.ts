@@ -31,7 +31,7 @@ export function handleObservedOsState({ state, now }: Step, observed: ObservedOs
   // If the daemon restarts in the middle of an OS rollback, this machine may reboot at any moment. Record that, so that
   // it does not allow another server to reboot at the same time.
   if (
-    os.facts === null &&
+    os.observed === null &&
     observed?.isLeaving === true &&
     plan !== null &&
     osRolloutStepOf(plan, state.id) !== null
@@ -39,7 +39,7 @@ export function handleObservedOsState({ state, now }: Step, observed: ObservedOs
     os.selfRollbackAt = now
   }
 
-  os.facts = observed
+  os.observed = observed
   os.hasNoSlots = observed === null
   os.trialSince = observed?.trial == null ? null : (os.trialSince ?? millis(now - observed.trialForMs))
   if (observed?.trial == null) os.selfRollbackAt = null
@@ -48,7 +48,7 @@ export function handleObservedOsState({ state, now }: Step, observed: ObservedOs
 export function tickOsRolloutStep(step: Step): void {
   const { state, now } = step
   const { os } = state
-  if (os.facts === null) return
+  if (os.observed === null) return
 
   if (!isMachineHealthy(state)) os.healthySince = null
   else os.healthySince ??= now
@@ -62,7 +62,7 @@ export function tickOsRolloutStep(step: Step): void {
 export function buildOsSpec(step: Step): OsSpec | null {
   const { state } = step
   const plan = planOf(state)
-  const { facts: observed } = state.os
+  const { observed } = state.os
   if (observed === null) return null
   if (plan === null || plan.os === null || !mayConfigureHost(state)) {
     return buildOsSpecWithoutRollout(step, observed)
@@ -193,7 +193,7 @@ function currentRebootResult(
   plan: Plan,
   now: Millis,
 ): Omit<RebootResult, 'signature'> | null {
-  const { facts: observed, healthySince: wellSince } = state.os
+  const { observed, healthySince: wellSince } = state.os
   const lock = localLock(state)
   if (observed === null || plan.os === null || lock?.kind !== 'reboot' || wellSince === null) return null
 
@@ -212,7 +212,7 @@ function currentRebootResult(
 }
 
 export function osDeadlines(state: NodeState, now: Millis): Deadline[] {
-  const { facts: observed, healthySince: wellSince } = state.os
+  const { observed, healthySince: wellSince } = state.os
   if (observed?.trial == null) return []
 
   const deadlines = isolatedDeadlines(state, now)

@@ -35,7 +35,7 @@ function savedReachedMembers(
 
 export function saveReachedMembers({ state, now, effects }: Step): void {
   const plan = planOf(state)
-  if (plan === null || state.os.facts?.trial !== null) return
+  if (plan === null || state.os.observed?.trial !== null) return
   const rolloutStep = osRolloutStepOf(plan, state.id)
   if (rolloutStep === null) return
 
@@ -54,7 +54,7 @@ export function saveReachedMembers({ state, now, effects }: Step): void {
 /** Whether this node is the only server, and has not heard from any member since its trial boot although it should. */
 export function isCutOffFromAgents(state: NodeState): boolean {
   const plan = planOf(state)
-  const stepId = state.os.facts?.trial ?? null
+  const stepId = state.os.observed?.trial ?? null
   if (plan === null || stepId === null) return false
 
   const agents = agentsOfOnlyServer(state, plan)

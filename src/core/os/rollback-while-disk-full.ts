@@ -42,12 +42,12 @@ export function rollbackWhileDiskFull(
   const osEvent = queuedEvents.findLast((event) => event.kind === 'os')
   const distributionEvent = queuedEvents.findLast((event) => event.kind === 'distribution')
   const meshEvent = queuedEvents.findLast((event) => event.kind === 'mesh')
-  if (osEvent?.kind === 'os') handleObservedOsState(step, osEvent.facts)
-  if (distributionEvent?.kind === 'distribution') state.distribution = distributionEvent.facts
-  if (meshEvent?.kind === 'mesh') state.mesh = meshEvent.facts
+  if (osEvent?.kind === 'os') handleObservedOsState(step, osEvent.observed)
+  if (distributionEvent?.kind === 'distribution') state.distribution = distributionEvent.observed
+  if (meshEvent?.kind === 'mesh') state.mesh = meshEvent.observed
 
   const plan = planOf(state)
-  const trial = state.os.facts?.trial ?? null
+  const trial = state.os.observed?.trial ?? null
   if (plan === null || plan.os === null || trial === null || !mayConfigureHost(state)) return null
 
   watchDatastoreLeader(state, plan, now)

@@ -17,7 +17,7 @@ export type ReachedMembers = z.infer<typeof reachedMembersSchema>
 
 export interface OsState {
   /** The state of this machine's A/B OS slots. Null if it has none, or if they have not been read yet. */
-  facts: ObservedOsState | null
+  observed: ObservedOsState | null
   /** True once the host layer has confirmed that the machine has no A/B slots. */
   hasNoSlots: boolean
   trialSince: Millis | null

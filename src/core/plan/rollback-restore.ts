@@ -26,7 +26,7 @@ export const needsHealthyDatastore = (plan: Plan, node: NodeId): boolean =>
   datastoreExists(plan) && !mustRollBackBeforeJoin(plan, node)
 
 export function isDistributionHeldBack(
-  { id, os: { facts: observed } }: { readonly id: NodeId; readonly os: OsState },
+  { id, os: { observed } }: { readonly id: NodeId; readonly os: OsState },
   plan: Plan,
 ): boolean {
   const { os } = plan

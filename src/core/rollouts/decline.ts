@@ -48,7 +48,7 @@ export function tickDecline(step: Step): void {
 
   // Release the disruption lock only once the machine is healthy and the new OS image is no longer selected for the
   // next boot. Otherwise a power cut would upgrade the machine while it does not hold the lock.
-  if (isStillHealthy(state, lock) && (state.os.facts?.armed ?? null) === null) {
+  if (isStillHealthy(state, lock) && (state.os.observed?.armed ?? null) === null) {
     lockState.result ??= {
       kind: 'declined',
       decline: signDecline(crypto, plan.era, { act: lock.kind, node, attempt: lockId }),

@@ -48,7 +48,7 @@ export function tickServingSpec({ state, effects }: Step): void {
  * Schedules the checks that this machine can run pods, before and after an OS upgrade. For an OS rollback, the checks
  * run only beforehand, to detect whether the machine is already broken.
  */
-function specForImage({ id, os: { facts: observed } }: NodeState, plan: Plan): ServingSpec | null {
+function specForImage({ id, os: { observed } }: NodeState, plan: Plan): ServingSpec | null {
   const { os } = plan
   const stepId = observed?.trial ?? osRolloutStepOf(plan, id)?.attempt
   if (os === null || observed === null || stepId === undefined) return null

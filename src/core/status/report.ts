@@ -31,7 +31,7 @@ import type { HistoryEntry, NodeStage, StatusDocument, StatusNode, StatusProblem
 
 /** Returns the OS image that a node runs. For other nodes, the data comes from the leader's heartbeats. */
 function bootedOsOf(state: NodeState, id: NodeId): StatusNode['os'] {
-  const { facts: observed } = state.os
+  const { observed } = state.os
   const localOs = observed && { ...observed.booted, levels: observed.levels }
   const bootedOs = id === state.id ? localOs : state.heartbeats.view.nodes.get(id)?.os
   if (bootedOs == null) return NO_OS

@@ -81,7 +81,7 @@ export function startMeshComponents({
     isClusterInternal: isInside,
     services: () => clusterCidrs(core.settings())['service-cidr'],
     podsBypassMesh: () => core.settings().distribution === 'k0s',
-    onObservedState: (observed) => core.report({ kind: 'mesh', facts: redactor.observedState(observed) }),
+    onObservedState: (observed) => core.report({ kind: 'mesh', observed: redactor.observedState(observed) }),
   })
   cleanup.defer(() => mesh.stop(keepServices.isOn))
 
@@ -93,7 +93,7 @@ export function startMeshComponents({
     bundledTools: join(config.k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s, 'data/current/bin'),
     expectedAddress: context.cluster.address ?? null,
     log: report.log,
-    onObservedState: (observed) => core.report({ kind: 'address', facts: observed }),
+    onObservedState: (observed) => core.report({ kind: 'address', observed }),
   })
   cleanup.defer(() => sharedAddress.stop(keepServices.isOn))
 
@@ -189,7 +189,7 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
     onObservedState: (observed) => {
       const noexec = () => noexecProblems({ ...config, cluster: core.settings() })
       const problems = observed.problems.map((problem) => withNoexecCause(problem, noexec))
-      core.report({ kind: 'distribution', facts: redactor.observedState({ ...observed, problems }) })
+      core.report({ kind: 'distribution', observed: redactor.observedState({ ...observed, problems }) })
     },
   })
   context.cleanup.defer(() => distribution.stop(context.keepServices.isOn))
@@ -293,7 +293,7 @@ export function startSystemComponents(
     formatLevel: () => levelOf(core.driver.status().cluster),
     log: report.log,
     onObserved: (observed) =>
-      core.report({ kind: 'os', facts: observed && redactor.observedOsState(observed) }),
+      core.report({ kind: 'os', observed: observed && redactor.observedOsState(observed) }),
   })
   cleanup.defer(async () => (await slots).stop())
 

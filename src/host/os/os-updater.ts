@@ -65,7 +65,7 @@ export interface OsUpdaterOptions {
   readonly peers: ImagePeers
   readonly findBundledImage?: OfferOptions['findBundledImage']
   /** Receives the OS status, or null if this machine has no supported A/B update mechanism. */
-  onObserved(facts: ObservedOsState | null): void
+  onObserved(observed: ObservedOsState | null): void
   /** Whether this is the first time that muster runs on this machine. */
   readonly isNew?: boolean
   /** Returns the cluster's format level, which the muster version in a new image must support. */

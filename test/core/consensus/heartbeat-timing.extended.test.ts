@@ -99,7 +99,7 @@ describe('an agent of a large cluster', () => {
   test('reports a state change immediately', async () => {
     const { world, leader, agent, beatsIn } = await largeCluster()
     beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_INTERVAL_MS)
-    world.dispatch(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
+    world.dispatch(agent, { kind: 'mesh', observed: { up: false, peers: [], problems: [] } })
     expect(leader.state.heartbeats.statuses.get(agent.id)?.mesh).toBe(false)
   })
 

@@ -28,7 +28,7 @@ function reportHealthy(
   const { plan } = planIn(actor)
   world.dispatch(actor, {
     kind: 'distribution',
-    facts: {
+    observed: {
       ...NO_DATASTORE,
       version: '3.5',
       dataPresent: true,

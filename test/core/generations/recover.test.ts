@@ -48,7 +48,10 @@ function reportDatastore(
   const data = { dataPresent: true, dataBegun: true, dataEpoch: 1, dataGenesis: actor.state.genesisId }
   const members = [{ name: 'host-0', voter: true, healthy: true }]
   const works = { running: true, healthy: true, members, logIndex: 5 }
-  world.dispatch(actor, { kind: 'distribution', facts: { ...NO_DATASTORE, ...data, ...works, ...changes } })
+  world.dispatch(actor, {
+    kind: 'distribution',
+    observed: { ...NO_DATASTORE, ...data, ...works, ...changes },
+  })
 }
 
 describe('`muster recover`', () => {

@@ -33,8 +33,8 @@ function observe(world: SlotWorld, actor: Actor, seen: Observation): void {
     healthy: i <= others,
   }))
   const peers = mesh.peers.map(({ id }) => ({ id, path }))
-  world.dispatch(actor, { kind: 'mesh', facts: { ...mesh, peers } })
-  world.dispatch(actor, { kind: 'distribution', facts: { ...distribution, members, ...datastore } })
+  world.dispatch(actor, { kind: 'mesh', observed: { ...mesh, peers } })
+  world.dispatch(actor, { kind: 'distribution', observed: { ...distribution, members, ...datastore } })
 }
 
 /** One of three servers has just started a trial boot of an image that breaks its network. */
@@ -171,7 +171,7 @@ describe('a server that loses contact with the leader during a trial boot', () =
     world.pass(2 * ISOLATED_AFTER_MS)
     world.restart(server)
     const facts = defined(world.slots.get(server)?.facts)
-    world.dispatch(server, { kind: 'os', facts: { ...facts, isLeaving: true } })
+    world.dispatch(server, { kind: 'os', observed: { ...facts, isLeaving: true } })
     world.pass(STALE_DISK_CHECK_TIMEOUT_MS)
     expect(permitsAnother(world, server)).toBe(false)
     world.pass(OS_ROLLOUT_STEP_TIMEOUT_MS)

@@ -143,7 +143,7 @@ describe('a server that holds the disruption lock and needs the other servers’
       problems: [],
     }
     const tell = (changes: Partial<typeof facts>): void =>
-      world.dispatch(holder, { kind: 'distribution', facts: { ...facts, ...changes } })
+      world.dispatch(holder, { kind: 'distribution', observed: { ...facts, ...changes } })
     for (const changes of [
       { healthy: false },
       { voter: false },
@@ -208,7 +208,7 @@ describe('a server that is asked to permit a disruptive operation', () => {
       return sent(voter, 'permit').length > before
     }
     const observe = (changes: Partial<ObservedDistributionState>): void =>
-      world.dispatch(voter, { kind: 'distribution', facts: factsOf(world, voter, changes) })
+      world.dispatch(voter, { kind: 'distribution', observed: factsOf(world, voter, changes) })
     const members = [holder, voter, third].map(({ claim: { name } }) => ({
       name,
       voter: true,

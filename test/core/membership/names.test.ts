@@ -120,12 +120,12 @@ describe('a fatal problem on one machine', () => {
           (actor) =>
             statusIn(world, actor).problems.find(({ code }) => code === 'node.stopped.host-0')?.message,
         )
-    world.dispatch(first, { kind: 'distribution', facts: { ...facts, problems: [problem] } })
+    world.dispatch(first, { kind: 'distribution', observed: { ...facts, problems: [problem] } })
     world.pass(PROBLEM_CHECK_INTERVAL_MS + LEADER_HEARTBEAT_INTERVAL_MS)
     expect(messages()).toEqual(Array(2).fill('host-0 says: k3s cannot start: port 6443 is taken'))
     world.pass(60_000)
     expect(messages()).not.toContain(undefined)
-    world.dispatch(first, { kind: 'distribution', facts })
+    world.dispatch(first, { kind: 'distribution', observed: facts })
     world.pass(PROBLEM_CHECK_INTERVAL_MS + LEADER_HEARTBEAT_INTERVAL_MS)
     expect(messages()).toEqual([undefined, undefined])
   })

@@ -124,7 +124,7 @@ describe('a server that has gone down', () => {
   test('cannot be replaced by an agent whose mesh is down', async () => {
     const world = await withTwoAgents()
     const agent = defined(agentsOf(world)[0])
-    world.dispatch(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
+    world.dispatch(agent, { kind: 'mesh', observed: { up: false, peers: [], problems: [] } })
     world.pass(5_000)
     const { plan } = planIn(leaderOf(world))
     const { name } = plan.members.find(({ id }) => id === agent.id) ?? { name: '' }

@@ -9,7 +9,7 @@ import { upgrading } from '../os-harness.ts'
 test('a machine’s trial boot succeeds only after the machine hears from a leader that still has a quorum', async () => {
   const world = await upgrading({ count: 3 })
   const onTrial = () =>
-    world.actors.find(({ state }) => state.os.facts?.trial != null && state.os.healthySince !== null)
+    world.actors.find(({ state }) => state.os.observed?.trial != null && state.os.healthySince !== null)
   world.reconcileUntil(() => onTrial() !== undefined)
   const server = onTrial()
   const wellSince = server?.state.os.healthySince

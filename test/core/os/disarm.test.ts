@@ -60,7 +60,7 @@ test('a server that has booted the image of an aborted OS rollout needs the disr
   const trial = act?.attempt ?? 0
   world.dispatch(server, {
     kind: 'os',
-    facts: { ...factsOf(world, server), armed: null, drained: null, trial, isOrdered: false },
+    observed: { ...factsOf(world, server), armed: null, drained: null, trial, isOrdered: false },
   })
   world.pass(2 * OS_HEALTHY_AFTER_MS)
   const stepIn = (changes: Parameters<typeof patchPlan>[1]) => {
@@ -80,7 +80,7 @@ test('a server’s pending fallback to its previous image starts when the next O
   const booted = { slot: 'active', digest: 'stray', version: 'stray' }
   const facts = { ...factsOf(world, server), booted, trial: 1, isOrdered: false, isLeaving: true }
   slotOf(world, server).facts = facts
-  world.dispatch(server, { kind: 'os', facts })
+  world.dispatch(server, { kind: 'os', observed: facts })
   world.pass(2 * OS_HEALTHY_AFTER_MS)
   upgrade(world, leaderOf(world), 'good-1')
   const orders = new Set<string | undefined>()

@@ -31,11 +31,11 @@ describe('a server that is blocked because its new OS image changed the machine 
   test('does not fall back to its previous image while its datastore is still running', async () => {
     const { world, server } = await blocked()
     const { distribution } = server.state
-    world.dispatch(server, { kind: 'distribution', facts: { ...distribution, running: true } })
+    world.dispatch(server, { kind: 'distribution', observed: { ...distribution, running: true } })
     world.pass(2 * DEFAULT_ROLLOUT_POLICY.healthDeadlineMs)
     expect(stepOf(server)?.kind).not.toBe('rollback')
     server.state.blocked = { code: 'plan.conflict', message: 'x', hint: 'x' }
-    world.dispatch(server, { kind: 'distribution', facts: { ...distribution, running: false } })
+    world.dispatch(server, { kind: 'distribution', observed: { ...distribution, running: false } })
     world.pass(1_000)
     expect(stepOf(server)?.kind).not.toBe('rollback')
   })

@@ -39,7 +39,7 @@ function orderedAfter(
   const since = world.now
   const step = { now: (since + ms) as typeof since, crypto: keys.crypto, state, effects: [], dirty: false }
   const facts = { ...state.distribution, ...fields }
-  return rollbackWhileDiskFull(step, since, [{ kind: 'distribution', facts }])?.step ?? null
+  return rollbackWhileDiskFull(step, since, [{ kind: 'distribution', observed: facts }])?.step ?? null
 }
 
 describe('a server whose disk rejects writes after an OS upgrade', () => {

@@ -64,7 +64,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
     const world = await slotCluster({ count: 5 })
     const actor = world.actor(0)
     const slot = defined(world.slots.get(actor))
-    world.dispatch(actor, { kind: 'os', facts: { ...slot.facts, problem: 'the disk is not there' } })
+    world.dispatch(actor, { kind: 'os', observed: { ...slot.facts, problem: 'the disk is not there' } })
     const { problems } = statusIn(world, actor)
     expect(problems).toMatchObject([{ code: 'os.not-staged', message: 'the disk is not there' }])
   })
@@ -139,7 +139,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
     world.reconcileUntil(() => world.boots.length === 1)
     const unhealthy = defined(world.boots[0])
     const facts = defined(world.slots.get(unhealthy)?.facts)
-    world.dispatch(unhealthy, { kind: 'os', facts: { ...facts, failedCheck: 'a check fails' } })
+    world.dispatch(unhealthy, { kind: 'os', observed: { ...facts, failedCheck: 'a check fails' } })
     world.pass(40_000)
     expect(osOrderOf(unhealthy)?.step).toEqual({ kind: 'wait' })
     world.pass(30_000)
@@ -170,7 +170,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
     const world = await upgrading({ count: 5 }, { canary: 1 })
     for (const server of serversIn(world)) {
       const slot = world.slots.get(server)
-      if (slot !== undefined) world.dispatch(server, { kind: 'os', facts: { ...slot.facts, staged: 1 } })
+      if (slot !== undefined) world.dispatch(server, { kind: 'os', observed: { ...slot.facts, staged: 1 } })
     }
     world.pass(30_000)
     expect(planIn(leaderOf(world)).plan.act).toBeNull()
@@ -256,7 +256,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
   test('the rollout skips a machine that has no A/B slots, but waits for a machine that has not yet reported its slots', async () => {
     const world = await slotCluster({ count: 5 })
     const [without, agent] = atLeast(2, agentsIn(world))
-    world.dispatch(without, { kind: 'os', facts: null })
+    world.dispatch(without, { kind: 'os', observed: null })
     upgrade(world, leaderOf(world), 'good-1')
     const rollout = () => statusIn(world, agent).rollout
     world.reconcileUntil(() => osIn(world)?.moved.length === 4)
@@ -283,7 +283,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
       state: 'waiting',
       detail: expect.stringMatching(/has not reported which/),
     })
-    world.dispatch(without, { kind: 'os', facts: null })
+    world.dispatch(without, { kind: 'os', observed: null })
     world.until(() => rollout()?.state === 'done')
   })
 
@@ -347,7 +347,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
     upgrade(world, leaderOf(world), 'missing-1')
     const [, other] = atLeast(2, world.actors)
     const facts = defined(world.slots.get(other)?.facts)
-    world.dispatch(other, { kind: 'os', facts: { ...facts, problem: 'no room' } })
+    world.dispatch(other, { kind: 'os', observed: { ...facts, problem: 'no room' } })
     world.pass(90_000)
     expect(osIn(world)).toMatchObject({ state: 'halted', reason: expect.stringMatching(/no room/) })
     expect(world.boots).toHaveLength(0)
@@ -369,7 +369,7 @@ describe('a dry run of an operator’s command on the leader', () => {
     const world = await slotCluster({ count: 5 })
     expect(dryRun(world)).toMatchObject({ ok: true, message: 'nothing stands in the way of the upgrade' })
     const agent = defined(agentsIn(world)[0])
-    world.dispatch(agent, { kind: 'os', facts: null })
+    world.dispatch(agent, { kind: 'os', observed: null })
     const [, server] = atLeast(2, followersOf(world))
     world.switchOff(server)
     world.pass(15_000)

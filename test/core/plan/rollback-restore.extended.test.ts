@@ -234,7 +234,7 @@ describe('an OS rollback with a datastore restore', () => {
     const { world, holder } = await upgraded()
     const stuck = defined(serversIn(world).find((actor) => actor !== holder))
     const slot = defined(world.slots.get(stuck))
-    world.dispatch(stuck, { kind: 'os', facts: { ...slot.facts, isReversible: false } })
+    world.dispatch(stuck, { kind: 'os', observed: { ...slot.facts, isReversible: false } })
     world.pass(5_000)
     expect(rollBack(world)).toMatch(
       /^cannot restore the snapshot: the server host-\d has no previous image to roll back to, so it could not rejoin/,

@@ -309,7 +309,7 @@ describe('when a rollout of k3s settings reaches a server, that server', () => {
     holder.order = null
     world.drop = (_from, _to, message) => message.kind === 'permit'
     world.switchOn(holder)
-    world.dispatch(holder, { kind: 'distribution', facts })
+    world.dispatch(holder, { kind: 'distribution', observed: facts })
     world.pass(20_000)
     expect(orderOf(holder).revision).toBe(1)
     world.drop = () => false

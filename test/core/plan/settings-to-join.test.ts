@@ -31,7 +31,7 @@ describe('a server that joins k3s during a rollout', () => {
     // The server must keep the old settings while it is an etcd learner, which lacks data that k3s reads at start-up.
     world.dispatch(late, {
       kind: 'distribution',
-      facts: factsOf(world, late, { healthy: false, voter: false }),
+      observed: factsOf(world, late, { healthy: false, voter: false }),
     })
     world.pass(100)
     expect(orderOf(late).revision).toBe(0)
@@ -41,7 +41,7 @@ describe('a server that joins k3s during a rollout', () => {
     // During the restart for the new settings, the server reports that it is not an etcd voter.
     world.dispatch(late, {
       kind: 'distribution',
-      facts: factsOf(world, late, { healthy: false, voter: false }),
+      observed: factsOf(world, late, { healthy: false, voter: false }),
     })
     world.pass(100)
     expect(orderOf(late).revision).toBe(1)
@@ -77,7 +77,7 @@ describe('a server that joins k3s during a rollout', () => {
     const { world, late } = await changed({ version: 'v1.31.2+k3s1' })
     reconcileUntil(world, () => orderOf(late).revision === 1)
     const facts = factsOf(world, late, { healthy: false, voter: false, ready: false, dataBegun })
-    world.dispatch(late, { kind: 'distribution', facts })
+    world.dispatch(late, { kind: 'distribution', observed: facts })
     configure(world, server('--kubelet-arg=v=3'), true)
     expect(orderOf(late)).toMatchObject({ ...order, action: 'join', prepare: { revision: 2 } })
   })
@@ -101,7 +101,7 @@ describe('a server that joins k3s during a rollout', () => {
   test('joins with the members’ current settings if the operator corrects a mistyped k3s flag', async () => {
     const { world, late } = await changed(server('--typo'))
     const facts = factsOf(world, late, { healthy: false, voter: false, ready: false })
-    world.dispatch(late, { kind: 'distribution', facts })
+    world.dispatch(late, { kind: 'distribution', observed: facts })
     configure(world, server('--disable=servicelb'), true)
     world.pass(100)
     expect(orderOf(late)).toMatchObject({ revision: 0, action: 'join', prepare: { revision: 2 } })

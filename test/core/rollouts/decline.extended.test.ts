@@ -88,8 +88,8 @@ test('a machine does not mark its trial boot as successful if the plan records t
   expect(stepIn({ isBack: true })).toBe('wait')
   expect(stepIn({ isBack: false })).toBe('confirm')
   expect(stepIn({ isBack: true, moved: others })).toBe('confirm')
-  const { facts } = server.state.os
+  const { observed: facts } = server.state.os
   if (facts === null) throw new Error('no slots')
-  server.state.os.facts = { ...facts, booted: { slot: 'active', digest: OLD, version: OLD } }
+  server.state.os.observed = { ...facts, booted: { slot: 'active', digest: OLD, version: OLD } }
   expect(stepIn({ isBack: true })).toBe('confirm')
 })

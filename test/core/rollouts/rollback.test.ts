@@ -68,7 +68,7 @@ describe('an OS rollback', () => {
     upgrade(world, leaderOf(world), 'good-1')
     world.reconcileUntil(() => isOver(world))
     const agent = defined(agentsIn(world)[0])
-    world.dispatch(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
+    world.dispatch(agent, { kind: 'mesh', observed: { up: false, peers: [], problems: [] } })
     world.until(() => statusIn(world, agent).self.stage !== 'ready')
     rollBack(world)
     world.reconcileUntil(() => world.boots.slice(5).includes(agent))

@@ -22,7 +22,7 @@ async function runRollout(originOf: (position: number) => ImageOrigin | null): P
         booted: booted.digest === 'dup' ? { ...booted, version } : booted,
         armedVersion: armed === null ? null : version,
       }
-      world.dispatch(actor, { kind: 'os', facts: slot.facts })
+      world.dispatch(actor, { kind: 'os', observed: slot.facts })
     }
   }
   const os = () => planIn(leaderOf(world)).plan.os

@@ -28,7 +28,7 @@ test('a machine reports k3s problems of severity "error" as a reason to halt a r
   const server = world.actor(0)
   const reasonFor = (severity: 'warning' | 'error'): string | null => {
     const problems = [{ code: 'k3s.not-ready' as const, severity, message: 'something is odd', hint: 'look' }]
-    world.dispatch(server, { kind: 'distribution', facts: factsOf(world, server, { problems }) })
+    world.dispatch(server, { kind: 'distribution', observed: factsOf(world, server, { problems }) })
     return distributionStatus(server.state)?.problem ?? null
   }
   expect([reasonFor('warning'), reasonFor('error')]).toEqual([null, 'something is odd'])

@@ -222,7 +222,7 @@ describe('the problem list in the status', () => {
     const world = await formed({ count: 3 })
     const actor = world.actor(0)
     const named = { code: 'mesh.no-wireguard', severity: 'error', message: 'm', hint: 'h' } as const
-    world.dispatch(actor, { kind: 'mesh', facts: { up: false, peers: [], problems: [named] } })
+    world.dispatch(actor, { kind: 'mesh', observed: { up: false, peers: [], problems: [named] } })
     world.pass(1_500)
     expect(problem(world, actor, 'mesh.no-wireguard').since).toMatch(/^2023-/)
     expect(waits(world, actor)).toContain('the mesh interface with 10.86.0.')

@@ -238,7 +238,7 @@ describe('the daemon’s consensus event loop', () => {
         readCount += 1
         return facts
       }
-      node.handle(Object.defineProperty({ kind: 'mesh', facts } as const, 'facts', { get }))
+      node.handle(Object.defineProperty({ kind: 'mesh', observed: facts } as const, 'observed', { get }))
     }
     machine.disk = async () => undefined
     await vi.waitFor(() => expect(readCount).toBeGreaterThan(0), { timeout: 60_000 })
@@ -268,7 +268,10 @@ describe('the daemon’s consensus event loop', () => {
         durable,
         boot: 'another',
       })
-      driver.handle({ kind: 'os', facts: { ...facts, trialForMs: DEFAULT_ROLLOUT_POLICY.healthDeadlineMs } })
+      driver.handle({
+        kind: 'os',
+        observed: { ...facts, trialForMs: DEFAULT_ROLLOUT_POLICY.healthDeadlineMs },
+      })
       const codes = () => driver?.status().problems.map(({ code }) => code)
       await eventually(() => expect(codes()).toContain('store.failed'))
       expect(ordered).toEqual([])
@@ -319,7 +322,7 @@ describe('the daemon’s consensus event loop', () => {
   it('reports a fatal error and sends no more messages to peers if the consensus logic throws', async () => {
     const node = run()
     // This malformed event makes the consensus logic throw. A real host never sends it.
-    node.handle(Object.freeze({ kind: 'mesh', facts: null }) as never)
+    node.handle(Object.freeze({ kind: 'mesh', observed: null }) as never)
     await eventually(() => expect(machine.failures).toHaveLength(1))
     node.handle({ kind: 'connected', peer })
     await node.stop()

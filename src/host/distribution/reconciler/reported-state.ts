@@ -42,7 +42,7 @@ export function buildObservedState<Spec extends MemberSpec>(
   observed: ClusterObservation,
   passProblems: readonly HostProblem[],
   onBug = rethrow,
-): [facts: StateWithoutProblems, problems: readonly HostProblem[]] {
+): [state: StateWithoutProblems, problems: readonly HostProblem[]] {
   const { memberState, isLeaderless, logIndex, version, clusterId, members, nodes, unready } = observed
   const { isRunning } = backend.service
 
