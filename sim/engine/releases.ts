@@ -61,12 +61,14 @@ function currentEffect(effect: EarlierEffect): Effect {
   if (effect.kind === 'silence') return { kind: 'downtime', downtime: effect.silence }
   if (effect.kind === 'shun') return { kind: 'block-peers', peers: effect.peers }
   if (effect.kind === 'signs') return { kind: 'hardware-ids', hardwareIds: effect.signs }
+  if ('order' in effect) return { kind: effect.kind, spec: effect.order } as Effect
   return effect
 }
 
 /** Returns the fields under which earlier cores expect an event's values. */
 function earlierEventFields(event: Event): object {
   if ('observed' in event) return { facts: event.observed }
+  if (event.kind === 'serving.result') return { order: event.spec }
   if (event.kind === 'probed') return { silent: event.unanswered }
   if (event.kind === 'apps') {
     const { degraded } = event

@@ -148,13 +148,13 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
         ? `to ${nameOf(effect.to)}: ${messageText(effect.message, nameOf)}`
         : null
     case 'mesh':
-      return `orders the mesh: ${effect.order.address} with ${effect.order.peers.map((p) => `${nameOf(p.id)} ${p.address}`).join(', ') || 'nobody'}`
+      return `orders the mesh: ${effect.spec.address} with ${effect.spec.peers.map((p) => `${nameOf(p.id)} ${p.address}`).join(', ') || 'nobody'}`
     case 'distribution':
-      return effect.order.kind === 'none'
+      return effect.spec.kind === 'none'
         ? 'orders no distribution'
-        : `orders the datastore to ${effect.order.action} (epoch ${effect.order.epoch})`
+        : `orders the datastore to ${effect.spec.action} (epoch ${effect.spec.epoch})`
     case 'failover':
-      return `fails over ${effect.order.lost.map(({ name }) => name).join(', ') || 'nobody'}`
+      return `fails over ${effect.spec.lost.map(({ name }) => name).join(', ') || 'nobody'}`
     case 'probe':
     case 'ask-apps':
     case 'serving':
@@ -162,16 +162,16 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
     case 'address':
       return null
     case 'os':
-      return `orders its slots to ${effect.order.step.kind} (rollout ${effect.order.number})`
+      return `orders its slots to ${effect.spec.step.kind} (rollout ${effect.spec.number})`
     case 'hardware-ids':
     case 'downtime':
     case 'reached-members':
     case 'bootstrap-levels':
       return null
     case 'errand-order':
-      return effect.order === null
+      return effect.spec === null
         ? 'has no rollout step any more'
-        : `is to run ${effect.order.words.join(' ')} under lock ${effect.order.attempt}`
+        : `is to run ${effect.spec.words.join(' ')} under lock ${effect.spec.attempt}`
     case 'errand':
       return `watches ${effect.process}`
     case 'answer':

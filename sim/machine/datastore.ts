@@ -467,7 +467,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     },
     isRemoved: () => data !== null && wasRemoved(data),
     order: (effect) => {
-      order = effect.order
+      order = effect.spec
       if (order.kind !== 'none' || data !== null) poll()
     },
     factsAtStart: facts,

@@ -351,13 +351,13 @@ export function createMachine(
         datastore.order(effect)
         return
       case 'manifests':
-        oracles.manifests.ordered(machine, effect.order)
+        oracles.manifests.ordered(machine, effect.spec)
         return
       case 'address':
-        address.order(effect.order)
+        address.order(effect.spec)
         return
       case 'failover':
-        oracles.failover.ordered(machine, effect.order)
+        oracles.failover.ordered(machine, effect.spec)
         return
       case 'probe':
         probeKubelets(world, machine, effect)
@@ -368,10 +368,10 @@ export function createMachine(
         )
         return
       case 'serving':
-        os?.orderServing(effect.order)
+        os?.orderServing(effect.spec)
         return
       case 'os':
-        os?.order(effect.order)
+        os?.order(effect.spec)
         return
       case 'publish':
         world.dht.publish(effect.record)
@@ -380,7 +380,7 @@ export function createMachine(
         world.dht.lookup(machine, effect.era)
         return
       case 'errand-order':
-        guarded?.runner.order(effect.order)
+        guarded?.runner.order(effect.spec)
         return
       case 'errand':
         guarded?.watch(effect.process)

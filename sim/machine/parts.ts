@@ -191,7 +191,7 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
     },
     muted: () => mute || hangs,
     order: (effect) => {
-      order = effect.order
+      order = effect.spec
       indexedAt = -1
       changed()
       apply()

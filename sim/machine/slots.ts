@@ -384,7 +384,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
         const fails = trial() !== null && isOf(booted, 'podless') && baseline === given.change
         if (fails) counters.add('failed serving checks')
         const result = { failure: fails ? 'no pod starts' : null, isOverdue: false, skipped: null }
-        machine.handle({ kind: 'serving.result', order: given, result })
+        machine.handle({ kind: 'serving.result', spec: given, result })
       })
     },
     get booted() {

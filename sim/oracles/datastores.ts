@@ -61,14 +61,14 @@ export function createDatastoreOracle(
   }
 
   const checkOrder = (machine: Machine, order: ObservedOrder): void => {
-    if (order.kind !== 'distribution' || order.order.kind === 'none') return
+    if (order.kind !== 'distribution' || order.spec.kind === 'none') return
     const { id } = machine.keys
     const plan = machine.disk.durable?.certified?.plan
     if (plan === undefined) {
       violate(9, `${id} got an order without a plan`)
       return
     }
-    const { action, secret } = order.order
+    const { action, secret } = order.spec
     const isServer = plan.members.some((member) => member.id === id && member.role === 'server')
     // A batch may contain desired states from plans that are older than the one on disk.
     const has = secret !== null && secret.length > 0
@@ -78,8 +78,8 @@ export function createDatastoreOracle(
       const text = [...secret].join()
       if (isOneTooMany(secrets, plan, text)) violate(9, `${id} has the wrong server secret`)
     }
-    if (order.order.kind === 'k3s') checkAgentSecret(id, order.order, plan)
-    const isAgent = order.order.kind === 'k3s' && order.order.role === 'agent'
+    if (order.spec.kind === 'k3s') checkAgentSecret(id, order.spec, plan)
+    const isAgent = order.spec.kind === 'k3s' && order.spec.role === 'agent'
     // Only the last desired state in a batch counts.
     const doubt = (text: string, rule = 4): unknown =>
       pendingViolations.set(id, { session: machine.state?.session ?? '', rule, text: `${id} ${text}` })
@@ -109,7 +109,7 @@ export function createDatastoreOracle(
     }
     const key = `${id} ${machine.state?.session} ${act.attempt}`
     // If the settings change while the lock is held, the desired state is sent again and needs no new permits.
-    if (order.order.kind === 'k3s' && begun.has(key)) return
+    if (order.spec.kind === 'k3s' && begun.has(key)) return
     begun.add(key)
     const given = permits.get(key)
     const { now } = world()

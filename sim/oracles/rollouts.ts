@@ -69,7 +69,7 @@ export function createRolloutOracle(
 
   const checkOrder = (
     machine: Machine,
-    { order }: Extract<ObservedOrder, { kind: 'distribution' }>,
+    { spec: order }: Extract<ObservedOrder, { kind: 'distribution' }>,
   ): void => {
     const plan = machine.disk.durable?.certified?.plan
     if (order.kind !== 'k3s' || plan === undefined || order.action === 'stop') return

@@ -166,8 +166,8 @@ export type Event =
 export type LogFields = Readonly<Record<string, string | number | boolean | null>>
 
 /**
- * An I/O action that the core requests. Effects run in order, and only after any state change is on disk. `order` is
- * the desired state (spec) of a component.
+ * An I/O action that the core requests. Effects run in order, and only after any state change is on disk. `spec` is
+ * the desired state of a component.
  */
 export type Effect =
   | { readonly kind: 'persist'; readonly durable: Durable }
@@ -178,19 +178,19 @@ export type Effect =
   | { readonly kind: 'bootstrap-levels'; readonly levels: BootstrapLevels }
   | { readonly kind: 'send'; readonly to: NodeId; readonly message: Message }
   | { readonly kind: 'dial'; readonly peer: NodeId; readonly addresses: readonly string[] }
-  | { readonly kind: 'mesh'; readonly order: MeshSpec }
-  | { readonly kind: 'distribution'; readonly order: DistributionSpec }
-  | { readonly kind: 'manifests'; readonly order: ManifestsSpec }
-  | { readonly kind: 'address'; readonly order: AddressSpec }
-  | { readonly kind: 'failover'; readonly order: FailoverSpec }
+  | { readonly kind: 'mesh'; readonly spec: MeshSpec }
+  | { readonly kind: 'distribution'; readonly spec: DistributionSpec }
+  | { readonly kind: 'manifests'; readonly spec: ManifestsSpec }
+  | { readonly kind: 'address'; readonly spec: AddressSpec }
+  | { readonly kind: 'failover'; readonly spec: FailoverSpec }
   | {
       readonly kind: 'probe'
       readonly at: Millis
       readonly machines: readonly { readonly id: NodeId; readonly address: string }[]
     }
   | { readonly kind: 'ask-apps'; readonly at: Millis }
-  | { readonly kind: 'os'; readonly order: OsSpec }
-  | { readonly kind: 'serving'; readonly order: ServingSpec | null }
+  | { readonly kind: 'os'; readonly spec: OsSpec }
+  | { readonly kind: 'serving'; readonly spec: ServingSpec | null }
   /** Saves this machine's hardware IDs in a separate file. */
   | { readonly kind: 'hardware-ids'; readonly hardwareIds: HardwareIds }
   /** Saves how long members have been unreachable, in a separate file. A failed write is harmless. */
@@ -200,7 +200,7 @@ export type Effect =
   /** Asks the host layer to report when the process of a `muster run` command has exited. */
   | { readonly kind: 'errand'; readonly process: string }
   /** The command to run for `muster run --all`, or null once this machine's rollout step is over. */
-  | { readonly kind: 'errand-order'; readonly order: GuardedCommandSpec | null }
+  | { readonly kind: 'errand-order'; readonly spec: GuardedCommandSpec | null }
   | { readonly kind: 'publish'; readonly record: LeaderRecord }
   | { readonly kind: 'lookup'; readonly era: Digest }
   /** The answer to a command. Each command gets exactly one. */

@@ -54,7 +54,7 @@ function emitMeshSpec(step: Step, { plan, term, index }: CommittedPlan): void {
   if (specText === lastSent.mesh) return
 
   lastSent.mesh = specText
-  step.effects.push({ kind: 'mesh', order: spec })
+  step.effects.push({ kind: 'mesh', spec })
 }
 
 function emitDistributionSpec(step: Step, { plan, term, index }: CommittedPlan): void {
@@ -92,7 +92,7 @@ function emitDistributionSpec(step: Step, { plan, term, index }: CommittedPlan):
   if (spec === null || specText === lastSent.distribution) return
 
   lastSent.distribution = specText
-  step.effects.push({ kind: 'distribution', order: spec })
+  step.effects.push({ kind: 'distribution', spec })
 }
 
 /** Sends the desired state of the A/B OS slots to the host layer, if that state has changed. */
@@ -103,7 +103,7 @@ function emitOsSpec(step: Step): void {
   if (specText === lastSent.os) return
 
   lastSent.os = specText
-  if (spec !== null) step.effects.push({ kind: 'os', order: spec })
+  if (spec !== null) step.effects.push({ kind: 'os', spec })
 }
 
 function emitGuardedCommandSpec(step: Step): void {
@@ -115,5 +115,5 @@ function emitGuardedCommandSpec(step: Step): void {
   if (specText === state.lastSpecs.guardedCommand) return
 
   state.lastSpecs.guardedCommand = specText
-  step.effects.push({ kind: 'errand-order', order: spec })
+  step.effects.push({ kind: 'errand-order', spec })
 }

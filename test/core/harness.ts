@@ -177,7 +177,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
           queue.push({ from: actor, to: effect.to, message: effect.message })
           break
         case 'mesh': {
-          const peers = effect.order.peers.map(({ id }) => ({ id, path: 'direct' as const }))
+          const peers = effect.spec.peers.map(({ id }) => ({ id, path: 'direct' as const }))
           world.dispatch(actor, { kind: 'mesh', observed: { up: true, peers, problems: [] } })
           break
         }
@@ -202,10 +202,10 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
         case 'bug':
           throw effect.error
         case 'distribution':
-          actor.order = effect.order
+          actor.order = effect.spec
           break
         case 'address': {
-          const { address, number: done, hold } = effect.order
+          const { address, number: done, hold } = effect.spec
           actor.effects.push(effect)
           const isSet = typeof hold === 'object'
           const facts = { address, canHold: true, isSet, done, problems: [], isLeased: true } as const

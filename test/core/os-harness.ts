@@ -78,7 +78,7 @@ const FACTS: ObservedOsState = {
 }
 
 export const osOrderOf = (actor: Actor): OsSpec | null =>
-  actor.effects.findLast((effect) => effect.kind === 'os')?.order ?? null
+  actor.effects.findLast((effect) => effect.kind === 'os')?.spec ?? null
 
 /** Forms a cluster with A/B slots. `first` is the digest of the running image, or null if it is unknown. */
 export async function slotCluster(options: WorldOptions, first: string | null = OLD): Promise<SlotWorld> {

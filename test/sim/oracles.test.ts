@@ -247,7 +247,7 @@ describe('the simulator’s datastore safety check', () => {
     if (member === undefined) throw new Error('no member')
     oracles.ordered(machineOf(actor), {
       kind: 'distribution',
-      order: {
+      spec: {
         kind: 'etcd',
         action: 'stop',
         epoch: 1,

@@ -72,7 +72,7 @@ export function tickManifests(step: Step): void {
   manifestState.lastSpecUntil = until ?? step.now
   step.effects.push({
     kind: 'manifests',
-    order: { kind, planned: manifestsOf(k3s), shouldFetch: isServerRole, due: dueManifests, until },
+    spec: { kind, planned: manifestsOf(k3s), shouldFetch: isServerRole, due: dueManifests, until },
   })
 }
 

@@ -230,7 +230,7 @@ function emitFailoverSpec(step: Step, lost: readonly Member[]): void {
 
   step.effects.push({
     kind: 'failover',
-    order: {
+    spec: {
       lost: lost.map(({ id, name, address }) => ({
         name,
         address,

@@ -36,12 +36,12 @@ export function tickServingSpec({ state, effects }: Step): void {
   let spec = specForImage(state, plan)
   // Without Kubernetes, only a new image is checked, because no annotation could accept a deliberate change.
   if (plan.settings.k3s != null) spec ??= specForCommand(state, plan) ?? specForSettings(state, plan)
-  if (isSameServingSpec(spec, serving.order)) return
+  if (isSameServingSpec(spec, serving.spec)) return
 
-  serving.order = spec
+  serving.spec = spec
   serving.drainNote = null
   if (spec !== null) serving.result = null
-  effects.push({ kind: 'serving', order: spec })
+  effects.push({ kind: 'serving', spec })
 }
 
 /**

@@ -14,7 +14,7 @@ import {
 
 export const initialServingState = (isEnabled: boolean): ServingState => ({
   isEnabled,
-  order: null,
+  spec: null,
   baseline: null,
   result: null,
   drainNote: null,
@@ -26,22 +26,22 @@ export const isSameServingSpec = (a: ServingSpec | null, b: ServingSpec | null):
 
 export function handleServingEvent({ serving }: NodeState, event: ServingEvent): void {
   if (event.kind === 'serving.baseline') serving.baseline = event.change
-  else if (event.kind === 'serving.drain') serving.drainNote = serving.order === null ? null : event.note
+  else if (event.kind === 'serving.drain') serving.drainNote = serving.spec === null ? null : event.note
   else if (event.kind === 'serving.entry-point') serving.entryPointFailure = event.failure
-  else if (isSameServingSpec(event.order, serving.order)) serving.result = event.result
+  else if (isSameServingSpec(event.spec, serving.spec)) serving.result = event.result
 }
 
 /**
  * Whether the health checks that run before an upgrade or other change are still in progress. Until they finish, the
  * machine must not be drained or changed.
  */
-export const awaitsBaseline = ({ serving: { order: spec, baseline } }: NodeState): boolean =>
+export const awaitsBaseline = ({ serving: { spec, baseline } }: NodeState): boolean =>
   spec?.phase === 'before' && baseline !== spec.change
 
 /**
  * Returns why the machine has not yet passed its pod checks after a change. Null if it has, or if nothing was changed.
  */
-export function servingFailure({ serving: { order: spec, result } }: NodeState): string | null {
+export function servingFailure({ serving: { spec, result } }: NodeState): string | null {
   if (spec?.phase !== 'after') return null
   return result === null
     ? 'the serving checks have not finished'

@@ -32,7 +32,7 @@ export interface ServingResult {
 export type ServingEvent =
   | { readonly kind: 'serving.baseline'; readonly change: string }
   | { readonly kind: 'serving.drain'; readonly note: string | null }
-  | { readonly kind: 'serving.result'; readonly order: ServingSpec; readonly result: ServingResult }
+  | { readonly kind: 'serving.result'; readonly spec: ServingSpec; readonly result: ServingResult }
   /**
    * The result of periodically probing the Ingress on this server. `failure` is the error, or null if there is none.
    */
@@ -41,7 +41,7 @@ export type ServingEvent =
 export interface ServingState {
   readonly isEnabled: boolean
   /** The spec of the current serving check, or null if there is none. */
-  order: ServingSpec | null
+  spec: ServingSpec | null
   /** The ID of the upgrade or other change for which this machine has finished its pre-change checks. */
   baseline: string | null
   /** The latest result of checking that this machine can run and expose pods. */

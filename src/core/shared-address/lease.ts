@@ -476,7 +476,7 @@ function emitAddressSpec(step: Step, address: string | null): void {
   const isNew = leaseState.heldAt === null || now >= leaseState.heldAt + RECENTLY_HELD_WINDOW_MS
   leaseState.spec = { number: lastSpec.number + 1, address, hold, isNew }
   if (heldLease !== null && leaseState.observed?.isSet === true) leaseState.heldAt = now
-  step.effects.push({ kind: 'address', order: leaseState.spec })
+  step.effects.push({ kind: 'address', spec: leaseState.spec })
 }
 
 export function addressDeadlines(state: NodeState, now: Millis): Deadline[] {

@@ -239,7 +239,7 @@ export class RolloutChecks {
       const failure = `the serving checks cannot save their baseline: ${errorText(error)}`
       report({
         kind: 'serving.result',
-        order: run.spec,
+        spec: run.spec,
         result: { failure, skipped: null, isOverdue: false },
       })
       return false
@@ -262,7 +262,7 @@ export class RolloutChecks {
     const summary = { ...summarizeOutcomes(outcomes), ...(!hasKubernetes() && { skipped: null }) }
     run.isDone = summary.failure === null
     if (run.isDone) log('info', 'serving.passed', { skipped: summary.skipped, tookMs: elapsedMs(run) })
-    report({ kind: 'serving.result', order: run.spec, result: { ...summary, isOverdue: isOverdue(run) } })
+    report({ kind: 'serving.result', spec: run.spec, result: { ...summary, isOverdue: isOverdue(run) } })
 
     // Uncordon the node if the only remaining failure is that its earlier workloads are not ready. A pod with a local
     // volume cannot run elsewhere, and stays pending while the node is cordoned.

@@ -539,19 +539,19 @@ class RunningCoreDriver implements CoreDriver {
         host.dial(effect.peer, effect.addresses)
         return
       case 'mesh':
-        host.applyMeshSpec(effect.order)
+        host.applyMeshSpec(effect.spec)
         return
       case 'distribution':
-        host.applyDistributionSpec(effect.order)
+        host.applyDistributionSpec(effect.spec)
         return
       case 'manifests':
-        host.applyManifestsSpec(effect.order)
+        host.applyManifestsSpec(effect.spec)
         return
       case 'address':
-        host.applyAddressSpec(effect.order)
+        host.applyAddressSpec(effect.spec)
         return
       case 'failover':
-        host.applyFailoverSpec(effect.order)
+        host.applyFailoverSpec(effect.spec)
         return
       case 'probe':
         void this.#probeKubelets(effect)
@@ -562,10 +562,10 @@ class RunningCoreDriver implements CoreDriver {
           .then((degraded) => this.handle({ kind: 'apps', at: effect.at, degraded }))
         return
       case 'serving':
-        host.applyServingSpec(effect.order)
+        host.applyServingSpec(effect.spec)
         return
       case 'os':
-        host.applyOsSpec(effect.order)
+        host.applyOsSpec(effect.spec)
         return
       case 'answer': {
         const { kind: _, request, ...answer } = effect
@@ -586,7 +586,7 @@ class RunningCoreDriver implements CoreDriver {
         host.watchGuardedCommand(effect.process)
         return
       case 'errand-order':
-        host.applyGuardedCommandSpec(effect.order)
+        host.applyGuardedCommandSpec(effect.spec)
         return
       case 'surveyed':
         this.#pendingSurveys.get(effect.request)?.(effect.survey)

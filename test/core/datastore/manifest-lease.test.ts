@@ -21,7 +21,7 @@ import { agentsOf, configure, orderOf, running, serversOf } from '../k3s-harness
 const shop = (digit: string) => ({ name: 'shop', url: null, sha256: digit.repeat(64) })
 
 const ordersOf = ({ effects }: Actor) =>
-  effects.flatMap((each) => (each.kind === 'manifests' ? each.order : []))
+  effects.flatMap((each) => (each.kind === 'manifests' ? each.spec : []))
 
 /** Returns the manifest version that this machine's k3s currently sees, or null. */
 function visibleVersion(world: TestWorld, actor: Actor): string | null {

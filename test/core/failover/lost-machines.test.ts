@@ -41,7 +41,7 @@ function leaderWithout(...dead: Actor[]) {
     handleProbe(step(), leader.id, request)
     handleProbeResult(step(), { kind: 'probed', at: step().now, unanswered: request.nodes })
   }
-  const orders = () => effects.flatMap((each) => (each.kind === 'failover' ? each.order : []))
+  const orders = () => effects.flatMap((each) => (each.kind === 'failover' ? each.spec : []))
   return {
     ...{ ...node, unanswered, witnesses, rounds, answer, orders },
     /** Advances time, and returns how many machines are to be marked as failed in Kubernetes. */

@@ -3,7 +3,7 @@ import type { GuardedCommandSpec } from '../../../src/core/plan/command-rollout.
 import type { Actor, TestWorld } from '../harness.ts'
 
 export const commandOrderOf = (actor: Actor): GuardedCommandSpec | null =>
-  actor.effects.findLast((effect) => effect.kind === 'errand-order')?.order ?? null
+  actor.effects.findLast((effect) => effect.kind === 'errand-order')?.spec ?? null
 
 /** The core of 0.8.0 has other names for this state. */
 function hasPendingStart({ state }: Actor): boolean {

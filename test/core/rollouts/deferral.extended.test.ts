@@ -145,7 +145,7 @@ describe('an agent that misses settings changes', () => {
       const serving = { ...state.serving, isEnabled: true }
       tickServingSpec({ state: { ...state, serving }, effects: [] } as unknown as Step)
       site.settle()
-      return serving.order?.phase
+      return serving.spec?.phase
     }
     expect(phaseInNextStep(changeK3s(site, { flannel: 'none' }))).toBeUndefined()
     expect(phaseInNextStep(addArgument(site, '--debug'))).toBe('before')

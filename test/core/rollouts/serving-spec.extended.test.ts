@@ -14,7 +14,7 @@ const rolloutIn = (world: TestWorld) => planIn(leaderOf(world)).plan.rollout
 function checkUntil(world: TestWorld, state: string, broken: readonly Actor[]): void {
   reconcileUntil(world, () => {
     for (const actor of world.actors) {
-      const { order, baseline } = actor.state.serving
+      const { spec: order, baseline } = actor.state.serving
       const isNew = orderOf(actor).version === NEW
       if (order?.phase === 'before' && baseline !== order.change) {
         expect(orderOf(actor).revision).toBe(actor.state.distribution.revision)
@@ -26,7 +26,7 @@ function checkUntil(world: TestWorld, state: string, broken: readonly Actor[]): 
           isOverdue: true,
           skipped: null,
         }
-        world.dispatch(actor, { kind: 'serving.result', order, result })
+        world.dispatch(actor, { kind: 'serving.result', spec: order, result })
       }
     }
     return rolloutIn(world)?.state === state

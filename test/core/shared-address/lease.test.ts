@@ -10,7 +10,7 @@ import { type Actor, formed, leaderOf, planIn, sendCommand, type TestWorld } fro
 const ADDRESS = '192.168.0.10'
 
 const orderOf = (actor: Actor): AddressSpec | undefined =>
-  actor.effects.findLast((effect) => effect.kind === 'address')?.order
+  actor.effects.findLast((effect) => effect.kind === 'address')?.spec
 
 /** Returns the machines whose kernel was told to hold the address now. */
 const holders = ({ actors, now }: TestWorld): Actor[] =>
@@ -210,7 +210,7 @@ describe('the shared address', () => {
     world.restart(holder)
     world.pass(30_000)
     const since = holder.effects.slice(before)
-    const orders = since.flatMap((effect) => (effect.kind === 'address' ? [effect.order.hold] : []))
+    const orders = since.flatMap((effect) => (effect.kind === 'address' ? [effect.spec.hold] : []))
     expect(orders).not.toContain('no')
   })
 
