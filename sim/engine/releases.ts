@@ -67,6 +67,9 @@ function currentEffect(effect: EarlierEffect): Effect {
 
 /** Returns the fields under which earlier cores expect an event's values. */
 function earlierEventFields(event: Event): object {
+  if (event.kind === 'os' && event.observed !== null) {
+    return { facts: { ...event.observed, isOpen: event.observed.isInWindow } }
+  }
   if ('observed' in event) return { facts: event.observed }
   if (event.kind === 'serving.result') return { order: event.spec }
   if (event.kind === 'probed') return { silent: event.unanswered }

@@ -218,7 +218,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
       staged: number,
       isReversible: isReversible(),
       fetched: null,
-      isOpen: order !== null && sinceWindowClosed() === 0,
+      isInWindow: order !== null && sinceWindowClosed() === 0,
       drained: armed() ?? leaving,
       armed: armed(),
       armedVersion: null,

@@ -64,7 +64,7 @@ const FACTS: ObservedOsState = {
   staged: null,
   isReversible: false,
   fetched: null,
-  isOpen: true,
+  isInWindow: true,
   drained: null,
   armed: null,
   armedVersion: null,

@@ -7,9 +7,9 @@ const planOf = (world: SlotWorld) => planIn(leaderOf(world)).plan
 const WINDOW = '02:00-05:00'
 
 /** Opens or closes the maintenance window on every machine. */
-function setWindowOpen(world: SlotWorld, isOpen: boolean): void {
+function setWindowOpen(world: SlotWorld, isInWindow: boolean): void {
   for (const [actor, slot] of world.slots) {
-    slot.facts = { ...slot.facts, isOpen }
+    slot.facts = { ...slot.facts, isInWindow }
     if (actor.isOn) world.dispatch(actor, { kind: 'os', observed: slot.facts })
   }
 }
@@ -68,7 +68,7 @@ describe.for(['server', 'agent'] as const)(
       const slot = world.slots.get(holder)
       const { attempt } = planOf(world).act ?? planOf(world).os?.under[0] ?? {}
       if (slot === undefined || attempt === undefined) throw new Error('nobody is mid-step')
-      world.dispatch(holder, { kind: 'os', observed: { ...slot.facts, isOpen: false, drained: attempt } })
+      world.dispatch(holder, { kind: 'os', observed: { ...slot.facts, isInWindow: false, drained: attempt } })
       world.pass(1_000)
       expect(osOrderOf(holder)?.step).toEqual({ kind: 'stage' })
       expect(world.boots).toHaveLength(boots)

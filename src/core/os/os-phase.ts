@@ -151,13 +151,13 @@ const hasPassedServingCheck = (state: NodeState): boolean =>
 function isStepCancelled(
   { os: { rebootRequest: goesDown } }: NodeState,
   { policy, state }: OsRollout,
-  { isOpen }: ObservedOsState,
+  { isInWindow }: ObservedOsState,
   stepId: number,
   now: Millis,
 ): boolean {
   // Check the maintenance window only if one is configured. A daemon that has just started always reports the window as
   // closed, which would otherwise cancel the upgrade.
-  const isOutsideWindow = policy.window !== null && !isOpen
+  const isOutsideWindow = policy.window !== null && !isInWindow
   if (!isOutsideWindow && state !== 'aborted') return false
 
   return goesDown?.attempt !== stepId || now - goesDown.at >= REBOOT_PERMIT_TTL_MS

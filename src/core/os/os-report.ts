@@ -11,7 +11,7 @@ export function buildOsReport(state: NodeState, now: Millis): Omit<OsReport, 'la
   if (observed === null) return null
 
   const plan = planOf(state)
-  const { booted, fetched, isOpen, trial, fallback } = observed
+  const { booted, fetched, isInWindow, trial, fallback } = observed
   const { staged, problem } = plan === null ? observed : osReadiness(plan, observed)
 
   return {
@@ -21,7 +21,7 @@ export function buildOsReport(state: NodeState, now: Millis): Omit<OsReport, 'la
     staged,
     reversible: observed.isReversible,
     fetched,
-    open: isOpen,
+    open: isInWindow,
     ...(observed.localTime !== undefined && { localTime: observed.localTime }),
     trial,
     // Once a new OS image has failed its trial boot, always report the machine as unhealthy. The leader schedules the

@@ -99,7 +99,7 @@ function desiredSlotAction(
         return { kind: 'refuse', attempt: stepId, reason: REPOSITORIES_CHANGED_REASON }
       }
       if (!isGranted(state, 'reboot')) return { kind: 'wait' }
-      if (observed.isOpen) state.os.rebootRequest = { attempt: stepId, at: now }
+      if (observed.isInWindow) state.os.rebootRequest = { attempt: stepId, at: now }
       return { kind: 'reboot', attempt: stepId }
     // The OS upgrade was cancelled or postponed, so uncordon the node and keep the new image from booting.
     case 'called-off':

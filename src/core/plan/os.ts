@@ -154,7 +154,7 @@ export interface ObservedOsState {
   /** The progress of the image download, updated in coarse steps. */
   readonly fetched: { readonly bytes: number; readonly size: number } | null
   /** Whether the maintenance window is open, by this machine's clock. */
-  readonly isOpen: boolean
+  readonly isInWindow: boolean
   /** This machine's time and zone, such as `10:37 JST (UTC+09:00)`. Present while a rollout waits for the window. */
   readonly localTime?: string
   /** The ID of the OS upgrade for which this machine is drained and ready to reboot, or null. */

@@ -66,7 +66,7 @@ test('a machine that fails its health check in a trial boot falls back to the pr
   upgrade(world, leaderOf(world), 'good-1', { window: '02:00-05:00', healthDeadlineMs })
   world.reconcileUntil(() => world.boots.length === 1)
   const server = defined(world.boots[0])
-  reportSlots(world, server, { failedCheck: 'its own check fails', isOpen: false })
+  reportSlots(world, server, { failedCheck: 'its own check fails', isInWindow: false })
   world.pass(healthDeadlineMs + OS_HEALTHY_AFTER_MS)
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })

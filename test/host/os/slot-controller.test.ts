@@ -124,9 +124,9 @@ describe('a machine that upgrades its OS in a rollout', () => {
   test('performs these steps in order: stage the image, drain, schedule the trial boot, reboot, confirm the image, uncordon', async () => {
     let slots = start()
     // The controller does not know the maintenance window yet.
-    await expectFacts({ isOpen: false })
+    await expectFacts({ isInWindow: false })
     slots.apply(order({ kind: 'stage' }))
-    await expectFacts({ isOpen: true, staged: 1, drained: null, trial: null })
+    await expectFacts({ isInWindow: true, staged: 1, drained: null, trial: null })
     slots.apply(order({ kind: 'drain', attempt: 7 }))
     await expectFacts({ drained: 7 })
     slots.apply(order({ kind: 'reboot', attempt: 7 }))

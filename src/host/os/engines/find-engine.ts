@@ -55,7 +55,7 @@ export const unreadableOsState = (engine: string, { message, hint }: SlotError):
   staged: null,
   isReversible: false,
   fetched: null,
-  isOpen: false,
+  isInWindow: false,
   drained: null,
   armed: null,
   armedVersion: null,

@@ -17,16 +17,16 @@ export function isWindowOpen(window: string, time: string): boolean {
 /** Returns whether the machine may reboot now. While the window keeps a rollout waiting, it adds the local time. */
 export async function observeMaintenanceWindow(
   spec: OsSpec | null,
-): Promise<Pick<ObservedOsState, 'isOpen' | 'localTime'>> {
-  if (spec === null) return { isOpen: false }
-  if (spec.window === null) return { isOpen: true }
+): Promise<Pick<ObservedOsState, 'isInWindow' | 'localTime'>> {
+  if (spec === null) return { isInWindow: false }
+  if (spec.window === null) return { isInWindow: true }
 
   const now = await readLocalTime()
-  const isOpen = now !== null && isWindowOpen(spec.window, now.time)
+  const isInWindow = now !== null && isWindowOpen(spec.window, now.time)
   // The time changes every minute, and the leader sends every change to all members.
-  if (isOpen || spec.step.kind === 'rest') return { isOpen }
+  if (isInWindow || spec.step.kind === 'rest') return { isInWindow }
   return {
-    isOpen,
+    isInWindow,
     localTime: now === null ? 'unknown, because `date` fails' : `${now.time} ${now.zone}`,
   }
 }

@@ -33,7 +33,7 @@ it('secrets are redacted from health check output and rollback reasons', () => {
     staged: null,
     isReversible: false,
     fetched: null,
-    isOpen: true,
+    isInWindow: true,
     drained: null,
     armed: null,
     armedVersion: null,

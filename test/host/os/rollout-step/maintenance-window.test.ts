@@ -37,29 +37,29 @@ function windowAroundNow(): string {
 }
 
 test('maintenance is always allowed if no window is configured', async () => {
-  expect(await observeMaintenanceWindow(orderWith(null))).toEqual({ isOpen: true })
+  expect(await observeMaintenanceWindow(orderWith(null))).toEqual({ isInWindow: true })
 })
 
 test('the window closes when the time zone changes, and the machine reports its local time and zone', async () => {
   useEnvironment('TZ', 'UTC0')
-  expect(await observeMaintenanceWindow(orderWith(windowAroundNow()))).toEqual({ isOpen: true })
+  expect(await observeMaintenanceWindow(orderWith(windowAroundNow()))).toEqual({ isInWindow: true })
   useEnvironment('TZ', 'JST-9')
   expect(await observeMaintenanceWindow(orderWith(windowAroundNow()))).toEqual({
-    isOpen: false,
+    isInWindow: false,
     localTime: expect.stringMatching(/^\d\d:\d\d JST \(UTC\+09:00\)$/),
   })
 })
 
 test('a machine that the rollout does not wait for reports no local time', async () => {
   useEnvironment('TZ', 'JST-9')
-  expect(await observeMaintenanceWindow(orderWith(windowAroundNow(), 'rest'))).toEqual({ isOpen: false })
+  expect(await observeMaintenanceWindow(orderWith(windowAroundNow(), 'rest'))).toEqual({ isInWindow: false })
 })
 
 test('the window stays closed if the local time is unknown', async () => {
   useEnvironment('TZ', 'GMT0')
   useEnvironment('PATH', '/nonexistent')
   expect(await observeMaintenanceWindow(orderWith(windowAroundNow()))).toEqual({
-    isOpen: false,
+    isInWindow: false,
     localTime: 'unknown, because `date` fails',
   })
 })
