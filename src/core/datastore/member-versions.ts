@@ -41,21 +41,22 @@ export const serverVersions = (view: StateAt, plan: Plan): string[] =>
 export function skewContext(view: StateAt): SkewContext {
   const { state } = view
   const plan = planOf(state)
-  if (plan === null || plan.datastore.members.length === 0) return { place: 'member', serverVersions: [] }
+  if (plan === null || plan.datastore.members.length === 0)
+    return { membership: 'member', serverVersions: [] }
 
   const { nodes, datastore } = state.heartbeats.view
   const otherServers = liveServers(view, plan).filter((id) => id !== state.id)
   if (plan.datastore.members.includes(state.id)) {
     // Only ready servers count, so that the servers never keep each other from starting after a power cut.
     const readyServers = otherServers.filter((id) => nodes.get(id)?.stage === 'ready')
-    return { place: 'member', serverVersions: listVersions(state, plan, readyServers) }
+    return { membership: 'member', serverVersions: listVersions(state, plan, readyServers) }
   }
 
   const role = isServer(plan, state.id) ? 'joining-server' : 'agent'
   const versions = listVersions(state, plan, otherServers)
   // @until 18: an older leader passes on only the version of one server.
   if (versions.length === 0 && datastore?.version != null) versions.push(datastore.version)
-  return { place: role, serverVersions: versions }
+  return { membership: role, serverVersions: versions }
 }
 
 /** Returns the command that brings all reachable members to the servers' minor version, or null if that is unknown. */

@@ -12,7 +12,7 @@ export const kubeletLagMax = (version: string): number =>
 
 export interface SkewContext {
   /** `member` is a server in the datastore, or any machine while no datastore exists. */
-  readonly place: 'agent' | 'joining-server' | 'member'
+  readonly membership: 'agent' | 'joining-server' | 'member'
   /** The versions that the other servers run. The list is empty if they are unknown. */
   readonly serverVersions: readonly string[]
 }
@@ -38,7 +38,7 @@ export function chooseVersion(
   lastStart: LastVersion | null,
   context: SkewContext,
 ): VersionChoice {
-  const { place: membership, serverVersions } = context
+  const { membership, serverVersions } = context
   const [oldestServerVersion] = sortedVersions(serverVersions)
   const conflictingVersion = conflictingServer(localVersion, context)
 
@@ -75,10 +75,7 @@ export function chooseVersion(
 }
 
 /** Returns a server's version that rules out `version` on this machine, if there is one. */
-function conflictingServer(
-  version: string,
-  { place: membership, serverVersions }: SkewContext,
-): string | undefined {
+function conflictingServer(version: string, { membership, serverVersions }: SkewContext): string | undefined {
   return serverVersions.find((serverVersion) => {
     const minorDifference = minorsAhead(version, serverVersion)
     switch (membership) {

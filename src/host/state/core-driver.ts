@@ -700,7 +700,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: BugReporter, startOpti
     history: () => [],
     settings: () => null,
     plan: () => null,
-    skewContext: () => ({ place: 'member', serverVersions: [] }),
+    skewContext: () => ({ membership: 'member', serverVersions: [] }),
     members: () => [],
     clusterMembers: () => [],
     bootstrapPeers: () => null,

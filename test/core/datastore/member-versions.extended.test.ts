@@ -37,7 +37,7 @@ describe('in a cluster whose settings specify no k3s version,', () => {
       }
     }
     expect(skewContext({ state: agent.state, now: world.now })).toEqual({
-      place: 'agent',
+      membership: 'agent',
       serverVersions: [SERVERS, SERVERS, SERVERS],
     })
   })

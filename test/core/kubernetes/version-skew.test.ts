@@ -16,11 +16,11 @@ const ran = (minor: number, role: LastVersion['role'], isSubstitute = false): La
 })
 
 const choose = (
-  place: SkewContext['place'],
+  membership: SkewContext['membership'],
   own: number,
   servers: number[],
   last: LastVersion | null = null,
-) => chooseVersion(release(own), last, { place, serverVersions: servers.map(release) })
+) => chooseVersion(release(own), last, { membership, serverVersions: servers.map(release) })
 
 describe('an agent', () => {
   it.each([33, 35, 36])('starts its own 1.%i under servers with 1.36', (own) => {
@@ -57,7 +57,7 @@ describe('a joining server', () => {
 
   it('may be one minor version ahead, unless its etcd cannot work with the servers’ etcd', () => {
     expect(choose('joining-server', 37, [36])).toEqual(OWN)
-    const context = { place: 'joining-server', serverVersions: ['v1.36.1+k3s1'] } as const
+    const context = { membership: 'joining-server', serverVersions: ['v1.36.1+k3s1'] } as const
     expect(chooseVersion(release(37), null, context)).toEqual({ kind: 'substitute', version: 'v1.36.1+k3s1' })
   })
 })
@@ -71,7 +71,7 @@ describe('a server in the datastore', () => {
   it('keeps its substitute after joining, if its own etcd cannot follow the substitute’s', () => {
     const version = 'v1.36.1+k3s1'
     const last = { version, role: 'server', isSubstitute: true } as const
-    const context = { place: 'member', serverVersions: [version] } as const
+    const context = { membership: 'member', serverVersions: [version] } as const
     expect(chooseVersion(release(37), last, context)).toEqual({ kind: 'substitute', version })
   })
 

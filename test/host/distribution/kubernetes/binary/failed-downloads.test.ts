@@ -175,17 +175,17 @@ describe('the preparation of k3s', () => {
   it.each<[string, SkewContext, object]>([
     [
       'an agent gets the servers’ older version',
-      { place: 'agent', serverVersions: ['v1.31.1+k3s1'] },
+      { membership: 'agent', serverVersions: ['v1.31.1+k3s1'] },
       { substitute: { version: 'v1.31.1+k3s1' } },
     ],
     [
       'an agent waits for the servers’ version',
-      { place: 'agent', serverVersions: [] },
+      { membership: 'agent', serverVersions: [] },
       { substitute: null, prepared: { installedBinary: null, problem: null } },
     ],
     [
       'a member refuses to skip a minor version',
-      { place: 'member', serverVersions: ['v1.31.1+k3s1'] },
+      { membership: 'member', serverVersions: ['v1.31.1+k3s1'] },
       { substitute: null, prepared: problem('k3s.wrong-version') },
     ],
   ])('does not start the machine’s own binary while %s', async (_, context, replacement) => {
