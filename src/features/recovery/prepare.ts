@@ -201,7 +201,7 @@ async function addressObstacle({ config }: FeatureContext, address: string): Pro
 
   const location = await locateAddress(address)
   if (location.kind === 'none') return `it is not in this server’s network; ${fix}`
-  if (location.kind === 'own') return `it is this server’s own address; ${fix}`
-  const mac = await resolveMacAddress(address, location.card)
+  if (location.kind === 'local') return `it is this server’s own address; ${fix}`
+  const mac = await resolveMacAddress(address, location.nic)
   return mac && `another machine (${mac}) uses it, so the earlier cluster may still be running; ${fix}`
 }

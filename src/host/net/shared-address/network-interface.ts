@@ -57,10 +57,10 @@ async function queryIp<T>(schema: z.ZodType<T>, ...args: string[]): Promise<T | 
 const asHostCidr = (address: string): string => `${address}/${isIPv6(address) ? 128 : 32}`
 
 export type AddressLocation =
-  /** `card` names the network interface for the virtual IP. `isSet` is true if muster has already assigned it there. */
-  | { readonly kind: 'card'; readonly card: string; readonly isSet: boolean }
+  /** `nic` names the network interface for the virtual IP. `isSet` is true if muster has already assigned it there. */
+  | { readonly kind: 'nic'; readonly nic: string; readonly isSet: boolean }
   /** The address is one of this machine's own addresses, so it cannot be the virtual IP. */
-  | { readonly kind: 'own'; readonly card: string }
+  | { readonly kind: 'local'; readonly nic: string }
   | { readonly kind: 'none' }
 
 export async function locateAddress(address: string): Promise<AddressLocation> {
@@ -71,7 +71,7 @@ export async function locateAddress(address: string): Promise<AddressLocation> {
     // muster assigns its virtual IP as a /32 or /128 with the `deprecated` flag, which distinguishes it from the
     // machine's own addresses. The flag also stops the kernel from choosing it as an IPv6 source address.
     const isShared = entry.deprecated === true && entry.prefixlen === (isIPv6(address) ? 128 : 32)
-    return isShared ? { kind: 'card', card: ifname, isSet: true } : { kind: 'own', card: ifname }
+    return isShared ? { kind: 'nic', nic: ifname, isSet: true } : { kind: 'local', nic: ifname }
   }
 
   // `fibmatch` returns the matching route, so a default route without a gateway is not mistaken for a local subnet.
@@ -79,7 +79,7 @@ export async function locateAddress(address: string): Promise<AddressLocation> {
   const { dst, dev, gateway, type } = route ?? {}
   const isOnLink = dev !== undefined && dst !== 'default' && gateway === undefined && type === undefined
   return isOnLink && dev !== 'lo' && !isVirtualOrTunnel(dev)
-    ? { kind: 'card', card: dev, isSet: false }
+    ? { kind: 'nic', nic: dev, isSet: false }
     : { kind: 'none' }
 }
 

@@ -166,8 +166,7 @@ class AddressController implements SharedAddress {
     if (typeof desiredHold !== 'string') await this.#hold(address, isNew)
 
     const interfaces = networkInterfaces()
-    const hasUsableNic =
-      this.#location.kind === 'card' && isInNetwork(this.#location.card, address, interfaces)
+    const hasUsableNic = this.#location.kind === 'nic' && isInNetwork(this.#location.nic, address, interfaces)
     this.#report({
       address,
       canHold: hasUsableNic && !this.#conflicts.isBackingOff && !this.#hasAssignFailed,
@@ -194,27 +193,27 @@ class AddressController implements SharedAddress {
     this.#hasAssignFailed = false
     this.#location = location
     if (
-      location.kind === 'card' &&
-      (previousLocation.kind !== 'card' || previousLocation.card !== location.card)
+      location.kind === 'nic' &&
+      (previousLocation.kind !== 'nic' || previousLocation.nic !== location.nic)
     ) {
-      this.#isDhcp = await hasDhcpLease(location.card)
+      this.#isDhcp = await hasDhcpLease(location.nic)
     }
 
     if (location.kind === 'none') {
       this.#problems = [
         addressOutsideNetworkProblem(address, await findDivertingRoute(address).catch(() => null)),
       ]
-    } else if (location.kind === 'own') {
-      this.#problems = [addressIsLocalProblem(address, location.card)]
+    } else if (location.kind === 'local') {
+      this.#problems = [addressIsLocalProblem(address, location.nic)]
     } else {
       this.#problems = this.#conflicts.takenProblems
-      if (location.isSet) this.#heldAddress.adopt({ address, card: location.card })
+      if (location.isSet) this.#heldAddress.adopt({ address, card: location.nic })
     }
   }
 
   async #hold(address: string, isFirst: boolean): Promise<void> {
-    if (this.#location.kind !== 'card' || this.#conflicts.isBackingOff) return
-    const { card: nic } = this.#location
+    if (this.#location.kind !== 'nic' || this.#conflicts.isBackingOff) return
+    const { nic } = this.#location
 
     // Check that no other machine uses the virtual IP before first assigning it. Check again if an IPv6 virtual IP has
     // disappeared, because the kernel deletes an address that fails duplicate address detection.
