@@ -52,7 +52,11 @@ export function volumesFeature(
     previewVolumes: (index, signal) => volumes.withServer((server) => previewVolumes(server, index, signal)),
     veto: (disruption, signal) => departureVeto(context, volumes, disruption, signal),
     holdClaimsOf: (deleted) => finalBackups.holdClaimsOf(deleted),
-    problems: () => [...volumes.problems(), ...finalBackups.problems, ...volumes.machine.setAside.problems()],
+    problems: () => [
+      ...volumes.problems(),
+      ...finalBackups.problems,
+      ...volumes.machine.quarantined.problems(),
+    ],
     routes: bindRoutes(VOLUME_ROUTES, {
       localVolumes: ({ brief }) => volumeAnswer(volumes.list(brief === '1')),
       volumeBackups: ({ claim }, signal) => volumeAnswer(volumes.backups(claim, signal)),

@@ -43,7 +43,7 @@ const DISCARD_CALL = peerCall({
 export const leftoverHandlers = (volumes: Volumes): PeerCallHandler[] => [
   handleCall(LIST_CLAIMS_CALL, () => volumes.withServer(listLocalClaims).catch(forwardError)),
   handleCall(LIST_COPIES_CALL, async function* (_, signal) {
-    for (const path of await volumes.machine.setAside.scan()) {
+    for (const path of await volumes.machine.quarantined.scan()) {
       yield { path, bytes: await measureDirectorySize(path, 'allocated', { signal, isUrgent: true }) }
     }
   }),

@@ -140,7 +140,7 @@ it('the old directory of a moved volume is reported while it is a mount point, a
   const retire = () => rig.machine.handlers.retire({ path: rig.path }, signal)
   const codes = async () => {
     await rig.machine.sweep()
-    return rig.machine.setAside.problems().map(({ code }) => code)
+    return rig.machine.quarantined.problems().map(({ code }) => code)
   }
   await rig.sh('mount -t tmpfs till disk/till; echo old >disk/till/books')
 

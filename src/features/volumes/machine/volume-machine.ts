@@ -41,7 +41,7 @@ const workPathOf = (path: string, ...parts: string[]): string =>
   join(dirname(path), '.muster', basename(path), ...parts)
 
 export class VolumeMachine {
-  readonly setAside: QuarantinedCopies
+  readonly quarantined: QuarantinedCopies
   /**
    * When a server last checked each volume's directory. A server does so just before it runs the app's dump command, so
    * a file that is older than this time cannot be the new dump.
@@ -69,7 +69,7 @@ export class VolumeMachine {
     this.#cgroups = cgroups
     this.#pauseRecordFile = join(directory, 'paused')
     this.#mirrorsFile = join(directory, 'mirrors')
-    this.setAside = new QuarantinedCopies(join(directory, 'directories'))
+    this.quarantined = new QuarantinedCopies(join(directory, 'directories'))
     void this.#copyQueue.run(() => thawRecordedPods(this.#pauseRecordFile)).catch(() => undefined)
   }
 
@@ -100,7 +100,7 @@ export class VolumeMachine {
     retire: this.#queued(async ({ path }) => {
       await this.#transfers.stopReceiving(workPathOf(path, 'incoming'))
       await this.#requireUnused(path)
-      const previousDataPath = await this.setAside.add(path, this.#clock.now())
+      const previousDataPath = await this.quarantined.add(path, this.#clock.now())
       await removeTree(workPathOf(path))
       return previousDataPath
     }),
@@ -132,8 +132,8 @@ export class VolumeMachine {
       }
     }
 
-    await this.setAside.track(mirrored)
-    await this.setAside.scan()
+    await this.quarantined.track(mirrored)
+    await this.quarantined.scan()
   }
 
   /**
@@ -141,7 +141,7 @@ export class VolumeMachine {
    */
   discard(path: string, signal: AbortSignal): Promise<void> {
     return this.#queueOf(path.replace(QUARANTINE_SUFFIX, '')).run(async () => {
-      if (!(await this.setAside.scan()).includes(path)) {
+      if (!(await this.quarantined.scan()).includes(path)) {
         throw new VolumeError(
           `${path} is not an old copy of a volume that muster set aside during a restore or move`,
           'see `muster volume list --set-aside`',
@@ -151,7 +151,7 @@ export class VolumeMachine {
       await requireNoMounts(path, 'unmount it first')
       // Delete the old volume data with `rm -rf`, because the `removeTree` helper would skip nested btrfs subvolumes.
       await runTool('rm', ['-rf', '--', path], { signal, isUrgent: false })
-      await this.setAside.scan()
+      await this.quarantined.scan()
     })
   }
 
@@ -266,7 +266,7 @@ export class VolumeMachine {
 
     await this.#requireUnused(path)
     await markKnown(path)
-    const previousDataPath = await this.setAside.add(path, this.#clock.now())
+    const previousDataPath = await this.quarantined.add(path, this.#clock.now())
 
     let isInPlace = false
     try {
