@@ -62,7 +62,7 @@ export class Uploads {
   /** The partial uploads. They stay open, because reopening a file requires hashing all of it again. */
   readonly #openFiles = new Map<string, PartialFile>()
   /** For each upload, the latest chunk that was compared with local images to find the blocks the client must send. */
-  readonly #comparedChunks = new Map<string, { offset: number; piece: PartialChunk; index: BlockIndex }>()
+  readonly #comparedChunks = new Map<string, { offset: number; partial: PartialChunk; index: BlockIndex }>()
   readonly #stopping = new AbortController()
   readonly #timer = setInterval(() => this.sweep().catch(() => undefined), SWEEP_INTERVAL_MS).unref()
   /** The known uploads, oldest first. */
@@ -128,10 +128,10 @@ export class Uploads {
         // The client sent only the blocks that the daemon had asked for, but the daemon has lost that list, as after a
         // restart. Return the unchanged upload size, which makes the client start this chunk again.
         if (comparedChunk?.offset !== offset) return part.bytes
-        if (!comparedChunk.piece.fill(chunk) || !comparedChunk.piece.isComplete) {
+        if (!comparedChunk.partial.fill(chunk) || !comparedChunk.partial.isComplete) {
           throw uploadError('the uploaded blocks are not the blocks that the machine requested')
         }
-        return await this.#append(upload, part, comparedChunk.piece)
+        return await this.#append(upload, part, comparedChunk.partial)
       }
 
       if (offset + chunk.length > upload.size) {
@@ -162,7 +162,7 @@ export class Uploads {
         throw uploadError('the file size differs from the size declared at the start of the upload')
       }
 
-      this.#comparedChunks.set(sha256, { offset, piece: chunk, index })
+      this.#comparedChunks.set(sha256, { offset, partial: chunk, index })
       const bytes = chunk.isComplete ? await this.#append(upload, part, chunk) : offset
       return { bytes, lacks: chunk.missingBitmap.toString('base64') }
     })
