@@ -285,3 +285,18 @@ it('`sites apply` waits for a site that could tell what a new app would delete d
   b.canCheckLeftovers = true
   expect([await run, commandsOf(b)]).toEqual([exits(0), 'manifest'])
 })
+
+it('`sites apply` says why a site cannot tell what a new app would delete, and how to continue, if that outlasts the time limit', async () => {
+  const { a, b, write, apply } = await setUp()
+  write('fleet.yaml', `${FLEET}  menu: {source: menu.yaml}\n`)
+  write('menu.yaml', APP.replace('till', 'menu'))
+  a.readiness = () => {
+    if (a.manifestOf('menu') !== null) b.canCheckLeftovers = false
+    return {}
+  }
+
+  expect([await apply('--yes --timeout 1s'), commandsOf(b)]).toEqual([
+    exits(1, 'Fix that so that muster can tell, or add --delete-volumes'),
+    '',
+  ])
+})

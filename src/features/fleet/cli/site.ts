@@ -317,9 +317,10 @@ export class RemoteSite implements SiteAccess {
       if (isSiteUnreachable(error)) return { kind: 'later', why: NO_ANSWER }
 
       const problem = toSiteProblem(error, this.site)
+      if (isUncertain(error)) return { kind: 'later', why: problem.reason, hint: problem.hint }
+
       const mayBeTransient =
         isOutdated(error) ||
-        isUncertain(error) ||
         wasBusy ||
         (isSending && (await this.#fetchStatus().then(isSiteBusy, isSiteUnreachable)))
       if (mayBeTransient) return { kind: 'later', why: problem.reason }

@@ -78,8 +78,11 @@ export type HealthCheck = ({ readonly kind: 'seen' } & Health) | Unreachable | F
 
 export type ChangeResult =
   | { readonly kind: 'sent' | 'unchanged' | 'declined' }
-  /** The site is busy or unreachable, or another command has changed it meanwhile. */
-  | { readonly kind: 'later'; readonly why: string }
+  /**
+   * The site is busy or unreachable, another command has changed it meanwhile, or it cannot tell what the change would
+   * delete. `hint` says what to do if the site still waits at the time limit.
+   */
+  | { readonly kind: 'later'; readonly why: string; readonly hint?: SiteProblem['hint'] }
   | Failure
 
 export interface SiteState {
@@ -348,7 +351,12 @@ function waitingForKubernetes(site: SiteState, outage: Fault, rules: SiteRules):
 }
 
 /** Lets the site wait, or fails it if it has made no progress for too long. */
-function waitOrTimeOut(site: SiteState, reason: string, { timeoutMs }: SoakRules): SiteState {
+function waitOrTimeOut(
+  site: SiteState,
+  reason: string,
+  { timeoutMs }: SoakRules,
+  hint?: SiteProblem['hint'],
+): SiteState {
   const { at, reasons } = site.progress
   if (!reasons.includes(reason)) {
     return {
@@ -357,7 +365,9 @@ function waitOrTimeOut(site: SiteState, reason: string, { timeoutMs }: SoakRules
     }
   }
   if (site.checkedAt - at <= timeoutMs) return inPhase(site, 'waiting', reason)
-  return failSite(site, releaseProblem(site, `no progress: ${reason}`))
+
+  const failure = `no progress: ${reason}`
+  return failSite(site, hint === undefined ? releaseProblem(site, failure) : { reason: failure, hint })
 }
 
 function afterObservation(
@@ -420,7 +430,7 @@ export function withholdParts(site: SiteState, parts: readonly Part[], problem: 
 export function afterChange(site: SiteState, result: ChangeResult, now: number, rules: SiteRules): SiteState {
   if (result.kind === 'declined') return site
   if (result.kind === 'failed') return failSite(site, result.problem)
-  if (result.kind === 'later') return waitOrTimeOut(site, result.why, rules)
+  if (result.kind === 'later') return waitOrTimeOut(site, result.why, rules, result.hint)
 
   const [part, ...pending] = site.pending
   const sent = result.kind === 'sent' && part !== undefined ? [...site.sentParts, part] : site.sentParts
