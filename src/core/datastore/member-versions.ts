@@ -41,8 +41,9 @@ export const serverVersions = (view: StateAt, plan: Plan): string[] =>
 export function skewContext(view: StateAt): SkewContext {
   const { state } = view
   const plan = planOf(state)
-  if (plan === null || plan.datastore.members.length === 0)
+  if (plan === null || plan.datastore.members.length === 0) {
     return { membership: 'member', serverVersions: [] }
+  }
 
   const { nodes, datastore } = state.heartbeats.view
   const otherServers = liveServers(view, plan).filter((id) => id !== state.id)
