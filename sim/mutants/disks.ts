@@ -51,7 +51,12 @@ export const diskMutants: readonly Mutant[] = [
     'owner) !== undefined',
   ),
   bug('the key of a revoked machine is kept', 'encrypted-disk', 'await this.#keys.deleteKeysOf(owner)', ''),
-  bug('a half-written Tang key is reused', 'tang-keys', 'texts.every(', 'texts.some('),
+  bug(
+    'a half-written Tang key is reused',
+    'tang-keys',
+    'existsSync(path))) continue',
+    'existsSync(path))) return key',
+  ),
   bug(
     'a reboot is never vetoed',
     'encrypted-disk',
