@@ -5,6 +5,9 @@
  *
  * Unknown keys are dropped, so later releases can add keys. Signed or hashed data is parsed strictly, and changes only
  * with the format level (base/levels.ts).
+ *
+ * Other released names: `attempt` is the ID of a disruption lock, `certified` is a committed value with the signatures
+ * that prove it, and `genesis` is the initial cluster state or its digest.
  */
 
 import * as z from 'zod'
@@ -50,6 +53,7 @@ import { stageSchema, unreadySchema } from './plan/vocabulary.ts'
 import { excusedAppsSchema } from './rollouts/excused-apps.ts'
 import { servingReportSchema } from './serving/types.ts'
 
+/** A node's signed Paxos promise during bootstrap. `term` is the round, and `candidate` is the proposer. */
 export const promiseSchema = z.strictObject({
   node: nodeIdSchema,
   term: termSchema,
@@ -422,6 +426,9 @@ export const messageSchema = z.discriminatedUnion('kind', [
     kind: z.literal('join.answer'),
     era: digestSchema,
     leader: nodeIdSchema.nullable(),
+    /**
+     * `elsewhere`: the sender is not the leader. `pending`: an operator must approve. `full`: `max_nodes` is reached.
+     */
     state: z.enum(['queued', 'elsewhere', 'pending', 'full']),
   }),
   // A starting server's check that its disk was not restored from an old copy (stale-disk-check.ts)
@@ -466,6 +473,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     ok: z.boolean(),
     message: z.string().max(512),
     hint: z.string().max(512).nullable(),
+    /** True if the reason for a refusal is temporary, so that a retry may succeed. */
     later: z.boolean(),
     outdated: z.literal(true).optional(),
   }),

@@ -207,6 +207,10 @@ export function handleMessage(
 const isOfAnotherGeneration = ({ state }: Step, { certified: committed }: MessageOf<'plan.share'>): boolean =>
   committedOf(state) !== null && committed.plan.era !== generationOf(state)
 
+/**
+ * Compares the cluster generation (`era`) in a peer's gossip digest with this node's, and pulls the peer's plan if it
+ * is newer. The first generation has the ID of the genesis.
+ */
 function compareGeneration(
   step: Step,
   from: NodeId,

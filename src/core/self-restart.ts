@@ -1,7 +1,8 @@
 /**
- * Takes the disruption lock for a server that must restart k3s to register its deleted Node (rule 6 of
- * docs/protocol.md). The daemon makes the same requests as `muster run`, so a leader of any release can grant the lock.
- * As after any guarded command, the lock is released once the server is healthy.
+ * Takes the disruption lock (`act`) for a server that must restart k3s to register its deleted Node, so that two
+ * servers are never down at once (rule 6 of docs/protocol.md). The daemon makes the same requests as `muster run`, so a
+ * leader of any release can grant the lock. As after any guarded command, the lock is released once the server is
+ * healthy.
  */
 import { backOffMs } from './base/back-off.ts'
 import { deadlineAfter, type Step } from './base/step.ts'

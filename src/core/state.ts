@@ -204,6 +204,7 @@ export interface NodeState extends StateOfGeneration {
   derivedSecretCount: number
   /** The xorshift32 state for timer jitter. It is predictable, so never use it for secrets. */
   jitter: number
+  /** What this node publishes about itself in its gossip record, such as its name. */
   claim: Claim
   /** Whether this machine is configured to prefer or avoid the server role, before any adjustment for high latency. */
   readonly preference: Claim['serverPreference']
@@ -340,13 +341,16 @@ interface AddressPromise {
 
 export interface AddressState {
   observed: ObservedAddressState | null
+  /** The server to which this voter last granted the lease. */
   promise: AddressPromise | null
+  /** Identifies the current voter set: the cluster generation, followed by the IDs of the voters. */
   voters: readonly string[]
   votersSince: Millis
   /** The servers that granted this node the lease on the virtual IP, each with the time when it was last requested. */
   readonly granted: Map<NodeId, Millis>
-  /** The voters that answered the last request with `takenBy`. */
+  /** The voters that answered the last request with `taken`. */
   readonly takenBy: Set<NodeId>
+  /** When this node's lease on the virtual IP ends, or null if it has no lease. */
   heldUntil: Millis | null
   /** When this node last requested the lease on the virtual IP. */
   requestedAt: Millis

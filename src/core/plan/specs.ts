@@ -1,4 +1,9 @@
-/** Defines the specs (the complete desired state that the core sends to the host layer) and the observed states. */
+/**
+ * Defines the specs (the complete desired state that the core sends to the host layer) and the observed states.
+ *
+ * Fields keep their released names: `genesis` is the cluster ID, `epoch` counts the attempts to create or rebuild the
+ * datastore, and `made` is the attempt that created it.
+ */
 
 import type { Digest, Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'

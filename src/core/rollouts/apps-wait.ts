@@ -5,6 +5,9 @@
  * The rollout may be meant to fix a broken app or cluster, so existing failures must not block it forever. If an app
  * already lacked replicas when the rollout began or was resumed, the rollout waits for it only while a replica is
  * starting. That wait has a time limit, and so does the wait for the Kubernetes API.
+ *
+ * An app is *excused* if it lacked replicas when the rollout began or was resumed, and *abandoned* if the wait for it
+ * has timed out. `gap` is the wait between two machines, and `gap.short` lists what still lacks replicas (state.ts).
  */
 import type { Millis } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
@@ -79,6 +82,7 @@ function updateWait(step: Step, plan: Plan, rollout: Rollout): void {
     return
   }
 
+  // No machine holds the disruption lock (`act`), and no agent is in its rollout step (`under`).
   const isBetweenMachines = plan.act === null && rollout.under.length === 0
   if (!isBetweenMachines) {
     wait.gap = null
@@ -118,6 +122,7 @@ function queryWhenDue(step: Step, gap: StepGap): void {
   const { now } = step
   if (now < gap.askAt) return
 
+  // While a query is pending, `askAt` is its deadline.
   if (gap.askedAt !== null) {
     const degraded = { state: 'unknown', reason: 'the query timed out' } as const
     handleAppsStatus(step, { kind: 'apps', at: gap.askedAt, degraded })

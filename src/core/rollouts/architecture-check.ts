@@ -91,6 +91,7 @@ export function imageArchitectureError(
     return { message: `this upgrade has no image for ${describeArchitectures(names, missing)}`, hint }
   }
 
+  // An image file without an architecture can serve only one architecture.
   const sharingOneImage = architectures.filter((architecture) => {
     const image = findImage(architecture)
     return image?.arch === null && isFile(image)

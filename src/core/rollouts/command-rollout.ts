@@ -1,4 +1,8 @@
-/** Schedules `muster run --all`. An offline machine is skipped for now, and runs the command when it returns. */
+/**
+ * Schedules `muster run --all`. An offline machine is skipped for now, and runs the command when it returns.
+ *
+ * The plan stores such a rollout as `errand`, and the disruption lock as `act`.
+ */
 
 import type { NodeId } from '../base/ids.ts'
 import { log, type StateAt, type Step } from '../base/step.ts'
@@ -15,6 +19,7 @@ import { isNodeAwaited, isNodeReady, stageText } from './node-reports.ts'
 import { failuresSince, retryingFirst } from './retry.ts'
 import { nextRolloutNode, type RolloutStrategy } from './rollout-steps.ts'
 
+/** Proposes the rollout's next change. Returns a description of the pending work, or null if other work may start. */
 export function advanceCommandRollout(step: Step, plan: Plan): string | null {
   const rollout = rolloutOf(plan, 'command')
   if (rollout === null) return null

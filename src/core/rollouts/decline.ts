@@ -1,7 +1,8 @@
 /**
  * Lets a machine postpone (decline) a rollout step that it has not started. This happens if its maintenance window
  * closes, the rollout is aborted, or the other servers do not approve its restart. The machine persists the decision
- * before announcing it, so that it cannot go down after releasing the disruption lock (rule 6 of docs/protocol.md).
+ * before announcing it, so that it cannot go down after releasing the disruption lock (rule 6 of docs/protocol.md:
+ * two servers are never down at once).
  */
 
 import { assertNever, type Millis, millis } from '../base/ids.ts'

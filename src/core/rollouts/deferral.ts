@@ -1,4 +1,7 @@
-/** Defers the rollouts that wait only for unreachable agents (rule 32 of docs/protocol.md). */
+/**
+ * Defers the rollouts that wait only for unreachable agents, so that they block no other work (rule 32 of
+ * docs/protocol.md). The plan stores a settings rollout as `rollout`, and a `muster run --all` as `errand`.
+ */
 import { supportsField } from '../base/levels.ts'
 import { log, type Step } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'

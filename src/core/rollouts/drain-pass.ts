@@ -1,7 +1,7 @@
 /**
- * Decides which pods a drain evicts now (rule 28 of docs/protocol.md). The machine first cordons its Node. Before each
- * round of evictions (a pass), it asks a server which pods must stay. The answers are never stored, so a change of
- * leader or rollout has no state to lose.
+ * Decides which pods a drain evicts now, so that an app keeps its last ready replica (rule 28 of docs/protocol.md). The
+ * machine first cordons its Node. Before each round of evictions (a pass), it asks a server which pods must stay. The
+ * answers are never stored, so a change of leader or rollout has no state to lose.
  *
  * If two machines with replicas of the same app are drained at once, each could evict its replica because the other
  * still has one. To prevent this, the machine that cordons second sees both cordons, and waits for

@@ -1,6 +1,9 @@
 /**
  * Runs on the holder of the disruption lock. Asks the servers to approve its operation, and signs the result of a
  * datastore or settings change.
+ *
+ * The plan stores the lock as `act`, and `attempt` is its ID. A permit is a server's signed approval
+ * (locks/permits.ts).
  */
 
 import { assertNever, type Millis } from '../base/ids.ts'
@@ -68,6 +71,7 @@ const isObsoleteJoin = (state: NodeState, { kind }: SelfExecutedLock): boolean =
   state.replication.leader === null &&
   isDroppedByRecovery(state)
 
+/** Returns the step for which the lock holder needs the servers' approval now, or null if there is none. */
 function stepNeedingPermit(
   state: NodeState,
   plan: Plan,
@@ -106,6 +110,10 @@ function isPrepared(state: NodeState, plan: Plan, lock: SelfExecutedLock): boole
   return requiredSnapshot === null || requiredSnapshot.taken || snapshot === requiredSnapshot.name
 }
 
+/**
+ * Signs the lock's result, once this server is a healthy voter of the expected datastore and runs the newest settings.
+ * After a settings change (`upgrade`), it must also be ready and pass its serving checks.
+ */
 function signOutcome(step: Step, plan: Plan, lock: SelfExecutedLock, kind: LockOutcome['act']): void {
   const { state } = step
   const { distribution: observed, locks: lockState } = state

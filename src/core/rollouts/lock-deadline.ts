@@ -1,4 +1,8 @@
-/** Lets the leader time out a server that is initialising or joining the datastore. */
+/**
+ * Lets the leader time out a server that is initialising or joining the datastore.
+ *
+ * That server holds the disruption lock (`act`), and `attempt` is the ID of the lock.
+ */
 
 import { assertNever, type NodeId } from '../base/ids.ts'
 import { isKubernetes } from '../base/settings.ts'

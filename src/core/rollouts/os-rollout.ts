@@ -1,6 +1,10 @@
 /**
  * Schedules an OS image rollout. A machine's step starts only once the image is in its inactive slot. The disruption
  * lock never times out: an unreachable holder halts the rollout, and an operator decides what to do.
+ *
+ * In the plan, `os.isBack` marks a rollback, `os.moved` lists the finished machines, and `os.under` the agents in their
+ * step. In a machine's report, `staged` is the rollout whose image is installed, `trial` is the step whose image is
+ * being test-booted, and `open` says whether the maintenance window is open.
  */
 
 import { compareText, type NodeId } from '../base/ids.ts'
@@ -114,6 +118,7 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
   const areAgentsNext = isCanaryPassed ? servers.length === 0 : remainingNodes.some(isCanary)
   const waitingNodes = remainingNodes.filter((id) => osRolloutStepOf(plan, id) === null)
   const failures = os.isBack ? [] : failuresSince(plan, 'upgrade-begun', ['fell-back', 'os-failed'])
+  // Only a machine's first failure is retried ahead of the others.
   const failedOnce = failures.filter((id) => failures.indexOf(id) === failures.lastIndexOf(id))
 
   return retryingFirst(view, plan, failedOnce, {
@@ -146,6 +151,8 @@ const osReportOf = (view: StateAt, plan: Plan, id: NodeId): NodeReport['os'] =>
 function isServerPending(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): boolean {
   if (!isNodeAwaited(view, id)) return false
   const report = nodeReport(view, plan, id)?.os
+  // Undefined means that the server has not reported yet, and null that it has no A/B slots. A rollback waits only for
+  // the servers that have something to roll back.
   return report == null || !os.isBack ? report !== null : needsOsRollback(os, report)
 }
 
@@ -224,6 +231,7 @@ const pendingJoinerName = ({ state, now }: StateAt, plan: Plan): string | undefi
 
 // --- detecting finished machines ---------------------------------------------------------------------------
 
+/** Returns the plan change that records an agent's success or fallback, or null while the result is open. */
 function stepEndChange(view: StateAt, plan: Plan, os: OsRollout, node: NodeId): PlanChange['what'] | null {
   if (isUpdated(view, plan, os, node)) return { kind: 'os-moved', node, number: os.number }
 

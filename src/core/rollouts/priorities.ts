@@ -62,7 +62,10 @@ export function tickPriorities(step: Step): void {
   recordUnguardedReboots(step, plan)
 }
 
-/** Whether a change to the cluster state is still uncommitted. The leader starts no new work until it commits. */
+/**
+ * Whether a change to the cluster state is still uncommitted. The leader starts no new work until it commits. The
+ * entries for an election (`lead`) and for a new member (`admit`) do not count.
+ */
 const hasUncommittedChange = (state: NodeState): boolean =>
   isProposed(state, ({ kind }) => kind !== 'lead' && kind !== 'admit')
 

@@ -18,6 +18,7 @@ export function imageKubernetesVersions({ state, now }: StateAt, { settings, dat
   return reachableServers.flatMap((id) => reportedStatusOf(state, id)?.distribution?.version ?? [])
 }
 
+/** Refuses a rollback if the Kubernetes version from before the rollout (`os.before`) may not read the datastore. */
 export function osRollbackError(view: StateAt, plan: Plan): Explanation | null {
   const { os } = plan
   const previousVersion = os?.before ?? null
@@ -42,6 +43,7 @@ const restoreHint = (plan: Plan, os: OsRollout): string =>
     ? ''
     : `; or add --restore-snapshot to restore the datastore too, which loses what was written since${rolloutSnapshotHint(plan, os)}`
 
+/** Returns why a rollback cannot restore the datastore snapshot of the rollout, or null if it can. */
 export function snapshotRestorePreconditionError({ state, now }: StateAt, plan: Plan): Explanation | null {
   const snapshotServer = plan.os?.snapshot?.node ?? null
   if (plan.settings.distribution === 'k0s') {

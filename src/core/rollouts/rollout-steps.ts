@@ -72,6 +72,10 @@ export function rolloutWaitReason(
   return mustLeaderWait ? 'is the leader, and goes last of the servers' : null
 }
 
+/**
+ * Returns why no server (or no agent) may start a step now: the disruption lock (`act`) is held, the other role goes
+ * first, or too many steps are in progress. Null if a step may start.
+ */
 function waitForOthersReason(
   plan: Plan,
   { nextRole, rollout }: RolloutStrategy,

@@ -78,6 +78,7 @@ function specForCommand(state: NodeState, plan: Plan): ServingSpec | null {
   const rollout = commandRolloutStep(plan) === null ? undefined : plan.errand
   const { verdict } = state.guardedCommand
   const hasFailed = verdict?.attempt === lock.attempt && verdict.fault !== null
+  // Check only before the command is started, and after it has ended without a failure.
   if (hasFailed || (decision !== null && !(decision.began && hasCommandEnded(state, decision)))) return null
 
   return {

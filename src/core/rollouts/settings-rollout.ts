@@ -1,6 +1,9 @@
 /**
  * Schedules a rollout of Kubernetes settings. A node is updated only after it has downloaded the k3s binary and images.
  * The leader need not step down for its own update, because only k3s restarts and muster keeps running.
+ *
+ * The plan changes keep their released names: `upgrade` starts the step of a server, `turn` starts that of an agent,
+ * `turned` ends it, and `rolled` ends the rollout.
  */
 
 import type { NodeId } from '../base/ids.ts'
@@ -81,6 +84,7 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
     inProgress: nodesInStep.filter((id) => osRolloutStepOf(plan, id) === null),
     unreachedNodes: [],
     stepTimeoutMs: UPGRADE_HEALTH_TIMEOUT_MS,
+    // A machine that has its files and is not in its step has no error that concerns this rollout.
     errorOf: (id) =>
       reportOf(id)?.prepared === number && !isUpdating(id) ? null : (reportOf(id)?.problem ?? null),
     stepEndOf: (node) => {

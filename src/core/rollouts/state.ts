@@ -15,6 +15,7 @@ export interface DegradedApps {
 
 /** The leader's record of which apps one rollout is waiting for. */
 export interface AppsWait {
+  /** The number of the rollout. */
   readonly number: number
   /**
    * The apps that the rollout does not wait for, because they were not ready when it began or was resumed. `next` means
@@ -27,10 +28,12 @@ export interface AppsWait {
   isApiAbandoned: boolean
   /** Set while a running rollout is between two machines, where it waits for the apps to become ready again. */
   gap: {
+    /** How many machines had completed their step when this wait began. */
     readonly moved: number
     readonly since: Millis
     /** When the pending query for unready apps was sent, or null if no query is pending. */
     askedAt: Millis | null
+    /** When to send the next query, or when the pending query times out. */
     askAt: Millis
     /** When Kubernetes last answered, or `since` if it has not answered yet. */
     answeredAt: Millis

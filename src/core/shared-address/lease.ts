@@ -141,6 +141,7 @@ function isGoingDown(state: NodeState): boolean {
   }
 }
 
+/** Returns this server's priority for the virtual IP (its fitness). A higher value wins. */
 function computeFitness(state: NodeState, now: Millis): Fitness {
   const { isLeaving, isDraining, lastHealthyAt, heldUntil } = state.address
   if (isLeaving || isDraining || isGoingDown(state)) return FITNESS_GOING_DOWN
@@ -191,6 +192,7 @@ function nextRequestAt(state: NodeState, now: Millis): Millis {
   if (leaseState.dropping !== null || !mayHoldAddress(state)) return NEVER
 
   const fitness = computeFitness(state, now)
+  // The lease holder renews at a fixed interval, and at once if its fitness has changed.
   if (leaseState.heldUntil !== null) {
     return fitness === leaseState.requestedFitness
       ? millis(leaseState.requestedAt + ADDRESS_RENEW_INTERVAL_MS)
@@ -201,6 +203,8 @@ function nextRequestAt(state: NodeState, now: Millis): Millis {
   const { promise } = leaseState
   if (promise?.to === state.id && leaseState.granted.size > 0) return leaseState.nextRequestAt
 
+  // Ask once the current promise has expired, staggered by node ID. A server that is fitter than the lease holder does
+  // not wait for the expiry. In both cases, less fit servers ask later.
   const otherVoters = votersOf(state).filter((id) => state.links.has(id) && id !== promise?.to)
   const rank = otherVoters.filter((id) => id < state.id).length
   const freeAt =
@@ -259,6 +263,7 @@ export function handleAddressAnswer(step: Step, from: NodeId, message: MessageOf
   // Expire the lease on the virtual IP before counting this answer. Otherwise answers that were queued while the daemon
   // was frozen could renew a lease that has already run out.
   expireLease(step)
+  // Ignore answers to another daemon process and to requests that were given back, and all answers during a release.
   if (
     session !== sessionTag(step.state) ||
     requestedAt <= leaseState.ignoreAnswersUpTo ||
@@ -343,6 +348,7 @@ export function handleAddressRequest(step: Step, from: NodeId, message: MessageO
 const mayGrant = (step: Step, { voters, holds }: MessageOf<'address.ask'>): boolean =>
   mayVote(step.state) && voters === votersTag(step) && (holds || mayGrantNewLease(step.state, step.now))
 
+/** Decides this voter's answer to a request for the lease. A grant is recorded as its promise. */
 function answerRequest(
   step: Step,
   from: NodeId,

@@ -1,5 +1,6 @@
 /**
- * Defines the request to power off the cluster (rule 15 of docs/protocol.md), and each machine's record of it.
+ * Defines the request to power off the cluster, and each machine's record of it. Each reachable machine powers off
+ * once, before the deadline (rule 15 of docs/protocol.md).
  *
  * Servers send the request to all members directly, instead of adding it to the plan. A shutdown on UPS power cannot
  * wait for a quorum, and a request in the plan would still be there after the next boot.
@@ -41,7 +42,9 @@ export const shutdownRequestMessageSchema = z.object({
   ids: z.array(z.string().max(36)).max(REQUEST_IDS_MAX).readonly(),
   who: z.string().max(64),
   why: z.string().max(256).nullable(),
+  /** The receiver's boot ID. */
   boot: z.string().max(64),
+  /** The deadline, as the receiver's uptime. */
   until: z.number(),
   timeoutMs: timeoutSchema,
   stage: stageSchema,

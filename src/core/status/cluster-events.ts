@@ -1,6 +1,9 @@
 /**
  * Derives notification events, such as a halted rollout or a lost quorum, from the status and history. All members give
  * an event the same `id` so that duplicates can be dropped; a timestamp in the ID may differ by one minute.
+ *
+ * An alert is an event about a lasting condition, and stays open until another event resolves it. The stored record
+ * lists the open alerts as `standing`.
  */
 
 import * as z from 'zod'
@@ -101,7 +104,7 @@ export const DATA_AT_RISK_PATTERN =
   /^(?:volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\.|backup\.(?:too-old|not-copied))/
 
 export interface ClusterEventUpdate {
-  /** The cluster state for which events have now been recorded. */
+  /** The updated record of reported events. */
   readonly told: DeliveredEvents
   readonly events: readonly ClusterEvent[]
   /** The IDs of outage alerts that proved false: the cluster was healthy, and only this machine was disconnected. */
@@ -147,6 +150,8 @@ export function buildClusterEvents(
     openEvents,
     conditions.filter(({ key, isDue }) => isDue && !openEvents.some((openEvent) => openEvent.key === key)),
   )
+  // An alert ends once its condition is certainly gone. An alert that was raised without a leader also waits for the
+  // history, which shows whether it was false.
   const endedEvents = openEvents.filter(
     ({ key, isDoubtful }) =>
       !conditions.some((condition) => condition.key === key) &&
@@ -404,6 +409,8 @@ function endsBlackout(
   if (electedAt === null || parseTime(at) - parseTime(electedAt) > QUORUM_EVENT_DELAY_MS) return false
 
   const serverCount = status.nodes.filter(({ role }) => role === 'server').length
+  // An `unguarded` entry records a reboot without the disruption lock. Only the entry that completes the majority
+  // raises the event.
   return entriesInTerm.filter((entry) => entry.cause === 'unguarded').length === majorityOf(serverCount)
 }
 

@@ -1,4 +1,7 @@
-/** Defines the health reports about machines and apps, which members request from each other on demand. */
+/**
+ * Defines the health reports about machines and apps, which members request from each other on demand, and summarises
+ * them for display.
+ */
 import * as z from 'zod'
 import type { Inferred } from '../base/inferred.ts'
 import { joinNames } from '../base/join-names.ts'
@@ -213,8 +216,8 @@ export const isAppUp = (app: AppHealth): boolean =>
   app.ready >= app.wanted && !isAppDown(app) && !app.isCrashing
 
 /** Whether the app should be running, but cannot serve any client. */
-export const isAppDown = ({ ready, wanted: desired, isUnreachable }: AppHealth): boolean =>
-  desired > 0 && (ready === 0 || isUnreachable === true)
+export const isAppDown = ({ ready, wanted, isUnreachable }: AppHealth): boolean =>
+  wanted > 0 && (ready === 0 || isUnreachable === true)
 
 export const isSystemApp = ({ namespace }: Pick<AppHealth, 'namespace'>): boolean =>
   namespace === 'kube-system'

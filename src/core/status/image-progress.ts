@@ -1,4 +1,9 @@
-/** Describes a machine's progress in an OS image rollout. */
+/**
+ * Describes a machine's progress in an OS image rollout.
+ *
+ * In a machine's report, `trial` is the step whose image is being test-booted, `staged` is the rollout whose image is
+ * installed, and `open` says whether the maintenance window is open.
+ */
 
 import type { NodeId } from '../base/ids.ts'
 import type { StateAt } from '../base/step.ts'

@@ -37,6 +37,7 @@ export function lastCommandRollout({ history, members }: Plan): StatusRollout | 
 
   const command = redactedText(beginEntry.by?.why ?? '')
   return {
+    // Older clients know no kind for a command, so the status labels it as `os` (see `rolloutKind`).
     kind: 'os',
     number: beginEntry.index,
     reason: null,

@@ -179,6 +179,7 @@ function quarantineHint({ settings }: NodeState, where: 'here' | 'there'): strin
   }
 }
 
+/** Returns the IDs of other clusters with this token that are proven to exist, and whose gossip is recent. */
 function conflictingGeneses(state: NodeState, now: Millis): string[] {
   const ids = new Set<string>()
   for (const { signed, advancedAt } of state.gossip.records.values()) {
@@ -387,8 +388,8 @@ function noLeaderProblem(state: NodeState, plan: Plan, now: Millis, leaderlessMs
 
 function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const problems: HostProblem[] = []
-  // Warn about a peer only after the mesh has failed to reach it for MESH_CONNECT_TIMEOUT_MS. Until then, a relayed connection may
-  // still come up, or the peer may turn out to be powered off.
+  // Warn about a peer only after the mesh has failed to reach it for MESH_CONNECT_TIMEOUT_MS. Until then, a relayed
+  // connection may still come up, or the peer may turn out to be powered off.
   const unreachable = meshUnreachablePeers(state, now).filter(
     (id) => now - conditionStartTime(state.problemSince, noPathKey(id), now) >= MESH_CONNECT_TIMEOUT_MS,
   )
@@ -473,6 +474,7 @@ function withAwaitedReboot(state: NodeState, plan: Plan, now: Millis, wait: Wait
   return { ...wait, text: `${memberOf(plan, lock.node)?.name} to reboot: its command has ended` }
 }
 
+/** Returns what a node without a cluster is waiting for. `key` selects the warning in `longWaitProblem`. */
 function bootstrapWait(state: NodeState, now: Millis): { key: string; text: string } {
   const { expect, pin } = state.settings
   if (pin !== null) return { key: 'pin', text: `cluster ${pin.slice(0, 12)}, which the token is pinned to` }

@@ -1,4 +1,10 @@
-/** Builds the status document and the readable history from a node's state. */
+/**
+ * Builds the status document and the readable history from a node's state.
+ *
+ * The document keeps its released field names: `act` is the disruption lock and `attempt` its ID, `turns` lists the
+ * agents in an OS rollout step, `beside` is an OS rollout that exists next to `rollout`, and `era` is the ID of the
+ * cluster generation.
+ */
 
 import { compareText, type Millis, type NodeId } from '../base/ids.ts'
 import { levelOf, MAX_FORMAT_LEVEL } from '../base/levels.ts'
@@ -321,6 +327,7 @@ function pendingNode(state: NodeState, id: NodeId, now: Millis): StatusNode {
 }
 
 function buildVersionFields(state: NodeState, id: NodeId): Pick<StatusNode, 'version' | 'level'> {
+  // A gossip record calls the highest supported format level `rules`.
   const record = id === state.id ? { version: state.version, rules: MAX_FORMAT_LEVEL } : recordOf(state, id)
   return record === undefined ? {} : { version: record.version, level: record.rules }
 }
@@ -362,6 +369,7 @@ function datastoreStatus(
 
   if (kind === 'none') return { kind, version: null, healthy: plan !== null, members: [] }
   const members = source?.members ?? []
+  // The datastore exists if it has an ID, or if it is being rebuilt from the data that `remains` on some servers.
   const isFormed = plan !== null && (plan.datastore.clusterId ?? plan.datastore.remains) !== null
   return {
     kind,
@@ -394,6 +402,7 @@ function buildAgentStepStatuses(state: NodeState, plan: Plan, now: Millis): Stat
   })
 }
 
+/** The text for each type of history entry (`cause`). It follows the name of the entry's machine, or "the cluster". */
 const HISTORY_TEXTS: Readonly<Record<string, string>> = {
   founded: 'has formed',
   lead: 'leads',
@@ -495,6 +504,7 @@ export function buildHistory(state: NodeState, onBug = rethrow): HistoryEntry[] 
     text: `formed as ${state.genesisId?.slice(0, 12)}`,
     by: null,
   }
+  // The k3s or k0s version of the latest settings change so far. Later entries show it instead of "new settings".
   let version: string | null = null
 
   const toHistoryEntry = (entry: Plan['history'][number]): HistoryEntry => {

@@ -33,6 +33,7 @@ export function buildRestoreStatus(
 export function trackRestore(step: Step): void {
   const { state, now } = step
   const plan = planOf(state)
+  // The two numbers are equal unless the datastore was rebuilt or restored after its creation.
   if (plan === null || plan.datastore.epoch === plan.datastore.made) return
 
   for (const [id, until] of state.restoring) {

@@ -1,4 +1,9 @@
-/** Builds the rollout status: what each machine is doing or waiting for. */
+/**
+ * Builds the rollout status: what each machine is doing or waiting for.
+ *
+ * In the result, `beside` is the OS rollout if another rollout occupies `rollout`. The plan stores a `muster run --all`
+ * as `errand`.
+ */
 
 import { sortedBy } from '../base/codec.ts'
 import type { NodeId } from '../base/ids.ts'
@@ -49,6 +54,7 @@ export function buildRolloutStatuses(
     : { rollout: lastCommand, beside: imageRollout }
 }
 
+/** Ranks a rollout that is not running first, then a running one, and a deferred one last. */
 function urgencyOf(rollout: StatusRollout): number {
   if (rollout.state !== 'running') return 2
   return rollout.isDeferred === true ? 0 : 1

@@ -1,4 +1,8 @@
-/** Sends a machine's most serious problem to its peers, so that every machine's status shows it. */
+/**
+ * Sends a machine's most serious problem to its peers, so that every machine's status shows it.
+ *
+ * The message for that has the released name `trouble`.
+ */
 
 import { setBounded } from '../base/bounded-map.ts'
 import type { Millis, NodeId } from '../base/ids.ts'

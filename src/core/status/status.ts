@@ -86,6 +86,7 @@ const rolloutSchema = z.object({
   command: z.string().optional(),
   /** The digests of the OS images being installed. Absent for a rollback, and in releases up to 0.4.0. */
   digests: z.array(z.string()).optional(),
+  /** True for a rollback. */
   isBack: z.boolean(),
   /** Set if the rollout has only agents left that were unreachable. It then blocks no other work. */
   isDeferred: z.boolean().optional(),
@@ -137,6 +138,7 @@ export function countDone({ nodes }: StatusRollout): { readonly done: number; re
 const lockSchema = z.object({
   kind: z.string(),
   node: z.string(),
+  /** The ID of the lock. */
   attempt: z.number(),
   ageMs: z.number(),
   /** Who requested the disruption lock and why, or null if muster took the lock automatically. */
@@ -160,6 +162,7 @@ export const statusSchema = z.object({
     /** A public ID of the network, which stays the same when the token is rotated. Releases up to 0.3.0 omit it. */
     networkId: z.string().optional(),
     state: z.enum(['discovering', 'founding', 'formed', 'degraded', 'conflict']),
+    /** The number of machines that form the cluster. */
     expect: z.number(),
     /** The ID of the cluster generation, which changes with each `muster recover`. */
     era: z.string().nullable(),

@@ -11,7 +11,11 @@ import { type AppPod, fullName, type Workload, type WorkloadIndex } from './work
 export const APP_START_GRACE_MS = 10 * 60_000
 const REASON_LENGTH_MAX = 300
 
-/** The reasons why a pod is not serving, by priority. The first that applies to any pod is shown for the app. */
+/**
+ * The reasons why a pod is not serving, by priority. The first that applies to any pod is shown for the app. `lost`:
+ * its machine or volume is unavailable. `stuck`: it fails or takes too long. `left-behind`: it is on a failed machine,
+ * and is being replaced. `over`: it has terminated or is terminating.
+ */
 const CAUSES_BY_PRIORITY = ['lost', 'stuck', 'starting', 'left-behind', 'over'] as const
 
 interface PodReason {
@@ -105,6 +109,9 @@ function withQuotaHint(failure: string, pods: readonly AppPod[]): string {
   return `its old pod on ${machine} uses up the ResourceQuota ${quota}: raise the quota, or run \`kubectl -n ${namespace} delete pod --force ${name}\``
 }
 
+/**
+ * Estimates when the app last served: the latest change of a pod's readiness, or last contact with a failed machine.
+ */
 const lastServedAt = (pods: readonly AppPod[], { unreachable }: WorkloadIndex): number =>
   pods.reduce(
     (latest, { machine, changedAt }) => Math.max(latest, unreachable.get(machine ?? '') ?? changedAt),

@@ -5,6 +5,7 @@ import type { AppNode, AppPod, NotSpread, Workload, WorkloadIndex } from './work
 
 export interface Crowding {
   readonly machine: string
+  /** {@link CROWDING_HINTS} explains each cause. */
   readonly cause: NotSpread | 'volume' | 'single' | 'short' | 'kept' | 'no-place' | 'chance'
 }
 
@@ -17,9 +18,7 @@ export function findCrowding(app: Workload, index: WorkloadIndex): Crowding | nu
 }
 
 function findCrowdingCause(app: Workload, machine: string, index: WorkloadIndex): Crowding['cause'] {
-  const pods = index
-    .podsOf(app)
-    .filter(({ isTerminated: isOver, isTerminating: isLeaving }) => !isOver && !isLeaving)
+  const pods = index.podsOf(app).filter(({ isTerminated, isTerminating }) => !isTerminated && !isTerminating)
   if (pods.some((pod) => !index.isServing(pod)) || pods.length !== app.wanted) return 'short'
   if (pods.some((pod) => index.localVolumeOf(pod) !== undefined)) return 'volume'
   if (app.wanted === 1) return 'single'

@@ -1,4 +1,7 @@
-/** Decides which apps a rollout waits for, and which pods a drain must not evict yet (rule 28 of docs/protocol.md). */
+/**
+ * Decides which apps a rollout waits for, and which pods a drain must not evict yet, so that an app keeps its last
+ * ready replica (rule 28 of docs/protocol.md).
+ */
 import { compareText } from '../../base/ids.ts'
 import type { EvictionHold } from '../../rollouts/drain-pass.ts'
 import type { DegradedApps } from '../../rollouts/state.ts'
@@ -35,7 +38,7 @@ export function evictionHoldsOn(
   }
 
   function findEvictionHoldCause(pod: AppPod, app: Workload): EvictionHold['cause'] | null {
-    const pods = index.podsOf(app).filter(({ isTerminated: isOver }) => !isOver)
+    const pods = index.podsOf(app).filter(({ isTerminated }) => !isTerminated)
     const readyPods = pods.filter((replica) => index.isServing(replica))
     if (app.wanted < 2 || readyPods.some((replica) => !drainingMachines.has(replica.machine ?? ''))) {
       return null

@@ -20,6 +20,7 @@ export interface AppJob {
 export function listInterruptedJobs(jobs: readonly AppJob[], pods: readonly AppPod[]): string[] {
   const podsByOwner = Map.groupBy(pods, ({ owner }) => owner)
 
+  // A failed pod that no longer exists was deleted, because Kubernetes would otherwise have kept it.
   const hasLostPod = (job: AppJob): boolean => {
     const jobPods = podsByOwner.get(workloadKey({ ...job, kind: 'Job' })) ?? []
     return (

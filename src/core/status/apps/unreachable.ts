@@ -20,8 +20,8 @@ export function unreachableAppWarnings(
     wallMs - createdAt >= INSTALL_GRACE_MS
 
   const groupsWithoutController = listIngressGroups(index).filter(
-    ({ controllers, isControllerKnown: isKnown, ingresses }) =>
-      controllers.length === 0 && isKnown && ingresses.some(isPastGrace),
+    ({ controllers, isControllerKnown, ingresses }) =>
+      controllers.length === 0 && isControllerKnown && ingresses.some(isPastGrace),
   )
 
   // Skip Services that use the built-in load balancer of k3s, because a failure of its DaemonSet is reported
@@ -67,6 +67,7 @@ export function traefikInstallation({ snapshot }: WorkloadIndex, className: stri
   return `k3s is still installing Traefik with the pod ${fullName(pod)}${locationText}: ${state}`
 }
 
+/** Returns a test for the Services that k3s' own load balancer serves. The labels of its DaemonSets name them. */
 export function balancedByK3s({ snapshot }: WorkloadIndex): (service: AppService) => boolean {
   const label = 'svccontroller.k3s.cattle.io/svc'
   const names = new Set(

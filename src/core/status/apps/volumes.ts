@@ -1,4 +1,7 @@
-/** Describes how a command affects Kubernetes volumes, for the command's confirmation prompt. */
+/**
+ * Describes Kubernetes volumes: how a command affects them, for its confirmation prompt or its veto, and how well they
+ * are backed up, for the status.
+ */
 
 import * as z from 'zod'
 import type { Inferred } from '../../base/inferred.ts'
@@ -101,6 +104,7 @@ export function lastReplicaVeto(
   machine: string,
   liveMachines: readonly string[],
 ): Veto | null {
+  // The joined names equal `machine` only if it is the one live machine with a replica.
   const lastReplicaVolumes = volumes.filter(
     ({ replicas = [] }) => liveMachines.filter((name) => replicas.includes(name)).join() === machine,
   )

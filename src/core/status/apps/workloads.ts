@@ -276,8 +276,8 @@ export class WorkloadIndex {
     return this.#podsByOwner.get(workloadKey(workload)) ?? []
   }
 
-  isServing({ isReady, isTerminating: isLeaving, machine }: AppPod): boolean {
-    return isReady && !isLeaving && !this.unreachable.has(machine ?? '')
+  isServing({ isReady, isTerminating, machine }: AppPod): boolean {
+    return isReady && !isTerminating && !this.unreachable.has(machine ?? '')
   }
 
   /** Counts a workload's ready pods from the pod list, because the workload's status can be stale after a failure. */
@@ -299,6 +299,7 @@ export class WorkloadIndex {
 
   /** Returns the workloads whose pods the Service selects. */
   workloadsBehind({ namespace, selector }: AppService): Workload[] {
+    // Start from the selector's label that the fewest workloads have.
     const [candidates = []] = labelKeys(namespace, selector)
       .map((key) => this.#workloadsByLabel.get(key) ?? [])
       .sort((a, b) => a.length - b.length)
