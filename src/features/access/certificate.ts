@@ -36,6 +36,7 @@ export async function issueCertificate(
       publicKey: keyPair.publicKey,
       signingKey: await crypto.subtle.importKey('pkcs8', caKey, signingAlgorithm, false, ['sign']),
       extensions: [
+        // The certificate is not a CA. The final `true` marks an extension as critical.
         new x509.BasicConstraintsExtension(false, undefined, true),
         new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
         new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.clientAuth]),

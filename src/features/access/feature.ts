@@ -75,6 +75,7 @@ export function accessFeature(context: AccessContext): Feature {
       const servers = context
         .members()
         .filter(({ role, alive }) => role === 'server' && alive)
+        // Try this server first.
         .toSorted((a, b) => Number(b.id === context.self) - Number(a.id === context.self))
         .map(({ address }) => ({ host: address, port }))
       return connectToFirst('the Kubernetes API', servers)

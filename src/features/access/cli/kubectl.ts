@@ -41,6 +41,7 @@ const kubeconfigChangeError = (): CliError =>
   )
 
 async function runKubectl(args: readonly string[], context: Context): Promise<void> {
+  // Refuse the `kubectl config` commands that write, unless they name another file or only ask for help.
   if (/^config (set|unset|rename|delete)\b(?!.* (--kubeconfig|--help|-h)\b)/.test(args.join(' '))) {
     throw kubeconfigChangeError()
   }
