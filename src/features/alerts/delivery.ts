@@ -2,6 +2,8 @@
  * Records cluster events, and delivers them to this machine's webhook, in order and at least once. The leader sends
  * cluster-wide events, and another member takes over if it does not. An event that is resolved before its delivery is
  * skipped, so that nobody is paged for a quorum that was lost an hour ago.
+ *
+ * An outbox entry stores its event under the released name `notice`.
  */
 
 import { backOffMs } from '../../core/base/back-off.ts'

@@ -33,7 +33,7 @@ const entrySchema = z.object({
 export type OutboxEntry = z.infer<typeof entrySchema>
 
 const outboxSchema = z.object({
-  /** The cluster state for which events were already recorded, or null before the first check. */
+  /** The record of the events that were already raised, or null before the first check. */
   told: deliveredEventsSchema.nullable(),
   /** The app outages for which events were already recorded. This field is absent in files from older releases. */
   outages: z.array(outageSchema).default([]),
@@ -87,12 +87,12 @@ export class ClusterEventOutbox {
    * "resolved" event is kept.
    */
   async add(
-    { told: reportedState, events: newEvents, falseAlertIds: falseAlarmIds }: ClusterEventUpdate,
+    { told: reportedState, events: newEvents, falseAlertIds }: ClusterEventUpdate,
     outages: readonly Outage[],
     isToBeSent: boolean,
   ): Promise<void> {
     const isUnsentFalseAlarm = ({ notice: event, sentBy }: OutboxEntry): boolean =>
-      falseAlarmIds.includes(event.id) && (sentBy === null || sentBy === 'nobody')
+      falseAlertIds.includes(event.id) && (sentBy === null || sentBy === 'nobody')
 
     const falseAlarmEndIds = this.#content.entries
       .filter(isUnsentFalseAlarm)

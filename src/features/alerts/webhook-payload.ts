@@ -13,6 +13,7 @@ export interface EventDocument {
   readonly hint: string
   readonly cluster: { readonly id: string | null; readonly network: string }
   readonly machine: { readonly id: string; readonly name: string }
+  /** The number of undelivered events that were dropped since the last delivery. */
   readonly lost: number
 }
 
@@ -111,5 +112,6 @@ function encodeHeaderValue(text: string): string {
 function truncateToBytes(text: string, maxBytes: number): string {
   const bytes = Buffer.from(text)
   if (bytes.length <= maxBytes) return text
+  // With `stream`, the decoder omits a character that the cut has split.
   return new TextDecoder().decode(bytes.subarray(0, maxBytes - 3), { stream: true })
 }

@@ -1,6 +1,8 @@
 /**
  * Raises an event when all pods of an app stay on one machine. The event is stored in the servers' shared list of
  * outages, so that a new leader does not send it again.
+ *
+ * For such an entry, `down` is the warning and `up` is the event that ends it.
  */
 import { joinNames } from '../../../core/base/join-names.ts'
 import { fullName, groupBy, workloadKey } from '../../../core/status/apps/workloads.ts'
@@ -34,6 +36,7 @@ export interface RiskState {
   readonly unreportedSince: ReadonlyMap<string, number>
 }
 
+/** Raises and ends the warnings. `isWhole` is false if `apps` omits some apps. */
 export function watchRisks(
   previous: RiskState,
   { apps, isWhole }: { readonly apps: readonly AppHealth[]; readonly isWhole: boolean },

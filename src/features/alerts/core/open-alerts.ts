@@ -8,9 +8,10 @@ export function openAlertIds(
   events: readonly ClusterEvent[],
   { standing }: DeliveredEvents,
   outages: readonly Outage[],
-  { rollout, beside: siblingRollout }: StatusDocument,
+  { rollout, beside: osRollout }: StatusDocument,
 ): string[] {
-  const haltedCount = [rollout, siblingRollout].filter((candidate) => candidate?.state === 'halted').length
+  // No event resolves a halt, so the newest halt events count as open, one for each rollout that is still halted.
+  const haltedCount = [rollout, osRollout].filter((candidate) => candidate?.state === 'halted').length
   const haltEvents = events
     .filter(({ event }) => event === 'rollout.halted')
     .toReversed()

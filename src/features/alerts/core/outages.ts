@@ -37,7 +37,9 @@ export const OUTAGES_MAX = 128
 
 export const outageSchema = z.object({
   apps: z.array(z.string().max(600)).max(APPS_PER_OUTAGE_MAX),
+  /** The event that began the outage. */
   down: clusterEventSchema,
+  /** The event that ended the outage, or null while it lasts. */
   up: clusterEventSchema.nullable(),
   /** Set if the apps are not down, but at risk because they run on a single machine (lasting-risks.ts). */
   isRisk: z.literal(true).optional(),
