@@ -1,4 +1,7 @@
-/** Defines the report on an app, which is one manifest in the plan. Read-only users see it, so it omits the YAML. */
+/**
+ * Defines the reports on an app, which is one manifest in the plan. Read-only users see the app's report, so it omits
+ * the YAML. The report on its Helm release contains secrets, and is only for operators.
+ */
 import * as z from 'zod'
 
 export const REASON_LENGTH_MAX = 600
@@ -87,11 +90,13 @@ export const releaseReportSchema = z.object({
   namespace: dnsLabelSchema,
   /** The namespace in which the release still exists after a failed `helm uninstall`, or null. */
   orphanNamespace: dnsLabelSchema.nullable(),
+  /** A value in the HelmChart that changes to make Helm run again with the same chart. Empty if there is none. */
   attempt: z.string(),
   isDeployed: z.boolean(),
   error: z.string().nullable(),
   objects: z.array(appObjectSchema),
   keptOnUninstall: z.array(appObjectSchema),
+  /** The release's objects whose deletion destroys data, including those from earlier revisions. */
   withData: z.array(appObjectSchema),
   /** The YAML of the deployed objects and hooks, or null if there is no release. */
   rendered: z.string().nullable(),

@@ -126,6 +126,7 @@ export function startApps(options: AppsOptions): Apps {
     release: (request) => monitor.release(request),
     hasLeftovers: (name) => monitor.hasLeftovers(name),
     problems: () => monitor.problems(),
+    // Polling starts here. `pollEvery` returns the function that stops it.
     stop: pollEvery(POLL_INTERVAL_MS, () => void monitor.refresh(false)),
   }
 }

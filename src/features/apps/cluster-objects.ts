@@ -114,7 +114,7 @@ export class ClusterObjects {
     }
   }
 
-  /** Returns an object with this label that no other object owns, or null. */
+  /** Returns the kind and name of an object with this label that no other object owns, or null. */
   async findUnownedWithLabel(label: string): Promise<string | null> {
     const groups = (await readObject(this.#api, '/apis', groupsSchema))?.groups ?? []
     for (const apiVersion of ['v1', ...groups.map(({ preferredVersion }) => preferredVersion.groupVersion)]) {

@@ -163,7 +163,10 @@ async function refusalOfBreakage(
   return null
 }
 
-/** Protects the claims that the changes delete (rule 25 of docs/protocol.md). Returns a refusal if that fails. */
+/**
+ * Keeps the claims that the changes delete until their volumes are backed up (rule 25 of docs/protocol.md). Returns a
+ * refusal if that fails.
+ */
 async function holdClaims(
   dependencies: GuardDependencies,
   changes: readonly ManifestChange[],

@@ -1,4 +1,4 @@
-/** Collects which app images each machine has imported. */
+/** Collects which app images each machine has imported, and checks whether a machine's disks are nearly full. */
 
 import { statfs } from 'node:fs/promises'
 import * as z from 'zod'

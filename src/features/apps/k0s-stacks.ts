@@ -23,6 +23,7 @@ export async function readStackVerdict(check: ManifestCheck): Promise<ApplyVerdi
   if (parseError !== null) return { kind: 'missing', reason: 'k0s cannot read it' }
 
   const cluster = new ClusterObjects(check.api, null)
+  // An empty manifest, as after `muster app remove`, is applied once k0s has pruned all objects of the stack.
   if (objects.length === 0) {
     const leftover = await cluster.findUnownedWithLabel(`${K0S_STACK_LABEL}=${check.owner}`)
     if (leftover === null) return { kind: 'applied' }
@@ -47,6 +48,7 @@ export async function readStackVerdict(check: ManifestCheck): Promise<ApplyVerdi
   for (const { object, last: previous } of unapplied.slice(0, DRY_RUNS_MAX)) {
     refusals.push(await cluster.dryRunApply(object, previous))
   }
+  // Make k0s retry if an object passed its dry run (null), or if some objects were not tried.
   if (refusals.includes(null) || unapplied.length > DRY_RUNS_MAX) await check.touch()
   return { kind: 'missing', reason: null, ...refusals.find((refusal) => refusal !== null) }
 }

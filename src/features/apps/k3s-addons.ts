@@ -28,6 +28,7 @@ export async function readAddonVerdict(check: ManifestCheck): Promise<ApplyVerdi
   const addon = await readObject(check.api, `${ADDONS_PATH}/${check.owner}`, addonSchema)
   if (addon?.spec.checksum === check.sha256) return { kind: 'applied' }
 
+  // k3s shows no partial progress, so there is only one stage.
   const isStalled = check.stalledMs('') >= EVENT_TIMEOUT_MS
   const refusal = (await lastFailure(check)) ?? (isStalled ? await dryRun(check) : null)
   if (refusal !== null && addon !== null) await recordPartialApply(check, addon)

@@ -337,6 +337,7 @@ export class ManifestTracker {
 
     const hasFailed = progress.kind === 'failed'
     const isNewResult = app.verdict.state !== (hasFailed ? 'refused' : 'applied')
+    // With `protect` set, this annotates the release's data, so that no later upgrade deletes it.
     if (isNewResult) await listDataObjects(check.api, chart, true)
     app.helmError = hasFailed ? progress.message : null
     return hasFailed ? HELM_FAILED : null

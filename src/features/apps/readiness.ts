@@ -77,6 +77,7 @@ export async function readClusterForReadiness(
     },
   }
 
+  // `isBrief` is false, so the pods and nodes are always read.
   const index = new WorkloadIndex(await readWorkloads(api, false), nodes, wallMs)
   const objects: LiveObject[] = []
   // List the objects of each kind. HelmCharts get a small page size, because each can embed a whole chart archive.
@@ -229,10 +230,12 @@ function missingWorkloads(manifest: readonly AppObject[], cluster: ClusterState)
     }))
 }
 
+/**
+ * Says whose pods crash: those of a workload's `only` revision, or of the `previous` one while the updated pods have
+ * not started. Undefined if no pod crashes, or if the revision is unclear.
+ */
 function findCrashingRevision(pods: readonly AppPod[], cluster: ClusterState): Readiness['crashingRevision'] {
-  for (const pod of pods.filter(
-    ({ owner, isTerminated: isOver }) => cluster.workloads.has(owner) && !isOver,
-  )) {
+  for (const pod of pods.filter(({ owner, isTerminated }) => cluster.workloads.has(owner) && !isTerminated)) {
     if (pod.containerError?.crashed === undefined && findCrashLoop(pod, cluster.index) === null) continue
     const otherRevisionPods = pods.filter(({ owner, parent }) => owner === pod.owner && parent !== pod.parent)
     if (otherRevisionPods.length === 0) return 'only'

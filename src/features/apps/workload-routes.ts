@@ -100,6 +100,7 @@ export function workloadRoutes(
 
   return {
     readinessHere: () => Array.fromAsync(readLocalReadiness({ app: ALL_APPS })),
+    // Polling starts here, so that a new plan is noticed without a request. The result stops it.
     stop: pollEvery(PLAN_POLL_INTERVAL_MS, planAgeMs),
     peerCalls: [
       handleCall(READINESS_CALL, readLocalReadiness),

@@ -85,6 +85,7 @@ export async function chartProgress(chart: HelmChart, check: ChartCheck): Promis
   const configHash =
     job.spec.template.metadata.annotations[CONFIG_HASH]?.replace('SHA256=', '').slice(0, 63) ?? ''
   const revisions = await readRevisions(check.api, chart)
+  // The revisions are sorted newest first. Those of the current Job have its configuration hash.
   const firstOlderIndex = revisions.findIndex((revision) => revision.hash !== configHash)
   const currentRevisions = firstOlderIndex < 0 ? revisions : revisions.slice(0, firstOlderIndex)
 
@@ -127,6 +128,7 @@ async function throttleRetries(job: Job, isFailing: boolean, { api, stalledMs }:
     return
   }
 
+  // Each Job is suspended at most once. The annotation marks that, and such a Job is resumed after the pause.
   const shouldToggleSuspend =
     PAUSED_ANNOTATION in metadata.annotations
       ? spec.suspend && stalledMs(metadata.uid) >= PAUSE_DURATION_MS
@@ -146,7 +148,7 @@ const podsOf = (api: ApiRequester, { metadata }: Job): Promise<readonly AppPod[]
 
 /** Names the first unfinished pod and its machine as a suffix for a message. It is empty if there is no such pod. */
 export function formatPodLocation(pods: readonly AppPod[]): string {
-  const pod = pods.find(({ isTerminated: isOver, machine }) => !isOver && machine !== null)
+  const pod = pods.find(({ isTerminated, machine }) => !isTerminated && machine !== null)
   return pod === undefined ? '' : ` (pod ${pod.name} on ${pod.machine})`
 }
 

@@ -31,6 +31,7 @@ export async function releaseReport(
   const release = chart ?? { name, namespace }
   const revisions = await readRevisions(api, release)
   const currentRevision = (revisions.find(({ status }) => status === 'deployed') ?? revisions[0])?.content()
+  // With `isLeader: false`, this only reads, and never suspends or deletes the Job.
   const progress = chart && (await chartProgress(chart, { api, isLeader: false, stalledMs: () => 0 }))
   const objects = await releaseObjects(api, release)
 
@@ -50,6 +51,7 @@ export async function releaseReport(
   )
 
   return {
+    // The schema of the HelmChart CRD lists the failure policies that the controller supports.
     isSupported:
       (await nullOnStatus(404, api.request('GET', HELM_CHART_CRD_PATH)))?.includes('"retry"') ?? false,
     isNameTaken: chart !== null && chart.owner !== manifestOwnerName(name),

@@ -101,11 +101,11 @@ export async function requireUploadsAccepted(
 }
 
 export async function distributeImages(
-  { name: app, uploads, reinstatedArchives: reinstated }: AppChange,
+  { name: app, uploads, reinstatedArchives }: AppChange,
   options: AppOptions,
   context: Context,
 ): Promise<void> {
-  if (uploads.length + reinstated.length === 0) return
+  if (uploads.length + reinstatedArchives.length === 0) return
 
   if (options.yes !== true) {
     await warnAndConfirm(
@@ -130,13 +130,13 @@ export async function distributeImages(
     await sendFile(file, { isSigned: false }, client, context, archive)
     await confirmAndSend(archivesCommand(app, archive), null, options, context)
   }
-  for (const archive of reinstated) {
+  for (const archive of reinstatedArchives) {
     await confirmAndSend(archivesCommand(app, archive), null, options, context)
     context.printNote(`The earlier build of ${joinNames(archive.images)} is back.`)
   }
 
   await waitForImagesOnMachines(
-    [...uploads.map(({ archive }) => archive), ...reinstated].map(({ sha256 }) => sha256),
+    [...uploads.map(({ archive }) => archive), ...reinstatedArchives].map(({ sha256 }) => sha256),
     options,
     context,
   )

@@ -1,4 +1,7 @@
-/** Derives an app name from a file name. The version is ignored, so shop-1.5.yaml updates the app of shop-1.4.yaml. */
+/**
+ * Derives an app name from a file name, and refuses a derived name that belongs to a different app. The version is
+ * ignored, so shop-1.5.yaml updates the app of shop-1.4.yaml.
+ */
 
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { normalizeManifestName } from '../../../config/cluster/manifests.ts'
@@ -149,17 +152,17 @@ function mistakenAppReason(installedApp: AppReport, { objects, chart }: AppTarge
 
 /** Throws if a derived name would replace a different app, or make a second app of an existing one. */
 export function refuseMistakenName(
-  { name, installedApp: old, otherApps: others }: InstalledAppState,
+  { name, installedApp, otherApps }: InstalledAppState,
   target: AppTarget,
 ): void {
-  if (old?.objects === null && old.sha256 !== sha256Hex(target.text)) {
+  if (installedApp?.objects === null && installedApp.sha256 !== sha256Hex(target.text)) {
     throw new UsageError(
       unknownDeletionsWarning(name),
       `if this manifest is an update of that app, pass \`--name ${name}\``,
     )
   }
 
-  const reason = old && mistakenAppReason(old, target)
+  const reason = installedApp && mistakenAppReason(installedApp, target)
   if (reason) {
     throw new UsageError(
       `an app named ${name} already exists, and ${reason}`,
@@ -168,7 +171,9 @@ export function refuseMistakenName(
   }
 
   const owner =
-    old === undefined ? others.find((app) => sharedObjectsWarning(app, target.objects) !== null) : undefined
+    installedApp === undefined
+      ? otherApps.find((app) => sharedObjectsWarning(app, target.objects) !== null)
+      : undefined
   if (owner !== undefined) {
     throw new UsageError(
       `${sharedObjectsWarning(owner, target.objects)}`,

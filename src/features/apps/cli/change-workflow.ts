@@ -58,11 +58,11 @@ export async function deploy(
     throw outdatedError === null ? error : refusedError(outdatedError)
   })
 
-  const { name, sha256, isSameManifest, hasNewImages, missingObjects: missing, added, deleted } = change
+  const { name, sha256, isSameManifest, hasNewImages, missingObjects, added, deleted } = change
   const claims = await claimsToBackUp(change.objectsAtRisk, options, context)
   const warnings = [...change.warnings, ...backupLines(claims, options)]
   const hints = await volumeHints(change, options, context)
-  const changed = !isSameManifest || hasNewImages || missing.length > 0
+  const changed = !isSameManifest || hasNewImages || missingObjects.length > 0
   const message = `${name} ${resultText(change, options.dryRun === true)}`
 
   const printResult = (extraLines: readonly string[], urls?: readonly string[]): void =>
@@ -104,37 +104,44 @@ function volumeHints(
 
 /** Asks the cluster for everything that the change depends on. It changes nothing. */
 export async function readChange(
-  { name, source, apps, isNameDerived, storedArchives: stored = [] }: Deployment,
+  { name, source, apps, isNameDerived, storedArchives = [] }: Deployment,
   options: DeployOptions,
   context: Context,
 ): Promise<AppChange> {
   const client = context.connect(options)
   const kinds = await fetchServedKinds(client)
   const listedApp = apps.find((app) => app.name === name)
-  const old = listedApp && withEffectiveNamespaces(await withStrays(listedApp, options, context), kinds)
+  const installedApp =
+    listedApp && withEffectiveNamespaces(await withStrays(listedApp, options, context), kinds)
 
-  const present = {
+  const installed = {
     name,
-    installedApp: old,
+    installedApp,
     otherApps: apps.filter((app) => app !== listedApp).map((app) => withEffectiveNamespaces(app, kinds)),
-    hasLeftovers: old === undefined && (await readLeftovers(name, client)),
+    hasLeftovers: installedApp === undefined && (await readLeftovers(name, client)),
     archives: await readArchives(client),
   }
 
   const requestedTarget =
     'text' in source
       ? manifestTarget(source, options, kinds)
-      : await chartTarget(source, present, kinds, options, context)
-  if (isNameDerived) refuseMistakenName(present, requestedTarget)
+      : await chartTarget(source, installed, kinds, options, context)
+  if (isNameDerived) refuseMistakenName(installed, requestedTarget)
 
   // A rollback also undoes the labels that the newer version has given a Namespace.
   const readCurrent = async () =>
-    old === undefined || options.isRollback ? '' : await fetchCurrentManifest(old, client)
+    installedApp === undefined || options.isRollback ? '' : await fetchCurrentManifest(installedApp, client)
 
-  const target = await keepNeededNamespaces(present, requestedTarget, readCurrent)
+  const target = await keepNeededNamespaces(installed, requestedTarget, readCurrent)
   const rendered = target.chart ? target.chart.rendered : target.text
-  const uploads = await openImageArchives(options.image ?? [], rendered, old !== undefined, options, context)
-  return computeChange(present, target, { uploads, storedArchives: stored })
+  const uploads = await openImageArchives(
+    options.image ?? [],
+    rendered,
+    installedApp !== undefined,
+    options,
+    context,
+  )
+  return computeChange(installed, target, { uploads, storedArchives })
 }
 
 function manifestTarget(
@@ -155,17 +162,17 @@ function manifestTarget(
 }
 
 export function resultText(
-  { installedApp: old, target, isSameManifest, hasNewImages, missingObjects: missing }: AppChange,
+  { installedApp, target, isSameManifest, hasNewImages, missingObjects }: AppChange,
   isPreview: boolean,
 ): string {
   const isChanged = !isSameManifest || hasNewImages
-  if (isChanged && isPreview) return `would be ${old ? 'updated' : 'added'}: ${target.summary}`
+  if (isChanged && isPreview) return `would be ${installedApp ? 'updated' : 'added'}: ${target.summary}`
   if (isChanged) return `is applied: ${target.summary}`
 
-  if (missing.length > 0 && isPreview) {
-    return `is unchanged, and applying it would recreate ${formatAppObjects(missing)}`
+  if (missingObjects.length > 0 && isPreview) {
+    return `is unchanged, and applying it would recreate ${formatAppObjects(missingObjects)}`
   }
-  if (missing.length > 0) return `is applied, and got back ${formatAppObjects(missing)}`
+  if (missingObjects.length > 0) return `is applied, and got back ${formatAppObjects(missingObjects)}`
   const result = isPreview ? 'is unchanged' : 'is applied, and is unchanged'
   return target.chart ? `${result}: ${target.summary}` : result
 }

@@ -42,17 +42,17 @@ export interface AppChange
 }
 
 export function computeChange(
-  present: InstalledAppState,
+  installed: InstalledAppState,
   target: AppTarget,
   images: ChangeImages,
 ): AppChange {
-  const { name, installedApp } = present
+  const { name, installedApp } = installed
   const sha256 = sha256Hex(target.text)
   const isSameManifest = installedApp?.sha256 === sha256
-  const existingObjects = objectsBefore(present, target, isSameManifest)
+  const existingObjects = objectsBefore(installed, target, isSameManifest)
   const missing = listStrays(installedApp, 'deleted')
-  const deletions = withChartDeletions(manifestDeletions(present, existingObjects, target), target)
-  const reinstated = archivesToReinstate(present, images.storedArchives)
+  const deletions = withChartDeletions(manifestDeletions(installed, existingObjects, target), target)
+  const reinstated = archivesToReinstate(installed, images.storedArchives)
   const uploaded = images.uploads.map(({ archive }) => archive)
 
   return {
@@ -64,16 +64,16 @@ export function computeChange(
     uploads: images.uploads,
     reinstatedArchives: reinstated,
     missingObjects: missing,
-    hasNewImages: reinstated.length > 0 || !areInEffect(uploaded, present),
+    hasNewImages: reinstated.length > 0 || !areInEffect(uploaded, installed),
     added: addedObjects(existingObjects, missing, target),
     deleted: deletions.deleted,
     objectsAtRisk: deletions.objectsAtRisk,
     warnings: [
       ...deletions.lines,
-      ...(isSameManifest ? [] : sharingWarnings(present, target)),
+      ...(isSameManifest ? [] : sharingWarnings(installed, target)),
       ...(isSameManifest ? [] : (target.warnings ?? [])),
-      ...chartWarnings(present, target),
-      ...lostImageWarnings(present, images.storedArchives),
+      ...chartWarnings(installed, target),
+      ...lostImageWarnings(installed, images.storedArchives),
     ],
   }
 }
@@ -107,7 +107,7 @@ interface Deletions extends Pick<AppChange, 'deleted' | 'objectsAtRisk'> {
 
 /** Determines what Kubernetes deletes because the new manifest lacks it. */
 function manifestDeletions(
-  { name, installedApp, otherApps: others, hasLeftovers }: InstalledAppState,
+  { name, installedApp, otherApps, hasLeftovers }: InstalledAppState,
   existingObjects: readonly AppObject[] | null,
   target: AppTarget,
 ): Deletions {
@@ -120,7 +120,7 @@ function manifestDeletions(
   }
 
   const dropped = withoutObjects(existingObjects, target.objects)
-  const { deleted, lines } = predictDeletions(dropped, installedApp, others, droppedObjectsHeading(name))
+  const { deleted, lines } = predictDeletions(dropped, installedApp, otherApps, droppedObjectsHeading(name))
   return { deleted, objectsAtRisk: deleted, lines }
 }
 
@@ -134,8 +134,8 @@ function withChartDeletions(deletions: Deletions, { chart }: AppTarget): Deletio
   return { ...deletions, deleted: [...deletions.deleted, ...chart.deleted], objectsAtRisk: atRisk }
 }
 
-const sharingWarnings = ({ otherApps: others }: InstalledAppState, { objects }: AppTarget): string[] =>
-  others.flatMap((app) => sharedObjectsWarning(app, objects) ?? [])
+const sharingWarnings = ({ otherApps }: InstalledAppState, { objects }: AppTarget): string[] =>
+  otherApps.flatMap((app) => sharedObjectsWarning(app, objects) ?? [])
 
 function chartWarnings({ name, installedApp }: InstalledAppState, { chart }: AppTarget): readonly string[] {
   if (chart === undefined) return []
@@ -160,18 +160,18 @@ const hasArchive = (archives: readonly Archive[], archive: Archive): boolean =>
 const archivesOfApp = ({ name, archives }: InstalledAppState): Archive[] =>
   archives.filter(({ app }) => app === name)
 
-function archivesToReinstate(present: InstalledAppState, stored: readonly Archive[]): Archive[] {
-  const appArchives = archivesOfApp(present)
+function archivesToReinstate(installed: InstalledAppState, stored: readonly Archive[]): Archive[] {
+  const appArchives = archivesOfApp(installed)
   const available = stored.filter((archive) => hasArchive(appArchives, archive))
-  return areInEffect(available, present) ? [] : available
+  return areInEffect(available, installed) ? [] : available
 }
 
 /** Whether the app already has these archives, and no other archive has taken one of their tags. */
-function areInEffect(desiredArchives: readonly Archive[], present: InstalledAppState): boolean {
-  const appArchives = archivesOfApp(present)
+function areInEffect(desiredArchives: readonly Archive[], installed: InstalledAppState): boolean {
+  const appArchives = archivesOfApp(installed)
   for (const archive of desiredArchives) {
     if (!hasArchive(appArchives, archive)) return false
-    for (const provider of archivesInUse(present.archives, new Set(archive.images))) {
+    for (const provider of archivesInUse(installed.archives, new Set(archive.images))) {
       const isSameArchitecture = provider.architectures.some((architecture) =>
         archive.architectures.includes(architecture),
       )

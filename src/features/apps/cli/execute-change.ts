@@ -74,9 +74,9 @@ async function sendChange(
   options: DeployOptions,
   context: Context,
 ): Promise<void> {
-  const { name, target, isSameManifest, uploads, reinstatedArchives: reinstated } = change
+  const { name, target, isSameManifest, uploads, reinstatedArchives } = change
   // An unchanged manifest is sent too if it comes with images, because the servers then record a new version.
-  const hasImages = uploads.length + reinstated.length > 0
+  const hasImages = uploads.length + reinstatedArchives.length > 0
   if (isSameManifest && !hasImages) return await requireCurrent(toBasis(change), options, context)
   await withClaimBackups(claims, options, context, () =>
     sendManifest(name, target.text, reviewedChecksum(change), options, context),
@@ -133,12 +133,12 @@ async function waitUntilChartDeployed(
 
 /** Replaces stuck StatefulSet pods, and restarts the workloads whose image tags have returned to an earlier build. */
 async function finishRollback(
-  { reinstatedArchives: reinstated }: AppChange,
+  { reinstatedArchives }: AppChange,
   objects: readonly AppObject[],
   options: AppOptions,
   context: Context,
 ): Promise<void> {
-  const images = reinstated.flatMap((archive) => archive.images)
+  const images = reinstatedArchives.flatMap((archive) => archive.images)
   const routes = context.connect(options).routes(WORKLOAD_ROUTES)
   for (const { group, namespace, name, ...object } of objects) {
     const kind = workloadKindSchema.safeParse(object.kind).data

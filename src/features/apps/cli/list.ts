@@ -44,6 +44,7 @@ export function addAppList(app: CliCommand, context: Context): void {
         )
         const waitingFor = appReadiness?.blockers.map(({ reason }) => reason) ?? []
         const hasNoBlockers = row.state === 'applied' && waitingFor.length === 0
+        // Readiness is unknown (null) without a report, or if nothing blocks an app that muster cannot check.
         const ready =
           appReadiness === undefined || (hasNoBlockers && appReadiness.isUnknown) ? null : hasNoBlockers
         return { ...row, ready, urls: appReadiness?.urls ?? [], waitingFor }

@@ -1,3 +1,4 @@
+/** Holds the requests to the daemon that the commands which change an app share. */
 import { confirmAndSend, readReasonAndKey, requireAccepted } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
@@ -15,6 +16,7 @@ export async function fetchInstalledApps(
   options: AppOptions,
   context: Context,
 ): Promise<readonly AppReport[]> {
+  // These two calls only validate, and throw on an error.
   parseDuration(options.timeout)
   readReasonAndKey(options, context)
 

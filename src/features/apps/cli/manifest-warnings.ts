@@ -40,13 +40,13 @@ export const manifestEffects: Required<CliFeature>['settingsEffects'] = async (
   options,
   context,
 ) => {
-  const { warnings, objectsAtRisk: atRisk } = await manifestWarnings(
+  const { warnings, objectsAtRisk } = await manifestWarnings(
     current,
     desired,
     localManifests,
     context.connect(options),
   )
-  const claims = await claimsToBackUp(atRisk, options, context)
+  const claims = await claimsToBackUp(objectsAtRisk, options, context)
   return {
     warnings: [...warnings, ...backupLines(claims, options)],
     protect: (send) => withClaimBackups(claims, options, context, send),
@@ -119,7 +119,7 @@ export async function manifestWarnings(
 
 const mergeEffects = (effects: readonly ManifestEffect[]): ManifestEffect => ({
   warnings: effects.flatMap(({ warnings }) => warnings),
-  objectsAtRisk: effects.flatMap(({ objectsAtRisk: atRisk }) => atRisk),
+  objectsAtRisk: effects.flatMap(({ objectsAtRisk }) => objectsAtRisk),
 })
 
 /** A new manifest deletes the objects that an earlier app with the same name has left behind. */
@@ -157,13 +157,13 @@ async function chartUpgradeEffects(
     const warnings = [
       `Helm upgrades the release ${name}, and deletes the objects that its chart no longer has.`,
     ]
-    const atRisk = [...unknownPreview('', release).objectsAtRisk]
+    const objectsAtRisk = [...unknownPreview('', release).objectsAtRisk]
     if (release.hasValues && !hasValues(chartOfManifest(name, text)?.values ?? [])) {
       warnings.push(
         `The entry of ${name} has no values, so Helm keeps the previous ones. To reset them, set one value to its default.`,
       )
     }
-    effects.push({ warnings, objectsAtRisk: atRisk })
+    effects.push({ warnings, objectsAtRisk })
   }
   return effects
 }

@@ -181,9 +181,9 @@ function skipReason(
   return version.outcome === 'not-ready' ? 'never became ready' : 'is not known to have worked'
 }
 
-const noTargetError = (name: string, hasRefused: boolean): CliError =>
+const noTargetError = (name: string, hasOtherVersions: boolean): CliError =>
   new CliError(
     'MUSTER_E_REFUSED',
-    `${name} has no earlier version${hasRefused ? ' that Kubernetes accepted and that differs from the failing one' : ''}`,
-    `\`muster app history ${name}\` lists the kept versions${hasRefused ? ', and --to selects one anyway' : ''}`,
+    `${name} has no earlier version${hasOtherVersions ? ' that Kubernetes accepted and that differs from the failing one' : ''}`,
+    `\`muster app history ${name}\` lists the kept versions${hasOtherVersions ? ', and --to selects one anyway' : ''}`,
   )

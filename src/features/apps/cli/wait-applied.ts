@@ -18,7 +18,10 @@ import { concurrentChangeError } from './manifest-requests.ts'
 /** The polling interval, which matches how often members refresh app states from a server. */
 const POLL_INTERVAL_MS = 750
 
-/** Waits until Kubernetes applies or rejects the manifest. `operation` describes the work in the timeout error. */
+/**
+ * Waits until Kubernetes applies or rejects the manifest. `seen` is the app's checksum before the change, or null for a
+ * new app. `operation` describes the work in the timeout error.
+ */
 export async function waitUntilAppliedOrRefused(
   {
     name,

@@ -64,6 +64,7 @@ export async function waitUntilAppReady(
     }
     if (app?.sha256 !== sha256) continue
 
+    // A poll counts only if nothing blocks the app, and no container has restarted since the previous poll.
     stablePolls =
       app.blockers.length === 0 && app.restarts === (lastReadiness ?? app).restarts ? stablePolls + 1 : 0
     if (stablePolls === STABLE_POLLS) return app.urls

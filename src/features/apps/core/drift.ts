@@ -70,6 +70,7 @@ function differingPaths(
     )
   }
 
+  // `path.at(-2)` is the map or list that contains the field.
   if (live === undefined) return desired !== '' && isFreeForm(path.at(-2)) ? [path.join('.')] : []
   const isByKubectl = ownership === 'all' || ownership.length > 0
   const isSame = QUANTITY_FIELDS.includes(path.at(-2) ?? '')

@@ -177,6 +177,7 @@ function stillRunningVersion<V extends VersionOutcome>(
   return lastReady
 }
 
+/** Returns the newest version that has not failed, or else the newest that Kubernetes did not refuse. */
 const lastUsableVersion = <V extends VersionOutcome>(versions: readonly V[]): V | undefined =>
   versions.findLast((version) => !hasFailed(version)) ??
   versions.findLast(({ outcome }) => outcome !== 'refused')

@@ -31,12 +31,12 @@ export function createPlanObserver(
 
     const summaries = new Map<string, ManifestSummary>()
     const apps: CurrentApp[] = []
-    const unread: string[] = []
+    const unreadApps: string[] = []
     for (const { name, sha256 } of manifestsOf(settings.k3s)) {
       if (sha256 === EMPTY_MANIFEST_SHA256) continue
       const path = await find(sha256)
       if (path === null) {
-        unread.push(name)
+        unreadApps.push(name)
         continue
       }
 
@@ -49,7 +49,7 @@ export function createPlanObserver(
     }
 
     cachedSummaries = summaries
-    return { era: generation, index: history.at(-1)?.index ?? 0, apps, unreadApps: unread, archives }
+    return { era: generation, index: history.at(-1)?.index ?? 0, apps, unreadApps, archives }
   }
 }
 
@@ -70,6 +70,7 @@ function lastChange(
   }
 }
 
+/** Whether an entry of the plan's history may have applied this app. */
 function hasApplied(
   { cause: changeKind, app, changesApps, by }: Plan['history'][number],
   name: string,

@@ -47,6 +47,7 @@ const RECHECK_INTERVAL_MS = 60_000
 const OBSERVE_INTERVAL_MS = 5_000
 const NEW_VERSION_WINDOW_MS = 2 * 60_000
 
+/** Returns a key that changes with the plan's manifests and archives, and when the datastore is replaced. */
 const buildAppsKey = (plan: Plan | null): string =>
   JSON.stringify([
     plan?.datastore.epoch,
@@ -73,6 +74,7 @@ export class HistoryRecorder {
   readonly #loop: ControllerLoop
   readonly #observe: ReturnType<typeof createPlanObserver>
   #history: History = EMPTY_APP_HISTORY
+  /** The key of the apps at the last pass, since when it has been the same, and when the next pass is due. */
   #lastPass = { key: '', since: 0, until: 0 }
   #trimmedAt: number
 
@@ -234,8 +236,8 @@ export class HistoryRecorder {
     })
   }
 
-  #nextPassDelayMs({ unreadApps: unread }: ObservedPlanApps, unchangedMs: number): number {
-    if (unread.length > 0) return POLL_INTERVAL_MS
+  #nextPassDelayMs({ unreadApps }: ObservedPlanApps, unchangedMs: number): number {
+    if (unreadApps.length > 0) return POLL_INTERVAL_MS
     const isObserving = unchangedMs < NEW_VERSION_WINDOW_MS && undecidedVersions(this.#history).length > 0
     return isObserving && leadsControlPlane(this.#context) ? OBSERVE_INTERVAL_MS : RECHECK_INTERVAL_MS
   }
@@ -243,6 +245,7 @@ export class HistoryRecorder {
   async #prune(api: ApiRequester, plan: Plan, observed: ObservedPlanApps): Promise<void> {
     const { clock, driver } = this.#context
     const sinceTrimMs = clock.monotonic() - this.#trimmedAt
+    // Listing the pods is expensive, so first assume the best case: no pod uses an image, and all apps are ready.
     const hasUnused = unusedArchives(this.#history, observed, []).length > 0
     const canTrim =
       trimOldest(

@@ -26,6 +26,7 @@ export const imageReportSchema = z.object({
   ready: z.array(z.string().max(64)),
   /** The import error of each archive that failed, by checksum. */
   faults: z.record(z.string().max(64), z.string().max(REASON_LENGTH_MAX)),
+  /** Whether a disk of the machine is nearly full. The leader then deletes old app versions. */
   isDiskLow: z.boolean().optional(),
 })
 export type ImageReport = z.infer<typeof imageReportSchema>

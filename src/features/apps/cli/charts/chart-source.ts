@@ -189,7 +189,10 @@ async function pullFromRepository(
   )
 }
 
-/** Lists the files that may hold secret values. A published chart is the user's own less often, so fewer count. */
+/**
+ * Lists the files that may hold secret values. Fewer files count in a chart from a repository, because such a chart is
+ * rarely the user's own.
+ */
 async function exposedFiles({ form }: ChartSource, source: Chart['source']): Promise<string[]> {
   if ('chart' in source) return []
   return form === 'repository' ? extraValuesFiles(source) : possibleValuesFiles(await chartFiles(source))

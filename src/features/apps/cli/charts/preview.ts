@@ -34,6 +34,7 @@ const withReleaseNamespace = ({ namespace }: ReleaseReport, object: AppObject): 
   namespace: object.namespace ?? namespace,
 })
 
+/** Returns the claims that are upgrade hooks. Helm deletes and recreates them at each upgrade. */
 const hookClaims = (rendered: string, release: ReleaseReport): AppObject[] =>
   parseObjects(rendered).flatMap(({ object, hook }) =>
     object.kind === 'PersistentVolumeClaim' && String(hook).includes('upgrade')

@@ -27,6 +27,10 @@ import { chartWrapperObjects, fetchInstallableRelease } from './release.ts'
 export const HELM_TIMEOUT_MS = 5 * 60_000
 const RESET_MARKER = '# Added by muster, because Helm reuses the previous values if it gets none.\n'
 
+/**
+ * Returns the new values files, or the release's last ones if none were passed. If the new files are empty, a value
+ * that changes nothing is added, because Helm would otherwise reuse the previous values.
+ */
 async function loadChartValues(loadedChart: LoadedChart, release: ReleaseReport): Promise<string[]> {
   const files = (loadedChart.values.length > 0 ? loadedChart.values : release.values).filter(
     (text) => !text.startsWith(RESET_MARKER),
