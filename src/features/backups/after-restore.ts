@@ -37,8 +37,12 @@ export class BackupAfterRestore {
 
   get isDue(): boolean {
     if (this.#request === null) return false
-    const { lastRestore: last, self } = this.#options.cluster() ?? {}
-    return last?.state === 'done' && last.node === self?.id && last.index > this.#request.index
+    const { lastRestore, self } = this.#options.cluster() ?? {}
+    return (
+      lastRestore?.state === 'done' &&
+      lastRestore.node === self?.id &&
+      lastRestore.index > this.#request.index
+    )
   }
 
   async reconcile(): Promise<void> {
@@ -47,6 +51,7 @@ export class BackupAfterRestore {
     if (request === null || !this.isDue || !cluster()?.isReady || clock.monotonic() < this.#retryAt) return
 
     this.#retryAt = clock.monotonic() + RETRY_DELAY_MS
+    // The backup counts as scheduled (`true`), and records which backup was restored.
     await this.#saver.save(formatBackupName('after-restore', clock.now()), true, request.backup)
     this.#retryAt = Number.NEGATIVE_INFINITY
 

@@ -44,6 +44,7 @@ export const backupSchema = z.object({
   node: z.string(),
   /** The etcd revision of the snapshot. Null if etcdutl was not available. */
   revision: z.number().nullable(),
+  /** The number of etcd keys in the snapshot, or null like `revision`. */
   keys: z.number().nullable(),
   scheduled: z.boolean(),
   /** The locations that have a copy of the backup. */
@@ -58,7 +59,8 @@ export const backupListSchema = apiDocumentSchema({
   silent: z.array(
     z.object({
       name: z.string(),
-      why: z.string() /** Set if this machine may not ask, because it is an agent. */,
+      why: z.string(),
+      /** Set if this machine may not ask, because it is an agent. */
       isForbidden: z.boolean().optional(),
     }),
   ),

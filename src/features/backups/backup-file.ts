@@ -93,7 +93,7 @@ interface WithSettings {
 
 const sha256OfParts = (...parts: readonly (string | Uint8Array)[]): Buffer => {
   const hash = createHash('sha256')
-  for (const partialPath of parts) hash.update(partialPath)
+  for (const part of parts) hash.update(part)
   return hash.digest()
 }
 

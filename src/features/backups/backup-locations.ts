@@ -28,6 +28,7 @@ export class BackupLocations {
   constructor(options: BackupOptions, stopped: AbortSignal) {
     const { directory, origin, settings } = options
     this.#options = options
+    // The last argument says whether muster may create the directory. It never creates a configured folder.
     this.local = new BackupFolder('here', directory, true)
     this.workDirectory = join(directory, 'work')
     const folder = settings.folder === null ? null : new BackupFolder(settings.folder, settings.folder, false)

@@ -34,8 +34,8 @@ export const backupRoutes = (backups: Pick<Backups, 'list' | 'save' | 'open'>): 
 
 const toIsoTime = (at: number | null): string | null => (at === null ? null : new Date(at).toISOString())
 
-export function toBackupDocument({ id, about, bytes, places }: ListedBackup): BackupDocument {
-  const { name, at, kind, version, cluster, network, node, status, isScheduled: scheduled } = about
+export function toBackupDocument({ id, about: header, bytes, places }: ListedBackup): BackupDocument {
+  const { name, at, kind, version, cluster, network, node, status, isScheduled: scheduled } = header
   return {
     id,
     name,

@@ -112,6 +112,7 @@ export function startBackups(options: BackupOptions): Backups {
       return peers.serve(streams)
     },
     list: () => locations.list(options.cluster()),
+    // The boolean is `isScheduled` for `saver.save`, and `withSetup` for `openForRestore`.
     save: (name) => saver.save(name, false),
     open: (from, token) => locations.jobs.run(() => openForRestore(from, token, locations, options, false)),
     openWithImages: (from, token) =>

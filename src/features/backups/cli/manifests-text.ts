@@ -13,6 +13,7 @@ export function manifestsText(
   const findCurrent = ({ name }: Manifest): Manifest | undefined =>
     currentManifests.find((manifest) => manifest.name === name)
 
+  // These manifests exist now too, but with different content.
   const changed = manifests.filter(
     (manifest) => ![undefined, manifest.sha256].includes(findCurrent(manifest)?.sha256),
   )

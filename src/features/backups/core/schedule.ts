@@ -48,6 +48,7 @@ export function newestBackup(backups: readonly BackupSummary[], now: number): nu
   return at === Number.NEGATIVE_INFINITY ? null : at
 }
 
+/** Returns the time at which the pending scheduled backup became due, or null if none is pending. */
 export function dueSince(
   schedule: BackupSchedule,
   backups: readonly BackupSummary[],
@@ -105,6 +106,7 @@ export function outdatedBackups(backups: readonly BackupSummary[], keep: number,
 
   return [...groups].flatMap(([category, group]) => {
     const newest = validBackups(group, now).sort((a, b) => b.at - a.at)
+    // The category is a trigger's name, or else `isScheduled`. Each category retains at least one backup.
     const oldestRetained =
       newest[
         Math.max(1, typeof category === 'string' ? Math.min(keep, RETAINED_BY_TRIGGER[category]) : keep) - 1
@@ -130,6 +132,7 @@ export function overdueMs(
 }
 
 /**
- * The error shown when an agent tries to list the servers' backups. The CLI matches this text, also from old daemons.
+ * The error shown when an agent tries to list the servers' backups. The CLI matches this text if an old daemon sends no
+ * `isForbidden`.
  */
 export const ONLY_SERVERS_REASON = 'only servers are told: ask there'
