@@ -63,8 +63,8 @@ async function restoreSystem(options: RestoreOptions, context: Context): Promise
 }
 
 /**
- * Marks the boot as successful. Errors are printed but not thrown, because a failure of this command would reboot a
- * working machine.
+ * Marks the boot as successful. In the recovery system, it also reboots to retry the normal OS, or shows a notice.
+ * Errors are printed but not thrown, because a failure of this command would reboot a working machine.
  */
 async function markBootSuccessful({ print }: Context): Promise<void> {
   const warn = (failure: string) => (error: unknown) => print(`${failure}: ${errorText(error)}`)

@@ -69,7 +69,7 @@ export function addDoctor(program: Command, context: Context): void {
 }
 
 async function doctor(options: ConfigOption & JsonOption & SocketOption, context: Context): Promise<void> {
-  const { io, terminal, print, printJson, setExitCode: end } = context
+  const { io, terminal, print, printJson, setExitCode } = context
   const status = await context
     .connect(options)
     .status()
@@ -97,7 +97,7 @@ async function doctor(options: ConfigOption & JsonOption & SocketOption, context
     )
   }
 
-  if (!isOk) end(EXIT.failed)
+  if (!isOk) setExitCode(EXIT.failed)
 }
 
 function checkConfiguration(

@@ -187,9 +187,9 @@ async function applySettings(
     throw haltedError(kind, settings, rollout)
   }
 
-  const unchanged = unchangedText(kind, settings, status)
+  const unchangedMessage = unchangedText(kind, settings, status)
   await changeSettings(settings, desired, options, context, {
-    unchangedMessage: unchanged,
+    unchangedMessage,
     ...(prepare && { prepare }),
   })
 

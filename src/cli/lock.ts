@@ -73,6 +73,7 @@ async function listLocks(options: JsonOption & SocketOption, context: Context): 
   context.print(locks.map((lock) => sanitizeText(formatLock(lock, status))).join('\n'))
 }
 
+/** Lists all held locks. `act` is the exclusive disruption lock, and `turns` are the locks of rebooting agents. */
 const locksOf = ({ act, turns }: StatusDocument): StatusLock[] =>
   act === null ? [...turns] : [act, ...turns]
 

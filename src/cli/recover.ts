@@ -109,8 +109,8 @@ function formatScan({ nodes, proposal }: RecoveryScan): string[] {
   return [...lines, '', ...proposalText(proposal)]
 }
 
-const planText = ({ answers, plan }: ScannedNode): string =>
-  answers && plan !== null ? `${plan.term}.${plan.index}` : 'does not answer'
+const planText = ({ answers: isReachable, plan }: ScannedNode): string =>
+  isReachable && plan !== null ? `${plan.term}.${plan.index}` : 'does not answer'
 
 function datastoreText({ datastore }: ScannedNode): string {
   if (datastore === null) return ''

@@ -11,6 +11,7 @@ export async function runDaemonOrRollBack(inputs: ConfigInputs, version: string)
     const { runDaemon } = await loadDaemon()
     return await runDaemon(inputs, version)
   } catch (error) {
+    // This may roll back an OS image that is on trial, and returns the error to report.
     throw await afterFailedStart(error, inputs.env, resolveStateDirectory(inputs))
   }
 }

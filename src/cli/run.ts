@@ -1,6 +1,9 @@
 /**
  * Implements `muster run`, for operators and for tools such as kured. It acquires the disruption lock, which lets only
- * one server go down at a time. It then runs the command, and waits until the node is healthy again.
+ * one server go down at a time. It then runs the command, and waits until the node is healthy again. With --all, it
+ * starts a rollout of the command instead.
+ *
+ * In the API, `act` is the disruption lock, `attempt` is the lock's ID, and `later` marks a temporary refusal.
  */
 
 import { basename } from 'node:path'
@@ -147,6 +150,7 @@ async function runLocally(args: readonly string[], options: RunOptions, context:
   const { self } = await client.status()
 
   // With --json, the command's output goes to stderr, so that stdout contains only the JSON document.
+  // The process is created now, but runs the command only after `open()`. The array holds its stdin, stdout and stderr.
   const gatedProcess = await startGatedProcess(args, [
     'inherit',
     options.json === true ? 2 : 'inherit',
@@ -241,14 +245,15 @@ interface LockRequest {
   heldLockId: number | null
 }
 
+/** Waits until this node holds the disruption lock and may start the command. Returns the lock's ID. */
 async function waitForPermission(
   request: LockRequest,
   gatedProcess: GatedProcess,
   reboots: boolean,
 ): Promise<number> {
-  const until = AbortSignal.any([request.context.io.timeout(request.timeoutMs), request.stop])
-  const tryOnce = (): Promise<StartOutcome> => tryToStart(request, gatedProcess, reboots, until)
-  for await (const reply of pollDaemon(tryOnce, { intervalMs: LOCK_RETRY_INTERVAL_MS, stopSignal: until })) {
+  const stopSignal = AbortSignal.any([request.context.io.timeout(request.timeoutMs), request.stop])
+  const tryOnce = (): Promise<StartOutcome> => tryToStart(request, gatedProcess, reboots, stopSignal)
+  for await (const reply of pollDaemon(tryOnce, { intervalMs: LOCK_RETRY_INTERVAL_MS, stopSignal })) {
     if (reply.kind === 'too-old') throw tooOldError('run this command')
     if (reply.kind === 'cannot-tell') {
       ignoreDaemonAway(reply.error)
@@ -279,7 +284,7 @@ async function tryToStart(
   request: LockRequest,
   gatedProcess: GatedProcess,
   reboots: boolean,
-  until: AbortSignal,
+  stopSignal: AbortSignal,
 ): Promise<StartOutcome> {
   const { client, options, context, self } = request
   if (request.heldLockId === null) {
@@ -287,11 +292,11 @@ async function tryToStart(
     const answer = await sendCommand({ verb: 'act-run', node: self.id, acceptDowntime }, options, context)
     if (!answer.ok && answer.later) return { kind: 'blocked', answer }
     if (!answer.ok) throw new CliError('MUSTER_E_NOT_RUN', answer.message, answer.hint ?? '')
-    request.heldLockId = await waitForLocalLock(request, until)
+    request.heldLockId = await waitForLocalLock(request, stopSignal)
   }
 
   const lockId = request.heldLockId
-  if (lockId === null || until.aborted) return { kind: 'undecided' }
+  if (lockId === null || stopSignal.aborted) return { kind: 'undecided' }
   const drainAnswer = options.drain === true ? await drainNode(request, lockId) : null
   const answer =
     drainAnswer?.ok === false
@@ -319,10 +324,10 @@ async function waitForLocalLock(
   { client, self }: LockRequest,
   deadline: AbortSignal,
 ): Promise<number | null> {
-  const until = AbortSignal.any([deadline, AbortSignal.timeout(LOCK_VISIBLE_TIMEOUT_MS)])
+  const stopSignal = AbortSignal.any([deadline, AbortSignal.timeout(LOCK_VISIBLE_TIMEOUT_MS)])
   for await (const reply of pollDaemon(() => client.status(), {
     intervalMs: STATUS_POLL_INTERVAL_MS,
-    stopSignal: until,
+    stopSignal,
   })) {
     if (reply.kind !== 'answered') continue
     const { act: lock } = reply.value
@@ -331,6 +336,7 @@ async function waitForLocalLock(
   return null
 }
 
+/** Releases the disruption lock if it was granted, although the command never started. */
 async function releaseLock(
   { client, self, heldLockId }: LockRequest,
   gatedProcess: GatedProcess,
@@ -390,10 +396,10 @@ async function waitUntilReleased(
     `waiting until ${self.name} is healthy again; until then the machine holds disruption lock ${lockId}`,
   )
 
-  const until = AbortSignal.any([deadline, stop])
+  const stopSignal = AbortSignal.any([deadline, stop])
   for await (const reply of pollDaemon(() => client.status(), {
     intervalMs: STATUS_POLL_INTERVAL_MS,
-    stopSignal: until,
+    stopSignal,
   })) {
     if (reply.kind !== 'answered') continue
     const { nodes, act: lock } = reply.value

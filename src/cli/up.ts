@@ -49,7 +49,7 @@ export function addUp(program: Command, context: Context): void {
     .action((options: UpOptions) => up(options, context))
 }
 
-async function up(options: UpOptions, { io, build, setExitCode: end }: Context): Promise<void> {
+async function up(options: UpOptions, { io, build, setExitCode }: Context): Promise<void> {
   const { config, state, socket, interface: interfaceName, listen } = options
   const flags = {
     ...(state === undefined ? {} : { state }),
@@ -58,5 +58,5 @@ async function up(options: UpOptions, { io, build, setExitCode: end }: Context):
     ...(listen === undefined ? {} : { listen }),
   }
 
-  end(await io.runDaemon({ files: config ?? [], env: io.env, flags }, build))
+  setExitCode(await io.runDaemon({ files: config ?? [], env: io.env, flags }, build))
 }

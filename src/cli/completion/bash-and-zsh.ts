@@ -92,9 +92,11 @@ ${subcommands.flatMap((subcommand) => positionalRules(subcommand)).join('\n')}
 const valueRules = (path: string, { word, value }: CompletionOption): string[] =>
   value === null ? [] : [`    ${shellQuoted(`${path} ${word}`)}) ${printCandidatesCommand(value)}; return ;;`]
 
-function positionalRules({ path, subcommands, argumentValue: takes }: CompletionSubcommand): string[] {
+function positionalRules({ path, subcommands, argumentValue }: CompletionSubcommand): string[] {
   if (subcommands.length > 0) return [`      ${shellQuoted(path)}) ${printWordsCommand(subcommands)} ;;`]
-  return takes === null ? [] : [`      ${shellQuoted(path)}) ${printCandidatesCommand(takes)} ;;`]
+  return argumentValue === null
+    ? []
+    : [`      ${shellQuoted(path)}) ${printCandidatesCommand(argumentValue)} ;;`]
 }
 
 const printCandidatesCommand = (value: CompletionValue): string =>
@@ -106,5 +108,5 @@ const printWordsCommand = (words: readonly CompletionWord[]): string =>
   [
     'printf',
     shellQuoted('%s\\n'),
-    ...words.map(({ word, description: about }) => shellQuoted(`${word}\t${about}`)),
+    ...words.map(({ word, description }) => shellQuoted(`${word}\t${description}`)),
   ].join(' ')

@@ -32,7 +32,7 @@ function subcommandRules({
   const rulePrefix = `complete -c muster -n ${fishQuoted(`__muster_at ${fishQuoted(path)}`)}`
   return [
     ...subcommands.map(
-      ({ word, description: about }) => `${rulePrefix} -a ${fishQuoted(word)} -d ${fishQuoted(about)}`,
+      ({ word, description }) => `${rulePrefix} -a ${fishQuoted(word)} -d ${fishQuoted(description)}`,
     ),
     ...(subcommands.length > 0 || takes === null || takes === 'text'
       ? []
@@ -41,10 +41,10 @@ function subcommandRules({
   ]
 }
 
-const optionRule = ({ word, description: about, value }: CompletionOption): string =>
+const optionRule = ({ word, description, value }: CompletionOption): string =>
   [
     word.startsWith('--') ? `-l ${word.slice(2)}` : `-s ${word.slice(1)}`,
-    `-d ${fishQuoted(about)}`,
+    `-d ${fishQuoted(description)}`,
     ...(value === null ? [] : [value === 'text' ? '-x' : `-r ${candidateFlags(value)}`]),
   ].join(' ')
 

@@ -155,8 +155,10 @@ export function settingsFromFiles(
   { cluster, omittedKeys }: ClusterFiles,
   options: ApplyOptions,
 ): Record<'kept' | 'wanted', ClusterSettings> {
+  // Even without --keep, some omitted settings keep their values. Those that select the Kubernetes binary (`program`)
+  // are reset only with --allow-downgrade.
   const preservedSettings: readonly string[] = settingsWhere(
-    ({ whenOmitted: leftOut }) => leftOut === 'stays' || (leftOut === 'program' && !options.allowDowngrade),
+    ({ whenOmitted }) => whenOmitted === 'stays' || (whenOmitted === 'program' && !options.allowDowngrade),
   )
 
   // If the file sets a different Kubernetes version, do not keep the download URLs of the current version.

@@ -79,22 +79,23 @@ export async function changeSettings(
   options: ChangeOptions & WaitOptions,
   context: Context,
   {
-    annotateChange: about = () => '',
-    extraJson: more = {},
+    annotateChange = () => '',
+    extraJson = {},
     note,
-    unchangedMessage: unchanged = UNCHANGED_MESSAGE,
+    unchangedMessage = UNCHANGED_MESSAGE,
     manifests = [],
     prepare = async () => undefined,
   }: ChangeTexts = {},
 ): Promise<void> {
   const changes = diffSettings(current, desired, options.secrets)
-  const preview = { ...more, changed: changes.length > 0, settings: changes }
+  const preview = { ...extraJson, changed: changes.length > 0, settings: changes }
 
   if (changes.length === 0) {
     await requireCurrent({ settings: current }, options, context)
+    // With 0 as the minimum plan index, this waits for any rollout that is still running.
     if (options.wait && !options.dryRun) await waitUntilRolledOut('distribution', 0, options, context)
-    const answer = options.dryRun === true ? preview : { ok: true, message: unchanged, changed: false }
-    return options.json === true ? context.printJson(answer) : context.print(unchanged)
+    const answer = options.dryRun === true ? preview : { ok: true, message: unchangedMessage, changed: false }
+    return options.json === true ? context.printJson(answer) : context.print(unchangedMessage)
   }
 
   refuseFixedKeys(changes)
@@ -103,7 +104,7 @@ export async function changeSettings(
   const effects = await describeChangeEffects(current, desired, options, context)
   const { warnings, protect } = await settingsEffects(current, desired, manifests, options, context)
   const deletionWarnings = warnings.map(sanitizeText)
-  const changeLines = diffLines(changes, about)
+  const changeLines = diffLines(changes, annotateChange)
 
   if (options.dryRun === true) {
     if (options.json !== true) {
@@ -148,10 +149,10 @@ export async function changeSettings(
 
 export const diffLines = (
   changes: readonly SettingChange[],
-  about: (change: SettingChange) => string = () => '',
+  annotateChange: (change: SettingChange) => string = () => '',
 ): string[] =>
   changes.flatMap((change) =>
-    settingChangeLines(change).map((line) => `  ${sanitizeText(line)}${about(change)}`),
+    settingChangeLines(change).map((line) => `  ${sanitizeText(line)}${annotateChange(change)}`),
   )
 
 const isRollout = (current: ClusterSettings, desired: ClusterSettings): boolean =>
@@ -183,7 +184,7 @@ export async function describeChangeEffects(
   context: Context,
 ): Promise<string[]> {
   const client = context.connect(options)
-  const { runningVersion: running, warnings } = await checkVersionChange(
+  const { runningVersion, warnings } = await checkVersionChange(
     current,
     desired,
     options.allowDowngrade === true,
@@ -192,7 +193,7 @@ export async function describeChangeEffects(
   const isPermanent = await isIrreversible(current, desired, options, context)
 
   return [
-    ...restartLines(current, desired, running),
+    ...restartLines(current, desired, runningVersion),
     ...warnings,
     ...(isPermanent
       ? ['To return to the older minor version later, you must restore a snapshot from before this upgrade.']
@@ -259,11 +260,12 @@ export async function sendSettings(
   context: Context,
 ): Promise<string> {
   // The reverse change adds the settings that were absent.
+  // The basis holds the values that the user reviewed. The leader refuses the command if they have changed since.
   const basis = { settings: { ...current, ...buildSettingsChange(desired, current) } }
   const reason = buildHistoryReason(diffSettings(current, desired, options.secrets), options)
   return await confirmAndSend(
     await buildSettingsCommand(current, desired, options, context),
-    null,
+    null, // No question, because the caller has already asked for confirmation.
     { ...options, ...reason, basis },
     context,
   )
@@ -292,6 +294,7 @@ function buildHistoryReason(
     : { why: combinedReason, listsSettings: true }
 }
 
+/** Throws if a change affects a setting that is fixed when the cluster forms. */
 export function refuseFixedKeys(changes: readonly SettingChange[]): void {
   const fixedKeyChange = changes.find(({ key }) => FIXED_KEYS.includes(key))
   if (fixedKeyChange === undefined) return

@@ -89,6 +89,7 @@ function readAnyConfig(files: readonly string[], env: Context['io']['env']) {
     return readConfig({ files, env, flags: {} })
   } catch (error) {
     const { token, advice } = withDecryption(env, () => {
+      // Retry as cluster settings only if every file is a regular file, and none is a cloud-config.
       if (files.length === 0 || files.some((file) => readRegularDocument(file)?.isCloudConfig !== false)) {
         throw error
       }

@@ -53,6 +53,7 @@ function findLastConfigFile(inputs: ConfigInputs): string | undefined {
 async function printConfig(options: PrintOptions, isNamedCluster: boolean, context: Context): Promise<void> {
   const { env } = context.io
   const inputs = { files: options.config ?? [], env, flags: {} }
+  // Print the local configuration, unless the user passed --plan, or --cluster without --config.
   if (options.plan !== true && !(isNamedCluster && inputs.files.length === 0)) {
     return context.printData(printableConfig(readConfig(inputs)).trimEnd())
   }

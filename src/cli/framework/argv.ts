@@ -18,7 +18,7 @@ const ALIASES: readonly (readonly [former: readonly string[], current: readonly 
   [['page'], ['dashboard']],
 ]
 
-/** Replaces an alias in a command line with the command's current name. `kubectl` is short for `kubectl --`. */
+/** Replaces an alias in a command line with the command's current name, and inserts `--` after `kubectl`. */
 export function resolveAlias(argv: readonly string[]): readonly string[] {
   let commandArgs = stripLeadingClusterOptions(argv)
   if (commandArgs[0] === 'help') commandArgs = commandArgs.slice(1)

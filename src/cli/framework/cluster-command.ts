@@ -1,4 +1,10 @@
-/** Confirms, signs and sends the commands that change the cluster, and prints their results. */
+/**
+ * Confirms, signs and sends the commands that change the cluster, and prints their results. If a command needs a higher
+ * format level, the user is asked to raise the level first.
+ *
+ * `client.order` submits a command to the leader. A command's `basis` is its precondition, as in a compare-and-swap.
+ * `era` identifies the cluster generation, and is null until the machine is in a cluster.
+ */
 
 import { hostname, userInfo } from 'node:os'
 import type { Command as CliCommand } from 'commander'
@@ -184,6 +190,7 @@ export async function requireCurrent(basis: Basis, options: CommandOptions, cont
 
   const noopCommand = { verb: 'config', settings: {}, acceptDowntime: false, dryRun: true } as const
   const answer = await sendCommand(noopCommand, { ...options, basis }, context)
+  // `later` marks a temporary refusal, in which case the basis may not have been checked.
   if (answer.outdated || answer.later) throw refusedError(answer)
 }
 

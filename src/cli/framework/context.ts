@@ -1,4 +1,4 @@
-/** Defines the context that every command receives, and the options that commands share. */
+/** Defines the context that every command receives, the options that commands share, and the hooks for features. */
 
 import type { Command } from 'commander'
 import type { LocalManifest } from '../../config/cluster/manifests.ts'
@@ -58,7 +58,7 @@ export interface JsonOption {
 
 const DEFAULT_SOCKET = '/run/muster.sock'
 
-/** Functions that are slow to load. An entry point omits those that its commands do not use. */
+/** Functions whose modules are slow to load. An entry point omits those that its commands do not use. */
 export interface DaemonAccess {
   readonly connectTo?: (socket: string) => DaemonClient
   readonly connectForStatus?: (socket: string) => StatusClient
@@ -73,7 +73,7 @@ export function createContext(
   io: Io,
   build: string,
   { connectTo = notLoaded, connectForStatus = connectTo, readOperatorKey = notLoaded }: DaemonAccess,
-  end: Context['setExitCode'],
+  setExitCode: Context['setExitCode'],
   features: readonly CliFeature[],
 ): Context {
   let remoteCluster: RemoteCluster | null = null
@@ -111,7 +111,7 @@ export function createContext(
     features,
     version: build.replace(/\+.*/, ''),
     build,
-    setExitCode: end,
+    setExitCode,
     terminal: detectTerminal(io.stdout, io.env),
     print: (text) => printData(withClusterOption(text, cluster())),
     printData,
@@ -176,7 +176,7 @@ export interface CliFeature {
   /** Determines what new cluster settings would destroy. It changes nothing. */
   settingsEffects?(
     current: ClusterSettings,
-    wanted: ClusterSettings,
+    desired: ClusterSettings,
     manifests: readonly LocalManifest[],
     options: VolumeBackupOption,
     context: Context,

@@ -9,6 +9,7 @@ export function didYouMeanHint(text: string, candidates: readonly string[], kind
   const [bestMatch] = ranked
 
   const candidateList = `the ${kind} are ${candidates.join(', ')}`
+  // Suggest the closest word if at most half of it differs. Two edits are allowed from four letters on, and one always.
   return bestMatch !== undefined &&
     bestMatch.edits <= Math.max(bestMatch.word.length < 4 ? 1 : 2, bestMatch.word.length / 2)
     ? `did you mean ${bestMatch.word}? (${candidateList})`

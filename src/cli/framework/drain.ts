@@ -29,6 +29,7 @@ export async function retryUntilDrained(
     lastNote = note
   }
 
+  // `hasDrained` is true once the daemon has reported a drain. Before that, a temporary refusal is not retried here.
   for (let hasDrained = false; ; hasDrained = true) {
     const answer = await request(skipDrain ? 'skip' : 'poll')
     if (answer.draining) {

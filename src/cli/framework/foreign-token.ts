@@ -12,12 +12,12 @@ export type FileToken = Pick<NodeConfig, 'token' | 'truncatedTokens'>
  * @returns a description of the token's cluster, or null if no mismatch was found
  */
 export function describeForeignCluster(
-  { token, truncatedTokens: formerTokens }: FileToken,
+  { token, truncatedTokens }: FileToken,
   cluster: StatusDocument['cluster'],
 ): string | null {
   if (token.network !== cluster.network) return token.network
 
-  const networkIds: readonly string[] = [token, ...formerTokens].map(
+  const networkIds: readonly string[] = [token, ...truncatedTokens].map(
     (candidate) => deriveKeys(candidate).networkId,
   )
   const isOtherNetwork = cluster.networkId !== undefined && !networkIds.includes(cluster.networkId)

@@ -15,6 +15,7 @@ export function findOlderSlots(
   const namesBelowLevel = (slotLevelOf: (os: StatusNode['os']) => number): string[] =>
     nodesWithSlots.filter(({ os }) => slotLevelOf(os) < level).map(({ name }) => name)
 
+  // If a slot's level is unknown, a fallback slot is listed, but a recovery slot is not.
   return {
     fallback: namesBelowLevel(({ levels }) => levels?.fallback ?? FIRST_LEVEL),
     recovery: namesBelowLevel(({ levels }) => levels?.recovery ?? level),

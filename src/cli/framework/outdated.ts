@@ -1,4 +1,7 @@
-/** Handles commands whose basis another command has changed (rule 23 of docs/protocol.md). */
+/**
+ * Handles concurrent changes. A command carries its basis, which is the set of values that it was computed from. The
+ * leader refuses the command as outdated if another command has changed them (rule 23 of docs/protocol.md).
+ */
 import type { Basis } from '../../core/plan/basis.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import { osRolloutOf, type StatusDocument } from '../../core/status/status.ts'

@@ -148,6 +148,7 @@ export async function buildProgram(
     loaders,
     ...context.features.map(({ commands }) => commands),
   ])) {
+    // If the command already exists, the loader receives it instead of the program, and adds subcommands to it.
     ;(await load())(program.commands.find((command) => command.name() === name) ?? program, context)
   }
   addHelp(program)

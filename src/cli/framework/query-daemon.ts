@@ -30,13 +30,13 @@ interface PollOptions {
 }
 
 /**
- * Repeats a request and yields each reply, also while the daemon restarts. Pass `until` to the request too, so that a
- * request that hangs cannot prolong the wait.
+ * Repeats a request and yields each reply, also while the daemon restarts. Pass `stopSignal` to the request too, so
+ * that a request that hangs cannot prolong the wait.
  * @throws the error of a request that can never succeed, such as one without permission
  */
 export async function* pollDaemon<T>(
   request: () => Promise<T>,
-  { intervalMs, stopSignal: until }: PollOptions,
+  { intervalMs, stopSignal }: PollOptions,
 ): AsyncGenerator<DaemonReply<T>, void, undefined> {
   let consecutiveInternalErrors = 0
   do {
@@ -44,7 +44,7 @@ export async function* pollDaemon<T>(
     try {
       reply = await queryDaemon(request)
     } catch (error) {
-      if (until?.aborted && error === until.reason) return
+      if (stopSignal?.aborted && error === stopSignal.reason) return
       throw error
     }
 
@@ -58,8 +58,8 @@ export async function* pollDaemon<T>(
     }
 
     yield reply
-    await sleep(intervalMs, undefined, { signal: until }).catch(() => undefined)
-  } while (!until?.aborted)
+    await sleep(intervalMs, undefined, { signal: stopSignal }).catch(() => undefined)
+  } while (!stopSignal?.aborted)
 }
 
 /** A request can fail inside a daemon that is stopping. More failures in a row indicate a bug. */

@@ -184,6 +184,7 @@ async function checkPrerequisites(
 
   refuseWithoutRoot(context)
   await refuseUnlessDiskImage(output)
+  // Create and remove a directory next to the output, to test that the location is writable.
   await rm(await makeSiblingWorkDirectory(output), { recursive: true })
 }
 

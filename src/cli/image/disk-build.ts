@@ -108,20 +108,12 @@ export class DiskBuild {
 
   async makeDisk(
     system: string,
-    { text, arch, shouldOverwrite: replaces, recovery, customize }: DiskSpec,
+    { text, arch, shouldOverwrite, recovery, customize }: DiskSpec,
   ): Promise<BuiltDisk> {
-    const {
-      config,
-      clusterBlocks: blocks,
-      otherTopKeys: others,
-      files,
-      oemFiles,
-      manifests,
-      checkManifests,
-    } = this.#disk
+    const { config, clusterBlocks, otherTopKeys, files, oemFiles, manifests, checkManifests } = this.#disk
     const diskImage = await makeDisk(system, {
       output: this.output,
-      overwrite: replaces,
+      overwrite: shouldOverwrite,
       customize,
       arch: arch === null ? null : CPU_ARCHITECTURES[arch].node,
       cloudConfig: text,
@@ -135,8 +127,8 @@ export class DiskBuild {
       },
       requirements: {
         binary: findRequiredBinary(config),
-        cloudConfig: blocks,
-        otherKeys: others,
+        cloudConfig: clusterBlocks,
+        otherKeys: otherTopKeys,
         machineErrors: [...this.#disk.machineErrors, ...this.#disk.review.warnings].map(formatIssueLine),
         files,
       },
@@ -155,7 +147,7 @@ export class DiskBuild {
 
   /** Runs the build, then prints the result and the next steps. */
   async runAndReport(build: () => Promise<BuiltDisk>): Promise<void> {
-    const { print, printJson, printNote, setExitCode: end } = this.#context
+    const { print, printJson, printNote, setExitCode } = this.#context
     const { signal, output } = this
     const diskImage = await build()
       .catch((error: unknown) => {
@@ -165,7 +157,7 @@ export class DiskBuild {
       .finally(() => this.progress(''))
     if (diskImage === null) {
       printNote('interrupted: no disk image was written')
-      return end(EXIT.failed)
+      return setExitCode(EXIT.failed)
     }
 
     const { version, digest, bytes } = diskImage

@@ -134,6 +134,7 @@ export class FirstContext {
     return ['If the machines’ screens show these IDs, type this without sudo:', commandArgs.join(' ')]
   }
 
+  /** Saves a new or changed member in contexts.yaml, if this run installed it and the user has an authorized key. */
   async #trustMember(member: ConnectedMember): Promise<void> {
     const { token, address, port, rendezvous } = this.#cluster
     const previous = this.#trustedMembers.get(member.id)
@@ -152,6 +153,7 @@ export class FirstContext {
     await changeUserContexts(this.#user, ({ byName: savedContexts }) => {
       const site = savedContexts.get(token.network)
       const trustedIds = Object.keys(site?.members ?? {})
+      // Leave the context alone if it has trusted members, and this run has saved none of them.
       if (trustedIds.length > 0 && ![...this.#trustedMembers.keys()].some((id) => trustedIds.includes(id))) {
         return {}
       }
@@ -270,19 +272,19 @@ export async function saveRelayedContext(
  * names, and the *.pem files in the directory of contexts.yaml.
  */
 function findKey(
-  { contextsPath: contexts, sudoAccount: behindSudo }: InvokingUser,
+  { contextsPath, sudoAccount }: InvokingUser,
   clusterContext: ClusterContext | undefined,
   keys: readonly NodeId[],
 ): string | null {
-  const directory = dirname(resolve(contexts))
-  const listedKeyFiles = [clusterContext, ...readContexts(contexts).byName.values()].flatMap(
+  const directory = dirname(resolve(contextsPath))
+  const listedKeyFiles = [clusterContext, ...readContexts(contextsPath).byName.values()].flatMap(
     (site) => site?.key ?? [],
   )
   const siblingKeyFiles = globSync('*.pem', { cwd: directory }).map((file) => join(directory, file))
 
   const isAuthorized = (file: string): boolean => {
     try {
-      return keys.includes(readOperatorKey(expandHome(file, behindSudo?.home)).operator)
+      return keys.includes(readOperatorKey(expandHome(file, sudoAccount?.home)).operator)
     } catch (error) {
       if (error instanceof CliError) return false
       throw error

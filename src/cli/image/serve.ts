@@ -65,10 +65,10 @@ export function addImageServe(image: Command, context: Context): void {
 
 async function serve(path: string, options: ServeOptions, context: Context): Promise<void> {
   const { io } = context
-  const questions = options.json ? null : QuestionLine.of(io)
+  const questionLine = options.json ? null : QuestionLine.of(io)
 
   const abovePrompt = (write: (text: string) => void) => (text: string) =>
-    questions === null ? write(text) : questions.printAbove(() => write(text))
+    questionLine === null ? write(text) : questionLine.printAbove(() => write(text))
 
   const print = abovePrompt(context.print)
   const printNote = abovePrompt(context.printNote)
@@ -109,9 +109,9 @@ async function serve(path: string, options: ServeOptions, context: Context): Pro
       printMachine(machine)
     },
     confirmInstall:
-      questions &&
+      questionLine &&
       (({ card, address, text }, withdrawn, answer) =>
-        questions.ask(formatMachineLine(card, address, text), withdrawn, answer)),
+        questionLine.ask(formatMachineLine(card, address, text), withdrawn, answer)),
     onMember: (member) => firstContext?.onMemberSeen(member),
     onClusterComplete: () =>
       void printAdvice().then(() => printNote('Press Ctrl-C unless you have more machines to install.')),
@@ -119,7 +119,7 @@ async function serve(path: string, options: ServeOptions, context: Context): Pro
     .catch((error: unknown) => {
       if (!signal.aborted) throw error
     })
-    .finally(() => questions?.close())
+    .finally(() => questionLine?.close())
 
   printNote('ended')
   if (installingNics.size > 0) {

@@ -52,7 +52,7 @@ async function createUsbInstaller(
   { wipe, overwrite, json }: StickOptions,
   context: Context,
 ): Promise<void> {
-  const { io, printNote, setExitCode: end } = context
+  const { io, printNote, setExitCode } = context
   const output = resolve(stick)
   const signal = io.stopSignal()
 
@@ -69,7 +69,7 @@ async function createUsbInstaller(
 
   if (bytes === null) {
     printNote('interrupted: nothing was written')
-    return end(EXIT.failed)
+    return setExitCode(EXIT.failed)
   }
 
   if (json) return context.printJson({ file: output, bytes })

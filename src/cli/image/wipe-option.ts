@@ -19,6 +19,7 @@ const MISTAKES: readonly (readonly [RegExp, string])[] = [
   [/^[0-9a-f]{2}(-[0-9a-f]{2}){3,}$/, 'does not have the six bytes of a MAC address'],
 ]
 
+/** Appends a normalized --wipe value. A value that could be a MAC address or a serial number is added as both. */
 export function addWipeTarget(text: string, previousTargets: readonly string[]): readonly string[] {
   const target = text.toLowerCase()
   if (MAC_PATTERN.test(target)) return [...previousTargets, target.replace(/\b\w\b/g, '0$&')]

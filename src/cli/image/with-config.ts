@@ -40,13 +40,13 @@ export async function withConfig(system: ImageFile): Promise<ImageWithConfig> {
   try {
     const file = await copyCloudConfig(disk, workDirectory)
     const issues: ConfigIssue[] = []
-    const { config, rawValues: written } = readMachineFile(file, issues)
+    const { config, rawValues } = readMachineFile(file, issues)
     if (issues.length > 0) {
       throw new ConfigError(issues.map((issue) => ({ ...issue, file: `the cloud-config in ${name}` })))
     }
 
     if (
-      [serializeCloudConfigKeys(written), ...(config.write_files ?? []).map(decodeFileContent)].some(
+      [serializeCloudConfigKeys(rawValues), ...(config.write_files ?? []).map(decodeFileContent)].some(
         containsToken,
       )
     ) {
@@ -61,7 +61,7 @@ export async function withConfig(system: ImageFile): Promise<ImageWithConfig> {
     const exposure = config.disk_encryption === undefined ? null : privateFileExposureError(config)
     if (exposure !== null) throw new DiskError('MUSTER_E_DISK_FILE', exposure, EXPOSURE_HINT)
 
-    const { token, truncatedTokens: formerTokens } = readConfig({
+    const { token, truncatedTokens } = readConfig({
       files: [file],
       env: {},
       flags: {},
@@ -72,10 +72,10 @@ export async function withConfig(system: ImageFile): Promise<ImageWithConfig> {
       ...system,
       config,
       token,
-      truncatedTokens: formerTokens,
+      truncatedTokens,
       async *read() {
         yield* system.read()
-        yield buildSettingsTrailer(written)
+        yield buildSettingsTrailer(rawValues)
       },
     }
   } finally {

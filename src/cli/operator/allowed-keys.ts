@@ -145,16 +145,9 @@ async function addKey(key: NodeId, options: AddOptions, context: Context): Promi
   const permission = readOnly ? 'view the whole cluster, but not change it' : 'manage the whole cluster'
   const question = `Whoever has the key ${key} may ${permission}.`
   const { revoked } = await fetchKeyRecords(context.connect(options))
-  const reinstate = revoked.find((revokedKey) => revokedKey === key)
-  if (reinstate) context.printNote('warning: this key was revoked, and adding it lifts the revocation')
-  await sendKeyChange(
-    { before, after, labels, keyToReinstate: reinstate },
-    question,
-    'added',
-    key,
-    options,
-    context,
-  )
+  const keyToReinstate = revoked.find((revokedKey) => revokedKey === key)
+  if (keyToReinstate) context.printNote('warning: this key was revoked, and adding it lifts the revocation')
+  await sendKeyChange({ before, after, labels, keyToReinstate }, question, 'added', key, options, context)
 
   if (options.why !== undefined && labels === undefined && !(await planStoresLabels(options, context))) {
     context.printNote(
@@ -247,7 +240,7 @@ interface KeyChange {
 }
 
 async function sendKeyChange(
-  { before, after, labels, keyToReinstate: reinstate }: KeyChange,
+  { before, after, labels, keyToReinstate }: KeyChange,
   question: string | null,
   action: string,
   key: NodeId,
@@ -262,7 +255,7 @@ async function sendKeyChange(
       settings,
       acceptDowntime: false,
       ...(labels && { labels }),
-      ...(reinstate && { reinstate }),
+      ...(keyToReinstate && { reinstate: keyToReinstate }),
     },
     question,
     { ...options, why: reason, basis: toBasis(before) },

@@ -42,7 +42,9 @@ export class ChunkSender {
 
       // An older daemon has no delta uploads. @until 15
       const comparison = reply.kind === 'too-old' ? null : reply.value
+      // `bytes` is how much of the image the receiver has. If that is not this chunk's offset, the caller must seek.
       if (comparison !== null && (!comparison.ok || comparison.bytes !== offset)) return comparison
+      // `lacks` marks the blocks that the receiver is missing. If it is null, the upload continues with whole chunks.
       if (comparison !== null && comparison.lacks !== null) {
         const missingBlocks = selectMissingBlocks(chunk, Buffer.from(comparison.lacks, 'base64'))
         return await this.#member.uploadPiece({ ...(await buildRequest(missingBlocks)), only: 'lacking' })

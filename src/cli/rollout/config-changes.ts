@@ -48,7 +48,7 @@ export async function previewConfigChanges(
   const fetchOutline = async (node: string) =>
     Array.fromAsync(await client.machineFile({ node }, AbortSignal.timeout(REQUEST_TIMEOUT_MS)))
 
-  const answers = nodes
+  const pendingOutlines = nodes
     .filter(({ role }) => role !== 'pending')
     .map(async ({ id, name, alive }) => ({
       name,
@@ -56,7 +56,7 @@ export async function previewConfigChanges(
     }))
 
   const groups = new Map<string, ConfigChanges>()
-  for (const { name, before: currentOutline } of await Promise.all(answers)) {
+  for (const { name, before: currentOutline } of await Promise.all(pendingOutlines)) {
     const diff = {
       isKnown: currentOutline !== null,
       changes: describeOutlineChanges(currentOutline ?? [], newOutline),

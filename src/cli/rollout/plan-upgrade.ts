@@ -1,3 +1,5 @@
+/** Plans `muster upgrade` from its arguments and the cluster's status, without changing anything. */
+
 import type { OsRelease, RolloutPolicy } from '../../core/plan/os.ts'
 import { osRolloutOf, type StatusRollout } from '../../core/status/status.ts'
 import type { Context } from '../framework/context.ts'

@@ -17,7 +17,7 @@ import type { StartOptions } from './upgrade-options.ts'
 
 const PROGRESS_INTERVAL_MS = 1_000
 
-/** Also prints what the machines would lose with these images, such as a persistent directory. */
+/** Prepares the images, and prints what the machines would lose with them, such as a persistent directory. */
 export async function resolveTarget(
   planned: PlannedUpgrade,
   options: StartOptions,
@@ -39,6 +39,7 @@ export async function imageWarningLines(
   return reply.value.warnings.map((warning) => sanitizeText(`warning: ${warning}`))
 }
 
+/** Uploads the local files, or has the daemon resolve the reference. Images that have a URL need no preparation. */
 export async function prepareTarget(
   { target, source, signature, files }: PlannedUpgrade,
   options: StartOptions,
@@ -66,13 +67,13 @@ export async function prepareTarget(
 }
 
 async function uploadImage(
-  { file, measurement: measured, ...imageRequest }: FileToSend,
+  { file, measurement, ...imageRequest }: FileToSend,
   client: DaemonClient,
   options: StartOptions,
   context: Context,
 ): Promise<OsRelease> {
   const traits = { isSigned: imageRequest.signature !== null, arch: imageRequest.architectures[0] ?? null }
-  const uploadReference = await sendFile(file, traits, client, context, measured)
+  const uploadReference = await sendFile(file, traits, client, context, measurement)
 
   context.printNote(
     file.form === 'container' ? 'building the image, which can take several minutes' : 'checking the image',

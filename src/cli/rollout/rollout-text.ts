@@ -36,7 +36,7 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
 
   const lockLines =
     lock === null ? [] : [`under way  ${lock.node}: ${lockLabel(lock.kind)}, for ${durationText(lock.ageMs)}`]
-  const mixedImages = problems
+  const mixedImageNotes = problems
     .filter(({ code }) => code === 'os.images-differ')
     .flatMap(({ message, hint }) => wrapText('note: ', `${message}. To fix this, ${hint}`, terminal.width))
   const hints = problems
@@ -52,7 +52,7 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
     ...checkNotes(status, terminal),
     ...stoppedImageRollout(status, terminal),
     ...deferralNotes(status, terminal),
-    ...mixedImages,
+    ...mixedImageNotes,
     ...hints,
   ].join('\n')
 }
@@ -67,7 +67,7 @@ function deferralNotes({ rollout, otherRollouts = [] }: StatusDocument, { width 
   return notes.flatMap((note) => wrapText('note: ', note, width))
 }
 
-/** Returns a note about a halted or paused OS upgrade, if the status is showing a different rollout. */
+/** Returns a note about a halted or paused OS upgrade (`beside`), if the status is showing a different rollout. */
 function stoppedImageRollout({ rollout, beside }: StatusDocument, terminal: Terminal): string[] {
   if (rollout === null || rolloutKind(rollout) === 'os') return []
   if (beside?.state !== 'halted' && beside?.state !== 'paused') return []

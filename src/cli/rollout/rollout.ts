@@ -151,6 +151,7 @@ const ROLLOUT_VIEW: WatchView = {
   shouldStop: isOver,
 }
 
+/** For --os, shows the OS rollout. It is in `beside` while `rollout` holds a rollout of another kind. */
 const withOsRollout = (document: StatusDocument, isOs: boolean): StatusDocument =>
   isOs && document.rollout !== null && rolloutKind(document.rollout) !== 'os'
     ? { ...document, rollout: document.beside }
@@ -208,6 +209,7 @@ function throwUnlessDone(lastStatus: StatusDocument | null, isOs: boolean): void
 
   const isAmbiguous = rollout.command === undefined && lastStatus?.otherRollouts !== undefined
   const osFlag = isOs || isAmbiguous ? ' --os' : ''
+  // `isBack` marks a rollout that is itself a rollback.
   const rollbackCommand = rollout.isBack ? 'upgrade' : `rollout rollback${osFlag}`
   const giveUpCommand = rollout.command === undefined ? rollbackCommand : 'rollout abort'
   throw new CliError(

@@ -21,14 +21,14 @@ const RETRY_INTERVAL_MS = 2_000
 
 /**
  * Uploads the file, and returns the `upload:` reference under which the member stores it.
- * @param measured the checksum and size, if the caller has already computed them
+ * @param measurement the checksum and size, if the caller has already computed them
  */
 export async function sendFile(
   file: ImageFile,
   { isSigned, arch = null }: { readonly isSigned: boolean; readonly arch?: string | null },
   client: DaemonClient,
   context: Context,
-  measured?: Awaited<ReturnType<typeof measureImage>>,
+  measurement?: Awaited<ReturnType<typeof measureImage>>,
 ): Promise<string> {
   context.printNote(
     file.isInDisk
@@ -36,7 +36,7 @@ export async function sendFile(
       : `reading ${file.name}`,
   )
 
-  const { sha256, size } = measured ?? (await measureImage(file))
+  const { sha256, size } = measurement ?? (await measureImage(file))
   if (file.form === 'file-system') {
     // This check only saves the upload. Without an answer, the daemon checks the size afterwards.
     const reply = await queryDaemon(() => client.checkImageSize({ digest: sha256, size, arch }))
@@ -65,9 +65,11 @@ export async function sendFile(
       )
       progress.show(uploadedBytes, sender.changedBytes)
       offset += chunk.length
+      // If the member expects another offset, the outer loop rereads the file from there.
       if (uploadedBytes !== offset) break
     }
 
+    // The file ended before the size that was measured.
     if (uploadedBytes === offset && uploadedBytes < upload.size) {
       throw new CliError(
         'MUSTER_E_REFUSED',

@@ -17,15 +17,18 @@ interface UpgradeResult {
   readonly changed: boolean
 }
 
-/** Starts the rollout of a resolved target, unless it is already under way or done. */
+/**
+ * Starts the rollout of a resolved target, unless it is already under way or done. The leader refuses the command if
+ * another OS rollout has started since the upgrade was planned.
+ */
 export async function startUpgrade(
   planned: PlannedUpgrade,
   question: string | null,
   options: StartOptions,
   context: Context,
 ): Promise<UpgradeResult> {
-  const { target, policy, latestRollout: latest } = planned
-  const basis = { osRollout: latest?.number ?? 0 }
+  const { target, policy, latestRollout } = planned
+  const basis = { osRollout: latestRollout?.number ?? 0 }
 
   try {
     return (
@@ -84,7 +87,7 @@ export async function dryRunUpgrade(
   options: StartOptions,
   context: Context,
 ): Promise<UpgradeResult> {
-  const { order, target, policy, latestRollout: latest } = planned
+  const { order, target, policy, latestRollout } = planned
   const isResolved = target.images.length > 0
   const repeatResult = isResolved ? await checkRepeatedUpgrade(planned, options, context) : null
   if (repeatResult !== null) return repeatResult
@@ -99,14 +102,14 @@ export async function dryRunUpgrade(
   if (answer.ok) return { message: answer.message, changed: true }
 
   // Only the image's digest tells whether the blocking rollout is this same upgrade.
-  if (!isResolved && answer.later && latest?.nodes.some(({ state }) => state === 'changing')) {
-    return { message: `the rollout of ${latest.target} is under way`, changed: false }
+  if (!isResolved && answer.later && latestRollout?.nodes.some(({ state }) => state === 'changing')) {
+    return { message: `the rollout of ${latestRollout.target} is under way`, changed: false }
   }
   throw refusedError(answer, { order, target })
 }
 
 export async function waitUntilUpgraded(
-  { target, latestRollout: latest }: PlannedUpgrade,
+  { target, latestRollout }: PlannedUpgrade,
   hasStarted: boolean,
   options: WaitOptions,
   context: Context,
@@ -114,7 +117,7 @@ export async function waitUntilUpgraded(
   await waitUntilDone(
     (status) => {
       const rollout = osRolloutOf(status)
-      if (hasStarted && (rollout?.number ?? 0) <= (latest?.number ?? 0)) {
+      if (hasStarted && (rollout?.number ?? 0) <= (latestRollout?.number ?? 0)) {
         return { state: 'running', text: 'the rollout has not reached this member' }
       }
       if (runsImage(status, target)) return { state: 'done', text: '' }

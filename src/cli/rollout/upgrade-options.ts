@@ -1,3 +1,5 @@
+/** Defines and validates the options of `muster upgrade`. Other rollout commands share some of them. */
+
 import { InvalidArgumentError } from 'commander'
 import type { ZodError } from 'zod'
 import type { RolloutPolicy } from '../../core/plan/os.ts'

@@ -1,3 +1,5 @@
+/** Implements `muster upgrade`, which rolls out an operating system image to all machines. */
+
 import type { Command as CliCommand } from 'commander'
 import { DEFAULT_ROLLOUT_POLICY } from '../../core/plan/os.ts'
 import { COMMAND_HELP, withCommandOptions, withYesOption } from '../framework/cluster-command.ts'

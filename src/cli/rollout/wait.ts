@@ -55,6 +55,7 @@ export async function waitUntilDone(
     if (reply.kind === 'answered' && state === 'done') return reply.value
     if (state === 'stopped') throw notDoneError(text)
 
+    // Only a new text counts as progress, so a rollout that alternates between known states still times out.
     if (!seenTexts.has(text) || state === 'scheduled') lastProgressAt = now
     seenTexts.add(text)
     if (now - lastProgressAt > timeout) {

@@ -18,20 +18,20 @@ export class SiteConnections {
     this.#readKey = createKeyReader(context.io.env)
   }
 
-  /** Returns a context that addresses one site, and that passes all its output to `note`. */
-  contextOf(name: string, saved: ClusterContext, note: (text: string) => void): Context {
+  /** Returns a context that addresses one site, and that passes all its output to `onOutput`. */
+  contextOf(name: string, saved: ClusterContext, onOutput: (text: string) => void): Context {
     const { io, printNote } = this.#context
     const { client, key, learnt } = connectRemoteCluster(
       name,
       saved,
-      null,
+      null, // No path, because `save` writes contexts.yaml once for all sites.
       printNote,
       io.env,
       this.#readKey(saved),
     )
     this.#contextUpdates.push({ name, before: saved, after: learnt })
 
-    const write = (text: string): void => note(text.trimEnd())
+    const write = (text: string): void => onOutput(text.trimEnd())
     return {
       ...this.#context,
       io: { ...io, stdout: { write }, stderr: { write } },

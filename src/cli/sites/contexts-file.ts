@@ -78,6 +78,7 @@ const siteSchema = z
       .default({}),
     /** The address at which the CLI last reached the cluster. */
     reached: stringOrNumberSchema.nullable().default(null),
+    /** When the cluster was last seen, as an ISO 8601 time. */
     seen: z.string().max(40).nullable().default(null),
   })
   .refine(({ addresses, rendezvous = [] }) => addresses.length + rendezvous.length > 0, {
@@ -242,7 +243,7 @@ const NAME_RULE = 'a name has up to 64 letters, digits, dots, _ and -, and no sp
 function describeSchemaError(
   { issues }: z.ZodError,
   parentPath: readonly string[],
-): [place: PropertyKey[], what: string] {
+): [keyPath: PropertyKey[], reason: string] {
   const isFile = parentPath.length === 0
   // Report an unknown key first. A typo such as `address:` also causes a less helpful error about a missing key.
   const unknownKeyIssue = issues.find(({ code, path }) => code === 'unrecognized_keys' && path.length === 0)

@@ -22,9 +22,9 @@ interface Account {
 
 export async function findInvokingUser({ env }: Pick<Io, 'env'>): Promise<InvokingUser> {
   const invokingUser = process.getuid?.() === 0 ? env.SUDO_USER || env.DOAS_USER || env.PKEXEC_UID : undefined
-  const behindSudo = invokingUser ? await lookUpAccount(invokingUser) : null
-  const userEnv = behindSudo === null ? env : { ...env, HOME: behindSudo.home }
-  return { sudoAccount: behindSudo, contextsPath: contextsPath({ env: userEnv }) }
+  const sudoAccount = invokingUser ? await lookUpAccount(invokingUser) : null
+  const userEnv = sudoAccount === null ? env : { ...env, HOME: sudoAccount.home }
+  return { sudoAccount, contextsPath: contextsPath({ env: userEnv }) }
 }
 
 /** Looks up an account with getent, which also covers directory services such as LDAP. */
@@ -35,8 +35,8 @@ async function lookUpAccount(nameOrUid: string): Promise<Account | null> {
 }
 
 /** Transfers ownership of a file to the user who invoked sudo. */
-export function chownToUser({ sudoAccount: behindSudo }: InvokingUser, path: string): void {
-  if (behindSudo !== null) lchownSync(path, behindSudo.uid, behindSudo.gid)
+export function chownToUser({ sudoAccount }: InvokingUser, path: string): void {
+  if (sudoAccount !== null) lchownSync(path, sudoAccount.uid, sudoAccount.gid)
 }
 
 /**

@@ -46,6 +46,7 @@ export function createKeyReader(env: Variables): (site: ClusterContext) => Opera
 
 /**
  * Creates a client for a cluster in contexts.yaml. Changes to its members are saved to the file at `path`, if given.
+ * `learnt()` returns the cluster's entry, updated with what the responses have revealed so far.
  */
 export function connectRemoteCluster(
   name: string,
@@ -162,6 +163,8 @@ class ClusterConnection {
 
     const { name, site, outbound, key, warn } = this.#options
     const knowsMembers = Object.keys(site.members).length > 0
+    // `site.site` is the ID for a lookup at the rendezvous. Without it, or once the saved members have been reached,
+    // only refresh a stale member list. A status request refreshes the list anyway.
     if (site.site === undefined || (knowsMembers && site.seen !== null)) {
       const isFresh =
         route.path === '/v1/status' || Date.now() - Date.parse(site.seen ?? '') < MEMBERS_REFRESH_AFTER_MS
@@ -296,6 +299,7 @@ export async function saveContextUpdates(
 ): Promise<void> {
   const warnUnsaved = (reason: string): void => {
     for (const { name, before } of updates) {
+      // Warn only for a context that has never been reached, and so still trusts the token.
       if (before.site !== undefined && before.seen === null) {
         warn(
           `warning: ${path} ${reason}, so this computer keeps trusting any machine with the token of ${name}`,

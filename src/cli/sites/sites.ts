@@ -84,7 +84,9 @@ export interface SiteSummary {
   readonly alive: number | null
   readonly machines: number | null
   readonly rollout: string | null
+  /** The most severe problem. */
   readonly problem: SiteProblem | null
+  /** The number of problems, including `problem`. */
   readonly problems: number
   readonly seenAt: string | null
   /** The error that kept the cluster from being queried. */
@@ -128,8 +130,12 @@ async function printSites({ json, watch, maxOffline }: SitesOptions, context: Co
 }
 
 function requireSeenWithin(limitMs: number, sites: readonly SiteSummary[], now: Date): void {
-  const wasSeen = ({ answers, offlineMs = Number.POSITIVE_INFINITY, seenAt }: SiteSummary): boolean =>
-    answers || offlineMs < limitMs || (seenAt !== null && now.getTime() - Date.parse(seenAt) < limitMs)
+  const wasSeen = ({
+    answers: isReachable,
+    offlineMs = Number.POSITIVE_INFINITY,
+    seenAt,
+  }: SiteSummary): boolean =>
+    isReachable || offlineMs < limitMs || (seenAt !== null && now.getTime() - Date.parse(seenAt) < limitMs)
 
   const overdueSites = sites
     .filter((site) => !wasSeen(site))
@@ -148,12 +154,12 @@ export async function summarizeSites(
   path: string,
   stopSignal: AbortSignal,
   warn: (text: string) => void,
-  outbound: Variables,
+  env: Variables,
 ): Promise<SiteSummary[]> {
   const { byName: contexts, invalidEntries } = readContexts(path)
   const contextUpdates: ContextUpdate[] = []
   const queue = [...contexts]
-  const readKey = createKeyReader(outbound)
+  const readKey = createKeyReader(env)
   const unknownSite = { network: null, members: {}, seen: null }
   const summaries = [...invalidEntries].map(
     ([name, { message }]): SiteSummary => ({
@@ -169,7 +175,7 @@ export async function summarizeSites(
       const signal = deadline()
       try {
         // Pass null as the path of contexts.yaml, so that the file is not rewritten for each queried cluster.
-        const remote = connectRemoteCluster(name, site, null, warn, outbound, readKey(site))
+        const remote = connectRemoteCluster(name, site, null, warn, env, readKey(site))
         const status = await remote.client.status(signal)
         const health = await remote.client.health(deadline()).catch(() => null)
         summaries.push(summarizeStatus(name, status, health, remote.learnt()))
@@ -188,12 +194,13 @@ export async function summarizeSites(
   }
 
   await Promise.all(Array.from({ length: PARALLEL_QUERIES_MAX }, queryQueuedSites))
-  if (contextUpdates.length > 0) await saveContextUpdates(path, contextUpdates, warn, outbound)
+  if (contextUpdates.length > 0) await saveContextUpdates(path, contextUpdates, warn, env)
   return summaries.toSorted((a, b) => severityRank(a) - severityRank(b) || (a.name < b.name ? -1 : 1))
 }
 
-function severityRank({ answers, state, problem }: SiteSummary): number {
-  if (!answers) return 0
+/** Ranks a cluster for sorting: 0 unreachable, 1 not formed or with an error, 2 with a warning, 3 healthy. */
+function severityRank({ answers: isReachable, state, problem }: SiteSummary): number {
+  if (!isReachable) return 0
   if (state !== 'formed' || problem?.severity === 'error') return 1
   return problem?.severity === 'warning' ? 2 : 3
 }
@@ -209,6 +216,7 @@ function summarizeStatus(
   const problems = siteProblems(name, status, health)
   const apps = health && groupAppsByOwner(health)?.userApps
 
+  // `beside` is the OS rollout, if `rollout` is of another kind.
   const rollouts = [rollout, beside].filter((candidate) => candidate !== null)
   const activeRollout = rollouts.find((candidate) => !['done', 'aborted'].includes(candidate.state))
   const { done, all } = activeRollout ? countDone(activeRollout) : { done: 0, all: 0 }
@@ -285,17 +293,17 @@ function sitesTable(summaries: readonly SiteSummary[], now: Date, terminal: Term
 function siteRow(site: SiteSummary, now: Date, terminal: Terminal): string[] {
   const {
     name,
-    answers,
+    answers: isReachable,
     state,
     alive,
     machines,
     rollout,
     problem,
-    problems,
+    problems: problemCount,
     seenAt,
     fault: errorMessage,
   } = site
-  if (!answers) {
+  if (!isReachable) {
     const lastSeenText = seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`
     return [
       name,
@@ -312,7 +320,7 @@ function siteRow(site: SiteSummary, now: Date, terminal: Terminal): string[] {
 
   const paintState = styleForState(state, terminal)
   const paint = { error: terminal.bad, warning: terminal.warn, info: terminal.faint }
-  const moreProblemsText = problems > 1 ? ` (and ${problems - 1} more)` : ''
+  const moreProblemsText = problemCount > 1 ? ` (and ${problemCount - 1} more)` : ''
   const worstProblem =
     problem === null ? '' : paint[problem.severity](shortenProblem(problem.message)) + moreProblemsText
   const aliveText = `${alive} of ${machines}`

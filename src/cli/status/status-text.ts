@@ -292,8 +292,8 @@ export function detailLines(
 function formatRollout(rollout: StatusRollout, terminal: Terminal): string {
   const { target, command, state, reason } = rollout
   const { done, all: total } = countDone(rollout)
-  const running = rollout.isDeferred === true ? 'deferred for unreachable agents' : state
-  const stateText = state === 'running' ? running : terminal.warn(state)
+  const runningText = rollout.isDeferred === true ? 'deferred for unreachable agents' : state
+  const stateText = state === 'running' ? runningText : terminal.warn(state)
   const reasonText = reason === null ? '' : ` (${reason})`
   return `${command === undefined ? 'to ' : 'of '}${target ?? 'new settings'}, ${stateText}${reasonText}: ${done} of ${total} done`
 }

@@ -73,6 +73,7 @@ function pendingAddressCondition(
     : `the daemon to stay ready for ${durationText(ADDRESS_PROMISE_DURATION_MS)}`
 }
 
+/** A stage up to `ready` is also reached by a later stage up to `ready`. The stages after it must match exactly. */
 function isReached(currentStage: NodeStage, targetStage: NodeStage): boolean {
   const currentIndex = STAGES.indexOf(currentStage)
   const targetIndex = STAGES.indexOf(targetStage)

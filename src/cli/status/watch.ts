@@ -27,7 +27,7 @@ export async function watchStatus(client: StatusClient, context: Context): Promi
   await watch(client, context, FULL_STATUS_VIEW)
 }
 
-/** Displays the status until `view.isOver` is true. Returns the final status, or null after Ctrl-C. */
+/** Displays the status until `view.shouldStop` is true. Returns the final status, or null after Ctrl-C. */
 export async function watch(
   client: StatusClient,
   context: Context,

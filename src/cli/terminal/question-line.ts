@@ -54,7 +54,7 @@ export class QuestionLine {
     })
   }
 
-  /** Queues a prompt. The caller must sanitize `question` for the terminal. */
+  /** Queues a prompt, which is removed if `withdrawn` aborts. The caller must sanitize `question` for the terminal. */
   ask(question: string, withdrawn: AbortSignal, answer: (isYes: boolean) => void): void {
     const queued = { prompt: `${question} [y/N] `, answer }
     this.#queue.add(queued)

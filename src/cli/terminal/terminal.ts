@@ -50,6 +50,7 @@ export function truncateText(text: string, width: number): string {
 
   let remainingWidth = Math.max(0, width - 1)
   const parts = text.split(COLOUR_CODE_PATTERN).map((part, index) => {
+    // The pattern has a capture group, so every odd part is a colour code.
     if (index % 2 === 1) return part
     const keptCharacters = [...part].slice(0, remainingWidth)
     remainingWidth -= keptCharacters.length

@@ -76,8 +76,8 @@ async function printPinnedToken(options: PinOptions, context: Context): Promise<
 }
 
 /**
- * Returns the current network token. The daemon is asked first, because the configuration file still contains the old
- * token after a token rotation.
+ * Returns the current network token. Without --genesis, the daemon is asked first, because the configuration file still
+ * contains the old token after a token rotation.
  */
 async function readCurrentToken(options: PinOptions, context: Context): Promise<Token> {
   if (options.genesis === undefined) {

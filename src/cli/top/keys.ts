@@ -32,7 +32,7 @@ export interface ScrollRange {
 /** A key name such as `up` or `return`, or a typed character. */
 export type KeyName = string
 
-export const KEY_HELP: readonly (readonly [keys: string, does: string])[] = [
+export const KEY_HELP: readonly (readonly [keys: string, action: string])[] = [
   ['↑ ↓, j k, PgUp PgDn, g G', 'select a machine, or scroll'],
   ['Enter', 'show details of the selected machine'],
   ['l', 'follow the log of the selected machine'],

@@ -69,6 +69,7 @@ const MACHINE_ROWS_MIN = 5
 const FULL_LAYOUT_ROWS_MIN = 14
 const SHOW_ALL_HINT = 'p shows all'
 
+/** Lays out the overview. Problems get up to a third of the rows, and the machines and the history share the rest. */
 function clusterLines(data: TopData, state: TopState, size: ScreenSize): string[] {
   const { status } = data
   const { terminal } = size
@@ -167,11 +168,7 @@ const MACHINE_TABLE_HEADER = [
   '',
 ]
 
-function machineCells(
-  node: StatusNode,
-  { status, rates, isRemote: isElsewhere }: TopData,
-  terminal: Terminal,
-): string[] {
+function machineCells(node: StatusNode, { status, rates, isRemote }: TopData, terminal: Terminal): string[] {
   const rate = rates.get(node.id)
   return [
     node.name,
@@ -183,7 +180,7 @@ function machineCells(
     rateText(rate?.received),
     rateText(rate?.sent),
     node.os.version ?? '',
-    nodeMarks(status, node, isElsewhere),
+    nodeMarks(status, node, isRemote),
   ]
 }
 

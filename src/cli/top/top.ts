@@ -196,6 +196,7 @@ class TopSession {
     }
   }
 
+  /** Starts streaming the selected machine's log when the log view opens, and stops when the view closes. */
   #followLog(): void {
     const { nodes } = this.#data.status
     const id = this.#state.view === 'log' ? findSelectedNode(this.#state, nodes)?.id : undefined
