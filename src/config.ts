@@ -69,7 +69,7 @@ export interface ConfigInputs {
   readonly root?: string
   /**
    * Set if this machine may already be a cluster member. Errors that concern only new machines are then returned in
-   * {@link NodeConfig.newcomerErrors} instead of thrown, so that the member still starts.
+   * {@link NodeConfig.newMachineErrors} instead of thrown, so that the member still starts.
    */
   readonly mayBeMember?: boolean
   /**
@@ -93,14 +93,15 @@ export function readClusterFiles(
   env: ConfigInputs['env'],
   texts: ReadonlyMap<string, string> = new Map(),
 ): ClusterFiles {
+  // The last argument makes the token optional.
   const config = readConfiguration({ files, texts, env, flags: {}, isForOthers: true }, false)
   const cluster = config.token === null ? config.cluster : config.settings.cluster
   const advice = [...config.advice, ...decryptedSettingsAdvice(cluster)]
   if (config.token === null) return { ...config, advice }
-  const { token, truncatedTokens: formerTokens, omittedKeys, manifests, ignoredKeyNotes: ignored } = config
+  const { token, truncatedTokens, omittedKeys, manifests, ignoredKeyNotes: ignored } = config
   return {
     cluster,
-    token: { token, truncatedTokens: formerTokens },
+    token: { token, truncatedTokens },
     omittedKeys,
     manifests,
     advice,
@@ -122,6 +123,7 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
   const env = machine === null || hasExplicitFiles ? inputs.env : machine.service
 
   const errors: ConfigIssue[] = []
+  // These errors stop a new machine, but not a machine that may already be a member.
   const bootstrapErrors: ConfigIssue[] = []
   const warnings: HostProblem[] = []
   const advice: HostProblem[] = []
@@ -192,7 +194,8 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
     throw new ConfigError(prepareForDisplay(fatalErrors, texts))
   }
 
-  const newcomerErrors = optionalFiles
+  // A pinned token never forms a cluster, so errors in the settings for forming one do not matter then.
+  const newMachineErrors = optionalFiles
     .errors()
     .concat(settings.pin === null ? bootstrapErrors : otherProviderErrors)
   return {
@@ -204,7 +207,7 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
     warnings: [...warnings, ...kairos.warnings, ...(mayBeMember ? [] : advice)],
     advice,
     ignoredKeyNotes: ignored,
-    newMachineErrors: prepareForDisplay(newcomerErrors, texts),
+    newMachineErrors: prepareForDisplay(newMachineErrors, texts),
     manifests: localManifests,
     // The settings that the configuration files leave unset are not compared with the cluster's settings. Treat a
     // list as unset if one of its files failed to load, or muster would report a false difference.
@@ -271,6 +274,7 @@ const prepareForDisplay = (
   texts: ReadonlyMap<string, string>,
 ): ConfigIssue[] => sortedByLocation(errors).map((error) => withPasteHint(error, texts))
 
+/** Returns the list settings that lack an entry because of one of these errors. */
 const incompleteLists = (errors: readonly ConfigIssue[]): SettingName[] =>
   (['k3s.manifests', 'k3s.images', 'k3s.artefacts'] as const).filter((name) =>
     errors.some(({ key }) => key?.startsWith(`muster.${SETTINGS[name].keys[0]}`)),

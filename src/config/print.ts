@@ -90,7 +90,7 @@ export function printableConfig(config: NodeConfig): string {
   return comments + withoutPasswords(stringify({ muster }, { lineWidth: 0 }))
 }
 
-/** Renders the cluster's settings as a reusable file. Settings with secrets are omitted instead of redacted. */
+/** Renders the cluster's settings as a reusable file. If any argument or variable has a secret, all are omitted. */
 export function printablePlan(cluster: ClusterSettings): string {
   const { k3s } = cluster
   const hasNoSecrets = k3s === null || [k3s.server, k3s.agent].every((role) => !containsSecrets(role))

@@ -145,6 +145,7 @@ function parseSettingsText(text: string, currentSettings: ClusterSettings): Pars
     if (error !== null) errors.push({ ...error, ...muster.locationOf(key) })
   }
 
+  // Cluster settings have no Kairos blocks, so pass an empty result.
   const kairos = readKairosBlocks([], () => true, [])
   // These errors leave the settings readable, so that a cluster that already has one of them can still be changed.
   const bootstrapErrors: ConfigIssue[] = []
@@ -164,7 +165,7 @@ function parseSettingsText(text: string, currentSettings: ClusterSettings): Pars
   return { cluster: { ...cluster, k3s }, manifests: localManifests, errors, advice }
 }
 
-const CLUSTER_KEYS = keysWhere(({ isPerMachine: isOfMachine }) => !isOfMachine).map((key) =>
+const CLUSTER_KEYS = keysWhere(({ isPerMachine }) => !isPerMachine).map((key) =>
   key.replace(/^distribution\.kubevip\..*/, 'distribution.kubevip'),
 )
 
@@ -186,6 +187,7 @@ function keyError(key: string, { distribution }: ClusterSettings): ConfigIssue |
 
   const childKeys = knownKeys.filter((candidate) => candidate.startsWith(`${key}.`))
   const parentKey = knownKeys.find((candidate) => key.startsWith(`${candidate}.`))
+  // A key must be a known key, a group of known keys, or a variable in an `env` map.
   if (
     !knownKeys.includes(key) &&
     childKeys.length === 0 &&

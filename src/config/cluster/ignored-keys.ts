@@ -32,7 +32,7 @@ function howToSet(key: string): string {
 
 /** Returns one sentence for each ignored key, with its location and the way to set it. */
 export function describeIgnoredKeys(muster: MergedConfig, kairos: ParsedKairosConfig): string[] {
-  const appliedKeys = [...keysWhere(({ isPerMachine: isOfMachine }) => !isOfMachine), ...TOKEN_KEYS]
+  const appliedKeys = [...keysWhere(({ isPerMachine }) => !isPerMachine), ...TOKEN_KEYS]
 
   // The settings table lists some sections as a whole, and others by one of their keys.
   const isApplied = (key: string): boolean =>
@@ -44,8 +44,8 @@ export function describeIgnoredKeys(muster: MergedConfig, kairos: ParsedKairosCo
 
   const keyLocations: [string, ConfigLocation][] = [
     ...musterKeys().map((key): [string, ConfigLocation] => [key, muster.locationOf(key)]),
-    ...KAIROS_TABLE.flatMap(({ key, musterKey: becomes }): [string, ConfigLocation][] =>
-      becomes === null ? [] : [[becomes, kairos.locationOf(key)]],
+    ...KAIROS_TABLE.flatMap(({ key, musterKey }): [string, ConfigLocation][] =>
+      musterKey === null ? [] : [[musterKey, kairos.locationOf(key)]],
     ),
   ]
   return keyLocations

@@ -1,4 +1,7 @@
-/** Reads the cluster-wide k3s settings from `muster.distribution:`, falling back to the Kairos blocks. */
+/**
+ * Reads the cluster-wide k3s settings from `muster.distribution:`, falling back to the Kairos blocks. k0s.ts shares the
+ * readers and checks for downloads, image archives, arguments and node rules.
+ */
 import ipaddr from 'ipaddr.js'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { KubernetesKind, VpnMode } from '../../core/base/settings.ts'
@@ -146,7 +149,7 @@ export function validateKubernetesSettings(
     const location = muster.locationOf('distribution.version')
     const error = releaseError(version, kind)
     if (error !== null) errors.push({ ...location, ...error })
-    const tooOldError = ageError(version)
+    const tooOldError = tooOldVersionError(version)
     if (tooOldError !== null) bootstrapErrors.push({ ...location, ...tooOldError })
   }
 
@@ -192,7 +195,7 @@ const releaseError = (version: string, kind: KubernetesKind): IssueText | null =
  * Returns an error if the configured k3s or k0s version is too old for muster. The error does not stop an existing
  * member, which runs the version in the plan instead of the version in its configuration file.
  */
-function ageError(version: string): IssueText | null {
+function tooOldVersionError(version: string): IssueText | null {
   const releases = releasesWithMissingFeature('settings', version)
   const example = EXAMPLE_VERSIONS[parseK3sVersion(version)?.kind ?? 'k0s']
   if (releases === null) return null
@@ -420,7 +423,7 @@ function checkMeshOverlap(
   ranges: readonly KubernetesRanges[],
   cidr: string,
 ): void {
-  for (const { description: what, location, prefixes } of ranges) {
+  for (const { description, location, prefixes } of ranges) {
     const range = prefixes.find((candidate) => rangesOverlap(candidate.trim(), cidr))
     if (range === undefined) continue
 
@@ -430,8 +433,8 @@ function checkMeshOverlap(
         (meshLocation.file === null ? { ...NO_LOCATION, key: 'muster.vpn.cidr' } : meshLocation)),
       message:
         location === null
-          ? `${cidr} overlaps with ${range}, which k3s uses for ${what}`
-          : `${range} for ${what} overlaps with ${cidr}, the range of the mesh`,
+          ? `${cidr} overlaps with ${range}, which k3s uses for ${description}`
+          : `${range} for ${description} overlaps with ${cidr}, the range of the mesh`,
       hint: 'use another range: the mesh and the cluster must not share addresses',
     })
   }

@@ -259,10 +259,11 @@ export const normalizeManifestName = (name: string): string =>
 function readManifestFile(
   file: string,
   location: ConfigLocation,
-  { bootstrapErrors: errors, filesInImage: inImage }: KubernetesInputs,
+  { bootstrapErrors: errors, filesInImage }: KubernetesInputs,
 ): ManifestBytes | null {
-  if (inImage !== undefined && isAbsolute(file)) {
-    const bytes = inImage.get(file)
+  if (filesInImage !== undefined && isAbsolute(file)) {
+    // The map is empty until the OS image is unpacked, so a missing file is not an error here.
+    const bytes = filesInImage.get(file)
     return bytes === undefined ? null : { bytes, source: `${file} of the system` }
   }
 

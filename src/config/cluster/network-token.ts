@@ -206,12 +206,12 @@ function convertEdgevpnToken(
   // original ID when deriving the token's secret, so that such networks still form separate clusters.
   const extraMaterial = networkId === null || network === networkId ? [] : [networkId]
 
-  const deriveToken = ({ keyMaterial: material }: EdgevpnToken): Token =>
-    tokenFromEdgeVpn([...material, ...extraMaterial], null, network)
+  const deriveToken = ({ keyMaterial }: EdgevpnToken): Token =>
+    tokenFromEdgeVpn([...keyMaterial, ...extraMaterial], null, network)
 
   const truncatedTokens = [rawText.split('\n')[0]?.trim() ?? '', tokenAsWritten(rawText)]
     .flatMap((part) => readEdgevpnToken(part) ?? [])
-    .filter(({ keyMaterial: material }) => !isDeepStrictEqual(material, edgevpnToken.keyMaterial))
+    .filter(({ keyMaterial }) => !isDeepStrictEqual(keyMaterial, edgevpnToken.keyMaterial))
   return {
     token: deriveToken(edgevpnToken),
     isForeign: true,

@@ -126,10 +126,11 @@ function readVerbatimSettings(values: object): Partial<ClusterSettings> {
   const valueAt = (key: string): unknown =>
     key.split('.').reduce<unknown>((inner, name) => Reflect.get(Object(inner), name), values)
 
-  const names = settingsWhere(({ isCopiedUnchanged: isAsRead }) => isAsRead === true)
+  const names = settingsWhere(({ isCopiedUnchanged }) => isCopiedUnchanged === true)
   return withoutUndefined(Object.fromEntries(names.map((name) => [name, valueAt(SETTINGS[name].keys[0])])))
 }
 
+/** Rejects and removes the environment variables in which earlier releases stored muster's own settings. */
 function withoutOldVariables(
   { muster, bootstrapErrors }: KubernetesInputs,
   k3s: ClusterSettings['k3s'],

@@ -6,8 +6,8 @@ import type { MergedConfig } from '../merging/merged-config.ts'
 
 export function unsetSettings(muster: MergedConfig, kairos: ParsedKairosConfig): SettingName[] {
   const keysSetByKairos = new Set(
-    KAIROS_TABLE.flatMap(({ key, musterKey: becomes }) =>
-      becomes === null || kairos.locationOf(key).file === null ? [] : [becomes],
+    KAIROS_TABLE.flatMap(({ key, musterKey }) =>
+      musterKey === null || kairos.locationOf(key).file === null ? [] : [musterKey],
     ),
   )
   const isSet = (key: string): boolean => muster.isSet(key) || keysSetByKairos.has(key)

@@ -1,4 +1,4 @@
-/** Reads the configuration for a disk image (`muster image make`). */
+/** Reads the configuration for a disk image (`muster image build` and `muster image make`). */
 import { isAbsolute } from 'node:path'
 import { type NodeConfig, readConfig } from '../../config.ts'
 import { outboundVariables } from '../../host/base/outbound/settings.ts'
@@ -139,6 +139,7 @@ function collectOemFiles(
   const registryFiles = extractRegistryFiles(originalText, referencedFiles, config.os.registries)
   const manifests = extractManifests(registryFiles.text, config.manifests)
 
+  // A manifest's key path is muster.distribution.manifests.INDEX, so `keyPath[3]` is its position in the list.
   const isCopiedManifest = ({ keyPath }: FileReference): boolean =>
     isManifest(keyPath) && manifests.copiedIndexes.some((index) => index === keyPath[3])
 

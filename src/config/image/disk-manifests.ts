@@ -34,6 +34,7 @@ export function extractManifests(
   const copiedIndexes: number[] = []
   let text = originalText
 
+  // Go from the last entry to the first, so that an edit does not shift the offsets of the remaining entries.
   for (const [index, item] of [...(isSeq(list) ? list.items : []).entries()].reverse()) {
     if (!(isMap(item) || isScalar(item)) || item.range == null) continue
     const file = isMap(item) ? item.get('file') : item.value

@@ -29,6 +29,7 @@ export function extractRegistryFiles(
   for (const reference of references.filter(
     ({ keyPath, file }) => isRegistryFile(keyPath) && !isAbsolute(file),
   )) {
+    // The key path is muster.os.registries.INDEX.KEY.
     const index = Number(reference.keyPath[3])
     const entry = [...registries][index]
     if (entry === undefined) continue

@@ -84,6 +84,7 @@ export function readKairosBlocks(
   for (const entry of KAIROS_TABLE) {
     const { key, musterKey } = entry
     const provided = providedValues.get(key)
+    // If there is a `p2p:` block, its unset keys are translated too, so that Kairos' defaults apply.
     if (provided === undefined && !(hasP2p && key.startsWith('p2p.'))) continue
     if (musterKey !== null && isSetInMuster(musterKey)) continue
 

@@ -18,6 +18,7 @@ export function configuredHosts({
   etcd,
   settings,
 }: HostSettings & { readonly settings: Settings }): KnownHost[] {
+  // A peer is a multiaddr such as /dns/HOST/tcp/PORT, or HOST[:PORT]. The default port 1 is only a placeholder.
   const hostOfPeer = (text: string): string | undefined =>
     text.startsWith('/') ? text.split('/')[2] : parseHostPort(text, 1)?.host
 

@@ -28,7 +28,10 @@ const describeError = (error: ConfigIssue): string =>
 export class OptionalFiles {
   readonly #files: TrackedFile[] = []
 
-  /** Reads a file now, and at each `reread`. `purpose` completes the phrase "muster needs the file". */
+  /**
+   * Reads a file now, and at each `reread`. If the file becomes unusable, its last valid value is kept.
+   * @param purpose completes the phrase "muster needs the file"
+   */
   add<T>(purpose: string, parse: (findings: FileFindings) => T | null): RereadableValue<T> {
     const value: { current: T | null } = { current: null }
 

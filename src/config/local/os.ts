@@ -149,10 +149,10 @@ export function trackCaFile(
   path: string,
   location: ConfigLocation,
   purpose: string,
-  { optionalFiles, isForOtherMachines: isForOthers }: FileInputs,
+  { optionalFiles, isForOtherMachines }: FileInputs,
 ): string | null {
   const trackedFile = optionalFiles.add(purpose, ({ errors }) => readCaCertificates(path, location, errors))
-  return isForOthers ? trackedFile.current : path
+  return isForOtherMachines ? trackedFile.current : path
 }
 
 function readCaCertificates(path: string, location: ConfigLocation, errors: ConfigIssue[]): string | null {

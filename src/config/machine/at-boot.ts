@@ -73,6 +73,7 @@ export function applyCloudConfig(machine: BootingMachine): readonly ConfigIssue[
   writeNetwork(machine, config)
 
   const { run: runDirectory, shut: lockedMarker } = encryptedDiskPaths(root)
+  // While the encrypted disk is locked, only the network and the SSH keys are set up.
   if (existsSync(lockedMarker)) {
     const keys = [config, ...(config.users ?? [])].flatMap((owner) => owner.ssh_authorized_keys ?? [])
     writeDurablySync(join(runDirectory, 'authorized-keys'), `${keys.join('\n')}\n`)
@@ -210,16 +211,16 @@ function writePrivateYaml(path: string, content: object): void {
   writeDurablySync(path, toCloudInitYaml(content))
 }
 
-/** Sets the host name, but replaces only the name that the initrd generated, never a name that a user chose. */
-function applyHostname(
-  { root, interfaces, hasRunBefore: isKnown }: BootingMachine,
-  config: MachineConfig,
-): void {
+/**
+ * Sets the host name before muster's first start. It replaces only the name that the initrd generated, never a name
+ * that a user chose.
+ */
+function applyHostname({ root, interfaces, hasRunBefore }: BootingMachine, config: MachineConfig): void {
   const machineId = readFileSync(join(root, 'etc/machine-id'), 'utf8')
   const name = configuredHostname(config, machineId, interfaces)
   const isGenerated =
     readFileSync(join(root, 'etc/hostname'), 'utf8').trim() === `node-${machineId.slice(0, 4)}`
-  if (name === null || !isGenerated || isKnown()) return
+  if (name === null || !isGenerated || hasRunBefore()) return
 
   for (const file of [PERSISTENT_HOSTNAME_PATH, 'etc/hostname']) {
     writeDurablySync(join(root, file), `${name}\n`, 0o644)

@@ -101,7 +101,10 @@ export function unpackEmbeddedSettings(root: string): void {
  */
 const EMPTY_CLOUD_CONFIG = 'users: []\n'
 
-/** The format of /oem/carried.json. `system` is an image's file system UUID, and `before` is what a rollback restores. */
+/**
+ * The format of /oem/carried.json. `system` is an image's file system UUID, and `before` is what a rollback restores.
+ * `isWritten` is false while the cloud-config is being rewritten.
+ */
 const recordSchema = z
   .object({
     system: z.string(),
@@ -111,6 +114,10 @@ const recordSchema = z
   .catch({ system: '', isWritten: true, before: { system: '', keys: '' } })
 type UpgradeRecord = z.infer<typeof recordSchema>
 
+/**
+ * Reads the running image's embedded settings (`keys`) and UUID (`system`, empty if it has no embedded settings).
+ * `isPending` is true until those settings have been saved in the cloud-config.
+ */
 function readUpgradeState(root: string) {
   const [header = '', ...lines] = readPart(join(root, IMAGE_SETTINGS_PATH), 0).toString().split('\n')
   const imageUuid = header.slice(2)

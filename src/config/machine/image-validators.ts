@@ -89,6 +89,7 @@ export async function validateWithImageTools(
     return buildIssue(path, `netplan: ${errorText}`, NETPLAN_HINT)
   })
 
+  // cloud-init does not get the `default` entry of `users`, so map its list indexes back to those in the file.
   const accountIndexes = [rawValues.users].flat().flatMap((user, index) => (user === 'default' ? [] : index))
   const cloudInitErrors = validatorOutput.cloudInit.map(({ path, words: errorText }) =>
     buildIssue(

@@ -60,13 +60,13 @@ export function buildNetplanConfig(network: Network, interfaces: readonly Networ
   const sections: Record<string, Record<string, object>> = {}
   for (const [
     index,
-    { section, name, settings, lowerInterfaces: lower, addresses, mac, isInternal },
+    { section, name, settings, lowerInterfaces, addresses, mac, isInternal },
   ] of entries.entries()) {
     const netplanName = netplanNames.get(name)
     if (netplanName === undefined) continue
 
     const { dhcp4 = false, routes = [], parameters, link } = settings
-    const lowerNames = lower.flatMap((lowerName) => netplanNames.get(lowerName) ?? [])
+    const lowerNames = lowerInterfaces.flatMap((lowerName) => netplanNames.get(lowerName) ?? [])
     const entry: Record<string, unknown> = { ...settings }
 
     // Fall back to a link-local address if DHCP does not answer.
@@ -77,7 +77,7 @@ export function buildNetplanConfig(network: Network, interfaces: readonly Networ
     if (section === 'wifis' && mac !== null) entry.match = undefined
     if (link !== undefined) entry.link = lowerNames[0]
     else if (lowerNames.length > 0) entry.interfaces = lowerNames
-    if (parameters?.primary !== undefined && lower.includes(parameters.primary)) {
+    if (parameters?.primary !== undefined && lowerInterfaces.includes(parameters.primary)) {
       entry.parameters = { ...parameters, primary: netplanNames.get(parameters.primary) }
     }
 

@@ -24,6 +24,7 @@ function listArchiveFiles(archive: Uint8Array): { path: string; body: Buffer }[]
       const headerField = (offset: number, length: number): string =>
         tar.toString('utf8', start + offset, start + offset + length).split('\0')[0] ?? ''
 
+      // The numbers are the offsets and lengths of the fields in a ustar header.
       const size = Math.max(0, Number.parseInt(headerField(124, 12), 8) || 0)
       const prefix = headerField(345, 155)
       const name = headerField(0, 100)

@@ -1,4 +1,4 @@
-/** Parses YAML as Kubernetes and Helm do. */
+/** Parses YAML as Kubernetes and Helm do, and edits a manifest's text without re-serialising it. */
 
 import { isMap, isSeq, parseDocument, type YAMLError, type YAMLMap } from 'yaml'
 import type { Explanation } from '../../core/base/problem.ts'
@@ -178,8 +178,8 @@ function parseAndConvert(text: string, firstLine: number, file: string): ParseRe
   const reader = new ValueReader()
   try {
     const value = reader.read(document.contents)
-    const spellingWarnings = mistakes.map(({ offset, description: what, effect, hint }) => ({
-      message: `${file} has ${what} at line ${lineAt(offset)}, ${effect}`,
+    const spellingWarnings = mistakes.map(({ offset, description, effect, hint }) => ({
+      message: `${file} has ${description} at line ${lineAt(offset)}, ${effect}`,
       hint,
     }))
     const keyWarnings = reader.overriddenKeys

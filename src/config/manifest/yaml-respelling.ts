@@ -315,12 +315,13 @@ class Scanner {
     this.#keyColumn = null
   }
 
-  #reject(offset: number, what: string, hint: string): void {
-    this.#warn({ offset, description: what, effect: 'which Kubernetes and Helm reject', hint })
+  /** Records text that go-yaml rejects. This is only a warning, and scanning continues. */
+  #reject(offset: number, description: string, hint: string): void {
+    this.#warn({ offset, description, effect: 'which Kubernetes and Helm reject', hint })
   }
 
   #warn(mistake: Mistake): void {
-    if (!this.#mistakes.some(({ description: what }) => what === mistake.description)) {
+    if (!this.#mistakes.some(({ description }) => description === mistake.description)) {
       this.#mistakes.push(mistake)
     }
   }

@@ -141,6 +141,7 @@ function readSource(
 
 interface CandidateFile {
   readonly file: string
+  /** Whether the file is in a directory that other programs use too. It becomes `ConfigFile.isDiscovered`. */
   readonly isFound: boolean
 }
 
@@ -159,8 +160,9 @@ function defaultSources(root: string): CandidateFile[] {
 export function checkTopKeys(document: ConfigDocument, errors: ConfigIssue[]): void {
   if (document.isCloudConfig) return
 
-  const { misspelledHeaderLine: almostHeader } = document
-  const headerNote = almostHeader === null ? '' : `, but line ${almostHeader} is spelled differently`
+  const { misspelledHeaderLine } = document
+  const headerNote =
+    misspelledHeaderLine === null ? '' : `, but line ${misspelledHeaderLine} is spelled differently`
   const misplacedKeys = [...new Set(document.topKeys())].filter((key) => key !== 'muster')
   for (const key of misplacedKeys.slice(0, REPORTED_KEYS_MAX)) {
     errors.push({
@@ -181,13 +183,13 @@ export function checkTopKeys(document: ConfigDocument, errors: ConfigIssue[]): v
   })
 }
 
-function hintForMisplacedKey(key: string, needsHeader: string): string {
+function hintForMisplacedKey(key: string, headerAdvice: string): string {
   if (resemblesMuster(key)) return 'did you mean `muster:`?'
-  if (KAIROS_BLOCKS.includes(key)) return `a file with Kairos’ blocks ${needsHeader}`
+  if (KAIROS_BLOCKS.includes(key)) return `a file with Kairos’ blocks ${headerAdvice}`
   if ([...RECIPE_KEYS, ...MACHINE_KEYS].includes(key)) {
-    return `a file with \`${key}:\` at the top ${needsHeader}`
+    return `a file with \`${key}:\` at the top ${headerAdvice}`
   }
-  return `put it under \`muster:\`; a file that other programs read too ${needsHeader}`
+  return `put it under \`muster:\`; a file that other programs read too ${headerAdvice}`
 }
 
 const resemblesMuster = (key: string): boolean => distance('muster', key.toLowerCase().slice(0, 16)) <= 2

@@ -103,10 +103,14 @@ export function isKairos(root: string): boolean {
 export const isMissingOptionalFile = ({ key, kind }: ConfigIssue): boolean =>
   key !== null && !/(token_file|checksum)$/i.test(key) && kind === 'missing-file'
 
-/** Reads a configuration file as text. `location` is the setting that refers to the file, for error messages. */
+/**
+ * Reads a configuration file as text. On failure, records an error and returns null.
+ * @param isDiscovered true for a file that may belong to another program, which is then not decrypted
+ * @param location the setting that refers to the file, for error messages
+ */
 export function readConfigFile(
   file: string,
-  isFound: boolean,
+  isDiscovered: boolean,
   errors: ConfigIssue[],
   location: ConfigLocation = NO_LOCATION,
   bytesMax: number = CONFIG_BYTES_MAX,
@@ -118,8 +122,8 @@ export function readConfigFile(
 
   const content = readLimitedFile(file, errors, location, bytesMax, tooLarge)
   if (content === null) return null
-  // A file that was only found may belong to another program, so it is neither decrypted nor refused.
-  const bytes = isFound ? content.bytes : decryptIfEncrypted(content.bytes)
+  // A discovered file may belong to another program, so it is neither decrypted nor refused.
+  const bytes = isDiscovered ? content.bytes : decryptIfEncrypted(content.bytes)
   if ('hint' in bytes) {
     errors.push(fileError(file, location, bytes.message, bytes.hint))
     return null
@@ -127,14 +131,14 @@ export function readConfigFile(
 
   const isPublic = content.isPublic && bytes === content.bytes
   const { text, brokenLine } = decodeText(bytes)
-  if (text === null && !isFound) {
+  if (text === null && !isDiscovered) {
     errors.push(fileError(file, location, ...describeNonTextFile(bytes, brokenLine)))
     return null
   }
   return {
     file,
     text: text ?? bytes.toString('latin1'),
-    isDiscovered: isFound,
+    isDiscovered,
     isWorldReadable: isPublic,
     brokenLine,
   }

@@ -1,4 +1,5 @@
 /** Extracts values from pasted text, and explains common copy-and-paste mistakes. */
+
 /** Removes blank lines and `#` comments, which users often keep in a file with a secret. */
 export const withoutComments = (text: string): string =>
   text
@@ -26,14 +27,14 @@ export function extractSecret(text: string): string | null {
 }
 
 /** Unicode characters that are invisible or easily mistaken for ASCII characters. */
-const LOOKALIKES: readonly (readonly [characters: RegExp, is: string, looks: string])[] = [
+const LOOKALIKES: readonly (readonly [characters: RegExp, description: string, expected: string])[] = [
   [/[\u00AD\u200B-\u200F\u2060\uFEFF]/, 'an invisible character', 'a space or nothing'],
   [/[\u2018-\u201F\u00AB\u00BB\u2032\u2033]/, 'a typographic quotation mark', 'a plain one'],
   [/[\u2010-\u2015\u2212]/, 'a typographic dash', 'one or two hyphens'],
   [/[\uFF01-\uFF5E]/, 'a full-width character', 'a plain one'],
 ]
 
-const PASTE_MISTAKES: readonly (readonly [line: RegExp, is: string])[] = [
+const PASTE_MISTAKES: readonly (readonly [line: RegExp, hint: string])[] = [
   [/^PK[^\w\s]/, 'the file is an archive or an office document: save it as plain text'],
   [/^\{\\rtf/, 'the file is formatted text (RTF): save it as plain text'],
   [/^\s*<(!doctype|html|\?xml)\b/i, 'the file is a web page: download the file that the page shows'],
