@@ -6,6 +6,7 @@ import { makeDirectoryDurably, writeDurably } from '../base/files/durable-file.t
 import { readJsonFile } from '../base/files/json.ts'
 
 export interface Marker {
+  /** The digest of the cluster's genesis, which identifies the cluster. */
   readonly genesis: Digest
   /** The datastore's epoch. It starts at 1, and increases with each new bootstrap, reset or restore. */
   readonly epoch: number
@@ -13,7 +14,7 @@ export interface Marker {
 
 /**
  * The state of the datastore's data on disk. Unreadable data counts as present, because treating it as absent could
- * bootstrap a second cluster (rule 4 of docs/protocol.md).
+ * bootstrap a second cluster (rule 4 of docs/protocol.md: a cluster has only one datastore).
  */
 export interface DataState {
   /** Whether etcd has started here before. It then resumes as the same member, regardless of its bootstrap flags. */

@@ -1,5 +1,5 @@
 /**
- * Reads a backup that was decrypted and unpacked on this machine for a restore. The plan refers to it by ID:
+ * Reads an "opened" backup: one that was decrypted and unpacked here for a restore. The plan refers to it by ID:
  *
  *     <state>/backups/open/<id>/snapshot       as etcd or k0s made it
  *     <state>/backups/open/<id>/secrets.json   the secrets that a restore also needs

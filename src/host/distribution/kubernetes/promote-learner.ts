@@ -7,6 +7,7 @@ import { promoteLocalLearner } from '../etcd/membership.ts'
 import type { ClusterObservation } from '../reconciler/observation.ts'
 import { ETCD_CLIENT_PORT } from './paths.ts'
 
+/** Asks the voter at `voterAddress` to promote the local learner, and returns whether it succeeded. */
 export async function promoteLearner(
   observed: ClusterObservation,
   etcd: Pick<EtcdClient, 'promote'>,

@@ -12,6 +12,7 @@ interface Observations {
   readonly isRunning: boolean
   readonly unreachableServers: readonly string[]
   readonly reportedProblems: readonly HostProblem[]
+  /** Whether this machine runs a kubelet, and therefore has a Node. */
   readonly hasNode: boolean
 }
 

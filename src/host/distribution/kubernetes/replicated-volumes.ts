@@ -11,7 +11,9 @@ export interface ReplicatedVolume {
   readonly isHealthy: boolean
   /** The names of the machines that have a healthy replica of this volume. */
   readonly good: readonly string[]
+  /** The names of the machines whose replica is being rebuilt. */
   readonly rebuilding: readonly string[]
+  /** The names of the machines whose replica has failed. */
   readonly failed: readonly string[]
 }
 

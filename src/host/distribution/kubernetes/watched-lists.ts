@@ -17,6 +17,7 @@ export function watchedLists(api: Pick<KubernetesApi, 'request' | 'watch'>): Lis
   const cache = new Map<string, { readonly item: z.ZodType; readonly items: readonly unknown[] }>()
 
   const dropOnChange = async (path: string, version: string): Promise<void> => {
+    // Wait for the first event, or for the watch to end.
     for await (const _ of api.watch(path, version, undefined, CACHE_TTL_MS)) break
     cache.delete(path)
   }

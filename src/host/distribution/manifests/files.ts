@@ -21,7 +21,7 @@ import { DEFAULT_DATA_DIRECTORY } from '../kubernetes/paths.ts'
 const MANIFEST_PREFIX = 'muster-app-'
 const STACK_FILE = 'manifest.yaml'
 /**
- * The placeholder content of a suspended k0s manifest. k0s rejects this text, and so leaves the app's objects alone. A
+ * The placeholder content of a withdrawn k0s manifest. k0s rejects this text, and so leaves the app's objects alone. A
  * YAML comment would not work, because k0s would read it as an empty manifest and delete the objects.
  */
 const WITHDRAWN_TEXT = 'muster holds this manifest back until it knows that it is the newest'

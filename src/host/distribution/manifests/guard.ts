@@ -12,9 +12,7 @@ import { type ManifestDirectory, WITHDRAW_SCRIPT } from './files.ts'
 export interface ManifestGuard {
   readonly isRunning: boolean
   renew(): void
-  /**
-   * Makes the watchdog process disable muster's manifest files now, so that k3s or k0s stops applying them, and exit.
-   */
+  /** Makes the watchdog withdraw muster's manifests now, so that k3s or k0s stops applying them, and then exit. */
   release(): void
 }
 

@@ -30,8 +30,8 @@ import { type ManifestGuard, startManifestGuard } from './guard.ts'
 
 export interface ManifestReconcilerOptions {
   /**
-   * Whether to assume k3s or k0s until the plan is known. muster needs this at startup to find and disable the possibly
-   * outdated Kubernetes manifests that it wrote during its previous run.
+   * Whether to assume k3s or k0s until the plan is known. muster needs this at startup to find and withdraw the
+   * possibly outdated Kubernetes manifests that it wrote during its previous run.
    */
   readonly expectedKind: DistributionKind
   readonly dataDirectory: string | null
@@ -97,8 +97,8 @@ export class ManifestReconciler {
   }
 
   /**
-   * Stops reconciling, and disables this server's app manifest files without deleting the apps. Otherwise k3s or k0s,
-   * which may outlive the daemon, could reapply an old manifest over a newer version from another server.
+   * Stops reconciling, and withdraws this server's app manifests without deleting the apps. Otherwise k3s or k0s, which
+   * may outlive the daemon, could reapply an old manifest over a newer version from another server.
    */
   async stop(): Promise<void> {
     if (this.#spec !== null) this.apply(noManifests(this.#spec.kind))
@@ -122,8 +122,8 @@ export class ManifestReconciler {
     const desiredManifests = spec.shouldFetch ? spec.planned : []
     const upToDateNames = new Set<string>()
 
-    // Disable outdated manifest files before any slower work. Other servers may be about to apply a newer version, and
-    // the local k3s or k0s could overwrite that version with the outdated file.
+    // Withdraw outdated manifests before any slower work. Other servers may be about to apply a newer version, and the
+    // local k3s or k0s could overwrite that version with the outdated file.
     for (const name of await manifestNames(directory)) {
       const manifest = spec.planned.find((planned) => planned.name === name)
       const sha256OnDisk = await this.#checksums.sha256(manifestPath(directory, name))
@@ -152,6 +152,7 @@ export class ManifestReconciler {
 
       const encryptionTool = detectEncryption(await readFile(source))
       if (encryptionTool !== null) this.#encrypted.set(sha256, encryptedProblem(name, encryptionTool))
+      // Check again that the manifest is due, because the lease may have ended while the file was read.
       if (encryptionTool !== null || !this.#isDue(manifest)) continue
 
       this.#ensureGuard(directory)

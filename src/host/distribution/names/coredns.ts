@@ -131,6 +131,7 @@ export async function updateCoreDns(
     : null
 }
 
+/** Removes the machine names from CoreDNS, if `mayRemove` accepts every server that is recorded as their writer. */
 export async function clearCoreDns(
   api: KubernetesApi,
   mayRemove: (writer: string) => boolean,

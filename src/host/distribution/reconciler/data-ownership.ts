@@ -1,7 +1,7 @@
 /**
- * Checks before every start that the local data belongs to the planned datastore, and writes the marker file if there
- * is no data. This prevents starting a datastore on another cluster's data, and losing data (rules 4 and 8 of
- * docs/protocol.md).
+ * Checks on every reconcile pass that the local data belongs to the planned datastore, and writes the marker file if
+ * there is no data. This prevents starting a datastore on another cluster's data, and losing data (rules 4 and 8 of
+ * docs/protocol.md: a cluster has only one datastore, and muster never deletes one on its own).
  */
 import type { DistributionSpec } from '../../../core/plan/specs.ts'
 import {
@@ -18,8 +18,10 @@ export interface OwnedData {
   readonly markerPath: string
   read(): DataState
   wasRemoved(): boolean
+  /** Stops the service that uses the data. */
   end(reason: string): Promise<unknown>
   undoRestore(): Promise<boolean>
+  /** Moves the data aside without deleting it. */
   quarantine(epoch: number): Promise<void>
   explainForeign(): DatastoreError | null
   throwIfSuperseded(): void
@@ -30,7 +32,8 @@ type DatastoreSpec = ServerAndPeers &
 
 /**
  * Throws if the datastore's data is unexpectedly missing or belongs to another cluster, and moves obsolete data aside.
- * `isIncomplete` means that the data was left by an interrupted first start.
+ * `isMember` is false on an agent, which has no datastore member. `isIncomplete` means that the data was left by an
+ * interrupted first start.
  */
 export async function ensureDataOwnership(
   data: OwnedData,
@@ -46,6 +49,7 @@ export async function ensureDataOwnership(
   // Local etcd data is obsolete if this machine became an agent, etcd was rebuilt since, or its first start never
   // finished.
   const isAbandoned = marker?.genesis === genesis && (!isMember || marker.epoch < epoch || isIncomplete)
+  // A server that should only `run` needs its existing data, so its obsolete data is reported instead of moved aside.
   const mayQuarantine = isAbandoned && (!isMember || action !== 'run')
   if (isPresent && !isOurs && !mayQuarantine) {
     await data.end('its data belongs to another datastore')

@@ -47,6 +47,7 @@ export class ReconcileLoop {
     this.#problems = [...this.#problems, problem]
   }
 
+  /** Stores a new desired state, and returns whether it differs from the previous one. */
   apply(spec: DistributionSpec): boolean {
     if (isDeepStrictEqual(spec, this.#spec)) return false
 
@@ -71,6 +72,7 @@ export class ReconcileLoop {
     this.#changedAt = performance.now()
   }
 
+  /** Returns the poll interval for a process that is not ready yet. It is shorter just after a change. */
   pollMs(): number {
     return performance.now() - this.#changedAt < FAST_PHASE_DURATION_MS
       ? this.#steps.pollFastMs

@@ -138,6 +138,7 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
     else await this.#stopService('the daemon stops')
   }
 
+  /** Runs one pass. Like the methods that it calls, it returns the milliseconds until the next pass. */
   async #reconcile(spec: DistributionSpec | null): Promise<number> {
     this.#observed = NOTHING_OBSERVED
     if (await this.#backend.service.checkExit(performance.now())) this.#backend.onExit()
@@ -230,6 +231,7 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
     return ensureDataOwnership(data, spec, isMember(spec), isBootstrapBroken)
   }
 
+  /** Whether the local data comes from a failed bootstrap or join, and may be moved aside now. */
   #isBootstrapBroken(spec: Spec): boolean {
     const backend = this.#backend
     if (backend.isBootstrapBroken?.(spec) === true) {
@@ -325,6 +327,7 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
 
 const isMember = (spec: MemberSpec): boolean => spec.kind === 'etcd' || spec.role === 'server'
 
+/** Returns the fields of the desired state that concern this machine itself, for comparison with an earlier state. */
 function localPart(spec: DistributionSpec): unknown {
   if (spec.kind === 'none') return spec
   const { kind, action, epoch, genesis, self } = spec

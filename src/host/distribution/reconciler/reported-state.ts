@@ -91,6 +91,7 @@ export class ReportedState {
     return this.#current
   }
 
+  /** Stores the state of the latest pass. Returns it with the problems to report, or null if nothing has changed. */
   update(newState: StateWithoutProblems, problems: readonly HostProblem[]): ObservedDistributionState | null {
     const state = {
       ...newState,

@@ -22,7 +22,9 @@ export type ExitCause =
   | 'legacy-iptables'
   | 'no-space'
   | 'learner-waits'
+  /** k3s still runs, but its embedded etcd has stopped. */
   | 'no-etcd'
+  /** The datastore lacks the bootstrap data that a completed first start writes. */
   | 'never-began'
   | 'newer-files'
   | 'other-settings'

@@ -42,7 +42,7 @@ export interface InitSystem {
   output(role: NodeRole): Promise<string>
   /** Returns the exit status and output of the unit's last finished run, even if the unit has been restarted since. */
   endedRun(role: NodeRole): Promise<EndedRun>
-  /** Does the periodic work that the init system lacks, such as log rotation. */
+  /** Does periodic work: log rotation under OpenRC, and adjusting the memory limits under systemd. */
   maintain(role: NodeRole): Promise<void>
 }
 

@@ -75,7 +75,7 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
     async endedRun() {
       const output = outputBeforeRestart ?? log.tail(logOffset)
       outputBeforeRestart = null
-      // The exit code is unknown (`how: null`), because OpenRC's supervise-daemon reports it only to syslog.
+      // The exit code is unknown (`exitStatus: null`), because OpenRC's supervise-daemon reports it only to syslog.
       return { exitStatus: null, output }
     },
     maintain: async () => log.rotate(),

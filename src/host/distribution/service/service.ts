@@ -1,4 +1,4 @@
-/** Defines the interface to the supervisor that keeps k3s or k0s running: systemd, OpenRC or muster itself. */
+/** Defines the interface to the supervisor that keeps etcd, k3s or k0s running: systemd, OpenRC or muster itself. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
@@ -27,10 +27,12 @@ export interface Service {
   readonly wasRemoved: boolean
   /** When the restart backoff ends, in monotonic milliseconds. */
   readonly restartAt: number
+  /** Takes over a process that an earlier daemon left running, and returns whether there was one. */
   adopt(): Promise<boolean>
   /** Returns whether the process has exited since the last check, and rotates its log. */
   checkExit(now: number): Promise<boolean>
   start(launch: Launch): Promise<void>
+  /** Finds in the log of the running process why it does not work. */
   currentReason(): Promise<ExitReason>
   /** Stops the process, and prevents the service manager from restarting it. */
   end(reason: string): Promise<void>

@@ -65,6 +65,7 @@ export class Supervisor {
     this.#supervised.log('info', 'datastore.started', { pid: this.#process.pid, failures: this.#failures })
   }
 
+  /** Returns whether the process has exited since the last check. If so, records why, and sets the restart backoff. */
   checkExit(now: number): boolean {
     const endedProcess = this.#process
     if (endedProcess === null || endedProcess.isRunning()) return false

@@ -240,6 +240,7 @@ const nowSeconds = (): number => Math.floor(Date.now() / 1_000)
 const STATUS_PROPERTIES = ['LoadState', 'ActiveState', 'MainPID', 'NRestarts']
 const COMMAND_TIMEOUT_MS = 120_000
 
+/** Runs `systemctl`, and throws if it fails. Stopping or disabling a unit that does not exist is not a failure. */
 async function systemctl(kind: KubernetesKind, action: string, ...args: string[]): Promise<void> {
   const result = await runProgram('systemctl', [action, ...args], { timeoutMs: COMMAND_TIMEOUT_MS })
   const isMissing = /not loaded|does not exist|No such file/.test(result.stderr)

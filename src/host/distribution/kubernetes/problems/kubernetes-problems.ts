@@ -375,11 +375,11 @@ const logsCommand = (name: string): string => `\`muster logs ${name} --k3s\``
 
 export function bootstrapDataMissing(
   kind: KubernetesKind,
-  { text, firstError: first }: ExitReason,
+  { text, firstError }: ExitReason,
   cluster: ServerAndPeers,
   action: KubernetesSpec['action'],
 ): HostProblem {
-  const firstExitText = first === undefined ? '' : `${kind} first exited with: ${first}; now `
+  const firstExitText = firstError === undefined ? '' : `${kind} first exited with: ${firstError}; now `
   const fix =
     action === 'initialise'
       ? 'muster moves this unfinished datastore aside and starts over, with increasing delays'
@@ -392,6 +392,7 @@ export function bootstrapDataMissing(
   ).problem
 }
 
+/** Whether k3s, while it bootstraps the cluster, exits because its datastore lacks the bootstrap data. */
 export const isBootstrapBroken = ({ action }: KubernetesSpec, exitProblem: HostProblem | null): boolean =>
   action === 'initialise' && exitProblem?.code === 'k3s.never-began'
 
@@ -432,11 +433,11 @@ export const keepsFailing = (
   name: string,
   exitCount: number,
   exitStatus: string,
-  { text, firstError: first }: ExitReason,
+  { text, firstError }: ExitReason,
 ): HostProblem =>
   datastoreError(
     `${kind}.keeps-failing`,
-    `${kind} exited ${exitCount} times in a row (${exitStatus})${first === undefined ? '' : `, first with: ${first}`}; its last message: ${text}`,
+    `${kind} exited ${exitCount} times in a row (${exitStatus})${firstError === undefined ? '' : `, first with: ${firstError}`}; its last message: ${text}`,
     `${logsCommand(name)} shows its full output; ${kind} is restarted automatically, and recovers once the cause is fixed`,
   ).problem
 

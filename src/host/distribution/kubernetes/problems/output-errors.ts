@@ -21,6 +21,7 @@ const REPORTED_CAUSES: ReadonlySet<ExitCause> = new Set([
   'webhook',
 ])
 
+/** Stands in for the exit status when the error comes from a process that is still running. */
 export const STILL_RUNS = 'it runs'
 
 export const isTokenError = ({ cause }: ExitReason): boolean =>
@@ -36,6 +37,10 @@ export class OutputErrors {
     this.#lastReason = null
   }
 
+  /**
+   * Returns the error that the log currently shows, or null. The first scan is delayed to skip normal startup errors,
+   * and calls between two scans return the previous result.
+   */
   async read(service: Pick<Service, 'currentReason'>, now: number): Promise<ExitReason | null> {
     this.#firstReadAt ??= now
     if (now - this.#firstReadAt < LOG_SCAN_DELAY_MS) return null

@@ -29,12 +29,16 @@ const SPREAD_TIMEOUT_MS = 180_000
 const ANNOTATE_TIMEOUT_MS = 30_000
 const STARTUP_TAINT = /^node\.(?:cloudprovider\.)?kubernetes\.io\/(?:not-ready|unreachable|uninitialized)$/
 
+/** Whether the datastore is being rebuilt from a backup or from a local snapshot (`source`), not from its own data. */
 export const isRestoring = ({ action, backup, source }: KubernetesSpec): boolean =>
   action === 'reset' && (backup !== undefined || source !== null)
 
 export class RestoredNodes {
+  /** Whether this machine runs a kubelet. On the leader, that tells whether servers have Nodes at all. */
   readonly #hasNode: (spec: KubernetesSpec) => boolean
+  /** When {@link annotate} was first called for the current restore, which `epoch` identifies. */
   #annotating: { readonly epoch: number; readonly since: number } | null = null
+  /** When {@link release} first found Nodes without a machine after the current restore. */
   #waiting: { readonly epoch: number; readonly since: number } | null = null
 
   constructor(hasNode: (spec: KubernetesSpec) => boolean) {
@@ -53,8 +57,9 @@ export class RestoredNodes {
   }
 
   /**
-   * Deletes the pods of restored Nodes whose machines no longer exist, once the current machines are ready or a timeout
-   * has passed. Returns the names of those Nodes, which the caller then deletes.
+   * Releases the workloads of restored Nodes whose machines no longer exist: cordons those Nodes and deletes their
+   * pods, once the current machines are ready or a timeout has passed. Returns the names of those Nodes, which the
+   * caller then deletes. Nodes whose machines still exist only lose the annotation.
    */
   async release(
     spec: KubernetesSpec,
@@ -135,5 +140,6 @@ function areAllReady(
   )
   const withoutKubelet = serversHaveNodes ? [] : servers
   const readyNames = new Set([...usableNodes, ...withoutKubelet].map(({ name }) => name))
+  // `members` lists the datastore members other than this server, so add one for this server.
   return members.length + 1 >= servers.length && machines.every((name) => readyNames.has(name))
 }

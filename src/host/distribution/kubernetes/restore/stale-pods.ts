@@ -40,6 +40,10 @@ export class StalePods {
     await writeMarker(this.#path, { genesis, epoch: awaitsRebuild(spec) ? bootstrapEpoch : epoch })
   }
 
+  /**
+   * Whether stale pods may exist: the datastore was rebuilt after its bootstrap (`made` is the bootstrap's epoch), that
+   * rebuild is complete, and pods.json does not record a restart of the pods since then.
+   */
   exist(spec: KubernetesSpec): boolean {
     return spec.epoch > spec.made && !awaitsRebuild(spec) && !sameDatastore(readMarker(this.#path), spec)
   }

@@ -38,9 +38,11 @@ async function stopPod(shimPid: number): Promise<void> {
   const containerPids = (await listChildPids(shimPid)).filter((pid) => pid !== sandboxPid)
 
   await Promise.all(containerPids.map((pid) => stopProcess(pid, CONTAINER_GRACE_MS)))
+  // Only the sandbox should remain now. It gets no grace period.
   await Promise.all((await listChildPids(shimPid)).map((pid) => stopProcess(pid, 0)))
 }
 
+/** Finds a process's children. Index 1 of `processStat` is the parent's PID. */
 const listChildPids = async (parentPid: number): Promise<number[]> =>
   (await listProcesses()).filter((pid) => Number(processStat(pid)[1]) === parentPid)
 

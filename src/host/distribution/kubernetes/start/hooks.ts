@@ -16,6 +16,7 @@ import { hookFailed } from '../problems/kubernetes-problems.ts'
 export interface Hooks {
   /** Commands that /bin/sh runs in order before the first start. */
   readonly before: readonly string[]
+  /** Commands that /bin/sh runs in order when the node first becomes ready. */
   readonly after: readonly string[]
 }
 

@@ -1,6 +1,7 @@
 /**
  * Records the settings with which k3s or k0s was last started, so that muster can tell whether a restart is needed.
- * They cannot be read from the process, because k3s overwrites its command line.
+ * They cannot be read from the process, because k3s overwrites its command line. Also records the CA with which an
+ * agent was started, and the etcd snapshot that was taken before the last rollout.
  */
 import { existsSync } from 'node:fs'
 import { readdir, rm, stat } from 'node:fs/promises'

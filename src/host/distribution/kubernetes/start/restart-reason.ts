@@ -16,10 +16,13 @@ export interface DesiredStart extends StartContext {
 
 interface RunningState {
   readonly lastStart: LastStart | null
+  /** The hash of the cluster CA with which this agent was last started, or null if none is recorded. */
   readonly authority: string | null
+  /** Whether etcd has a write-ahead log on this machine, which means that it has started here before. */
   readonly hasLog: boolean
   /** The time since the node was last ready, or Infinity if it has not been ready since k3s or k0s started. */
   readonly sinceReadyMs: number
+  /** Whether this machine's pod network is lost. */
   readonly isCutOff: boolean
   readonly hasStalePods: boolean
   isReachable(address: string): boolean

@@ -29,6 +29,10 @@ export class ServerToJoin {
     return this.#reachableAddresses.has(address)
   }
 
+  /**
+   * Throws if k3s or k0s needs a server to join, but there is none, or a first join would find it unreachable. `hasLog`
+   * says whether etcd has started on this machine before.
+   */
   check(spec: KubernetesSpec, target: string | null, hasLog: boolean): void {
     const isJoining = spec.action === 'join'
     if (target === null) {
@@ -92,6 +96,8 @@ export class ServerToJoin {
         .map(({ name }) => name)
     }
 
+    // Keep the current server while it responds, or else take the first that responds. If none responds, keep the
+    // current server, or start with the first.
     this.#currentAddress =
       currentAddress !== null && this.isReachable(currentAddress)
         ? currentAddress

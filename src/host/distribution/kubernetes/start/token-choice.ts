@@ -8,6 +8,7 @@ export class TokenChoice {
   #usesOtherToken = false
   #tokenPair = ''
 
+  /** Returns the desired state with the token to try now. A change of the role or of any secret resets the choice. */
   specWithToken(spec: KubernetesSpec): KubernetesSpec {
     const { role, secret, otherSecret, agentSecret, otherAgentSecret } = spec
     const tokenPair = [role, secret, otherSecret, agentSecret, otherAgentSecret].map(String).join(' ')
