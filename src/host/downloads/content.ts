@@ -113,7 +113,9 @@ class ContentService implements Content {
   readonly #neededByOwner = new Map<ArtefactOwner, readonly string[]>()
   /** The monotonic time until which each adopted file is exempt from garbage collection. */
   readonly #pinnedUntil = new Map<string, number>()
+  /** The files added with {@link offer}. They are kept until the `distribution` component next calls {@link keep}. */
   readonly #offeredFiles = new Set<string>()
+  /** The checksums of the Kubernetes manifests, which only servers may download. */
   readonly #withheldFiles = new Set<string>()
   readonly #runningCollections = new Set<Promise<string[]>>()
   readonly #stopping = new AbortController()
@@ -310,6 +312,7 @@ class ContentService implements Content {
     // Wait for running garbage collections of the store. They may have started before this file was marked as in use,
     // and could delete it after the check below.
     await Promise.allSettled(this.#runningCollections)
+    // `openVerified` lists the complete files in the store.
     if ((await this.#store.names()).openVerified.includes(sha256)) return
 
     const { found: actualSha256 } = await this.#store.adopt(path, sha256, this.#stopping.signal)

@@ -16,6 +16,7 @@ export interface ContentNetwork {
   members(): readonly ContentMember[]
   /** Whether the peer is a cluster member. This must be fast, because it is called for every chunk sent. */
   isMember(peer: NodeId): boolean
+  /** Whether the peer may download Kubernetes manifests. Only servers may, because manifests can contain Secrets. */
   mayHaveManifests(peer: NodeId): boolean
 }
 
@@ -29,6 +30,7 @@ interface ContentMember {
 export interface Progress {
   readonly bytes: number
   readonly size: number | null
+  /** How many bytes came from the origin URL, and how many from peers. */
   readonly from: { readonly origin: number; readonly peers: number }
   readonly problem: ContentError | null
 }

@@ -72,6 +72,10 @@ export class DownloadPeers {
     return this.#sentBytes
   }
 
+  /**
+   * Asks a sample of the members that are due how much of the file they have. The sample always includes the current
+   * `source`, if it is due.
+   */
   poll(intervalMs: number, source: NodeId | null): void {
     const network = this.#options.network()
     if (network === null) return
@@ -84,10 +88,10 @@ export class DownloadPeers {
     }
 
     const duePeers = [...connectedMembers].filter((id) => {
-      const { isPollPending: isAsked, lastPolledAt: askedAt, bannedUntil, isOlderRelease } = this.#stateOf(id)
+      const { isPollPending, lastPolledAt, bannedUntil, isOlderRelease } = this.#stateOf(id)
       return (
-        !isAsked &&
-        askedAt + (isOlderRelease ? OLD_RELEASE_POLL_INTERVAL_MS : intervalMs) <= now &&
+        !isPollPending &&
+        lastPolledAt + (isOlderRelease ? OLD_RELEASE_POLL_INTERVAL_MS : intervalMs) <= now &&
         bannedUntil <= now
       )
     })
@@ -123,6 +127,7 @@ export class DownloadPeers {
           isFetchingFromOrigin: asks,
           isFetchingFromPeer: follows,
           hasFailed: failed,
+          // Present a peer that is in backoff as fully loaded, so that it is not chosen.
           followers: peer.backoffUntil > now ? DOWNLOADERS_PER_PEER_MAX : followers,
           isFar: member.isFar === true,
           isSlow: peer.slowUntil > now,
@@ -164,7 +169,10 @@ export class DownloadPeers {
     )
   }
 
-  /** Asks a peer to send the file from `offset`. A busy peer declines by responding with `gives: false`. */
+  /**
+   * Asks a peer to send the file from `offset`. The peer declines with `gives: false` if more than `others` machines
+   * are already downloading the file from it.
+   */
   async requestTransfer(
     id: NodeId,
     offset: number,
@@ -245,6 +253,7 @@ export class DownloadPeers {
     Object.assign(peer, { fileInfo, isOlderRelease: false })
   }
 
+  /** Sends a file request. A null `offset` asks only for the file's status, and `others` is then irrelevant. */
   #request(id: NodeId, offset: number | null, others: number, signal: AbortSignal): Promise<FileResponse> {
     const network = this.#options.network()
     if (network === null) return Promise.reject(new Error('the peer network has not started yet'))

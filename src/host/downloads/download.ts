@@ -85,7 +85,7 @@ export class Download {
 
     // Peers tell us if the file that they downloaded from its URL had the wrong checksum. That no longer matters once
     // any peer has a complete, verified copy, so ignore their reports in that case.
-    const anyPeerHasFile = (): boolean => this.#usablePeers().some(({ hasWholeFile: isWhole }) => isWhole)
+    const anyPeerHasFile = (): boolean => this.#usablePeers().some(({ hasWholeFile }) => hasWholeFile)
     this.#origin = new OriginRecord(artefact, () => (anyPeerHasFile() ? [] : this.#peers.wrongFileReports()))
   }
 
@@ -93,6 +93,7 @@ export class Download {
     return this.#problem
   }
 
+  /** This download's state as peers are told it. file-protocol.ts defines the fields. */
   get status(): FileStatus {
     const now = clock()
     const source = this.#transfer?.source ?? null
@@ -225,6 +226,7 @@ export class Download {
     })
   }
 
+  /** Downloads from one source. Returns true if the source's data has ended, and false if it declined or failed. */
   async #transferFrom(
     partialFile: PartialFile,
     choice: Exclude<FileSource, { kind: 'none' }>,
@@ -321,11 +323,11 @@ export class Download {
   }
 
   async #ensureSpace(bytes: number): Promise<void> {
-    const { store, freeDiskSpace: makeRoom } = this.#options
+    const { store, freeDiskSpace } = this.#options
     try {
       await store.assertFreeSpace(bytes, this.artefact.name)
     } catch {
-      await makeRoom()
+      await freeDiskSpace()
       await store.assertFreeSpace(bytes, this.artefact.name)
     }
   }
@@ -388,6 +390,9 @@ export class Download {
     }
   }
 
+  /**
+   * Stores the complete download and returns true if its checksum is right. Otherwise starts over and returns false.
+   */
   async #verify(partialFile: PartialFile): Promise<boolean> {
     const actualSha256 = partialFile.checksum()
     if (actualSha256 === this.artefact.sha256) {

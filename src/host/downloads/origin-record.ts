@@ -81,6 +81,7 @@ export class OriginRecord {
 
     for (const { id } of [firstReport, ...otherReports]) {
       this.#countedReporters.add(id)
+      // Use the normal backoff, with no minimum delay.
       this.#backOff(now, 1, 0)
     }
     return checksumMismatch(this.#artefact, redactedUrl(this.#artefact.url ?? ''), firstReport.actualSha256)

@@ -37,11 +37,11 @@ export class OriginError extends Error {
 
   constructor(
     message: string,
-    isFinal: boolean,
+    isPermanent: boolean,
     options?: ErrorOptions & { readonly restMs?: number | null; readonly status?: number },
   ) {
     super(message, options)
-    this.isPermanent = isFinal
+    this.isPermanent = isPermanent
     this.restMs = options?.restMs ?? 0
     this.status = options?.status ?? null
   }
@@ -72,6 +72,7 @@ export async function openOrigin(
       continue
     }
 
+    // The server sends the whole file, even if a range was requested, so skip the bytes before the offset.
     if (statusCode === 200) {
       return { size: parseSize(headers['content-length'], 0), chunks: readBody(response, offset) }
     }
@@ -150,6 +151,7 @@ async function* readBody(response: IncomingMessage, bytesToSkip: number): AsyncG
   }
 }
 
+/** Parses the file size in a header. Returns null if the server does not know the size. */
 function parseSize(text: string | undefined, minSize: number): number | null {
   const size = text === undefined || text === '*' ? null : Number(text)
   if (size === null || (Number.isSafeInteger(size) && size >= minSize && size <= ARTEFACT_BYTES_MAX)) {

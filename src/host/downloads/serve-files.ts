@@ -30,6 +30,7 @@ const READ_CHUNK_BYTES = 256 * 1024
 const CLOSE_TIMEOUT_MS = 30_000
 
 export interface ServedFile {
+  /** The file's path, or its contents. */
   readonly source: string | Uint8Array
   readonly bytes: number
   readonly isWhole: boolean
@@ -76,6 +77,8 @@ export async function serveFiles(
 
     const fileReceivers = receivers.get(file) ?? new Set()
     const existingIndex = [...fileReceivers].findIndex((receiver) => receiver.peer === peer)
+    // `followers` counts the peers that began to download this file before the requester. `others` is the largest count
+    // that the requester accepts, and `gives` tells the requester whether the data follows.
     const followers = existingIndex === -1 ? fileReceivers.size : existingIndex
     const hasCapacity = followers <= others && followers < DOWNLOADERS_PER_PEER_MAX
     const gives = servedFile !== null && from !== null && from <= servedFile.bytes && hasCapacity

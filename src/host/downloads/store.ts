@@ -63,6 +63,10 @@ export class ContentStore {
     return join(this.directory, sha256)
   }
 
+  /**
+   * Lists the checksums of the complete files (`openVerified`) and of the partial downloads (`openPartial`), after the
+   * methods that open them. Nothing is opened or verified here.
+   */
   async names(): Promise<{ readonly openVerified: string[]; readonly openPartial: string[] }> {
     const names = await readdir(this.directory)
     return {
@@ -100,7 +104,10 @@ export class ContentStore {
     this.#register(sha256, part.bytes)
   }
 
-  /** Copies a local file into the store, unless its SHA-256 is not the expected one. Null accepts any checksum. */
+  /**
+   * Copies a local file into the store, unless its SHA-256 is not the expected one. Null accepts any checksum. `found`
+   * in the result is the file's actual SHA-256.
+   */
   async adopt(
     source: string,
     expectedSha256: string | null,

@@ -20,7 +20,10 @@ import {
  */
 const BUCKET_COUNT = 2 ** 22
 const ENTRIES_MAX = 0.75 * BUCKET_COUNT
-/** The maximum number of blocks per OS image file. A block's location is `file * BLOCKS_PER_FILE_MAX + block`. */
+/**
+ * The maximum number of blocks per OS image file. A block's location is `file * BLOCKS_PER_FILE_MAX + block`. Files are
+ * numbered from 1, so that the location 0 can mean "not found".
+ */
 const BLOCKS_PER_FILE_MAX = 2 ** 28
 
 /**
@@ -70,6 +73,7 @@ export class BlockIndex {
 
     const bytes = Buffer.alloc(length)
     const idAt = (i: number): Buffer => ids.subarray(i * BLOCK_ID_BYTES, (i + 1) * BLOCK_ID_BYTES)
+    // The buffer starts as zeros, so every block except the all-zero ones is a gap to fill.
     const gaps = new Set(splitIntoBlocks(bytes).flatMap((_, i) => (ZERO_BLOCK_ID.equals(idAt(i)) ? [] : i)))
 
     const runs: BlockRun[] = []

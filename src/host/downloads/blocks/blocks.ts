@@ -40,6 +40,7 @@ export const splitIntoBlocks = (chunk: Uint8Array): Uint8Array[] =>
 export async function computeBlockIds(chunk: Uint8Array): Promise<Buffer> {
   const ids: Buffer[] = []
   for (const block of splitIntoBlocks(chunk)) {
+    // `push` returns the new length, so this yields to the event loop after every BLOCKS_PER_STEP blocks.
     if (ids.push(computeBlockId(block)) % BLOCKS_PER_STEP === 0) await breathe()
   }
   return Buffer.concat(ids)
