@@ -63,8 +63,8 @@ export interface EndpointChoice {
 
 /**
  * Chooses a peer's endpoint. A working path keeps its endpoint, which roams with the peer, unless the peer has
- * advertised a replacement. Otherwise each candidate is tried for {@link ENDPOINT_TRIAL_DURATION_MS}, untried ones first. The TCP
- * tunnel is tried second, right after the peer's best address.
+ * advertised a replacement. Otherwise each candidate is tried for {@link ENDPOINT_TRIAL_DURATION_MS}, untried ones
+ * first. The TCP tunnel is tried second, right after the peer's best address.
  * @param restartsOnCollision whether this side restarts the handshake after a collision; true on one side of each pair
  */
 export function chooseEndpoint(
@@ -86,13 +86,11 @@ export function chooseEndpoint(
   // after a daemon restart.
   const isTunnelGone =
     currentEndpoint !== null && isTunnelEndpoint(currentEndpoint) && currentEndpoint !== tunnelEndpoint
-  const cutBytes = isTunnelGone || previous?.bytesAtTunnelLoss === receivedBytes ? receivedBytes : null
+  // Keep the counter from the loss of the tunnel until it changes, which shows that data has arrived by another path.
+  const bytesAtTunnelLoss =
+    isTunnelGone || previous?.bytesAtTunnelLoss === receivedBytes ? receivedBytes : null
   const isRelayed = currentEndpoint !== null && currentEndpoint === tunnelEndpoint
-  const { path, why: reason } = classifyPath(
-    handshake,
-    { isTunnelGone, isRelayed, bytesAtTunnelLoss: cutBytes },
-    now,
-  )
+  const { path, why: reason } = classifyPath(handshake, { isTunnelGone, isRelayed, bytesAtTunnelLoss }, now)
 
   const firstPacketAt = handshakePendingSince(previous, observed, now)
   const wasRestarted = previous?.isHandshakeRestarted === true
@@ -124,7 +122,7 @@ export function chooseEndpoint(
       ),
       handshakeTimestampS: handshake.handshakeTimestampS,
       handshakeAt: handshake.handshakeAt,
-      bytesAtTunnelLoss: cutBytes,
+      bytesAtTunnelLoss,
       firstPacketAt,
       isHandshakeRestarted: path === 'none' && (shouldRestart || wasRestarted),
       updatedAt: now,
@@ -133,17 +131,17 @@ export function chooseEndpoint(
 }
 
 function classifyPath(
-  { handshakeTimestampS: stampS, handshakeAt }: Handshake,
-  { isTunnelGone, isRelayed, bytesAtTunnelLoss: cutBytes }: TunnelUse,
+  { handshakeTimestampS, handshakeAt }: Handshake,
+  { isTunnelGone, isRelayed, bytesAtTunnelLoss }: TunnelUse,
   now: number,
 ): Pick<EndpointChoice, 'path' | 'why'> {
   if (isTunnelGone) return { path: 'none', why: 'its tunnel is gone' }
-  if (stampS === null) return { path: 'none', why: 'no handshake yet' }
+  if (handshakeTimestampS === null) return { path: 'none', why: 'no handshake yet' }
   if (now - handshakeAt >= HANDSHAKE_TTL_MS) {
     return { path: 'none', why: `no handshake for ${HANDSHAKE_TTL_MS / 1_000} s` }
   }
   if (isRelayed) return { path: 'relayed', why: 'handshakes succeed' }
-  if (cutBytes !== null) return { path: 'none', why: 'nothing received since its tunnel was lost' }
+  if (bytesAtTunnelLoss !== null) return { path: 'none', why: 'nothing received since its tunnel was lost' }
   return { path: 'direct', why: 'handshakes succeed' }
 }
 
@@ -193,18 +191,18 @@ function lastHandshake(
   now: number,
   wallMs: number,
 ): Handshake {
-  const stampS = observed?.handshakeS ?? null
-  if (stampS === null) return { handshakeTimestampS: stampS, handshakeAt: 0 }
-  if (previous !== null && previous.handshakeTimestampS === stampS) {
-    return { handshakeTimestampS: stampS, handshakeAt: previous.handshakeAt }
+  const handshakeTimestampS = observed?.handshakeS ?? null
+  if (handshakeTimestampS === null) return { handshakeTimestampS, handshakeAt: 0 }
+  if (previous !== null && previous.handshakeTimestampS === handshakeTimestampS) {
+    return { handshakeTimestampS, handshakeAt: previous.handshakeAt }
   }
 
   // A WireGuard handshake that is new since the last poll cannot be older than that poll. Cap its age accordingly,
   // because its timestamp comes from the wall clock, which can jump.
   const maxAgeMs = previous === null ? Number.POSITIVE_INFINITY : now - previous.updatedAt
   return {
-    handshakeTimestampS: stampS,
-    handshakeAt: now - Math.min(Math.max(wallMs - stampS * 1_000, 0), maxAgeMs),
+    handshakeTimestampS,
+    handshakeAt: now - Math.min(Math.max(wallMs - handshakeTimestampS * 1_000, 0), maxAgeMs),
   }
 }
 
@@ -230,6 +228,10 @@ function trackWithdrawnEndpoint(
   return withdrawn?.endpoint === currentEndpoint && withdrawn.bytes === bytes ? withdrawn : null
 }
 
+/**
+ * Returns the endpoint to try next for an unreachable peer, or null to keep the current one. Untried endpoints come
+ * first, and after that the candidates are tried round-robin.
+ */
 function nextCandidate(
   previous: EndpointSearch | null,
   candidates: readonly string[],

@@ -66,7 +66,10 @@ export function buildAddressesEvent(
   }
 }
 
-/** Sorts IPv4 before IPv6, so that one interface's many IPv6 addresses displace no other interface, and then by rank. */
+/**
+ * Sorts IPv4 before IPv6, so that one interface's many IPv6 addresses displace no other interface, and then by the rank
+ * of the interface.
+ */
 function sortByPreference(
   ips: readonly string[],
   interfaces: Interfaces,

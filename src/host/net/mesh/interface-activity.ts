@@ -40,6 +40,8 @@ export class InterfaceActivity {
 
     const intervalMs =
       isAnswered && !this.#hasUnansweredData ? POLL_ACTIVE_INTERVAL_MS : POLL_UNANSWERED_INTERVAL_MS
+    // Poll only if something was sent since the last poll. Half a check interval is subtracted, so that a check that
+    // comes slightly early still counts.
     return (
       packets.sent !== this.#countersAtLastPoll.sent &&
       now - this.#polledAt >= intervalMs - POLL_UNANSWERED_INTERVAL_MS / 2

@@ -51,6 +51,7 @@ export class KernelRoutes {
 
   /**
    * Restores the kernel routes to the mesh and Service ranges if they are missing. A failed repair is retried later.
+   * `isNew` means that the interface was just configured, and skips the check for missing routes.
    */
   async reconcile(spec: MeshSpec, isNew: boolean): Promise<void> {
     const now = performance.now()
@@ -63,6 +64,10 @@ export class KernelRoutes {
     this.#failedRepairs = (await this.#routesExist(spec)) ? 0 : this.#failedRepairs + 1
   }
 
+  /**
+   * Whether the kernel would send to the mesh range from this machine's mesh address, and has a route to each IPv4
+   * Service range.
+   */
   async #routesExist({ address }: MeshSpec): Promise<boolean> {
     const serviceIps = this.#options.services().flatMap((range) => range.split('/')[0] ?? [])
     const serviceSources = await Promise.all(serviceIps.filter((host) => isIPv4(host)).map(sourceAddressTo))

@@ -73,6 +73,7 @@ export interface Mesh {
   /** Calls the listener with the mesh address now and on each change, or with null while it is not assigned. */
   watchAddress(listener: AddressListener): void
   traffic(): Promise<readonly PeerTraffic[]>
+  /** Returns the history of how WireGuard's datagrams have reached each peer. These are not kernel routes. */
   routes(): ReadonlyMap<NodeId, readonly RouteChange[]>
   /** Returns the source endpoint of each peer's WireGuard packets, as this machine observes it. */
   endpoints(): Promise<ReadonlyMap<NodeId, string>>
@@ -106,7 +107,7 @@ export interface MeshOptions {
   count(counter: string): void
 }
 
-/** Starts the mesh reconciler. Only invalid options throw; other failures are reported in `ObservedMeshState.problems`. */
+/** Starts the mesh reconciler. Only invalid options throw. Other failures are reported in the observed state. */
 export function startMesh(options: MeshOptions): Mesh {
   if (!/^[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}$/.test(options.interfaceName)) {
     throw new RangeError(`${JSON.stringify(options.interfaceName)} is not a valid name for an interface`)
@@ -130,6 +131,7 @@ class MeshReconciler implements Mesh {
   readonly #activity = new InterfaceActivity()
   readonly #roaming: Roaming
   readonly #kernelRoutes: KernelRoutes
+  /** The public keys of the dummy peers that {@link Mesh.setBeacon} has added. */
   readonly #beacons = new Set<string>()
   #routeTable = ''
   #uplinks = ''
@@ -157,6 +159,7 @@ class MeshReconciler implements Mesh {
     this.#options = options
     this.#interfaceName = options.interfaceName
     this.#localPublicKey = formatWireguardKey(wireguardPublicKey(options.privateKey))
+    // After an address change, probe a sample of the libp2p connections, because they may be dead.
     this.#roaming = new Roaming(() => this.#paths.network?.suspect(null))
     this.#kernelRoutes = new KernelRoutes(options)
     this.#paths = new PeerPaths({
@@ -329,6 +332,7 @@ class MeshReconciler implements Mesh {
     )
   }
 
+  /** Reads the kernel's routing table again, and returns whether the routes to the peers' pods have changed. */
   #refreshRoutes({ cidr }: MeshSpec): boolean {
     const routes = readKernelRoutes()
     if (routes === this.#routeTable) return false
@@ -383,19 +387,18 @@ class MeshReconciler implements Mesh {
     this.#paths.allowTunnels(true)
   }
 
+  /** Creates or adopts the WireGuard interface, and returns whether it was newly created. */
   async #ensureInterface(link: IpLink | null): Promise<boolean> {
-    const { kind, isNew: fresh } = await ensureWireguardInterface(this.#interfaceName, link, () =>
-      this.#loop.wake(),
-    )
-    if (!fresh && this.#createdAt !== null) return false
+    const { kind, isNew } = await ensureWireguardInterface(this.#interfaceName, link, () => this.#loop.wake())
+    if (!isNew && this.#createdAt !== null) return false
 
     this.#createdAt = performance.now()
-    if (fresh) for (const path of this.#paths.all) path.forget()
+    if (isNew) for (const path of this.#paths.all) path.forget()
 
-    const event = fresh ? 'mesh.interface.made' : 'mesh.interface.adopted'
+    const event = isNew ? 'mesh.interface.made' : 'mesh.interface.adopted'
     this.#options.count(event)
     this.#options.log('info', event, { interface: this.#interfaceName, kind })
-    return fresh
+    return isNew
   }
 
   #admitPeers(spec: MeshSpec): void {
@@ -423,6 +426,7 @@ class MeshReconciler implements Mesh {
       const observedPeer = dump.peers.get(publicKey) ?? null
       return {
         path,
+        // After a handshake collision, the side with the smaller public key restarts the handshake.
         step: path.computeStep(observedPeer, localEndpoints, this.#localPublicKey < publicKey, now, wallMs),
       }
     })

@@ -153,6 +153,7 @@ export function meshMtu(
 export const listDevices = (route: IpRoute): string[] =>
   [route.dev, ...(route.nexthops ?? []).map((hop) => hop.dev)].filter((device) => device !== undefined)
 
+/** Returns a route's destination as its address and prefix length, or null if it is not an IPv4 range. */
 function parsePrefix(route: IpRoute): [ipaddr.IPv4, number] | null {
   if (route.dst === 'default') return [ipaddr.IPv4.parse('0.0.0.0'), 0]
   const text = route.dst.includes('/') ? route.dst : `${route.dst}/32`

@@ -28,7 +28,9 @@ export interface PathHealth {
   readonly sentBytes: number
   /** How long data sent to the peer has gone unanswered, in milliseconds. */
   readonly unansweredMs: number
+  /** The number of consecutive polls that showed new data from the peer. */
   readonly answeredPolls: number
+  /** The number of hole punching attempts since the backoff was last reset. */
   readonly failures: number
   readonly nextPunchAt: number
 }

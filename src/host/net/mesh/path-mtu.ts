@@ -14,6 +14,7 @@ import { hostOfEndpoint } from './usable-peers.ts'
 
 /** The UDP discard port. Normally nothing listens there, so the peer's kernel replies "port unreachable". */
 export const DISCARD_PORT = 9
+/** The UDP payload that fills the MTU. The IPv4 and UDP headers take 28 bytes. */
 const FULL_PROBE_BYTES = MTU_DEFAULT - 28
 const LOW_MTU_ARGS = ['mtu', String(MTU_MIN)]
 
@@ -46,7 +47,8 @@ export class PathMtu {
   /** The network path (next hop and local uplinks) whose MTU was last probed, or null if a new probe is needed. */
   #probedPathKey: string | null = null
   /**
-   * The peer's pod CIDRs for which muster has lowered the route MTU. Null if traffic to the peer uses the normal MTU.
+   * The peer's pod CIDRs for which muster has lowered the route MTU, joined by commas. It is empty if only the route to
+   * the peer itself has the lower MTU, and null if traffic to the peer uses the normal MTU.
    */
   #lowMtuRanges: string | null = null
   #sentBytes = 0
@@ -70,6 +72,7 @@ export class PathMtu {
     if (nextHop === null) return
 
     const pathKey = `${nextHop},${this.#options.uplinks()}`
+    // The empty key differs from every path, and so forces a probe. Unlike null, it does not count as a first probe.
     const previousKey = this.#isReprobeDue() ? '' : this.#probedPathKey
     this.#probedPathKey = pathKey
 

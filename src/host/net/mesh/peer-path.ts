@@ -134,6 +134,7 @@ export class PeerPath {
     return this.#punching?.isInProgress ?? false
   }
 
+  /** Whether sent data is waiting for a reply, so that the path must be polled frequently. */
   get isDoubtful(): boolean {
     return this.#health !== null && isDoubtful(this.#health)
   }
@@ -286,6 +287,7 @@ export class PeerPath {
     this.#nextProbeAt = now + BETTER_PATH_PROBE_INTERVAL_MS
   }
 
+  /** Opens the TCP tunnel if the peer needs it, starts hole punching when it is due, and closes an idle tunnel. */
   #updateTunnel(health: PathHealth, usesTunnel: boolean, now: number): void {
     const { tunnelNetwork } = this.#shared
     const tcpTunnel = this.#tcpTunnel
@@ -322,7 +324,7 @@ export class PeerPath {
     if (this.#tunnel !== null && !this.#tunnel.isClosed) return this.#tunnel
 
     const { id } = this.peer
-    const { wireguardPort, count, log, requestPoll: onNews } = this.#options
+    const { wireguardPort, count, log, requestPoll } = this.#options
     const tunnel: PeerTunnel = new PeerTunnel(id, {
       network,
       wireguardPort,
@@ -337,7 +339,7 @@ export class PeerPath {
         // Hole punching is coordinated over the TCP tunnel, so stop it when the tunnel closes. Keep the `#punching`
         // object, because it holds the rate limit on attempts, which a flapping tunnel would otherwise reset.
         if (this.#tcpTunnel?.isOpen !== true) this.#punching?.stop()
-        onNews()
+        requestPoll()
       },
       onUdp: (isUdpWorking) => {
         const event = isUdpWorking ? 'mesh.lane.open' : 'mesh.lane.lost'
@@ -346,7 +348,7 @@ export class PeerPath {
         // If UDP through the relay has stopped working, the relay may be down. The libp2p connection to the peer uses
         // the same relay, so probe that connection.
         if (!isUdpWorking) this.#shared.network?.suspect(id)
-        onNews()
+        requestPoll()
       },
       onFailed: () => this.#shared.onUnconnected(this),
     })
@@ -382,6 +384,7 @@ export class PeerPath {
 
   #onPunchingFinished({ direct, heard }: PunchingResult): void {
     const { id } = this.peer
+    // Check the NATs on both sides. Null stands for this machine.
     const isSymmetric = [null, id].some((machine) => this.#shared.natOf(machine) === 'symmetric')
     const localIps = addressesOn((name) => name !== this.#options.interfaceName && !isVirtualOrTunnel(name))
     const hasNoCommonIpVersion = !heard && !haveCommonIpVersion(this.#candidates, localIps)

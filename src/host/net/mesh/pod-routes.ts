@@ -1,6 +1,7 @@
 /**
  * Finds each peer's pod ranges, which must be among its WireGuard allowed IPs. A CNI without encapsulation, such as
- * flannel's `host-gw`, routes pod traffic via the mesh address of the pod's machine.
+ * flannel's `host-gw`, routes pod traffic via the mesh address of the pod's machine. Also reads the uplinks, interface
+ * metrics and default gateway from the same kernel routing table.
  */
 import { readFileSync } from 'node:fs'
 import ipaddr from 'ipaddr.js'
@@ -47,6 +48,7 @@ export function parsePodRoutes(table: string, interfaceName: string, cidr: strin
     const range = parseHexAddress(destination)
     const via = parseHexAddress(gateway)
     if (prefixLength === null || range === null || via === null || !via.match(meshRange)) continue
+    // Two ranges overlap if the wider one contains the narrower one. `meshRange` is [address, prefix length].
     if (prefixLength >= meshRange[1] ? range.match(meshRange) : meshRange[0].match([range, prefixLength])) {
       continue
     }

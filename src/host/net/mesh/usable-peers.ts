@@ -24,6 +24,7 @@ export function selectUsablePeers(
   isClusterInternal: IsClusterInternal,
 ): UsablePeers {
   const range = ipaddr.IPv4.parseCIDR(spec.cidr)
+  // This call throws if this machine's own address is invalid.
   ipaddr.IPv4.parse(spec.address)
   const usedKeys = new Set([localPublicKey])
   const usedAddresses = new Set([spec.address])

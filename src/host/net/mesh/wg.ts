@@ -107,7 +107,8 @@ export function wgSetArguments(desired: InterfaceSpec, actual: WireguardDump): W
 
   const keysToKeep = new Set([...desired.peers.map((peer) => peer.publicKey), ...(desired.beacons ?? [])])
   for (const key of desired.probeKeys ?? []) {
-    // Any member can submit any key, so a probe key may belong to a revoked machine. Its peer is replaced by an empty one.
+    // Any member can submit any key, so a probe key may belong to a revoked machine. That machine's WireGuard peer is
+    // replaced by one without allowed IPs.
     const hasEmptyPeer = actual.peers.get(key)?.allowedIps.length === 0
     if (!keysToKeep.has(key) && !hasEmptyPeer) args.push('peer', key, 'remove', 'peer', key)
     keysToKeep.add(key)

@@ -45,6 +45,7 @@ interface NetworkProblemsOptions {
   readonly redial: Pick<Redial, 'failingAddresses'>
   readonly onAddresses: NetworkCallbacks['onAddresses']
   readonly cluster: ExpectedMachines
+  /** Called when this machine's LAN addresses or interfaces have changed. */
   readonly onMoved: () => void
 }
 

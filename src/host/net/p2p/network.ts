@@ -133,6 +133,7 @@ async function startConnectionServices(
     roundTrips,
     meshRttMs: (peer) => {
       const path = meshPathTo(peer)
+      // Only a mesh path without a relay shows the direct round-trip time.
       return path?.relay === undefined ? (path?.rttMs ?? null) : null
     },
     onChange: (peers) => options.onFarPeers?.(peers),
@@ -164,6 +165,7 @@ async function startConnectionServices(
     count: options.count,
     isBlocked: gatekeeper.isBlocked,
     isHandshakingWith: gatekeeper.handshakeTracker.isHandshaking,
+    // True only if the mesh path is relayed and the relay does not carry it over UDP.
     isOverTcp: (peer) => meshPathTo(peer)?.relay?.udp === false,
     roundTripOf: (connection) => roundTrips.cachedRttMs(connection, performance.now()),
   })

@@ -25,6 +25,7 @@ export interface NetworkOptions extends NetworkCallbacks {
   readonly mdnsTag: string
   /** The addresses to listen on, each as `ip`, `ip:port` or a multiaddr. */
   readonly listen: readonly string[]
+  /** The configured addresses of other machines. */
   readonly peers: readonly string[]
   readonly rememberedPeers: readonly KnownPeer[]
   readonly mdns: boolean
@@ -35,6 +36,7 @@ export interface NetworkOptions extends NetworkCallbacks {
   readonly rules: RecordRules
   /** Whether the peer is a cluster member. Only members may connect with an old token's key. */
   isMember(peer: NodeId): boolean
+  /** Returns the number of cluster members. */
   members?(): number
   /** The machines that gossip has found, or null unless this machine may still form a cluster. */
   bootstrapPeers?(): ReadonlySetLike<NodeId> | null
@@ -89,6 +91,7 @@ export interface Network {
 }
 
 export interface ConnectionRoute {
+  /** The member or rendezvous server that relays the connection, or null if the connection is direct. */
   readonly via: NodeId | typeof RENDEZVOUS | null
   /** The round-trip time in milliseconds (at least 1), or null until it has been measured. */
   readonly rttMs: number | null

@@ -31,10 +31,10 @@ export interface ObservedIps {
 export function observedIps(ips: readonly string[]): ObservedIps {
   const publicIps = ips.filter(isPublic)
   const candidateIps = publicIps.length > 0 ? publicIps : ips
-  const routers = [isIPv4, isIPv6].flatMap(
+  const routerIps = [isIPv4, isIPv6].flatMap(
     (isOfFamily) => mostFrequent(candidateIps.filter(isOfFamily)) ?? [],
   )
-  return { observedIp: mostFrequent(candidateIps), routerIps: routers }
+  return { observedIp: mostFrequent(candidateIps), routerIps }
 }
 
 /** Returns the most frequent IP address, so that one lying rendezvous server is outvoted. */
@@ -46,9 +46,9 @@ function mostFrequent(ips: readonly string[]): string | null {
 
 export function advertisedAddresses(
   localAddresses: readonly Multiaddr[],
-  { observedIp, routerIps: routers }: ObservedIps,
+  { observedIp, routerIps }: ObservedIps,
 ): Multiaddr[] {
-  const routerAddresses = routers.flatMap((ip) => {
+  const routerAddresses = routerIps.flatMap((ip) => {
     const protocolName = ip.includes(':') ? 'ip6' : 'ip4'
     const localAddress = localAddresses.find((address) => address.getComponents()[0]?.name === protocolName)
     return localAddress === undefined ? [] : [multiaddr(`/${protocolName}/${ip}/tcp/${portOf(localAddress)}`)]

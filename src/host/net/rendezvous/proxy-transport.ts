@@ -1,4 +1,4 @@
-/** Provides a libp2p TCP transport that reaches the configured rendezvous servers through the HTTP proxy if necessary. */
+/** Provides a libp2p TCP transport that falls back to the HTTP proxy for the configured rendezvous servers. */
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { type AbortOptions, type Logger, type Transport, transportSymbol } from '@libp2p/interface'

@@ -136,12 +136,14 @@ export class RelayGroupClient implements RendezvousRelay {
     return this.#trySessions(peer, (session, machineId) => session.relayTicket(machineId))
   }
 
+  /** The IDs of the open connections to rendezvous servers. */
   get connections(): readonly string[] {
     return this.#newestFirst().flatMap(({ sessions }) =>
       sessions.flatMap((session) => session.connection?.id ?? []),
     )
   }
 
+  /** Returns the `ip:port` at which each rendezvous server, keyed by peer ID, sees this machine's WireGuard packets. */
   async ports(mesh: Pick<Mesh, 'setBeacon'>): Promise<ReadonlyMap<string, string>> {
     const sessions = this.#newestFirst()[0]?.sessions ?? []
     const results = await Promise.allSettled(sessions.map((session) => session.discoverPort(mesh)))
@@ -199,6 +201,7 @@ class RelayGroup {
 
   joinAt(servers: ReadonlyMap<string, readonly Multiaddr[]>): void {
     const registration = {
+      // On the wire, `table` is the relay group's ID, and `seat` is this machine's ID in that group.
       table: rendezvousName(this.token, null),
       seat: rendezvousName(this.token, this.#network.id),
     }

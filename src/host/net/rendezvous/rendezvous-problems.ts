@@ -31,7 +31,7 @@ export function rendezvousProblems(
   if (hasCluster) return unreachable.length === 0 ? [] : [partialOutageProblem(summary, unreachable)]
   if (connectedCount === 0 && discovered.length > 0) {
     const message = `${summary}, and know ${discovered.length} other machine${discovered.length === 1 ? '' : 's'} with this token, but this machine reaches none of them`
-    const hint = statuses.some(({ canRelay: relays }) => relays)
+    const hint = statuses.some(({ canRelay }) => canRelay)
       ? 'the other machines registered within the last two days: power them on, and check with `muster status` there whether they reach the rendezvous servers'
       : 'open 7946/tcp between the machines; if their routers block incoming connections, add a server that runs `muster rendezvous` of this release to muster.discovery.rendezvous, so that it relays their traffic'
     return [{ code: 'rendezvous.unmet', severity: 'warning', message, hint }]

@@ -1,6 +1,7 @@
 /**
  * Discovers machines with the same token through an untrusted DHT. The DHT only supplies addresses, and the private
  * network's handshake authenticates them. Machines also keep a session with servers that relay (relay-group-client.ts).
+ * A "visit" is one short connection to the DHT, to publish this machine's addresses and look up the others.
  */
 import { hkdfSync } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -136,8 +137,8 @@ class RendezvousDiscovery implements Rendezvous {
     const { signal } = this.#stopping
     while (!signal.aborted) {
       const { isPublished, isReached } = await this.#visit().then(
-        ({ storedCount: keepers, statuses }) => ({
-          isPublished: keepers > 0,
+        ({ storedCount, statuses }) => ({
+          isPublished: storedCount > 0,
           isReached: statuses.some(({ failure }) => failure === null),
         }),
         (error: unknown) => {
@@ -190,7 +191,7 @@ class RendezvousDiscovery implements Rendezvous {
 
   /** Registers with the servers that relay, and returns how many of the machines that they list are connected. */
   async #joinRelayGroups({ statuses }: VisitResult): Promise<number> {
-    this.#relayGroups.joinAt(statuses.flatMap(({ address, canRelay: relays }) => (relays ? [address] : [])))
+    this.#relayGroups.joinAt(statuses.flatMap(({ address, canRelay }) => (canRelay ? [address] : [])))
     // Give direct dials time to succeed before connecting through the relay.
     await sleep(DIRECT_HEAD_START_MS, null, { signal: this.#stopping.signal })
 

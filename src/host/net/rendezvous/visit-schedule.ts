@@ -1,4 +1,4 @@
-/** Schedules rendezvous lookups, keeping the load on third-party servers low. */
+/** Schedules rendezvous lookups ("visits", see dht-visit.ts), keeping the load on third-party servers low. */
 
 import { backOffMs } from '../../../core/base/back-off.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
@@ -24,6 +24,9 @@ const EARLY_VISITS_PER_SECOND = 1 / 600
 const EARLY_VISITS_BURST = 3
 
 export interface Reachability {
+  /**
+   * Whether the published record is outdated, because this machine's addresses have changed or its clock has jumped.
+   */
   readonly hasMoved: boolean
   /** The connected peers that dialled this machine from other sites. */
   readonly inboundPeers: readonly string[]
@@ -60,6 +63,7 @@ export class VisitSchedule {
     }
   }
 
+  /** Whether this machine has recently known a leader. */
   hasCluster(now: number): boolean {
     return now - this.#leaderSeenAt < PEER_LOST_AFTER_MS
   }

@@ -11,6 +11,7 @@ import type { RequestType } from './exchange.ts'
 export const peerRequestSchema = z.looseObject({ about: z.string() })
 export type PeerRequest = Readonly<z.infer<typeof peerRequestSchema>>
 
+/** One frame of a response. `k` is the kind of frame. */
 export const replySchema = z.discriminatedUnion('k', [
   z.object({ k: z.literal('begin') }),
   z.object({ k: z.literal('item'), item: z.unknown() }),

@@ -12,6 +12,7 @@ import { removeAddress } from './network-interface.ts'
 
 /** The stored record. `card` is the name of the network interface. */
 const recordSchema = z.strictObject({ address: z.string(), card: z.string() })
+/** A virtual IP, and the name of the network interface (`card`) to which it is assigned. */
 export type AssignedAddress = Readonly<z.infer<typeof recordSchema>>
 
 /** Removes the recorded virtual IP from its interface. Returns the address, or null if none is recorded. */
@@ -27,11 +28,13 @@ export function openAddressRecord(directory: string) {
   let recorded: AssignedAddress | null = readJsonFile(path, recordSchema)
   return {
     read: () => recorded,
+    /** Writes the record to disk durably, unless it is unchanged. */
     note: async (assigned: AssignedAddress): Promise<void> => {
       if (isDeepStrictEqual(recorded, assigned)) return
       await writeDurably(path, JSON.stringify(assigned))
       recorded = assigned
     },
+    /** Deletes the record from disk. */
     forget: async (): Promise<void> => {
       if (recorded === null) return
       await rm(path, { force: true })

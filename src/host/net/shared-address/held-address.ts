@@ -69,6 +69,7 @@ export class HeldAddress {
 
     const remainingMs = leaseEnd - KERNEL_EXPIRY_DELAY_MS - performance.now()
     const lifetimeS = leaseEnd === NEVER ? 'forever' : Math.floor(remainingMs / 1_000)
+    // The kernel never removes a permanent address, so first record the address and its interface (`card`) on disk.
     if (lifetimeS === 'forever') await this.#addressRecord.note({ address, card: nic })
     else if (lifetimeS < 1) return { kind: 'unchanged' }
 

@@ -162,6 +162,7 @@ class AddressController implements SharedAddress {
 
     const isStale = performance.now() - this.#checkedAt >= CHECK_INTERVAL_MS && !isAddressAssigned(address)
     if (this.#checkedAddress !== address || isStale) await this.#findInterface(address)
+    // `hold` is `no`, a lease (an object with its end time), or `as-is`, which leaves an existing address to expire.
     if (desiredHold === 'no') await this.#remove()
     if (typeof desiredHold !== 'string') await this.#hold(address, isNew)
 

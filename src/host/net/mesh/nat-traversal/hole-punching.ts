@@ -30,8 +30,12 @@ import type { TunnelMessage } from './tunnel-frames.ts'
 const TURNS_MAX = 6
 
 export interface EndpointControl {
-  /** Makes WireGuard send a hole punching packet to each of `endpoints`, and then switch back to the tunnel. */
+  /**
+   * Makes WireGuard send a hole punching packet to each of `endpoints`, and then switch back to the tunnel. With no
+   * endpoints, it only switches to the tunnel.
+   */
   probe(endpoints: readonly string[], tunnelEndpoint: string): Promise<void>
+  /** Makes WireGuard send a packet to its current endpoint, from which the peer's packet has arrived. */
   answer(): Promise<void>
   endpoint(): Promise<string | null>
 }
@@ -88,6 +92,7 @@ export class HolePunching {
     this.#restartTimeout()
     this.#enqueue(async () => {
       await this.#wireguard.probe([], this.#tunnel.endpoint)
+      // Start turn 1. No packet has arrived directly yet.
       this.#handOver(1, false)
     })
   }

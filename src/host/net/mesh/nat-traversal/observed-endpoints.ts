@@ -90,8 +90,8 @@ class LatestByObserver {
   }
 
   all(now: number): string[] {
-    for (const [peer, { reportedAt: at }] of this.#reports) {
-      if (now - at > OBSERVATION_TTL_MS) this.#reports.delete(peer)
+    for (const [peer, { reportedAt }] of this.#reports) {
+      if (now - reportedAt > OBSERVATION_TTL_MS) this.#reports.delete(peer)
     }
     return [...this.#reports.values()].map(({ address }) => address)
   }

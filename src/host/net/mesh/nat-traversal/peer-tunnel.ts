@@ -1,7 +1,6 @@
 /**
- * Manages the TCP tunnel to one peer. Either side may open the stream. Lost streams are reopened with backoff.
- *
- *     requested ─▶ opening ─▶ open ◀─▶ lost ─▶ closed
+ * Manages the TCP tunnel to one peer. Either side may open the stream. The owner calls `ensureOpen` while it needs
+ * the tunnel, which reopens a lost stream with backoff. After `end`, the tunnel stays closed.
  */
 import type { Stream } from '@libp2p/interface'
 import { backOffMs } from '../../../../core/base/back-off.ts'
@@ -91,6 +90,7 @@ export class PeerTunnel {
     return this.#options.network.id < this.#peer
   }
 
+  /** Starts opening a stream, unless one is open or being opened, or the retry backoff is still running. */
   ensureOpen(now: number): void {
     if (this.#isClosed || this.#isOpening || this.#tunnel?.isOpen === true) return
     const isConnected = this.#options.network.routeTo(this.#peer) !== null
@@ -100,6 +100,7 @@ export class PeerTunnel {
     void this.#open()
   }
 
+  /** Uses a stream that the peer has opened, unless both sides opened one at once and this side's stream wins. */
   async accept(stream: Stream): Promise<void> {
     try {
       const tunnel = await this.#tunnelReady

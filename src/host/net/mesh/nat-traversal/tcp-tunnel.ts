@@ -192,7 +192,7 @@ export class TcpTunnel {
       this.#flush()
     }
 
-    // Leave WRITE_BATCH_WINDOW_MS between writes to the TCP tunnel, so that under load several datagrams share one write.
+    // Leave WRITE_BATCH_WINDOW_MS between writes, so that under load several datagrams share one write.
     const delayMs = this.#flushedAt + WRITE_BATCH_WINDOW_MS - performance.now()
     if (delayMs > 0) setTimeout(flush, delayMs)
     else setImmediate(flush)
@@ -208,6 +208,7 @@ export class TcpTunnel {
         batchBytes += frame.length
         return batchBytes > TUNNEL_WRITE_BYTES_MAX
       })
+      // Take the frames that fit in one write. Take all if all fit (-1), or if even the first is too large (0).
       const frames = this.#queue.splice(0, batchLength < 1 ? this.#queue.length : batchLength)
       for (const frame of frames) this.#queuedBytes -= frame.length
 

@@ -44,6 +44,7 @@ export class UdpRelayClient {
   #backoffInterrupt = new AbortController()
   /** The UDP socket to the relay server. It is null unless the peer answers the pings sent through that relay. */
   #socket: Socket | null = null
+  /** Whether a datagram was sent since the last ping. An idle relay is pinged less often. */
   #hasSentData = false
 
   constructor(options: UdpRelayClientOptions) {
@@ -110,6 +111,7 @@ export class UdpRelayClient {
   async #runSession(socket: Socket, relay: RelayTicket): Promise<number> {
     const { signal } = this.#closing
     const ticket = readRelayTicket(encodeRelayPing(relay.ticket))
+    // `openedAt` is the time of the first pong, and `missed` counts the pings since the last pong.
     const session = { openedAt: null as number | null, missed: 0 }
 
     socket.on('message', (datagram) => {

@@ -25,7 +25,8 @@ export interface UdpRelaySockets {
 
 interface UdpRelaySocketsOptions {
   readonly relay: UdpRelay
-  readonly count: (socketKey: string) => void
+  readonly count: (counter: string) => void
+  /** Receives the datagrams that the relay does not forward. */
   readonly onStray?: (datagram: Uint8Array, from: UdpAddress, now: number) => void
   readonly interfaces?: () => Interfaces
 }

@@ -54,8 +54,12 @@ export class UdpRelay {
     this.#options = options
   }
 
+  /**
+   * Registers the machine `owner` for traffic with `peer`, and returns its ticket. Returns null if either machine is
+   * blocked, or a limit is reached.
+   */
   issueTicket(owner: string, peer: string, now: number): string | null {
-    const { budget: allowance, clientsPerOwnerMax: perOwner, isBlocked } = this.#options
+    const { budget, clientsPerOwnerMax, isBlocked } = this.#options
     if (isBlocked(owner) || isBlocked(peer)) return null
 
     for (const [key, client] of this.#clients) {
@@ -66,10 +70,10 @@ export class UdpRelay {
     if (existingClient !== undefined) this.#removeClient(key, existingClient)
 
     const ownerClientCount = [...this.#clients.values()].filter((client) => client.owner === owner).length
-    if (this.#clients.size >= CLIENTS_MAX || ownerClientCount >= perOwner) return null
+    if (this.#clients.size >= CLIENTS_MAX || ownerClientCount >= clientsPerOwnerMax) return null
 
     const ticket = randomBytes(TICKET_BYTES).toString('hex')
-    const share = allowance.share([owner, peer].sort().join())
+    const share = budget.share([owner, peer].sort().join())
     const client: RelayClient = {
       owner,
       ticket,

@@ -2,7 +2,7 @@
 import { backOffMs } from '../../../../core/base/back-off.ts'
 import { betterEndpoints, findLan, type Lan } from './lans.ts'
 
-/** How long a better endpoint must answer every probe. Each recent move doubles the time, so a loose cable is avoided. */
+/** How long a better endpoint must answer every probe. Each recent move doubles the time, to avoid a loose cable. */
 const HOLD_DOWN_MIN_MS = 20_000
 const HOLD_DOWN_MAX_MS = 320_000
 const MOVE_HISTORY_TTL_MS = 600_000

@@ -141,6 +141,7 @@ export function dialableAddresses(
     return isLinkLocal(ip) ? 1 : 0
   }
 
+  // Accept the best rank among the LAN addresses, but never loopback (2) if any other address exists.
   const worstAcceptedRank = Math.min(
     ...candidates.filter((address) => !isHidden(ipOf(address) ?? '')).map(rank),
     candidates.some((address) => rank(address) < 2) ? 1 : 2,

@@ -37,6 +37,7 @@ export function createClusterInternalCheck(
     podAndServiceRanges.some((range) => isInCidr(ip, range) && !overlapsLocalLan(range, interfaces()))
 }
 
+/** Like {@link createClusterInternalCheck}, but rebuilds the check whenever the settings have a new `index`. */
 export function createLiveClusterInternalCheck(
   latestSettings: () => PlannedSettings,
   cidrsOf: CidrsOf,

@@ -32,6 +32,7 @@ export class RemoteServerDetector {
     now = performance.now(),
   ): boolean {
     this.#firstCheckAt ??= now
+    // A server that has never connected counts as local during the grace period, and is left out afterwards.
     const unseenServerVerdict = now - this.#firstCheckAt < STARTUP_GRACE_MS ? [false] : []
 
     const servers = nodes.filter(({ id, role }) => role === 'server' && id !== self.id)

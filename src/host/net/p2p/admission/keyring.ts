@@ -15,7 +15,10 @@ export class Keyring {
   readonly #keyByConnection = new WeakMap<object, Uint8Array>()
   readonly #sentNonces = new Set<string>()
   readonly #selfConnections = new WeakSet<object>()
-  /** The pre-shared key that was last used to dial each address, and whether it worked. */
+  /**
+   * For each address, the index of the key that was last used to dial it, and whether that dial succeeded (the field
+   * `recordDialSuccess`).
+   */
   readonly #lastDials = new Map<string, { readonly index: number; recordDialSuccess: boolean }>()
 
   constructor(key: Uint8Array) {
@@ -30,6 +33,7 @@ export class Keyring {
     this.#isOutdated = true
   }
 
+  /** Makes this key the current one. The previous keys are kept as old keys. */
   renew(key: Uint8Array): void {
     const isSame = (otherKey: Uint8Array): boolean => Buffer.compare(otherKey, key) === 0
     this.#isOutdated = false
@@ -78,6 +82,7 @@ export class Keyring {
     return key !== undefined && Buffer.compare(key, this.#keys[0]) === 0
   }
 
+  /** Whether the connection uses an old key. If this machine lacks the newest token, all of its keys are old. */
   usesFormerKey(connection: HasTimeline): boolean {
     return (
       this.#keyByConnection.has(connection.timeline) && (this.#isOutdated || !this.usesNewestKey(connection))

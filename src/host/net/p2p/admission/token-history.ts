@@ -33,6 +33,7 @@ export class TokenHistory {
     this.#keysToStore = storedKeys.length < FORMER_KEYS_MAX ? [...this.#formerKeys] : storedKeys
   }
 
+  /** Returns the newest token, or null if the token was rotated and this machine has not received the new one. */
   newest(): Token | null {
     return this.#rotation === null ? this.#configuredToken : this.#rotation.token
   }

@@ -45,8 +45,8 @@ export function closeIdleConnections({
     const requestedPeers = new Set(
       peerStore
         .all()
-        .flatMap(({ peer, configuredAs: written, requestedUntil: wantedUntil }) =>
-          written !== null || wantedUntil > now ? [peer] : [],
+        .flatMap(({ peer, configuredAs, requestedUntil }) =>
+          configuredAs !== null || requestedUntil > now ? [peer] : [],
         ),
     )
 

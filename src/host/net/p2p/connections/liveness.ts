@@ -94,19 +94,19 @@ export class Liveness {
 
   peersOwedAck(now: number): string[] {
     return this.#peersWhere(
-      ({ unackedMessageReceivedAt: wasAskedAt, unackedReplyReceivedAt: wasAnsweredAt, sentAt }) =>
-        hasElapsed(wasAskedAt, ACK_DELAY_MS, now) ||
-        hasElapsed(wasAnsweredAt, REPLY_ACK_DELAY_MS, now) ||
+      ({ unackedMessageReceivedAt, unackedReplyReceivedAt, sentAt }) =>
+        hasElapsed(unackedMessageReceivedAt, ACK_DELAY_MS, now) ||
+        hasElapsed(unackedReplyReceivedAt, REPLY_ACK_DELAY_MS, now) ||
         hasElapsed(sentAt, IDLE_KEEPALIVE_INTERVAL_MS, now),
     )
   }
 
   deadPeers(now: number): string[] {
     return this.#peersWhere(
-      ({ unackedMessageSentAt: askedAt, unackedReplySentAt: answeredAt, receivedAt: heardAt }) =>
-        hasElapsed(askedAt, ACK_TIMEOUT_MS, now) ||
-        hasElapsed(answeredAt, REPLY_ACK_TIMEOUT_MS, now) ||
-        hasElapsed(heardAt, IDLE_CONNECTION_TIMEOUT_MS, now),
+      ({ unackedMessageSentAt, unackedReplySentAt, receivedAt }) =>
+        hasElapsed(unackedMessageSentAt, ACK_TIMEOUT_MS, now) ||
+        hasElapsed(unackedReplySentAt, REPLY_ACK_TIMEOUT_MS, now) ||
+        hasElapsed(receivedAt, IDLE_CONNECTION_TIMEOUT_MS, now),
     )
   }
 

@@ -25,12 +25,14 @@ export interface StoredPeer {
   /** The address as configured, or null for a discovered peer. Configured addresses are retried forever. */
   readonly configuredAs: string | null
   readonly addresses: Map<string, StoredAddress>
+  /** The address at which this machine last reached the peer. */
   provenAddress: string | null
   isDialling: boolean
   nextDialAt: number
   connectedAt: number
   /** When the peer became disconnected. Connections that last less than 5 s do not reset this time. */
   absentSince: number
+  /** Until this time, a connection to the peer is wanted even if this node already has enough connections. */
   requestedUntil: number
   /** When the peer was last connected. For a peer loaded from disk, this is the daemon's start time. */
   seenAt: number | null
@@ -90,6 +92,10 @@ export class PeerStore {
     })
   }
 
+  /**
+   * Stores a peer's addresses. `isNew` says whether any was unknown. Returns null if none is dialable, or the peer is
+   * this machine.
+   */
   learn(
     peer: string,
     texts: readonly string[],
@@ -216,15 +222,16 @@ export function dialOrder(target: StoredPeer): Multiaddr[] {
     .map(({ address }) => address)
 }
 
-const addressesByRecency = ({ addresses, provenAddress: proven }: StoredPeer): string[] =>
+/** Lists a peer's addresses: the one that last worked first, and then the most recently announced. */
+const addressesByRecency = ({ addresses, provenAddress }: StoredPeer): string[] =>
   [...addresses]
     .sort(
       ([a, { announcedAt }], [b, other]) =>
-        Number(b === proven) - Number(a === proven) || other.announcedAt - announcedAt,
+        Number(b === provenAddress) - Number(a === provenAddress) || other.announcedAt - announcedAt,
     )
     .map(([text]) => text)
 
-export const hostsOf = ({ addresses, resolvedIps: resolved }: StoredPeer): ReadonlySet<string> =>
-  new Set([...[...addresses.values()].map(({ address }) => hostOfAddress(address)), ...resolved])
+export const hostsOf = ({ addresses, resolvedIps }: StoredPeer): ReadonlySet<string> =>
+  new Set([...[...addresses.values()].map(({ address }) => hostOfAddress(address)), ...resolvedIps])
 
 const hostOfAddress = (address: Multiaddr): string => address.getComponents()[0]?.value ?? ''

@@ -56,7 +56,7 @@ export interface FailingAddress {
 }
 
 export interface Redial {
-  /** Adds addresses for a peer. `answered` means that the peer has just announced itself, so dial it now. */
+  /** Adds addresses for a peer. `hasJustAnnounced` means that the peer has just announced itself, so dial it now. */
   addAddresses(
     peer: string,
     addresses: readonly string[],
@@ -144,11 +144,11 @@ class Redialler implements Redial {
 
   readonly failingAddresses = (): FailingAddress[] =>
     this.#peerStore.all().flatMap((target) => {
-      const { configuredAs: written, failure, failingSince: since } = target
-      if (written === null || failure === null || since === null) return []
+      const { configuredAs, failure, failingSince: since } = target
+      if (configuredAs === null || failure === null || since === null) return []
       if (this.#peerStore.isConnected(target)) return []
       if (failure.kind === 'unreachable' && this.#peerStore.isHostConnected(target)) return []
-      return [{ configuredAs: written, peer: target.peer, hosts: hostsOf(target), since, failure }]
+      return [{ configuredAs, peer: target.peer, hosts: hostsOf(target), since, failure }]
     })
 
   readonly stop = (): void => {
@@ -168,8 +168,7 @@ class Redialler implements Redial {
     const dueTargets = this.#peerStore
       .all()
       .filter(
-        ({ isDialling: dialling, nextDialAt: nextAt, addresses }) =>
-          !dialling && nextAt <= now && addresses.size > 0,
+        ({ isDialling, nextDialAt, addresses }) => !isDialling && nextDialAt <= now && addresses.size > 0,
       )
     // Also redial configured peer addresses that led to this machine itself last time, because a DNS name may now point
     // to another machine.
@@ -336,6 +335,10 @@ interface DialBudget<T> {
   readonly now: number
 }
 
+/**
+ * Orders the peers to dial: the configured and requested ones, then random others up to the connection target, then
+ * relayed peers for which a direct connection is tried.
+ */
 export function choosePeers<T extends Pick<StoredPeer, 'configuredAs' | 'requestedUntil' | 'failure'>>(
   candidates: readonly T[],
   { freeSlots, freeUpgradeSlots, isRelayed, now }: DialBudget<T>,

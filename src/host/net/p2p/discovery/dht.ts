@@ -34,7 +34,9 @@ const PUT_BACKOFF_MIN_MS = 1_000
 const PUT_BACKOFF_MAX_MS = 60_000
 
 export interface RecordRules {
+  /** Returns why a record is invalid, or null if it is valid. */
   validate(key: string, value: Uint8Array): string | null
+  /** Returns the index of the newest value. */
   newest(values: readonly Uint8Array[]): number
 }
 

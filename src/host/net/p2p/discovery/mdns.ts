@@ -71,16 +71,17 @@ const NO_LISTENER: MdnsListener = {
 
 /**
  * Decides at random whether to answer an mDNS query, so that about TARGET_ANSWERS of the running nodes answer. The
- * number of running nodes is estimated as `peers` (the connected ones), or as `members` once this node has so many
- * connections that it has stopped opening more.
+ * number of running nodes is estimated as `peerCount` (the connected ones), or as `memberCount` once this node has so
+ * many connections that it has stopped opening more.
  */
-export const shouldAnswer = (peers: number, members: number, random: number): boolean =>
-  random * (peers < TARGET_CONNECTIONS ? peers : members) < TARGET_ANSWERS
+export const shouldAnswer = (peerCount: number, memberCount: number, random: number): boolean =>
+  random * (peerCount < TARGET_CONNECTIONS ? peerCount : memberCount) < TARGET_ANSWERS
 
-export function nextPauseMs(intervalMs: number, peers: number, isForming: boolean): number {
-  if (isForming && peers > 0) return nextBackOffMs(intervalMs, FORMING_QUERY_INTERVAL_MS)
-  if (peers >= ENOUGH_PEERS) return QUERY_INTERVAL_MAX_MS
-  return nextBackOffMs(intervalMs, peers === 0 ? NO_PEERS_QUERY_INTERVAL_MS : QUERY_INTERVAL_MAX_MS)
+/** Returns the interval until the next query. It doubles up to a limit that depends on the number of peers. */
+export function nextPauseMs(intervalMs: number, peerCount: number, isForming: boolean): number {
+  if (isForming && peerCount > 0) return nextBackOffMs(intervalMs, FORMING_QUERY_INTERVAL_MS)
+  if (peerCount >= ENOUGH_PEERS) return QUERY_INTERVAL_MAX_MS
+  return nextBackOffMs(intervalMs, peerCount === 0 ? NO_PEERS_QUERY_INTERVAL_MS : QUERY_INTERVAL_MAX_MS)
 }
 
 /** Exposes the internal socket of @libp2p/mdns, which has no public method for sending a query on demand. */
@@ -337,8 +338,8 @@ class MdnsQuerier implements MdnsDiscovery {
         isAnswered = false
         querier = from.address
 
-        const { peerCount: peers, memberCount: members } = this.#listener
-        if (!wasAnswered || shouldAnswer(peers(), members(), Math.random())) handleQuery(packet, from)
+        const { peerCount, memberCount } = this.#listener
+        if (!wasAnswered || shouldAnswer(peerCount(), memberCount(), Math.random())) handleQuery(packet, from)
       })
     }
   }

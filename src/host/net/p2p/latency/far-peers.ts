@@ -24,6 +24,7 @@ const SLOW_MESH_PROBES_MIN = 2
 
 export interface FarPeer {
   readonly id: NodeId
+  /** The round-trip time in milliseconds, or null until it has been measured. */
   readonly ms: number | null
 }
 
@@ -86,6 +87,7 @@ export function watchFarPeers({ connections, roundTrips, meshRttMs, onChange }: 
     const slowPings = confirmedMs === null ? (slowPingCounts.get(peer) ?? 0) + 1 : 0
     slowPingCounts.set(peer, slowPings)
     const isConsistentlySlow = slowPings >= (meshMs === null ? SLOW_PINGS_MIN : SLOW_MESH_PROBES_MIN)
+    // An unconfirmed slow ping changes nothing until it recurs. A peer without an earlier result counts as near (0 ms).
     recordRtt(peer, confirmedMs ?? (isConsistentlySlow ? rttMs : (farPeers.get(peer) ?? 0)))
   }
 

@@ -17,7 +17,10 @@ const GUARANTEED_BYTES_PER_SECOND = 16 * 1024
 const GUARANTEED_BURST_BYTES = 128 * 1024
 
 export interface RelayShare {
-  /** Charges relayed data to the relay's CPU budget. If this returns false, await {@link waitForBudget} before sending more. */
+  /**
+   * Charges relayed data to the relay's CPU budget. If this returns false, await {@link waitForBudget} before sending
+   * more.
+   */
   chargeData(bytes: number, sendingMs: number): boolean
   waitForBudget(): Promise<void>
   /** Whether the relay's CPU budget allows forwarding a datagram. If not, the caller drops the datagram. */
@@ -53,6 +56,7 @@ export class RelayBudget {
       mayForward: (bytes) => {
         const now = performance.now()
         const cost = this.#cost.recordDatagram(now)
+        // `spend(0, now)` spends nothing, and returns how long the budget is still overdrawn.
         const mayPass = guaranteedBytes.take(bytes, now) || this.#cpuBudget.spend(0, now) === 0
         if (mayPass) this.#cpuBudget.spend(cost, now)
         return mayPass

@@ -36,6 +36,7 @@ export function relayCandidates(
 export function rankRelays<R extends { readonly isDialled: boolean; readonly ms: number | null }>(
   relays: readonly R[],
 ): R[] {
+  // A relay whose round-trip time is unknown sorts after the measured ones.
   const latencyBucket = ({ ms }: R): number =>
     ms === null ? Number.MAX_VALUE : Math.floor(ms / LATENCY_BUCKET_MS)
 

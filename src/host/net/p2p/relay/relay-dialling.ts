@@ -60,6 +60,7 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
   const connect = async (peer: string, absentSince: number): Promise<void> => {
     nextAttemptAt.set(peer, Number.POSITIVE_INFINITY)
     activeDials += 1
+    // Try the members first. Null stands for a rendezvous server.
     for (const relayConnection of [...relayCandidates(peer, options), null]) {
       if (connections.has(peer)) break
       await relay.connect(peer, relayConnection).catch(() => undefined)
@@ -72,8 +73,8 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
   }
 
   /** Whether the peer is still queued for its first direct connection attempt, as is common in a large cluster. */
-  const awaitsFirstDial = ({ addresses, isDialling: dialling, failure }: StoredPeer): boolean =>
-    addresses.size > 0 && !dialling && failure === null
+  const awaitsFirstDial = ({ addresses, isDialling, failure }: StoredPeer): boolean =>
+    addresses.size > 0 && !isDialling && failure === null
 
   const isHandshaking = ({ addresses }: StoredPeer): boolean =>
     [...addresses.values()].some(({ address }) => isHandshakingWith(ipOf(address) ?? ''))
@@ -101,9 +102,9 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
     const freeSlots =
       Math.min(TARGET_RELAYED_CONNECTIONS - relayedCount, TARGET_CONNECTIONS - connected.length) - activeDials
     const dueTargets = peerStore.all().filter((target) => isDue(target, now))
-    const requestedTargets = dueTargets.filter(({ requestedUntil: wantedUntil }) => wantedUntil > now)
+    const requestedTargets = dueTargets.filter(({ requestedUntil }) => requestedUntil > now)
     const otherTargets = dueTargets
-      .filter(({ requestedUntil: wantedUntil }) => wantedUntil <= now)
+      .filter(({ requestedUntil }) => requestedUntil <= now)
       .slice(0, Math.max(freeSlots, 0))
 
     const peers = new Map(
@@ -143,11 +144,14 @@ export interface RendezvousRelay {
   relayTicket(peer: string): Promise<RelayTicket>
 }
 
+/** The relay service, which relay.ts implements. */
 export interface Relay {
+  /** Connects to a peer through the member at `relayConnection`, or through a rendezvous server if that is null. */
   connect(peer: string, relayConnection: Connection | null): Promise<void>
   useRendezvous(rendezvous: RendezvousRelay): void
   readonly hasRendezvous: boolean
   upgradeStream(stream: Stream, peer: string | null): Promise<void>
+  /** Asks a relay for its round-trip time to the peer in milliseconds. Returns null if the time is unknown. */
   latencyFrom(peer: string, relayConnection: Connection): Promise<number | null>
   relayTicket(peer: string): Promise<RelayTicket | null>
   listen(listeners: readonly Multiaddr[]): Promise<void>

@@ -32,6 +32,7 @@ export class RelayRefusedError extends Error {
 
 export interface RelayTarget {
   readonly to: Connection
+  /** The ID of the requesting peer, as it is told to the target. */
   readonly from: string
   readonly share: RelayShare
   /** Called when relaying has ended or has failed to start. */

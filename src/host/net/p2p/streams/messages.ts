@@ -40,6 +40,7 @@ interface PeerChannel {
 
 export interface Messages {
   send(peer: string, bytes: Uint8Array): void
+  /** Probes whether the connection to a peer is still alive. With null, probes a sample of all connections. */
   suspect(peer: string | null, timeoutMs?: number): void
   stop(): void
 }
@@ -128,7 +129,8 @@ class MessageTransport implements Messages {
     const peer = connection.remotePeer.toString()
     const rateLimits = this.#rateLimitsOf(peer)
     // A new stream proves that the peer is alive, so stop waiting for acknowledgements of our earlier messages. Those
-    // may have been lost with an old connection, and their timeout would close this healthy one.
+    // may have been lost with an old connection, and their timeout would close this healthy one. The stream is
+    // recorded like an empty frame (`true`), which needs no acknowledgement itself.
     this.#liveness.recordReceived(peer, true, performance.now())
 
     try {

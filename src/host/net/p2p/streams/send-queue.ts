@@ -13,6 +13,7 @@ export class SendQueue {
     return this.#frames.length
   }
 
+  /** Queues a frame, and returns how many old frames were dropped to make room. */
   add(bytes: Uint8Array, now: number): number {
     this.#frames.push({ bytes, at: now })
     this.#queuedBytes += bytes.length
@@ -32,6 +33,7 @@ export class SendQueue {
     return this.#shift()
   }
 
+  /** Drops the expired frames, and returns their number. */
   expire(now: number): number {
     let expiredCount = 0
     while (now - (this.#frames[0]?.at ?? now) > SEND_QUEUE_TTL_MS) {
