@@ -13,6 +13,7 @@ export const MACHINE_FILE_CALL = peerCall({
   about: 'machine-file',
   isForServers: true,
 })
+/** Requests the output of a guarded command, which is called an errand on the wire. */
 export const COMMAND_OUTPUT_CALL = peerCall({
   ...FORWARDED_CALL_SCHEMAS,
   about: 'errand-output',

@@ -80,6 +80,7 @@ export const APPS_CALL = peerCall<{ brief: boolean }, AppHealth>({
   timeoutMs: APPS_TIMEOUT_MS,
   isRoutine: true,
 })
+/** Requests the warnings about apps, which are called `remarks` on the wire and in `ClusterHealth`. */
 export const APP_WARNINGS_CALL = peerCall<object, AppWarnings>({
   about: 'app-remarks',
   request: z.object({}),

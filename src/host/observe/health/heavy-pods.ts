@@ -61,6 +61,7 @@ export async function findHeavyPods(
   return { ...(cpu && { cpu }), ...(memory && { memory }), ...(logs && { logs }) }
 }
 
+/** Reads a cgroup's CPU time from cgroup v2 (microseconds), or else from cgroup v1 (nanoseconds). */
 const cpuTimeMs = (cgroup: string): number =>
   readCgroupCounter(cgroup, 'cpu.stat', /^usage_usec (\d+)/m) / 1e3 ||
   readCgroupCounter(cgroup, 'cpuacct.usage', /(\d+)/) / 1e6

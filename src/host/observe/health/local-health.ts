@@ -166,7 +166,9 @@ class WorkloadReader {
   }
 }
 
-/** Reads from Kubernetes to answer a peer RPC. If the result is unknown, it throws, and the peer asks the next server. */
+/**
+ * Reads from Kubernetes to answer a peer RPC. Throws if the result is unknown, so that the peer asks the next server.
+ */
 export async function readForPeer<T>(
   controlPlane: LocalControlPlane,
   read: (client: LocalApiClient) => Promise<T>,

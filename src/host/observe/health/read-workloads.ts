@@ -1,6 +1,6 @@
 /**
- * Reads how workloads are doing, for the status, `--wait`, rollouts, drains and serving checks. The number of list calls
- * does not depend on the number of apps.
+ * Reads how workloads are doing, for the status, `--wait`, rollouts, drains and serving checks. The number of list
+ * calls does not depend on the number of apps.
  */
 
 import type * as z from 'zod'

@@ -85,6 +85,8 @@ export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
     .transform(({ metadata, spec, status }) => {
       const { type, rollingUpdate } = spec.updateStrategy
       const desired = kind === 'DaemonSet' ? status.desiredNumberScheduled : (spec.replicas ?? 1)
+      // Each kind of workload sets only its own fields, and the others are 0. A StatefulSet's pods below `partition`
+      // keep the old version on purpose, so they count as updated.
       const updated = status.updatedReplicas + status.updatedNumberScheduled + rollingUpdate.partition
       const hasOldPods = type !== 'OnDelete' && updated < Math.max(desired, status.replicas)
       return {
@@ -210,6 +212,7 @@ function findContainerError({
 
     // Only the message of a StartError comes from the container runtime. Other messages are output of the app.
     const detail = exit.reason === 'StartError' ? exit.message : exit.reason
+    // If the container runs again, the log of the crash belongs to its previous instance (`kubectl logs --previous`).
     const previous = state.running != null
     return {
       reason: `the container ${name} exited with code ${exit.exitCode} (${detail})`,

@@ -21,6 +21,7 @@ export interface DistributionLog {
 }
 
 export interface JournalQuery {
+  /** Whose logs to read. `program` is k3s, k0s or etcd. */
   readonly of: 'muster' | 'program' | 'all'
   readonly ageMs: number | null
   readonly lines: number

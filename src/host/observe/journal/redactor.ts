@@ -30,6 +30,7 @@ export class Redactor {
     return byShape(redacted)
   }
 
+  /** Redacts one line of a log. Lines between a PEM private key's header and its footer are redacted entirely. */
   redactLine(stream: string, text: string): string {
     const remainingLines = this.#remainingKeyLines.get(stream) ?? 0
     if (PRIVATE_KEY_HEADER.test(text)) {

@@ -78,6 +78,7 @@ function exposeCluster(registry: Registry, { version, status }: StateMetrics): v
     memberHealth.set({ node: name, voter: String(voter) }, Number(healthy))
   }
 
+  // `act` is the disruption lock.
   addGauge(registry, 'muster_act', 'Whether a disruption lock is held', Number(status.act !== null))
   addGauge(
     registry,
@@ -115,7 +116,7 @@ function exposeProblems(registry: Registry, { problems }: StatusDocument): void 
 
 function exposeRollouts(
   registry: Registry,
-  { rollout, beside: siblingRollout, otherRollouts = [] }: StatusDocument,
+  { rollout, beside: osRollout, otherRollouts = [] }: StatusDocument,
 ): void {
   const stateGauge = new Gauge({
     name: 'muster_rollout_state',
@@ -131,7 +132,7 @@ function exposeRollouts(
   })
 
   // The active command overwrites the queued ones, because it is listed before them.
-  for (const displayedRollout of [rollout, siblingRollout, ...otherRollouts].toReversed()) {
+  for (const displayedRollout of [rollout, osRollout, ...otherRollouts].toReversed()) {
     if (displayedRollout === null) continue
     const kind = rolloutKind(displayedRollout)
     for (const name of ROLLOUT_STATES) {

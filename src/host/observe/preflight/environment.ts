@@ -19,6 +19,7 @@ import { kubernetesModuleProblems } from './kernel-module.ts'
 
 export interface CheckResult<Problem = ReportedProblem> {
   readonly name: string
+  /** What the check found or looked at, such as the kernel release, or why it could not run. It may be empty. */
   readonly about: string
   /** Set if the check could not run, so that having no problems proves nothing. */
   readonly untested?: true
@@ -219,12 +220,12 @@ export async function checkRendezvous(options: {
 
   const { testRendezvous } = await import('../../net/rendezvous/dht-visit.ts')
   const statuses = await testRendezvous(options.rendezvous, options.rendezvousProtocol, options.env)
-  return statuses.map(({ address, failure, observedIp: observedAddress }) => {
+  return statuses.map(({ address, failure, observedIp }) => {
     const name = `way to ${address}`
     if (failure === null) {
       return {
         name,
-        about: `the rendezvous answers, and sees this machine at ${observedAddress}`,
+        about: `the rendezvous answers, and sees this machine at ${observedIp}`,
         problems: [],
       }
     }
