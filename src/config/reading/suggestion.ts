@@ -51,6 +51,7 @@ export function suggestKey(path: readonly string[], knownKeys: readonly string[]
     if (names.length === 0 || name.length > 64) return null
     const closestMatch = closest(name, names)
     const editDistance = distance(name, closestMatch)
+    // Allow two edits, or one per three characters in a long key, but never more than half of the key's length.
     return editDistance <= Math.min(closestMatch.length / 2, Math.max(2, Math.floor(closestMatch.length / 3)))
       ? closestMatch
       : null

@@ -1,4 +1,6 @@
-/** Keeps what a plain object loses of a YAML file: the order of keys such as `2048`, and the spelling of inline values. */
+/**
+ * Keeps what a plain object loses of a YAML file: the order of keys such as `2048`, and the spelling of inline values.
+ */
 import { parseDocument, visit } from 'yaml'
 import { removePasteArtifacts } from './document.ts'
 

@@ -46,6 +46,7 @@ export function listNodes(root: Document | Node): Node[] {
   return nodes
 }
 
+/** Matches an unquoted value in which a Unicode space stands for the indentation, or follows a `-` or a key. */
 const PASTED_START = new RegExp(`^(-|[\\w-]+:)?${UNICODE_SPACE.source}`)
 
 const plainSource = (node: Node): string =>
@@ -64,6 +65,7 @@ export function parseCloudConfig(file: string, text: string): CloudConfig {
 
   const [offset] = error.pos
   if (error.code === 'MULTIPLE_DOCS') {
+    // Ignore the further documents if they have only separators, comments and blank lines.
     if (!/^(?! *(--- *)?(#.*)?$)/m.test(input.text.slice(offset))) {
       return { ...input, ...parseLikePyYaml(input.text.slice(0, offset)) }
     }
@@ -86,6 +88,7 @@ export function parseCloudConfig(file: string, text: string): CloudConfig {
   )
 }
 
+/** Parses the text with its placeholders masked. The returned text has spaces instead of tabs between tokens. */
 function parseLikePyYaml(original: string): Pick<CloudConfig, 'text' | 'document'> {
   const parseMasked = (lines: string): Pick<CloudConfig, 'text' | 'document'> => {
     const maskedCopy = joinContinuations(maskMatches(lines, PLACEHOLDER, 'x'))
@@ -116,6 +119,7 @@ interface Token {
   readonly end: number
 }
 
+/** Yields the YAML tokens with their offsets. Some tokens of the lexer are only markers, and cover no text. */
 function* lexTokens(text: string): Generator<Token> {
   let start = 0
   let type = ''
@@ -169,8 +173,8 @@ const KNOWN_TAG =
 
 /** Refuses YAML for which cloud-init would ignore the whole file. `nodes` are those that cloud-init gets to see. */
 export function checkCloudInitCanRead(input: CloudConfig, nodes: readonly Node[]): void {
-  const reject = (offset: number, what: string, hint: string): never =>
-    refuseUserData(input, offset, null, `has ${what} here, so cloud-init would ignore the whole file`, hint)
+  const reject = (offset: number, flaw: string, hint: string): never =>
+    refuseUserData(input, offset, null, `has ${flaw} here, so cloud-init would ignore the whole file`, hint)
 
   const controlOffset = input.text.search(/(?![\t\n])\p{Cc}/u)
   if (controlOffset >= 0) reject(controlOffset, 'a control character', 'delete the character')

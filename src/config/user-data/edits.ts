@@ -127,6 +127,7 @@ export function extractEntry(input: CloudConfig, { start, writtenNode, map }: En
   }
 }
 
+/** Double-quotes text. Placeholders, which `split` puts at the odd positions, stay unescaped except in a script. */
 const quoteString = (text: string): string =>
   `"${text
     .split(PLACEHOLDER)
@@ -273,6 +274,7 @@ export function replaceWithItems(
     edits.push(...prependItems(input, entry, items))
   }
 
+  // Apply the edits from the end of the file, so that the offsets of the remaining edits stay valid.
   return [...edits, { ...extractEntry(input, removed), text: replacement }]
     .sort((a, b) => b.start - a.start)
     .reduce((result, edit) => result.slice(0, edit.start) + edit.text + result.slice(edit.end), text)

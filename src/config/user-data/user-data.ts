@@ -36,7 +36,10 @@ export interface UserData {
 }
 
 const CONFIG_PATH = '/etc/muster/muster.yaml'
-/** Covers a list of modules that has only `scripts-user`, also if the image or another part of the user data sets it. */
+/**
+ * Runs the install script if cloud-init's module list has `scripts-user` but not `scripts-per-instance`. The image or
+ * another part of the user data may set that list.
+ */
 const USER_SCRIPT: ListItem = {
   path: '/var/lib/cloud/instance/scripts/00-install-muster',
   content: `#!/bin/sh\nexec ${INSTALL_SCRIPT_PATH} once\n`,
@@ -66,6 +69,7 @@ export function makeUserData(path: string, packageSource: PackageSource): UserDa
 
   checkOtherKeys(input, muster)
   const block = extractEntry(input, muster).text
+  // Pad the block with blank lines, so that errors have the line numbers of the user's file.
   const notes = checkMusterBlock({
     ...source,
     text: '\n'.repeat(lineAtOffset(input.text, muster.start) - 1) + block,
@@ -133,10 +137,12 @@ function findMusterEntry(input: CloudConfig): Entry | null {
 const listItems = (input: CloudConfig, entry: Entry | null): unknown[] =>
   isSeq(entry?.value) ? entry.value.items.map((item) => resolveAlias(input, item)) : []
 
+/** Refuses anything outside the `muster:` block that would break cloud-init or muster's installation. */
 function checkOtherKeys(input: CloudConfig, { map, start, writtenNode }: Entry): void {
   const nodes = listNodes(input.document)
   const musterNodes = new Set<unknown>(listNodes(writtenNode))
   const anchors = new Set(listNodes(writtenNode).map(({ anchor }) => anchor))
+  // An alias and its anchor must be both inside the `muster:` block, or both outside it.
   if (nodes.some((node) => isAlias(node) && musterNodes.has(node) !== anchors.has(node.source))) {
     refuseUserData(
       input,
@@ -212,7 +218,9 @@ function moduleName(item: unknown): string {
     .replace(/^cc_|\.py$/g, '')
 }
 
-/** Whether the user's module lists run no scripts after `write_files`, so that `bootcmd` must start the installation. */
+/**
+ * Whether the user's module lists run no scripts after `write_files`, so that `bootcmd` must start the installation.
+ */
 function needsBootCommand(input: CloudConfig, { map, start }: Entry): boolean {
   const modules = Object.entries(DEFAULT_MODULES).flatMap(([key, defaults]) => {
     const entry = findEntry(input, map, key)
