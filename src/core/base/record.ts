@@ -55,11 +55,14 @@ export const levelSchema = z.number().int().min(1).max(1_000)
 /** A node's gossip record. Never add a key, because all releases must be able to parse and verify records. */
 export const recordSchema = z.strictObject({
   id: nodeIdSchema,
+  /** The record's version. A record with a higher number replaces the stored one. */
   seq: countSchema,
   /** A random ID per daemon start. Two live sessions with the same node key indicate a cloned machine. */
   session: z.string().min(1).max(64),
+  /** The network's ID. */
   network: digestSchema,
   expect: expectSchema,
+  /** The ID of the node's cluster, or null if the node has no cluster yet. */
   genesis: digestSchema.nullable(),
   /** The ID of the only cluster that the node's token may join, or null if the token may also form a new cluster. */
   pin: digestSchema.nullable(),
@@ -96,6 +99,7 @@ export function verifyRecord(crypto: Crypto, signed: SignedRecord): boolean {
 
 /** Checks a gossip record's size limit. A cheap upper bound avoids encoding most records. */
 function isWithinBounds(record: NodeRecord): boolean {
+  // One UTF-16 code unit takes at most three bytes in UTF-8.
   let maxBytes = 1_024 + 3 * (record.session.length + record.version.length)
   for (const text of record.addresses) maxBytes += 3 * text.length + 3
   for (const text of record.endpoints) maxBytes += 3 * text.length + 3

@@ -95,8 +95,8 @@ export const ORPHAN_DATA_TIMEOUT_MS = 10 * 60_000
 /** How long a node waits for another node's attempt to form the cluster before it may start its own attempt. */
 export const CANDIDATE_TIMEOUT_MS = 3_000
 /**
- * A bootstrap candidate that has sent nothing for this long counts as gone. Keep this below CANDIDACY_BACKOFF_MAX_MS, so
- * that other nodes get a turn between the attempts of a malicious candidate.
+ * A bootstrap candidate that has sent nothing for this long counts as gone. Keep this below CANDIDACY_BACKOFF_MAX_MS,
+ * so that other nodes get a turn between the attempts of a malicious candidate.
  */
 export const CANDIDATE_GONE_AFTER_MS = 3.5 * BOOTSTRAP_BACKOFF_MAX_MS
 /** The largest term increase per message, so that a malicious peer cannot exhaust the term numbers. */
