@@ -1,6 +1,7 @@
 /**
  * Forms the cluster. The first machines agree on one genesis by single-decree Paxos (Lamport, "Paxos Made Simple"),
- * knowing only the configured initial number of machines (`expect`). See docs/protocol.md for an example.
+ * knowing only the configured initial number of machines (`expect`). See docs/protocol.md for an example. Stored and
+ * sent fields call this process `founding`.
  *
  * Any two quorums overlap, even if one machine more than that number takes part. Acceptors verify that a proposal is
  * consistent with the promises attached to it.
@@ -284,6 +285,7 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
     sendRefusal(step, from, message.term, 'term')
     return
   }
+  // This node has already accepted a proposal in this term, so the request only shows that the candidate is alive.
   if ((persisted.accepted?.layers.at(-1)?.term ?? -1) >= message.term) {
     recordRetransmission(state.bootstrap, from, step.now)
     return
@@ -313,6 +315,7 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
 const isMeasuringLatency = (state: NodeState, candidate: NodeId, now: Millis): boolean =>
   now < Math.min(latencyKnownAt(state), (state.links.get(candidate) ?? 0) + LATENCY_MEASUREMENT_TIMEOUT_MS)
 
+/** Returns why this node refuses a candidate's request, or null. The caller checks for an outdated term. */
 function findRefusal(step: Step, from: NodeId, requestedTerm: Term, expect: number): BootstrapRefusal | null {
   const { state, now } = step
   const { founders: allowedMembers } = state.settings
@@ -411,6 +414,7 @@ function collectPromise(
 
 // --- Paxos phase 2: proposing the new cluster ----------------------------------------------------------
 
+/** Proposes the accepted genesis with the highest term among the promises, or a new genesis if there is none. */
 function propose(step: Step, candidacy: Candidacy): void {
   const { state, crypto } = step
   const { networkId, expect } = state.settings

@@ -47,13 +47,13 @@ export function recordRetransmission(bootstrap: BootstrapState, candidate: NodeI
  * replies are lost for a year, there are 24 rounds.
  */
 export function rivalCandidateDeadline(
-  { rivalAttemptAt: othersAt, rivalRetransmittedAt: repeatedAt }: BootstrapState,
+  { rivalAttemptAt: attemptAt, rivalRetransmittedAt: retransmittedAt }: BootstrapState,
   rounds: number,
 ): number {
-  if (othersAt === null) return 0
+  if (attemptAt === null) return 0
 
-  const timeoutAt = othersAt + CANDIDATE_TIMEOUT_MS * 2 ** Math.max(0, rounds - 1)
-  const goneAt = Math.max(othersAt, repeatedAt ?? othersAt) + CANDIDATE_GONE_AFTER_MS
+  const timeoutAt = attemptAt + CANDIDATE_TIMEOUT_MS * 2 ** Math.max(0, rounds - 1)
+  const goneAt = Math.max(attemptAt, retransmittedAt ?? attemptAt) + CANDIDATE_GONE_AFTER_MS
   return Math.min(timeoutAt, goneAt)
 }
 

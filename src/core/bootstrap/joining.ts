@@ -105,6 +105,7 @@ export function handleGenesisPull(step: Step, from: NodeId): void {
   }
 }
 
+/** Verifies a received genesis, and joins its cluster if possible. Otherwise remembers that the cluster exists. */
 export function handleGenesisShare(
   step: Step,
   from: NodeId,

@@ -2,6 +2,8 @@
  * Builds and verifies the Paxos proposals for a new cluster (rule 1 of docs/protocol.md). Paxos requires a proposer to
  * adopt a proposal that the promises report as already accepted. Acceptors verify this, so that no proposer can ignore
  * an accepted proposal.
+ *
+ * A proposal has one entry in `layers` for each Paxos round in which it was proposed, with the promises of that round.
  */
 import { encode, sameBytes, statement } from '../base/codec.ts'
 import type { Statement } from '../base/crypto.ts'

@@ -44,7 +44,8 @@ export interface BootstrapState {
   problems: readonly string[]
   /**
    * Whether this node accepted the proposal to form the cluster since the daemon last started. If so, its disk cannot
-   * be an old copy that lacks votes in that cluster, so the startup check for such a copy (stale-disk-check.ts) is skipped.
+   * be an old copy that lacks votes in that cluster, so the startup check for such a copy (stale-disk-check.ts) is
+   * skipped.
    */
   hasAccepted: boolean
 }
