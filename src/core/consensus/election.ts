@@ -1,6 +1,8 @@
 /**
  * Implements Raft elections with pre-vote (§9.6 of Ongaro's thesis), check-quorum and leader stickiness (§6.2).
  * terms.ts checks each message's term before these handlers run.
+ *
+ * A `poll` message is Raft's RequestVote, and `pre` marks a pre-vote. `era` is the ID of the cluster generation.
  */
 
 import { type Millis, millis, type NodeId, type Term, term } from '../base/ids.ts'
@@ -70,6 +72,7 @@ export function tickElection(step: Step): void {
 
   const { replication } = state
   if (now >= leaderLostAt(state)) loseLeader(step)
+  // Every election begins with a pre-vote.
   if (replication.role !== 'idle' && now >= replication.electionAt) requestVotes(step, true)
 }
 
@@ -78,15 +81,9 @@ export function tickElection(step: Step): void {
  * agent also waits until one of its own heartbeats has gone unanswered.
  */
 function leaderLostAt(state: NodeState): Millis {
-  const {
-    leader,
-    role,
-    leaderLastSeenAt,
-    unansweredHeartbeatAt,
-    reconnectDeadline: reconnectBy,
-  } = state.replication
+  const { leader, role, leaderLastSeenAt, unansweredHeartbeatAt, reconnectDeadline } = state.replication
   if (leader === null) return NEVER
-  if (role === 'idle' && reconnectBy !== null) return reconnectBy
+  if (role === 'idle' && reconnectDeadline !== null) return reconnectDeadline
 
   const timeoutAt = leaderLastSeenAt + leaderTimeoutMs(state)
   if (role !== 'idle' || state.blocked !== null) return millis(timeoutAt)
@@ -178,6 +175,7 @@ export function handleVoteRequest(step: Step, from: NodeId, message: MessageOf<'
   const { state } = step
   const { voting } = state.durable
 
+  // Grant the vote only if no other leader is alive, and the candidate's log is at least as new as this node's.
   const isGranted =
     !hasLiveLeader(step, from) &&
     !isAfter(lastEntry(state), { term: message.lastTerm, index: message.lastIndex }) &&
@@ -286,12 +284,12 @@ export function handleTransfer(step: Step, from: NodeId, message: MessageOf<'res
 
 export function checkQuorum(step: Step): void {
   const { state, now } = step
-  const { ackedAt: acked, leadership } = state.replication
+  const { ackedAt, leadership } = state.replication
   if (leadership === null || step.isBehind) return
 
   // A voter that has not responded yet gets the full timeout, measured from the start of this leadership.
   const isUnreachable = (id: NodeId): boolean =>
-    now - (acked.get(id) ?? leadership.since) >= CHECK_QUORUM_TIMEOUT_MS
+    now - (ackedAt.get(id) ?? leadership.since) >= CHECK_QUORUM_TIMEOUT_MS
 
   const unreachable = votersOf(state).filter((id) => id !== state.id && isUnreachable(id))
   if (voteOutcome(jointConfigOf(state), new Set([state.id]), new Set(unreachable)) === 'lost') {
@@ -346,5 +344,6 @@ export function quorumShortfallWithoutVoter(
 ): QuorumShortfall | null {
   const liveVoters = reachableVoters(state, plan, now)
   const voters = listQuorumMembers(plan, plan.voters, (voter) => liveVoters.includes(voter))
+  // The last argument marks the loss of the voter as permanent.
   return quorumShortfallWithout(nameOf(plan, id), { voters, datastore: null }, true)
 }

@@ -1,6 +1,10 @@
 /**
- * Tracks liveness with heartbeats. Agents send one to the leader every 4 s, and voters reply to the leader's. The
- * leader keeps an in-memory view of all members, and includes changes to that view in its messages.
+ * Tracks liveness with heartbeats. Idle agents send one to the leader every 4 s, or less often in a large cluster, and
+ * voters reply to the leader's. The leader keeps an in-memory view of all members, and includes changes to that view in
+ * its messages.
+ *
+ * `lead` is the leader's heartbeat, and `beat` is a member's. A `beat` carries the member's status in `facts`, and the
+ * version of the view that the member has in `seen`.
  */
 
 import { sortedBy, toComparableText } from '../base/codec.ts'
@@ -66,6 +70,7 @@ export function isInRecovery({ sharedProblems }: NodeState, id: NodeId, now: Mil
   return report?.inRecovery === true && now - report.at < SHARED_PROBLEM_TTL_MS
 }
 
+/** Judges a peer's liveness by this node's own contact. A connection is enough, except on the leader. */
 const isRecentlySeen = (state: NodeState, id: NodeId, now: Millis): boolean => {
   if (isInRecovery(state, id, now)) return false
   if (!isLeader(state) && state.links.has(id)) return true
@@ -273,6 +278,7 @@ function isSameOs(a: OsSummary | null, b: OsSummary | null): boolean {
   )
 }
 
+/** Picks the best of the members' datastore reports: a healthy one if possible, then the one with the most members. */
 function bestDatastoreReport(state: NodeState, now: Millis): DatastoreView | null {
   const members = new Set(planOf(state)?.members.map(({ id }) => id))
   const reportingNodes = [...state.heartbeats.statuses].filter(
@@ -295,6 +301,7 @@ function sendLeaderHeartbeats(step: Step): void {
   const committed = committedOf(state)
   if (committed === null) return
 
+  // Only the manifest lease needs this index (manifest-lease.ts), so it is omitted if there are no manifests.
   const indexOfAll = committed.plan.settings.k3s?.manifests === undefined ? -1 : indexOfAllVoters(state)
   for (const id of votersOf(state)) {
     send(step, id, {
@@ -383,6 +390,7 @@ function sendDueHeartbeat(step: Step, status: NodeStatusReport): void {
   if (server !== undefined) sendMemberHeartbeat(step, server, status)
 }
 
+/** Whether an agent can skip a heartbeat, because its last one is recent and nothing has changed since. */
 function isLeaderUpToDate({ state, now }: Step, leader: NodeId, status: NodeStatusReport): boolean {
   const { lastSent } = state.heartbeats
   if (

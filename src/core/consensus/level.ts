@@ -57,6 +57,7 @@ export function chooseInitialLevel(step: Step, leadership: Leadership, plan: Pla
   if (!leadership.mustChooseLevel) return
 
   const levels = plan.members.map(({ id }) => supportedLevelOf(state, id))
+  // There is no need to wait if a member is already known to support only the lowest level.
   if (levels.includes(undefined) && !levels.includes(FIRST_LEVEL)) {
     if (now - leadership.since < UNKNOWN_LEVEL_TIMEOUT_MS) return
     const unknownNames = plan.members.filter((_, i) => levels[i] === undefined).map(({ name }) => name)

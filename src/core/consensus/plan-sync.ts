@@ -1,6 +1,9 @@
 /**
  * Distributes committed versions of the cluster state (the plan). A node acts only on a committed version, and never
  * goes back to an earlier one (rule 3 of docs/protocol.md).
+ *
+ * `certified` is the stored and sent name of a committed plan with its signatures, and `era` is the ID of the cluster
+ * generation.
  */
 
 import type { NodeId } from '../base/ids.ts'
@@ -75,6 +78,7 @@ export function handlePlanPatch(step: Step, from: NodeId, message: MessageOf<'pl
     cachePlanPatch(plan, patch)
     verifyAndAdopt(step, from, { ...committed, plan })
   } else {
+    // The patch does not fit the local plan. If the indexes match nevertheless, request the whole plan with index 0.
     send(step, from, {
       kind: 'plan.pull',
       era,

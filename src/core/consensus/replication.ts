@@ -6,6 +6,9 @@
  *
  * Voters sign an entry only in its own term. A new leader first re-proposes any uncommitted entry that it has signed.
  * Each term has at most one pending entry at a time.
+ *
+ * The messages are `offer` (the leader's entry), `signed` (a voter's signature) and `certify` (the commit). In the
+ * plan, `act` is the disruption lock.
  */
 
 import { sameItems, sortedBy } from '../base/codec.ts'
@@ -249,8 +252,8 @@ const mustNewVoterSignFirst = (committed: CommittedPlan, { plan }: PlanEntry): b
   committed.plan.voters.length === 1 && plan.voters.length === 2
 
 /**
- * Cancels the log entry that adds a second server if that server has not signed it within SECOND_VOTER_TIMEOUT_MS. The entry
- * cannot have been committed, because the leader signs it only after the new server.
+ * Cancels the log entry that adds a second server if that server has not signed it within SECOND_VOTER_TIMEOUT_MS. The
+ * entry cannot have been committed, because the leader signs it only after the new server.
  */
 function withdrawUnsigned(step: Step, leadership: Leadership): void {
   const { pending } = leadership
@@ -340,6 +343,7 @@ export function handleAppend(step: Step, from: NodeId, message: MessageOf<'offer
 
   const { accepted } = state.durable.voting
   const position = { term: message.term, index: message.index }
+  // The entry that this node has already signed at this position or a later one. Only a retransmission may match it.
   const signedEntry = accepted !== null && !isAfter(position, accepted) ? accepted : null
   if (
     signedEntry !== null &&

@@ -127,6 +127,7 @@ export function handleStaleDiskAnswer(step: Step, from: NodeId, message: Message
 const positionAtStartup = (state: NodeState): NonNullable<StaleDiskCheckState['positionAtStartup']> =>
   state.staleDiskCheck.positionAtStartup ?? { last: lastEntry(state), voting: state.durable.voting }
 
+/** Whether the stored voting state lacks this vote: the vote is from a later term, or for another candidate. */
 const isForgotten = (
   voting: Durable['voting'],
   { term, candidate }: { readonly term: number; readonly candidate: NodeId },

@@ -38,16 +38,19 @@ export interface VersionedNodeView extends NodeView {
 }
 
 export interface HeartbeatState {
+  /** The leader's summary of all members, which the other nodes copy from its messages. */
   view: {
     readonly term: Term
     version: number
     readonly nodes: Map<NodeId, VersionedNodeView>
     datastore: DatastoreView | null
+    /** The `version` of the view in which `datastore` last changed. It is 0 except on the leader. */
     datastoreVersion: number
     /** What the rollout is waiting for, as a phrase that completes "waits for …". */
     ahead: string | null
     /** The apps that a rollout is waiting for, as a phrase that completes "waits for …". */
     apps?: string | undefined
+    /** The unready apps that rollouts do not wait for. */
     excused?: LeaderView['excused']
     /** The server that holds the cluster's virtual IP. */
     holder: NodeId | null
@@ -62,6 +65,7 @@ export interface HeartbeatState {
   readonly planIndexes: Map<NodeId, number>
   /** Leader only: the version of the member status table that each node has received. */
   readonly seenViewVersions: Map<NodeId, number>
+  /** When this node next checks whether to send a heartbeat. */
   nextAt: Millis
   /** The last status sent, serialised with the leader and term, so that an unchanged status is not resent. */
   sentStatus: string

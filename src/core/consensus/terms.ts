@@ -6,6 +6,9 @@
  *       vote request          reject                 vote or not            enter it, then vote or not
  *       pre-vote request      reject                 would vote or not      the same, without entering the term
  *       answer                ignore                 count it               enter it
+ *
+ * `poll` is a vote request, `offer` carries a log entry, `lead` is the leader's heartbeat, and `beat.answer` is the
+ * reply to an agent's heartbeat.
  */
 import { generationTag, type NodeId, type Term, term } from '../base/ids.ts'
 import { logRejectedMessage, type Step } from '../base/step.ts'

@@ -43,6 +43,7 @@ export const hasStaleDisk = ({ durable }: NodeState): boolean => durable.restore
 export const mayConfigureHost = (state: NodeState): boolean =>
   state.blocked === null || hasStaleDisk(state) || departureOf(state) !== undefined
 
+/** Returns the plan's record of this node's removal, or undefined if the node was not removed. */
 export function departureOf(state: NodeState): DepartedMember | undefined {
   const plan = planOf(state)
   return plan === null ? undefined : departedOf(plan, state.id)
@@ -54,6 +55,7 @@ export function connectedServer(state: NodeState, attempt: number): NodeId | und
   return servers[attempt % Math.max(1, servers.length)]
 }
 
+/** Returns the committed voters, and the voters of the uncommitted entry that this node has signed, if any. */
 export function jointConfigOf({ durable: { certified: committed, voting } }: NodeState): JointConfig {
   const outgoing = committed?.plan.voters ?? []
   return { outgoing, incoming: voting.accepted?.plan.voters ?? outgoing }
@@ -95,8 +97,8 @@ export function voterChainAfter(step: Step, committed: CommittedPlan): Committed
 }
 
 /** Whether this server has learnt that a `muster recover` on other servers removed it from the cluster. */
-export const isDroppedByRecovery = ({ id, generations: eras }: NodeState): boolean =>
-  [...eras.announced.values()].some(
+export const isDroppedByRecovery = ({ id, generations }: NodeState): boolean =>
+  [...generations.announced.values()].some(
     ({ proof, generation: { start } }) =>
       proof !== 'proposed' &&
       memberOf(start.base.plan, id)?.role === 'server' &&
