@@ -14,7 +14,7 @@ export const manifestMutants: readonly Mutant[] = [
     seedKind: 'manifests',
     name: 'manifests: a heartbeat of another term renews the lease',
     file: 'datastore/manifest-lease.ts',
-    from: ' && lastLead.term === term',
+    from: ' && heartbeat.term === term',
     to: '',
   },
   {
@@ -45,7 +45,7 @@ export const manifestMutants: readonly Mutant[] = [
     name: 'manifests: the last heartbeat renews the lease for ever',
     schedule: 'manifests-a-new-version-skips-the-handover-delay',
     file: 'datastore/manifest-lease.ts',
-    from: '? lastLead.at : null',
+    from: '? heartbeat.at : null',
     to: '? now : null',
   },
 ]

@@ -11,6 +11,7 @@ import { mustRollBackBeforeJoin } from '../plan/rollback-restore.ts'
 
 /** Proposes a server to initialise or rebuild the datastore. Returns what the cluster then waits for, or null. */
 export function beginDatastore(step: Step, plan: Plan): string | null {
+  // `remains` is set during a rebuild, and lists the servers that still have data.
   const { remains, clusterId } = plan.datastore
   if (plan.settings.distribution === 'none' || (remains === null && clusterId !== null)) return null
   const isProposed = remains === null ? proposeInitialiser(step, plan) : proposeRebuild(step, remains.nodes)
@@ -63,6 +64,7 @@ export function proposeJoiner(step: Step, plan: Plan): string | null {
 export const joinersReady = (step: Step, plan: Plan): Member[] =>
   serversReady(step, plan).filter(({ id }) => !plan.datastore.members.includes(id))
 
+/** Returns the live servers that have joined the mesh, and have prepared the newest Kubernetes settings, if any. */
 function serversReady(step: Step, plan: Plan): Member[] {
   const { state, now } = step
   return plan.members.filter((member) => {

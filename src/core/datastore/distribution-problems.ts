@@ -152,6 +152,9 @@ function nodeProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
   return problems
 }
 
+/**
+ * Whether the node is in its step of a settings rollout: a server holds the lock, and an agent is listed in `under`.
+ */
 const isChanging = ({ act: lock, rollout }: Plan, id: NodeId): boolean =>
   (lock?.kind === 'upgrade' && lock.node === id) || (rollout?.under.includes(id) ?? false)
 

@@ -45,8 +45,8 @@ import { awaitsBaseline, overdueServingFailure, servingFailure } from '../servin
 import type { NodeState } from '../state.ts'
 
 /**
- * Returns the desired state of k3s, k0s or etcd, or null while a starting server is still checking that its disk is up
- * to date. The caller must first check that it may configure the host.
+ * Returns the desired state of k3s, k0s or etcd. Returns null if this node has not been admitted yet, or is still
+ * checking that its disk is up to date. The caller must first check that it may configure the host.
  */
 export function buildDistributionSpec(step: Step, mayRestart = false): DistributionSpec | null {
   const { state } = step
@@ -98,6 +98,7 @@ export function buildDistributionSpec(step: Step, mayRestart = false): Distribut
   const manifests = member?.role === 'server' ? manifestsOf(newestRevision.settings) : []
   const buildHostSettings = ({ settings }: Revision) => withManifests(fromOldKubernetes(settings), manifests)
   const revisionToPrepare = settingsUnderWay(plan)?.state === 'halted' ? revision : newestRevision
+  // The current attempt is later than the one that created the datastore only after a rebuild or a restore.
   const checksNodes = isLeader(state) && action === 'run' && commonSpec.epoch > commonSpec.made
 
   return {
@@ -239,6 +240,7 @@ function desiredSnapshot(state: NodeState, plan: Plan): string | null {
   }
 }
 
+/** Decides what a server does with its datastore. A server that is not a member yet needs the lock and its permits. */
 function datastoreAction(state: NodeState, plan: Plan): 'initialise' | 'join' | 'run' | 'reset' | 'stop' {
   const { datastore } = plan
   if (isDistributionHeldBack(state, plan)) return 'stop'

@@ -50,8 +50,8 @@ export function tickManifests(step: Step): void {
   const { manifests: manifestState } = state
   manifestState.lease = renewLease(step, committed)
 
-  // Apply manifests only after being in contact with the leader for MANIFEST_STEADY_AFTER_MS. A shorter contact could be a
-  // burst of old heartbeats from a stalled connection, and this server's manifests could be outdated.
+  // Apply manifests only after being in contact with the leader for MANIFEST_STEADY_AFTER_MS. A shorter contact could
+  // be a burst of old heartbeats from a stalled connection, and this server's manifests could be outdated.
   const lease =
     manifestState.lease !== null &&
     manifestState.lease.renewedAt - manifestState.lease.since >= MANIFEST_STEADY_AFTER_MS
@@ -124,10 +124,11 @@ const mayApply = (state: NodeState, plan: Plan): boolean =>
  */
 function confirmedAt(state: NodeState, { term, index }: CommittedPlan, now: Millis): Millis | null {
   if (isLeader(state)) return term === state.replication.leaderTerm ? now : null
-  const { lastLeaderHeartbeat: lastLead } = state.heartbeats
-  return lastLead !== null && lastLead.term === term && lastLead.planIndex <= index ? lastLead.at : null
+  const { lastLeaderHeartbeat: heartbeat } = state.heartbeats
+  return heartbeat !== null && heartbeat.term === term && heartbeat.planIndex <= index ? heartbeat.at : null
 }
 
+/** Marks the manifests that all servers have received, or whose handover delay has passed, and returns their names. */
 function dueManifestNames({ state }: Step, { seen: seenManifests, renewedAt }: ManifestLease): string[] {
   for (const manifest of seenManifests) {
     if (manifest.isDue) continue
