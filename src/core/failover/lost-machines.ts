@@ -133,6 +133,7 @@ function suspectAt(state: NodeState, id: NodeId, now: Millis): number {
   const { formerLeader, directUntil } = state.failover
   const leaderSince = state.replication.leadership?.since ?? now
   const lastSeenAt = state.lastSeen.get(id) ?? leaderSince
+  // Only the former leader sent heartbeats to this node before the election. Other machines count from then on.
   const since = id === formerLeader ? lastSeenAt : Math.max(lastSeenAt, leaderSince)
   const dueAt = since + Math.max(failoverDelayMs(state), peerTimeoutMs(state, id))
   if (now < dueAt) return dueAt
@@ -166,13 +167,17 @@ export function handleProbeAnswer(step: Step, from: NodeId, answer: MessageOf<'p
   if (session !== state.session || requestedAt !== failover.probeRequestedAt || unreachable === null) return
 
   for (const [id, { since, witnesses }] of failover.suspects) {
+    // A voter counts as a witness only by a probe that was requested after the machine became a suspect.
     if (requestedAt >= since && unreachable.includes(id)) witnesses.set(from, millis(requestedAt))
     else witnesses.delete(from)
   }
   failover.checkAt = now
 }
 
-/** Returns the suspects that the leader and a majority of the voters cannot reach. */
+/**
+ * Returns the suspects that the leader and a majority of the voters cannot reach, provided that at least half of the
+ * members have responded since each became a suspect.
+ */
 function lostMembers({ state, now }: Step, plan: Plan): Member[] {
   const { suspects } = state.failover
   if (suspects.size === 0) return []
@@ -220,7 +225,7 @@ function emitFailoverSpec(step: Step, lost: readonly Member[]): void {
   const members = planOf(state)?.members ?? []
   const hostNameOf = (id: NodeId): string | null => recordOf(state, id)?.claim.name ?? null
 
-  const hasUniqueHostName = (id: NodeId): boolean =>
+  const isHostNameUniqueAmongServers = (id: NodeId): boolean =>
     members.every(
       (otherMember) =>
         otherMember.id === id ||
@@ -234,7 +239,7 @@ function emitFailoverSpec(step: Step, lost: readonly Member[]): void {
       lost: lost.map(({ id, name, address }) => ({
         name,
         address,
-        hostName: hasUniqueHostName(id) ? hostNameOf(id) : null,
+        hostName: isHostNameUniqueAmongServers(id) ? hostNameOf(id) : null,
       })),
       servers: apiServers(step).map(({ address }) => address),
       until: deadlineAfter(step, KUBELET_PROBE_INTERVAL_MS),
