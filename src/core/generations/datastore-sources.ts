@@ -23,6 +23,7 @@ export function findDatastoreSources(
   })
 
   const planLead = (answer: ScanAnswer): number => answer.plan.index - committed.index
+  // Sort by the datastore's epoch (its latest rebuild), then by its log index, then by the server's plan index.
   return candidates
     .sort(
       (a, b) =>

@@ -7,6 +7,9 @@
  *   newer plan. Its own generation may then still be active, and both sides report `era.conflict`. A generation that
  *   has reached its limit of voter changes (`isChainFull`) is left even if it has a leader.
  * - Only non-members automatically enter a generation that all survivors confirmed. Members wait for an operator.
+ *
+ * In the stored state, `consent` is the generation that this server has confirmed but not yet entered, and `eras` lists
+ * the generations that it has entered.
  */
 
 import { setBounded } from '../base/bounded-map.ts'
@@ -104,6 +107,7 @@ export function handleGenerationShare(
   }
 }
 
+/** Whether this node enters an authorised generation without an operator, by the rules at the top of this file. */
 function entersUnattended(state: NodeState, { generation, proof }: NextGeneration): boolean {
   const { durable, blocked, replication } = state
   if (durable.consent !== null || (blocked !== null && !BLOCKS_CLEARED_BY_RECOVERY.has(blocked.code))) {
@@ -216,5 +220,5 @@ export function tickGenerations(step: Step): void {
   }
 }
 
-export const generationDeadlines = ({ durable, generations: eras }: NodeState): Deadline[] =>
-  durable.consent === null ? [] : [{ at: eras.resendConsentAt, why: 'waiting for other survivors' }]
+export const generationDeadlines = ({ durable, generations }: NodeState): Deadline[] =>
+  durable.consent === null ? [] : [{ at: generations.resendConsentAt, why: 'waiting for other survivors' }]

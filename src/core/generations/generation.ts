@@ -174,6 +174,7 @@ function recoveredDatastore(
   survivors: readonly NodeId[],
   sources: readonly NodeId[],
 ): Plan['datastore'] | null {
+  // Without `sources` the datastore is kept. Otherwise the first source rebuilds it, and `remains` lists all sources.
   const { datastore } = plan
   const onlySurvivors = (ids: readonly NodeId[]): NodeId[] => ids.filter((id) => survivors.includes(id))
   const keptDatastore = { ...datastore, members: onlySurvivors(datastore.members) }

@@ -22,6 +22,7 @@ export const initialGenerationsState = (now: Millis): GenerationsState => ({
   resendConsentAt: now,
 })
 
+/** Recomputes the root of the current cluster generation from the stored genesis and recoveries. */
 export function rootOnDisk(crypto: Crypto, { genesis, eras: generations }: Durable): GenerationRoot | null {
   if (genesis === null) return null
 

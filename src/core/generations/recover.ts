@@ -1,6 +1,8 @@
 /**
  * Implements `muster recover`: queries the remaining servers, and starts a new cluster generation (generation.ts) once
  * an operator confirms. The command also resets the limit on voter changes, in which case all servers are kept.
+ *
+ * In events and messages, the query is called `survey`, a peer's reply `survey.word`, and a cluster generation `era`.
  */
 
 import { setBounded } from '../base/bounded-map.ts'
@@ -142,6 +144,7 @@ export function tickRecover(step: Step): void {
   }
 }
 
+/** Whether every connected member has replied, and this node has caught up with the newest plan that they reported. */
 function hasAllAnswers({ links, recover, durable }: NodeState): boolean {
   const { certified: committed } = durable
   if (committed === null) return true
@@ -220,6 +223,7 @@ function proposeRecovery(
 ): GenerationProposal | Explanation {
   const { state, crypto } = step
   const { plan } = committed
+  // A cluster with a leader may be recovered only to reset the limit on voter changes, or if its datastore is lost.
   const requiresNoLeader = !isChainFull(committed) && !isDatastoreLost(plan, replies)
   const refusal = recoverError(step, committed, replies, requiresNoLeader)
   if (refusal !== null) return refusal
@@ -335,6 +339,7 @@ function datastoreSurvives(
   })
 }
 
+/** Whether the members that report data of the current datastore are no majority of its members. */
 function isDatastoreLost(plan: Plan, replies: ReadonlyMap<NodeId, ScanAnswer>): boolean {
   const { clusterId, members } = plan.datastore
   if (clusterId === null || !isDatastoreInternal(plan)) return false

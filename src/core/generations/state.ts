@@ -27,6 +27,7 @@ export type ScanAnswer = Omit<MessageOf<'survey.word'>, 'kind' | 'era'>
 /** A request of `muster recover` that waits for the peers to report their state. */
 export interface ScanRequest {
   readonly request: string
+  /** The name or ID prefix of the server whose datastore the operator wants to keep (`--from`), or null. */
   readonly from: string | null
   readonly by: GenerationStart['by']
   readonly until: Millis
