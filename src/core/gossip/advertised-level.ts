@@ -31,5 +31,6 @@ export function advertisedLevel(self: NodeId, plan: Plan | undefined, peers: () 
   return Math.min(MAX_FORMAT_LEVEL, Math.max(highestAcceptedBy(presentLevels), ...memberLevels))
 }
 
+/** Returns the highest level to advertise that peers with these levels (`rules` in their records) do not ignore. */
 const highestAcceptedBy = (levels: readonly number[]): number =>
   Math.min(MAX_FORMAT_LEVEL, ...levels.map((level) => level + 1))

@@ -1,4 +1,10 @@
-/** Spreads each node's self-description (record) by push-pull gossip. Peers first compare one hash of all records. */
+/**
+ * Spreads each node's self-description (record) by push-pull gossip. Peers first compare one hash of all records.
+ *
+ * The exchange narrows down the difference in steps: `digest` carries that hash, `summary` one hash per bucket,
+ * `inventory` the sequence number of each record, and `records` the records. `parts` lists buckets or their hashes, and
+ * `pull` asks the receiver to answer with its own state if that is needed.
+ */
 
 import { setBounded } from '../base/bounded-map.ts'
 import { sameItems, sortedBy } from '../base/codec.ts'
@@ -326,6 +332,8 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
   const isNewOrReturning = previous === undefined || !isRecordFresh(step.state, previous, step.now)
   if (isNewOrReturning && step.state.genesisId !== null && signed.record.genesis === null) {
     const slowdown = gossipSlowdownFactor(step.state, GOSSIP_SAMPLING_MIN_NODES)
+    // In a larger network, skip the announcement if one was sent recently, or at random so that only some nodes send
+    // it.
     const skipsRenewal =
       (gossip.buckets !== null || slowdown > 1) &&
       (wasRenewedRecently(step) || jitter(step.state, slowdown) > 0)

@@ -27,6 +27,7 @@ export function addToBucket(store: RecordStore, rank: string, { record }: Signed
   bucket.digest = null
 }
 
+/** Returns a record's bucket: the first six bits of its node's hexadecimal hash (`rank`), for 64 buckets. */
 export const bucketOf = (rank: string): number => Number.parseInt(rank.slice(0, 2), 16) >> 2
 
 /** Returns the node ID and sequence number of each stored record, sorted by ID. */
