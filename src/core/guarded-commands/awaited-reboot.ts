@@ -15,9 +15,9 @@ const NO_REBOOT_CODE = 'act.no-reboot'
 export const REBOOT_GRACE_MS = 20_000
 
 export function missingRebootProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
-  const { exitBeforeReboot: ended } = state.guardedCommand
-  if (ended === null || ended.attempt !== localLock(state)?.attempt) return []
-  if (state.guardedCommand.endedLockId === ended.attempt || now - ended.at < REBOOT_GRACE_MS) return []
+  const { exitBeforeReboot: exit } = state.guardedCommand
+  if (exit === null || exit.attempt !== localLock(state)?.attempt) return []
+  if (state.guardedCommand.endedLockId === exit.attempt || now - exit.at < REBOOT_GRACE_MS) return []
 
   const name = nameOf(plan, state.id)
   return [
@@ -25,7 +25,7 @@ export function missingRebootProblems(state: NodeState, plan: Plan, now: Millis)
       code: NO_REBOOT_CODE,
       severity: 'warning',
       message: `the command has ended, but the expected reboot has not happened; other disruptive operations wait for ${name} to reboot`,
-      hint: rebootHint(name, ended.attempt),
+      hint: rebootHint(name, exit.attempt),
     },
   ]
 }
@@ -33,6 +33,7 @@ export function missingRebootProblems(state: NodeState, plan: Plan, now: Millis)
 export const rebootHint = (name: string, lockId: number): string =>
   `reboot ${name}; if it needs no reboot, run \`muster lock break ${lockId}\``
 
+/** Whether the machine holds the lock for a command that has ended without its expected reboot. */
 export function awaitsReboot(state: NodeState, plan: Plan, id: NodeId, now: Millis): boolean {
   if (id === state.id) return missingRebootProblems(state, plan, now).length > 0
 

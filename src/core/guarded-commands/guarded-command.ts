@@ -3,6 +3,9 @@
  * majority of servers has approved, and ends when its process exits or the machine reboots. The lock is released when
  * the node is healthy again, or if no command uses it. Once the command has started, the lock never times out (rule 6
  * of docs/protocol.md).
+ *
+ * Stored fields and events call a guarded command `errand`, and the ID of its lock `attempt`. A `verdict` is the result
+ * of a `muster run --all` command on this machine.
  */
 
 import { millis } from '../base/ids.ts'
@@ -107,6 +110,7 @@ export function cancelGuardedCommand(
   if (commandState.pendingStart?.attempt === lockId) {
     answerPending(step, refusedAnswer('the command was cancelled', 'run the command again'))
   }
+  // Backdate the last use, so that the lock counts as abandoned at once.
   commandState.lastUse = { attempt: lockId, at: LONG_AGO }
 }
 
@@ -257,6 +261,7 @@ function decideStart(step: Step, { era: generationId }: Plan, lockId: number): G
 
   const isAbandoned =
     pendingStart === null && lastUse !== null && now - lastUse.at >= GUARDED_COMMAND_ABANDONED_AFTER_MS
+  // A result before the start means that the command of `muster run --all` could not be started.
   const isImpossible = pendingStart === null && verdictFor(state, lockId) !== null
   if (!isKeptWaiting && !isAbandoned && !isImpossible) return null
 
