@@ -79,10 +79,10 @@ const isAtLeast = (high: number, low: number, [minHigh, minLow]: readonly [numbe
 
 /** Classifies the bundled etcd: `old` is before 3.5.26, `fixed` is 3.5.26 or a later 3.5, and `newer` is 3.6. */
 function classifyBundledEtcd({ kind, minor, patch, release }: K3sVersion): 'old' | 'fixed' | 'newer' {
-  const { firstUpgradable: fixed, firstWithEtcd36: newer } = BUNDLED_ETCD[kind]
-  if (isAtLeast(minor, patch, newer)) return 'newer'
+  const { firstUpgradable, firstWithEtcd36 } = BUNDLED_ETCD[kind]
+  if (isAtLeast(minor, patch, firstWithEtcd36)) return 'newer'
 
-  const firstFixed = fixed[minor]
+  const firstFixed = firstUpgradable[minor]
   return firstFixed !== undefined && isAtLeast(patch, release, firstFixed) ? 'fixed' : 'old'
 }
 

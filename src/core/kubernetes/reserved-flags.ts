@@ -11,7 +11,7 @@ export interface Flag {
 }
 
 /** Parses `--name=value`, `--name value`, `-n value` and `--name`. Other arguments are skipped. */
-export function parseFlags(args: readonly string[], letters: Readonly<Record<string, string>>): Flag[] {
+export function parseFlags(args: readonly string[], shortFlags: Readonly<Record<string, string>>): Flag[] {
   const flags: Flag[] = []
   for (const [index, arg] of args.entries()) {
     const match = /^--?([A-Za-z][A-Za-z0-9-]*)(?:=([\s\S]*))?$/.exec(arg)
@@ -20,7 +20,7 @@ export function parseFlags(args: readonly string[], letters: Readonly<Record<str
 
     const nextArg = args[index + 1]
     const value = match[2] ?? (nextArg === undefined || nextArg.startsWith('-') ? null : nextArg)
-    flags.push({ name: letters[writtenName] ?? writtenName, value })
+    flags.push({ name: shortFlags[writtenName] ?? writtenName, value })
   }
   return flags
 }
@@ -166,13 +166,13 @@ const withValues = ({ name, value }: Flag): { readonly name: string }[] => [
 ]
 
 export function firstReservedFlag(kind: KubernetesKind, args: readonly string[]): ReservedName | null {
-  const { shortFlags: letters, flags } = RESERVED_NAMES[kind]
+  const { shortFlags, flags } = RESERVED_NAMES[kind]
   const { k0s: distributionArgs, kubelet: kubeletArgs } =
     kind === 'k0s' ? splitKubeletArguments(args) : { k0s: args, kubelet: [] }
   const kubeletWords = kubeletArgs.flatMap((text) => text.split(/\s+/))
 
   return (
-    findReserved(parseFlags(distributionArgs, letters).flatMap(withValues), flags) ??
+    findReserved(parseFlags(distributionArgs, shortFlags).flatMap(withValues), flags) ??
     findReserved(parseFlags(kubeletWords, {}), RESERVED_KUBELET_FLAGS)
   )
 }

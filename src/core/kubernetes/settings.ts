@@ -200,6 +200,7 @@ export function parseK3sVersion(text: string): K3sVersion | null {
   const match = VERSION_PATTERN.exec(text)
   if (match === null) return null
 
+  // Group 4 is the named group `k3s`.
   const [major, minor, patch, release] = [1, 2, 3, 5].map((group) => Number(match[group]))
   if (major === undefined || minor === undefined || patch === undefined || release === undefined) return null
   return { kind: match.groups?.k3s === undefined ? 'k0s' : 'k3s', major, minor, patch, release }

@@ -20,6 +20,7 @@ export const LOST_NODE_TAINT = 'muster.dev/lost'
 export const isTemporaryTaint = ({ key }: Taint): boolean =>
   key === LOST_NODE_TAINT || /^node\.(cloudprovider\.)?kubernetes\.io\//.test(key)
 
+/** A toleration with an empty key or effect matches every key or effect. */
 const tolerates = ({ key, operator, value, effect }: Toleration, taint: Taint): boolean =>
   ['', taint.key].includes(key) &&
   ['', taint.effect].includes(effect) &&

@@ -26,9 +26,11 @@ export interface LastVersion {
 }
 
 export type VersionChoice =
+  /** Start the machine's preinstalled binary. */
   | { readonly kind: 'own' }
   /** The servers' versions are not known yet. */
   | { readonly kind: 'wait' }
+  /** Run this version in place of the preinstalled binary. */
   | { readonly kind: 'substitute'; readonly version: string }
   | { readonly kind: 'refuse'; readonly serverVersion: string }
 
