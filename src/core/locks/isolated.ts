@@ -39,6 +39,7 @@ import type { NodeState } from '../state.ts'
 import { canDatastoreSpare, isDowntimeAccepted } from './permits.ts'
 import type { LastingCondition } from './state.ts'
 
+/** Updates how long muster and the datastore have been without a leader during a trial boot. */
 export function tickIsolated({ state, now }: Step): void {
   const { os, replication } = state
   const plan = planOf(state)
@@ -56,6 +57,7 @@ export function tickIsolated({ state, now }: Step): void {
   else os.datastoreLeaderless = null
 }
 
+/** Updates how long the local datastore member has been without a leader. */
 export function watchDatastoreLeader(state: NodeState, plan: Plan, now: Millis): void {
   const { os } = state
   os.datastoreLeaderless = trackCondition(
@@ -81,10 +83,12 @@ function trackCondition(
   return isTrue ? { since: current?.since ?? now, seenAt: now } : null
 }
 
+/** Whether the local datastore member has no leader, or null if that is unknown. */
 function isMemberLeaderless(state: NodeState, plan: Plan): boolean | null {
   const { healthy, voter, leaderless } = state.distribution
   if (healthy) return false
   if (leaderless === true || hasNoMeshPaths(state, plan)) return true
+  // A member that reports being a voter, and no lack of a leader, counts as having one. Otherwise nothing is known.
   return voter ? false : null
 }
 
@@ -97,9 +101,11 @@ function hasNoMeshPaths({ id, mesh }: NodeState, plan: Plan): boolean {
 const hasLasted = (condition: LastingCondition | null): boolean =>
   condition !== null && condition.seenAt - condition.since >= ISOLATED_AFTER_MS
 
+/** Whether this server may roll back without a permit, because neither muster's quorum nor etcd's depends on it. */
 export const isIsolated = (state: NodeState, plan: Plan): boolean =>
   hasLasted(state.os.leaderless) && isDatastoreUnaffected(state, plan)
 
+/** Whether the datastore allows this server to reboot: it does not need the server, or downtime was accepted. */
 export function isDatastoreUnaffected(state: NodeState, plan: Plan): boolean {
   if (!isDatastoreInternal(plan) || isDowntimeAccepted(plan)) return true
   if (state.distribution.healthy) return canDatastoreSpare(state, plan, state.id)
@@ -109,6 +115,7 @@ export function isDatastoreUnaffected(state: NodeState, plan: Plan): boolean {
   return hasLasted(state.os.datastoreLeaderless) && isMemberLeaderless(state, plan) === true
 }
 
+/** Returns the time at which this server will have been without a leader for long enough to count as isolated. */
 export const isolatedDeadlines = ({ os: { leaderless } }: NodeState, now: Millis): Deadline[] =>
   leaderless === null || now >= leaderless.since + ISOLATED_AFTER_MS
     ? []

@@ -6,6 +6,9 @@
  * If the holder may have taken its server down, releasing the lock could let a second server go down too. Such a lock
  * therefore never times out (rule 6 of docs/protocol.md), and only an operator can break it. The leader times out only
  * the locks for initialising or joining the datastore (lock-deadline.ts).
+ *
+ * A result is an `outcome` of a datastore operation or settings update, a `decline` of a rollout step, a `landing`
+ * after an OS reboot, or the result of a guarded command (`ran`).
  */
 
 import type { NodeId } from '../base/ids.ts'

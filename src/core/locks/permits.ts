@@ -2,6 +2,8 @@
  * Requests and grants permits: signed approvals that the holder of the disruption lock needs from a majority of servers
  * before it drains, restarts or reboots. A permit is valid for one lock and one daemon process. The holder asks just
  * before it acts, so that a node with outdated cluster state, for example after a suspend, can do no harm.
+ *
+ * In the plan, `act` is the disruption lock, and `attempt` is its ID.
  */
 
 import { statement } from '../base/codec.ts'
@@ -45,6 +47,7 @@ export const isPermitted = (state: NodeState): boolean => {
   return lock !== null && state.locks.permittedLockId === lock.attempt
 }
 
+/** Whether this node has signed that it postpones the rollout step with this ID. */
 export const hasDeclined = (
   { durable: { declined } }: NodeState,
   { era: generationId }: Plan,
@@ -135,12 +138,14 @@ function mayPermit(state: NodeState, lock: LockIdentity): boolean {
   return !isTakenDown || committed === null || mayGoDown(state, committed.plan, lock)
 }
 
+/** Whether this server agrees that the lock holder goes down. */
 function mayGoDown(state: NodeState, plan: Plan, { node }: LockIdentity): boolean {
   const { id, distribution: observed } = state
   if (isDowntimeAccepted(plan)) return true
 
   // An agent may always go down, because it is not part of any quorum.
   if (!isServer(plan, node)) return true
+  // The holder's own approval does not count, because the other servers must be a majority without it.
   if (node === id) return false
   if (!needsHealthyDatastore(plan, node)) return true
   if (!observed.healthy) return false
@@ -155,6 +160,9 @@ export function canDatastoreSpare({ distribution }: NodeState, plan: Plan, node:
   return quorumShortfallWithout(nameOf(plan, node), { voters: null, datastore }) === null
 }
 
+/**
+ * Whether the operator has accepted downtime for the operation that holds the lock, or else for the settings rollout.
+ */
 export function isDowntimeAccepted({ act: lock, os, rollout }: Plan): boolean {
   switch (lock?.kind) {
     case 'run':
@@ -205,6 +213,7 @@ export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permi
   countPermits(step, plan, lock)
 }
 
+/** Records the approval and returns true once a majority of the voters has signed in the current round. */
 function countPermits(step: Step, plan: Plan, lock: SelfExecutedLock): boolean {
   const { locks: lockState } = step.state
   if (

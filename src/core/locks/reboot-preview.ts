@@ -45,6 +45,7 @@ export function datastoreStatusOf({ state }: StateAt, plan: Plan, id: NodeId): N
   return { ...datastore, healthy: datastore.members.some((member) => member.name === name && member.healthy) }
 }
 
+/** Whether the node is this one, or the leader's view has a current status report from it. */
 export function hasReported({ id: self, heartbeats }: NodeState, id: NodeId): boolean {
   const stage = heartbeats.view.nodes.get(id)?.stage
   return id === self || (stage !== undefined && stage !== 'discovering' && stage !== 'blocked')
