@@ -134,6 +134,7 @@ export function handleJoin(step: Step, from: NodeId, message: MessageOf<'join'>)
   }
 }
 
+/** Whether a former server may rejoin: its name is free again, and it was removed after the last `muster recover`. */
 const mayReturn = (state: NodeState, plan: Plan, id: NodeId): boolean =>
   mayRejoin(plan, id) &&
   isNameFree(state, plan, { id, name: nameOf(plan, id) }) &&

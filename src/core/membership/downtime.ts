@@ -30,6 +30,7 @@ export function restoreDowntime(now: Millis, saved: SavedDowntime | null, wallMs
   return { members: new Map(members), checkAt: now, saveAt: now, hasSavedCounters: saved !== null }
 }
 
+/** Returns how long a member has been unreachable, or null if this node has no counter for it. */
 export function downtimeMs({ downtime }: NodeState, id: NodeId, now: Millis): number | null {
   const counter = downtime.members.get(id)
   return counter === undefined ? null : Math.max(0, now - counter.since)

@@ -78,6 +78,7 @@ export function olderSlotsError(state: NodeState, plan: Plan): CommandAnswer | n
 
   const olderMembers = plan.members.filter(({ id }) => {
     const slots = reportedStatusOf(state, id)?.os
+    // Without a report, assume the worst for a machine that has completed its upgrade.
     if (slots === undefined) return os.moved.includes(id)
     return (
       slots !== null && isImageOf(os.target, slots.digest) && (slots.levels?.fallback ?? 0) < levelOf(plan)

@@ -2,6 +2,8 @@
  * Manages the secrets from which the cluster's tokens are derived (rules 9 and 10 of docs/protocol.md). The plan
  * contains the server secret, encrypted for each server. Agents fetch a derived secret from a server, and store it
  * encrypted. After a rotation the previous secret is kept too, because nodes switch one at a time.
+ *
+ * `generation` and `agentGeneration` count the token rotations. They are unrelated to the cluster generation (`era`).
  */
 
 import { hkdf } from '@noble/hashes/hkdf.js'
@@ -132,6 +134,7 @@ export function unsealAgentSecrets(
 
   const secrets = unpackSecrets(crypto.open(agentsContext(state, stored.generation), stored.sealed))
   if (secrets === null || stored.generation === agentGeneration) return secrets ?? NO_SECRETS
+  // A secret that is one rotation behind is still useful as the former secret.
   return stored.generation + 1 === agentGeneration ? { current: null, former: secrets.current } : NO_SECRETS
 }
 

@@ -1,6 +1,9 @@
 /**
  * Maintains the number of servers. The leader replaces failed servers, promotes agents and carries out removals. Both
  * the voters and the datastore must have a quorum before and after each step (rule 6 of docs/protocol.md).
+ *
+ * In the plan, `act` is the disruption lock, and `attempt` is its ID. A spare is an agent that may be promoted. A true
+ * last argument of `quorumShortfallWithout` means that the server leaves permanently.
  */
 
 import { compareText, type Millis, type NodeId, term } from '../base/ids.ts'
@@ -273,6 +276,7 @@ function needsAnotherServer(plan: Plan, spareCount: number): boolean {
  */
 export function replaceDelayMs({ settings: { replaceAfterMs }, history }: Plan): number {
   const isReturn = (entry: Plan['history'][number] | undefined): boolean => entry?.cause === 'readmitted'
+  // Consecutive readmissions count once.
   const returnCount = history.filter((entry, i) => isReturn(entry) && !isReturn(history[i - 1])).length
 
   return Math.max(
@@ -488,6 +492,9 @@ function handOverStalledRemoval(step: Step, plan: Plan, lock: RemoveLock, remova
   return successor !== null
 }
 
+/**
+ * Updates the leader's record of a removal: whether etcd has listed the server, and since when removing it is unsafe.
+ */
 function trackRemoval({ state, now }: Step, plan: Plan, { node, attempt: lockId }: RemoveLock): Removal {
   const { membership } = state
   const tracked = membership.removal?.lockId === lockId ? membership.removal : null
@@ -520,6 +527,7 @@ function shouldCancel(
   return !plan.datastore.members.includes(lock.node) || isServing(state, plan, lock.node)
 }
 
+/** Whether the server is a healthy etcd voter, according to both its own report and the leader's view. */
 function isServing(state: NodeState, plan: Plan, id: NodeId): boolean {
   const name = nameOf(plan, id)
   const etcdMember = state.heartbeats.view.datastore?.members.find((member) => member.name === name)
