@@ -121,8 +121,8 @@ export const osMutants: readonly Mutant[] = [
     seedKind: 'slots',
     name: 'os: the maintenance window is checked only when a step begins',
     file: 'os/os-phase.ts',
-    from: '  return goesDown?.attempt !== stepId || now - goesDown.at >= REBOOT_PERMIT_TTL_MS\n',
-    to: '  return now < (goesDown?.at ?? 0)\n',
+    from: '  return rebootRequest?.attempt !== stepId || now - rebootRequest.at >= REBOOT_PERMIT_TTL_MS\n',
+    to: '  return now < (rebootRequest?.at ?? 0)\n',
   },
   {
     seedKind: 'slots',

@@ -52,7 +52,7 @@ export function withConversions(
   return [...byDigest.values()].slice(-CONVERSIONS_MAX)
 }
 
-/** Lists the conversions of a container image: those in use, then those that have failed, then the others. */
+/** Lists the conversions of a container image in this order: the latest rollout's, booted ones, failed ones, others. */
 export function listConversions(
   container: ContainerIdentity,
   knownConversions: readonly Conversion[],
@@ -74,13 +74,13 @@ export function listConversions(
 
 /** Finds a conversion by its pinned reference. Servers have no record if an agent or a release before 0.7.0 made it. */
 function conversionsInTarget(
-  { target, localArchitecture: ownArchitecture }: ClusterImages,
+  { target, localArchitecture }: ClusterImages,
   { id, rootDigest, architecture }: ContainerIdentity,
 ): Conversion[] {
   if (target === null) return []
   return target.images.flatMap(({ digest, size, arch, source }) => {
     const isSameSource = source?.endsWith(`@sha256:${rootDigest}`) === true
-    const imageArchitecture = arch ?? ownArchitecture
+    const imageArchitecture = arch ?? localArchitecture
     if (!isSameSource || size === null || imageArchitecture !== architecture) return []
     return [{ container: id, digest, size, version: target.version }]
   })

@@ -123,15 +123,18 @@ export function osStepNeedingPermit(state: NodeState, plan: Plan, now: Millis): 
   }
 }
 
+/** Whether the rollout needs no datastore snapshot, or this or another server has taken it. */
 const isSnapshotTaken = ({ distribution }: NodeState, { os }: Plan): boolean =>
   os === null ||
   os.snapshot === null ||
   os.snapshot.node !== null ||
   distribution.snapshot === os.snapshot.name
 
+/** Whether the image to boot is in a slot: the rollout's image, or for a rollback (`isBack`) the previous image. */
 export const isImageStaged = (os: OsRollout, observed: ObservedOsState): boolean =>
   os.isBack ? observed.isReversible || observed.trial !== null : observed.staged === os.number
 
+/** Whether the machine has been healthy for OS_HEALTHY_AFTER_MS, and passes the serving checks of a trial boot. */
 export const isSteadilyHealthy = (state: NodeState, now: Millis): boolean =>
   state.os.healthySince !== null &&
   now - state.os.healthySince >= OS_HEALTHY_AFTER_MS &&
@@ -149,7 +152,7 @@ const hasPassedServingCheck = (state: NodeState): boolean =>
  * Returns false if a reboot was just requested, because the machine may already be shutting down.
  */
 function isStepCancelled(
-  { os: { rebootRequest: goesDown } }: NodeState,
+  { os: { rebootRequest } }: NodeState,
   { policy, state }: OsRollout,
   { isInWindow }: ObservedOsState,
   stepId: number,
@@ -160,7 +163,7 @@ function isStepCancelled(
   const isOutsideWindow = policy.window !== null && !isInWindow
   if (!isOutsideWindow && state !== 'aborted') return false
 
-  return goesDown?.attempt !== stepId || now - goesDown.at >= REBOOT_PERMIT_TTL_MS
+  return rebootRequest?.attempt !== stepId || now - rebootRequest.at >= REBOOT_PERMIT_TTL_MS
 }
 
 // --- trial boots -------------------------------------------------------------------------------------------
@@ -192,7 +195,7 @@ function reachesMajority(state: NodeState): boolean {
  * grace period, but not if it belongs to an earlier, cancelled upgrade.
  */
 export function trialBootError(state: NodeState, plan: Plan, now: Millis): string | null {
-  const { observed, healthySince: wellSince, trialSince } = state.os
+  const { observed, healthySince, trialSince } = state.os
   const { os } = plan
   const rolloutStep = osRolloutStepOf(plan, state.id)
   if (os === null || observed === null || rolloutStep === null) return null
@@ -200,7 +203,7 @@ export function trialBootError(state: NodeState, plan: Plan, now: Millis): strin
   const isAbortedImage = isAbortedImageBootedUnplanned(observed, plan)
   const isRejected = observed.isLeaving || isAbortedImage
   if (isLeftoverTrial(os, rolloutStep.attempt, { ...observed.booted, trial: observed.trial })) {
-    return isRejected || wellSince === null || !hasPassedServingCheck(state)
+    return isRejected || healthySince === null || !hasPassedServingCheck(state)
       ? 'its turn was ended, and another image is to run'
       : null
   }

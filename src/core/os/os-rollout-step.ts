@@ -73,6 +73,7 @@ export function buildOsSpec(step: Step): OsSpec | null {
   return { number, target, window: policy.window, step: desiredSlotAction(step, plan, plan.os, observed) }
 }
 
+/** Maps the upgrade's phase to the host layer's next action. It also records when a reboot is requested. */
 function desiredSlotAction(
   { state, now }: Step,
   plan: Plan,
@@ -147,7 +148,10 @@ function hasDifferentImage(
   return firstOrigin != null && firstOrigin.contentFingerprint !== localOrigin.contentFingerprint
 }
 
-/** Whether a failed OS image may be rolled back now. A server needs the others' approval, unless it is isolated. */
+/**
+ * Whether a failed OS image may be rolled back now. A server needs the others' approval, unless it is isolated. A
+ * rollback without approval is recorded in `selfRollbackAt`.
+ */
 function mayRollBack(state: NodeState, plan: Plan, now: Millis): boolean {
   if (isGranted(state, 'rollback')) return true
   if (state.shutdown === 'going') return false
@@ -161,11 +165,11 @@ function mayRollBack(state: NodeState, plan: Plan, now: Millis): boolean {
  * Whether this machine may drain, reboot or roll back now. A server needs the other servers' approval, and an agent
  * must reach the leader. An agent may roll back without a leader, because the new image may have broken its network.
  */
-function isGranted(state: NodeState, step: LockStep): boolean {
+function isGranted(state: NodeState, operation: LockStep): boolean {
   if (state.shutdown === 'going') return false
 
   const lock = localLock(state)
-  if (lock?.kind !== 'reboot') return step === 'rollback' || state.replication.leader !== null
+  if (lock?.kind !== 'reboot') return operation === 'rollback' || state.replication.leader !== null
   // A server needs the other servers' approval. A stored approval is always for the current operation (drain, reboot or
   // rollback), because it is discarded when the operation changes.
   return state.locks.permittedLockId === lock.attempt
@@ -193,9 +197,9 @@ function currentRebootResult(
   plan: Plan,
   now: Millis,
 ): Omit<RebootResult, 'signature'> | null {
-  const { observed, healthySince: wellSince } = state.os
+  const { observed, healthySince } = state.os
   const lock = localLock(state)
-  if (observed === null || plan.os === null || lock?.kind !== 'reboot' || wellSince === null) return null
+  if (observed === null || plan.os === null || lock?.kind !== 'reboot' || healthySince === null) return null
 
   const { attempt: stepId } = lock
   const phase = osPhase(state, plan, now)
@@ -212,12 +216,12 @@ function currentRebootResult(
 }
 
 export function osDeadlines(state: NodeState, now: Millis): Deadline[] {
-  const { observed, healthySince: wellSince } = state.os
+  const { observed, healthySince } = state.os
   if (observed?.trial == null) return []
 
   const deadlines = isolatedDeadlines(state, now)
-  if (wellSince !== null && now < wellSince + OS_HEALTHY_AFTER_MS) {
-    deadlines.push({ at: millis(wellSince + OS_HEALTHY_AFTER_MS), why: 'a trial proves healthy' })
+  if (healthySince !== null && now < healthySince + OS_HEALTHY_AFTER_MS) {
+    deadlines.push({ at: millis(healthySince + OS_HEALTHY_AFTER_MS), why: 'a trial proves healthy' })
   }
 
   const trialDeadline = trialBootDeadline(state, now)

@@ -47,5 +47,6 @@ export function buildOsSpecWithoutRollout({ state, now }: Step, observed: Observ
   return buildSpec(isProven ? { kind: 'confirm', attempt: observed.trial } : { kind: 'wait' })
 }
 
+/** Returns the time by which a test-booted image must be healthy. */
 export const trialBootDeadline = (state: NodeState, now: Millis): number =>
   (state.os.trialSince ?? now) + (planOf(state)?.os?.policy ?? DEFAULT_ROLLOUT_POLICY).healthDeadlineMs

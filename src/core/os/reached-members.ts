@@ -35,6 +35,7 @@ function savedReachedMembers(
 
 export function saveReachedMembers({ state, now, effects }: Step): void {
   const plan = planOf(state)
+  // Save the list only if the slots have been read and show no trial boot, which means before the reboot.
   if (plan === null || state.os.observed?.trial !== null) return
   const rolloutStep = osRolloutStepOf(plan, state.id)
   if (rolloutStep === null) return

@@ -20,12 +20,14 @@ export interface OsState {
   observed: ObservedOsState | null
   /** True once the host layer has confirmed that the machine has no A/B slots. */
   hasNoSlots: boolean
+  /** When the current trial boot began, or null if there is none. */
   trialSince: Millis | null
   healthySince: Millis | null
   /** When muster last requested this machine's reboot for an OS upgrade, and the ID of that rollout step. */
   rebootRequest: { readonly attempt: number; readonly at: Millis } | null
   /** How long this node has been without a leader. It is tracked only while a new OS image is being test-booted. */
   leaderless: LastingCondition | null
+  /** How long the local datastore member has been without a leader (locks/isolated.ts). */
   datastoreLeaderless: LastingCondition | null
   /**
    * When this machine began to roll back its OS without the servers' approval. Cleared if no reboot follows in time.
