@@ -5,6 +5,9 @@
  *
  * The data and the manifests change in the same plan entry, so that no server has one without the other. This matters
  * because k3s and k0s delete the objects that a manifest no longer contains.
+ *
+ * In the plan, `act` is the disruption lock, and its kind `reset` rebuilds the datastore. `remains` is set during a
+ * rebuild, and lists the servers that still have data.
  */
 
 import type { Digest, NodeId } from '../base/ids.ts'

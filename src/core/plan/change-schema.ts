@@ -64,6 +64,7 @@ export const guardedCommandResultSchema = z.strictObject({
 export type GuardedCommandResult = z.infer<typeof guardedCommandResultSchema>
 
 const changeSchemas = [
+  /** A new leader's first entry, which changes only the history. */
   z.strictObject({ kind: z.literal('lead') }),
   /** Sets a new cluster's format level, and adds the settings for which the genesis has no fields. */
   z.strictObject({ kind: z.literal('level'), level: levelSchema, settings: clusterSettingsSchema }),
@@ -107,12 +108,14 @@ const changeSchemas = [
     /** If set, changed manifests take effect immediately instead of in a rollout. muster 0.1.0 did not set this. */
     manifestsAtOnce: z.literal(true).optional(),
   }),
+  /** Cancels a server's attempt to join the datastore, and releases its lock. */
   z.strictObject({ kind: z.literal('abort'), node: nodeIdSchema, attempt: countSchema }),
   // Adapts etcd's heartbeat interval to the latency between the servers (changes/etcd-heartbeat.ts).
   z.strictObject({ kind: z.literal('pace'), heartbeatMs: countSchema }),
   // Settings rollouts (changes/settings-rollout.ts). A `turn` is an agent's rollout step.
   z.strictObject({ kind: z.literal('upgrade'), node: nodeIdSchema }),
   z.strictObject({ kind: z.literal('turn'), node: nodeIdSchema }),
+  /** An agent has completed its step. */
   z.strictObject({ kind: z.literal('turned'), node: nodeIdSchema, number: countSchema }),
   z.strictObject({
     kind: z.literal('halt'),
@@ -120,6 +123,7 @@ const changeSchemas = [
     number: countSchema,
     reason: z.string().min(1).max(512),
   }),
+  /** The settings rollout is complete. */
   z.strictObject({ kind: z.literal('rolled'), number: countSchema }),
   /** Ends the step of an unreachable agent, which gets another step when it returns. */
   z.strictObject({ kind: z.literal('turn-postponed'), node: nodeIdSchema, number: countSchema }),
@@ -127,8 +131,11 @@ const changeSchemas = [
   z.strictObject({ kind: z.literal('defer'), rollout: z.enum(DEFERRABLE_KINDS), number: countSchema }),
   // OS image rollouts (changes/os.ts).
   z.strictObject({ kind: z.literal('reboot'), node: nodeIdSchema }),
+  /** A server's signed result of its reboot. */
   z.strictObject({ kind: z.literal('landed'), landing: rebootResultSchema }),
+  /** Starts an agent's step. */
   z.strictObject({ kind: z.literal('os-turn'), node: nodeIdSchema }),
+  /** A machine runs the desired image. */
   z.strictObject({ kind: z.literal('os-moved'), node: nodeIdSchema, number: countSchema }),
   z.strictObject({
     kind: z.literal('os-failed'),
@@ -159,7 +166,10 @@ const changeSchemas = [
   z.strictObject({ kind: z.literal('unguarded'), node: nodeIdSchema, since: countSchema }),
 ] as const
 
-/** A requested plan change. `index` is the plan index of its first proposal, and `at` is the leader's wall time. */
+/**
+ * A requested plan change (`what`), and the leader that proposed it (`by`). `index` is the plan index of its first
+ * proposal, and `at` is the leader's wall time.
+ */
 export const planChangeSchema = z.strictObject({
   what: z.discriminatedUnion('kind', changeSchemas),
   by: nodeIdSchema,

@@ -1,6 +1,7 @@
 /**
  * Defines the cluster commands. A server accepts them on its local socket, and any node accepts them with an operator's
- * signature (rule 9 of docs/protocol.md). Each command runs once, and expires after {@link COMMAND_WINDOW_COMMITS} commits.
+ * signature (rule 9 of docs/protocol.md). Each command runs once, and expires after {@link COMMAND_WINDOW_COMMITS}
+ * commits.
  */
 
 import * as z from 'zod'

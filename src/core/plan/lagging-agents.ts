@@ -1,6 +1,8 @@
 /**
  * Limits how far agents may fall behind while they miss settings rollouts (rule 32 of docs/protocol.md). An agent has
  * no datastore, so it catches up in one step, even across several minor versions of Kubernetes.
+ *
+ * A layer is an earlier revision of the settings, together with the agents that may still run it.
  */
 import type { NodeId } from '../base/ids.ts'
 import type { Explanation } from '../base/problem.ts'

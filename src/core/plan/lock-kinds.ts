@@ -28,7 +28,8 @@ export function restartsHolder(kind: LockKind): boolean {
 
 /**
  * Whether the leader may release the lock after a timeout. Releasing the lock of a server that may be down is unsafe
- * (rule 6 of docs/protocol.md), and after a failed rebuild an operator must decide whether to use another server's data.
+ * (rule 6 of docs/protocol.md), and after a failed rebuild an operator must decide whether to use another server's
+ * data.
  */
 export function mayLockTimeOut(kind: LockKind): kind is 'initialise' | 'join' {
   switch (kind) {

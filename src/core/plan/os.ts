@@ -100,7 +100,7 @@ export const needsOsRollback = (
 export const osRolloutRemainingNodes = (plan: Pick<Plan, 'members'>, os: OsRollout): NodeId[] =>
   plan.members.filter(({ id }) => !os.moved.includes(id)).map(({ id }) => id)
 
-/** Returns the ID of a node's OS upgrade that is in progress, or null if the node is not being upgraded. */
+/** Returns the node's OS rollout step that is in progress, or null if there is none. `attempt` is the step's ID. */
 export function osRolloutStepOf(plan: Plan, node: NodeId): { readonly attempt: number } | null {
   if (plan.os === null) return null
 
@@ -124,6 +124,7 @@ export const osRolloutSteps = ({ act: lock, os }: Plan): OsRollout['under'] => [
 
 export const isOsUnderWay = (plan: Plan): boolean => osRolloutSteps(plan).length > 0
 
+/** Returns the commands that end the OS rollout steps in progress, for use in a hint. */
 export const osBreakText = (plan: Plan): string =>
   osRolloutSteps(plan)
     .map(({ attempt: stepId }) => `\`muster lock break ${stepId}\``)
@@ -148,6 +149,7 @@ export interface ObservedOsState {
   }
   /** The ID of the OS rollout whose image is installed in one of this machine's slots, or null. */
   readonly staged: number | null
+  /** Whether a slot has a previous image to which the machine can roll back. */
   readonly isReversible: boolean
   /** The data format levels that the muster binaries in the inactive OS slots support. Absent if unknown. */
   readonly levels?: SlotLevels
@@ -161,6 +163,7 @@ export interface ObservedOsState {
   readonly drained: number | null
   /** The ID of the OS upgrade attempt whose image is selected for the next boot, or null if there is none. */
   readonly armed: number | null
+  /** The version of the image that is selected for a trial boot, or null. */
   readonly armedVersion: string | null
   /** The ID of the OS upgrade attempt whose image is being test-booted, and is not the boot default yet. */
   readonly trial: number | null
@@ -168,9 +171,11 @@ export interface ObservedOsState {
   readonly isOrdered: boolean
   /** The new OS image failed its test boot, and the previous image is selected for the next boot. */
   readonly isLeaving: boolean
+  /** How long the trial boot has lasted, or 0 if there is none. */
   readonly trialForMs: number
   /** The user-defined health check (`os.health`) that is failing, if any. */
   readonly failedCheck: string | null
+  /** Set if the machine fell back to its previous image, with the ID of the failed rollout step. */
   readonly fallback: { readonly attempt: number; readonly reason: string } | null
   readonly problem: string | null
 }
@@ -197,6 +202,7 @@ export const osReportSchema = z.object({
   staged: countSchema.nullable(),
   reversible: z.boolean(),
   fetched: z.object({ bytes: countSchema, size: countSchema }).nullable(),
+  /** Whether the maintenance window is open. */
   open: z.boolean(),
   localTime: z.string().max(64).optional(),
   trial: countSchema.nullable(),
@@ -227,6 +233,7 @@ export interface OsSpec {
     | { readonly kind: 'refuse'; readonly attempt: number; readonly reason: string }
     /** Reboot into the selected image. This instruction is never repeated after the machine has rebooted. */
     | { readonly kind: 'reboot'; readonly attempt: number }
+    /** Make the test-booted image the boot default. */
     | { readonly kind: 'confirm'; readonly attempt: number }
     /** Select the previous image for the next boot, but do not reboot now. */
     | { readonly kind: 'disown'; readonly attempt: number; readonly reason: string }

@@ -154,9 +154,11 @@ export const planSchema = z.strictObject({
   members: z.array(memberSchema).max(4_096),
   /** The servers that vote on changes to the cluster state, sorted by ID. */
   voters: z.array(nodeIdSchema).min(1).max(8),
+  /** The former members, oldest first. */
   departed: z.array(departedSchema).max(DEPARTED_MAX),
+  /** The number of the next mesh address to assign (mesh-addresses.ts). */
   nextAddress: countSchema,
-  /** Each server's encrypted copies of the servers' secret, the bucket and the webhook. */
+  /** Each server's encrypted copies of the servers' secret and of the sealed settings (sealed-settings.ts). */
   secrets: z.array(serverSecretsSchema).max(16),
   /** A counter that gives each disruption lock, and each OS upgrade of an agent, a unique number. */
   acts: countSchema,
@@ -170,6 +172,7 @@ export const planSchema = z.strictObject({
     .array(z.strictObject({ node: nodeIdSchema, count: countSchema }))
     .max(4_096)
     .optional(),
+  /** The current or most recent rollout of Kubernetes settings. */
   rollout: settingsRolloutSchema.nullable(),
   /** The current or most recent OS image rollout. */
   os: osRolloutSchema.nullable(),
@@ -178,6 +181,7 @@ export const planSchema = z.strictObject({
   archives: appArchivesSchema.optional(),
   labels: keyLabelsSchema.optional(),
   revokedKeys: revokedKeysSchema.optional(),
+  /** The recently applied commands, to detect replays. `index` is the plan index at which each was issued. */
   commands: z.array(z.strictObject({ id: digestSchema, index: countSchema })).max(RECENT_COMMANDS_MAX),
   history: z.array(historySchema).max(HISTORY_MAX),
 })
@@ -240,6 +244,7 @@ export function computePlanHash(crypto: Crypto, plan: Plan): Digest {
 export const computeVotersHash = (crypto: Crypto, voters: readonly NodeId[]): Digest =>
   computeHash(crypto, 'voters', voters)
 
+/** Returns the data that a voter signs for a log entry. */
 export function planStatement(
   crypto: Crypto,
   generation: Digest,
@@ -379,6 +384,7 @@ export const genesisRoot = (crypto: Crypto, genesis: Genesis, id: Digest): Gener
   first: buildInitialPlan(crypto, genesis, id),
 })
 
+/** Returns the voters at the end of a chain of voter changes, without verifying the chain. */
 export function votersBefore(
   { first: initialPlan }: GenerationRoot,
   chain: readonly VoterChange[],

@@ -1,4 +1,9 @@
-/** Tracks which revision of the k3s or k0s settings each node runs, and validates new revisions. */
+/**
+ * Tracks which revision of the k3s or k0s settings each node runs, and validates new revisions.
+ *
+ * In a rollout, `moved` lists the machines that are done, and `under` lists the agents in their step. `before` is the
+ * previous revision, and each entry (layer) of `left` is another revision with the nodes that may still run it.
+ */
 import type { NodeId } from '../base/ids.ts'
 import { type KubernetesSettings, parseK3sVersion, sameKubernetesSettings } from '../kubernetes/settings.ts'
 import { isServer, type Plan } from './plan.ts'
@@ -115,6 +120,7 @@ export function rolloutDowntimeError(plan: Plan): string | null {
   return restartError(plan)
 }
 
+/** Returns why restarting a server would cause downtime, or null if there are enough servers. */
 export function restartError({ settings, datastore: { members } }: Plan): string | null {
   // Choose the wording of the error. With two servers and an external datastore, restarting one server does not take
   // the Kubernetes API down.
@@ -171,7 +177,9 @@ export function kubernetesChangeError(
 const isRotatingServers = (plan: Plan): boolean =>
   settingsUnderWay(plan)?.rotates === true && plan.rollout?.isDeferred !== true
 
-/** Returns the settings that the unfinished rollout replaces. A deferred token rotation must not hide the last change. */
+/**
+ * Returns the settings that the unfinished rollout replaces. A deferred token rotation must not hide the last change.
+ */
 export function replacedSettings(plan: Plan): KubernetesSettings | null {
   const rollout = settingsUnderWay(plan)
   return rollout === null || (rollout.rotates && rollout.isDeferred === true) ? null : rollout.before.settings

@@ -25,6 +25,7 @@ const mustStillRollBack = (plan: Plan, id: NodeId): boolean =>
 export const needsHealthyDatastore = (plan: Plan, node: NodeId): boolean =>
   datastoreExists(plan) && !mustRollBackBeforeJoin(plan, node)
 
+/** Whether Kubernetes must stay stopped on this server, because its OS image and the datastore's data do not match. */
 export function isDistributionHeldBack(
   { id, os: { observed } }: { readonly id: NodeId; readonly os: OsState },
   plan: Plan,

@@ -27,7 +27,9 @@ const SERVER_CORES_MIN = 2
 export const lacksMemory = ({ memoryMiB }: Claim): boolean => memoryMiB < SERVER_MEMORY_MIN_MIB
 export const lacksCores = ({ cpus }: Claim): boolean => cpus < SERVER_CORES_MIN
 
-/** Scores how far a machine is below the minimum for a Kubernetes server. Missing memory is worse than a missing core. */
+/**
+ * Scores how far a machine is below the minimum for a Kubernetes server. Missing memory is worse than a missing core.
+ */
 const shortfall = (claim: Claim): number => 2 * Number(lacksMemory(claim)) + Number(lacksCores(claim))
 
 /** With `minimum-first`, a machine below the minimum for a Kubernetes server ranks last within its preference. */

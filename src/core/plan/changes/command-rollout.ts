@@ -1,4 +1,9 @@
-/** Applies `muster run --all` to the plan. The machines take the disruption lock one at a time. */
+/**
+ * Applies `muster run --all` to the plan. The machines take the disruption lock one at a time.
+ *
+ * The plan stores the active command in `errand`. Its `left` lists the machines that must still run the command, and
+ * its `attempt` is the ID of the lock under which a machine is running it.
+ */
 import type { NodeId } from '../../base/ids.ts'
 import type { GuardedCommandResult } from '../change-schema.ts'
 import {

@@ -1,4 +1,8 @@
-/** Checks that an operator's command is authorised (rule 9 of docs/protocol.md), and applies it to the plan. */
+/**
+ * Checks that an operator's command is authorised (rule 9 of docs/protocol.md), and applies it to the plan.
+ *
+ * In the plan, `act` is the disruption lock, `attempt` is its ID, and `errand` is the rollout of `muster run --all`.
+ */
 
 import type { Crypto } from '../../base/crypto.ts'
 import { assertNever, type NodeId } from '../../base/ids.ts'
@@ -406,6 +410,7 @@ function revokedRemoval(plan: Plan, id: NodeId): Partial<Pick<Plan, 'acts' | 'ac
   return countsTowardsQuorum(plan, id) ? serverRemoval(plan, id, 'revoked', null) : {}
 }
 
+/** Checks only the record's signature. The member list is emptied so that the admission checks get that far. */
 const hasValidSignature = (crypto: Crypto, plan: Plan, record: SignedRecord): boolean =>
   admissionError(crypto, { ...plan, members: [] }, record) !== 'its record is not signed by it'
 
@@ -688,7 +693,7 @@ function rotateSecrets(
     )
   }
 
-  // Each server keeps its copies of the bucket and the webhook, which do not depend on the rotated secret.
+  // Each server keeps its copies of the sealed settings, which do not depend on the rotated secret.
   const withCopies = rotated.map((secret) => ({
     ...plan.secrets.find(({ node }) => node === secret.node),
     ...secret,

@@ -1,6 +1,9 @@
 /**
  * Grants and releases the disruption locks for initialising, rebuilding and joining the datastore (rule 4 of
  * docs/protocol.md).
+ *
+ * In the plan, `act` is the lock, `acts` is the counter for its ID (`attempt`), and `remains` lists the servers that
+ * still have data during a rebuild.
  */
 
 import { assertNever, type NodeId } from '../../base/ids.ts'
@@ -143,6 +146,7 @@ export function declineLock(plan: Plan, decline: Decline, buildNextPlan: NextPla
   return buildNextPlan({ os: plan.os === null ? null : { ...plan.os, under: remainingSteps } }, node)
 }
 
+/** Returns the list of servers whose join failed, with this server moved to the end. */
 export const withAbortedJoin = ({ datastore }: Plan, node: NodeId): NodeId[] =>
   [...datastore.aborted.filter((id) => id !== node), node].slice(-ABORTED_JOINS_MAX)
 

@@ -2,6 +2,8 @@
  * Promotes and removes servers, one at a time (rules 3 and 6 of docs/protocol.md). A server leaves the datastore first,
  * and then the voters and the member list. A revoked server leaves the member list first, so that peers stop serving
  * it.
+ *
+ * In the plan, `act` is the disruption lock, and `attempt` is its ID.
  */
 
 import { sortedBy } from '../../base/codec.ts'
@@ -250,6 +252,7 @@ export function pendingName(plan: Plan, id: NodeId): string | null {
   return predecessor?.name ?? null
 }
 
+/** Renames an agent to its predecessor's name. The agent's former name stays reserved in `freed`. */
 export function takeOverName(plan: Plan, node: NodeId, buildNextPlan: NextPlanBuilder): Plan | null {
   const member = memberOf(plan, node)
   const predecessor =

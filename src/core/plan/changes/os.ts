@@ -1,6 +1,9 @@
 /**
  * Applies an OS image rollout to the plan: canaries first, then one server at a time, then agents (rules 6 and 7 of
  * docs/protocol.md). The rollout stays active, so that machines that join later also get the image.
+ *
+ * In the rollout, `moved` lists the machines that are done, `under` lists the agents in their step, and `isBack` marks
+ * a rollback. A server's step is the disruption lock (`act`).
  */
 
 import type { NodeId } from '../../base/ids.ts'
@@ -91,7 +94,8 @@ const supportsSnapshots = ({ settings, datastore }: Plan): boolean =>
 
 /**
  * Starts a rollback, without canaries because the previous image is known to work. Repeating the command retries the
- * machines that have not rolled back. `withDatastore` also restores the datastore snapshot.
+ * machines that have not rolled back. `withDatastore` also restores the datastore snapshot. Returns an error message if
+ * the rollback is impossible.
  */
 export function beginOsRollback(plan: Plan, withDatastore: boolean): OsRollout | string {
   const { os } = plan

@@ -1,4 +1,7 @@
-/** Sets and removes the bucket and the webhook, and keeps every server's copy current (rule 27 of docs/protocol.md). */
+/**
+ * Sets and removes the bucket, the webhook and the heartbeat URL, and keeps every server's copy current (rule 27 of
+ * docs/protocol.md).
+ */
 import { hexToBytes } from '@noble/hashes/utils.js'
 import type { Plan } from '../plan.ts'
 import { SEALED_NAMES, type SealedChange, type ServerSecrets, sealedIdOf } from '../sealed-settings.ts'

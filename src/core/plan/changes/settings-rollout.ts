@@ -1,4 +1,9 @@
-/** Applies a settings rollout to the plan: one server at a time with the leader last, then the agents. */
+/**
+ * Applies a settings rollout to the plan: one server at a time with the leader last, then the agents.
+ *
+ * In the rollout, `moved` lists the machines that are done, and `under` lists the agents in their step. `before` is the
+ * previous revision, and `left` lists other revisions that nodes may still run.
+ */
 
 import type { NodeId } from '../../base/ids.ts'
 import { sameKubernetesSettings } from '../../kubernetes/settings.ts'
@@ -86,6 +91,9 @@ function beginRollout(
   }
 }
 
+/**
+ * Returns the revisions that nodes may still run when a new rollout begins, including those of an unfinished rollout.
+ */
 function previousRevisions(plan: Plan): Pick<SettingsRollout, 'before' | 'left'> {
   const target = newestSettings(plan)
   const rollout = settingsUnderWay(plan)
