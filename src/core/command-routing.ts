@@ -1,4 +1,9 @@
-/** Routes operator commands to the leader, validates them there, and returns the answers. */
+/**
+ * Routes operator commands to the leader, validates them there, and returns the answers.
+ *
+ * `ordered` is a command together with its ID, origin and author, `basis` lists the values that its sender read
+ * (plan/basis.ts), and `era` is the ID of the cluster generation.
+ */
 
 import { statement } from './base/codec.ts'
 import type { Statement } from './base/crypto.ts'
@@ -120,8 +125,8 @@ function queueCommand(step: Step, event: CommandEvent): CommandAnswer | null {
     operator,
   }
 
-  const authError = authorityError(step.crypto, committed.plan, ordered)
-  if (authError !== null) return refusedAnswer(authError.message, authError.hint)
+  const authorityFailure = authorityError(step.crypto, committed.plan, ordered)
+  if (authorityFailure !== null) return refusedAnswer(authorityFailure.message, authorityFailure.hint)
   const levelFailure = levelError(state, committed.plan, command)
   if (levelFailure !== null) return levelFailure
   if (commands.waiting.has(ordered.id)) {
@@ -674,8 +679,8 @@ function guardedCommandErrorNow(
 }
 
 export function commandDeadlines({ commands }: NodeState): Deadline[] {
-  return [...commands.waiting.values()].map(({ nextSendAt: askAt, until }) => ({
-    at: millis(Math.min(askAt, until)),
+  return [...commands.waiting.values()].map(({ nextSendAt, until }) => ({
+    at: millis(Math.min(nextSendAt, until)),
     why: 'waiting for a command’s answer',
   }))
 }

@@ -74,8 +74,8 @@ export interface NodeStart {
 }
 
 /**
- * An input to the core. The `errand.*` events concern guarded commands (`muster run`), and
- * `attempt` is the ID of a disruption lock.
+ * An input to the core. The `errand.*` events concern guarded commands (`muster run`), and `attempt` is the ID of a
+ * disruption lock.
  */
 export type Event =
   | { readonly kind: 'timer' }
@@ -195,16 +195,21 @@ export type Effect =
   | { readonly kind: 'hardware-ids'; readonly hardwareIds: HardwareIds }
   /** Saves how long members have been unreachable, in a separate file. A failed write is harmless. */
   | { readonly kind: 'downtime'; readonly downtime: SavedDowntime }
-  /** Saves a list in a separate file. After a failed write, all members count as reached. */
+  /**
+   * Saves which members an only server reached before its reboot, in a separate file. After a failed write, all members
+   * count as reached.
+   */
   | { readonly kind: 'reached-members'; readonly reached: ReachedMembers }
   /** Asks the host layer to report when the process of a `muster run` command has exited. */
   | { readonly kind: 'errand'; readonly process: string }
   /** The command to run for `muster run --all`, or null once this machine's rollout step is over. */
   | { readonly kind: 'errand-order'; readonly spec: GuardedCommandSpec | null }
   | { readonly kind: 'publish'; readonly record: LeaderRecord }
+  /** Searches the DHT for the leader of this cluster generation. */
   | { readonly kind: 'lookup'; readonly era: Digest }
   /** The answer to a command. Each command gets exactly one. */
   | ({ readonly kind: 'answer'; readonly request: string } & CommandAnswer)
+  /** The answer to a `survey` event. */
   | { readonly kind: 'surveyed'; readonly request: string; readonly survey: RecoveryScan }
   /** Disconnects and blocks revoked peers. `peers` is always the complete list. */
   | { readonly kind: 'block-peers'; readonly peers: readonly NodeId[] }

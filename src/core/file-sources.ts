@@ -60,6 +60,7 @@ export interface SourceView {
   readonly bytes: number
   readonly size: number | null
   readonly source: NodeId | 'origin' | null
+  /** When this download last made progress, started or restarted. */
   readonly idleSince: Millis
   /** Whether this node may still delay its download, to wait for a peer that is not busy uploading to others. */
   readonly isPatient: boolean
@@ -67,6 +68,7 @@ export interface SourceView {
   readonly originAt: Millis | null
   /** The members that have reported their progress, except those that sent corrupt data. */
   readonly peers: readonly FilePeer[]
+  /** Whether enough members have reported their progress, or no reports are needed. */
   readonly isComplete: boolean
 }
 
@@ -148,7 +150,7 @@ export function chooseSource(view: SourceView): FileSource {
     return noSource('another machine is asking the origin')
   }
 
-  const rivals = peersAtSameOffset.filter(({ isFetchingFromOrigin: asks }) => !asks)
+  const rivals = peersAtSameOffset.filter(({ isFetchingFromOrigin }) => !isFetchingFromOrigin)
   return mayStartNow(view, rivals) ? { kind: 'origin' } : noSource('another machine asks the origin first')
 }
 
@@ -171,7 +173,7 @@ function expectsIdleSource({ peers, bytes, size, now, isPatient }: SourceView): 
   )
 }
 
-/** Picks the best member to download from, preferring the current source. Returns undefined if all are busy. */
+/** Picks the best member to download from. The current source wins a tie. Returns undefined if all are busy. */
 function selectBestPeer(
   holders: readonly FilePeer[],
   { self, sha256, source }: SourceView,
@@ -180,8 +182,9 @@ function selectBestPeer(
     ({ id, followers }) => id === source || followers < DOWNLOADERS_PER_PEER_MAX,
   )
 
-  const rank = ({ isSlow, followers, hasWholeFile: isWhole }: FilePeer): number =>
-    (isSlow ? 4 : 0) + (followers > 0 ? 2 : 0) + (isWhole ? 0 : 1)
+  // Lower is better. A fast peer matters most, then one that uploads to nobody, then one with the whole file.
+  const rank = ({ isSlow, followers, hasWholeFile }: FilePeer): number =>
+    (isSlow ? 4 : 0) + (followers > 0 ? 2 : 0) + (hasWholeFile ? 0 : 1)
 
   const bestRank = Math.min(...availablePeers.map(rank))
   const bestPeers = availablePeers.filter((holder) => rank(holder) === bestRank)
@@ -201,7 +204,7 @@ function selectBestPeer(
  * DOWNLOAD_STAGGER_DELAY_MS apart, so that the later ones can download from the first.
  */
 function mayStartNow({ sha256, self, now, idleSince }: SourceView, rivals: readonly FilePeer[]): boolean {
-  const activeRivals = rivals.filter(({ hasFailed: failed }) => !failed).map(({ id }) => id)
+  const activeRivals = rivals.filter(({ hasFailed }) => !hasFailed).map(({ id }) => id)
   if (activeRivals.length === 0) return true
   const position = downloadSequence(sha256, [self, ...activeRivals]).indexOf(self)
   return now - idleSince >= position * DOWNLOAD_STAGGER_DELAY_MS

@@ -269,6 +269,7 @@ function handleEvent(step: Step, event: Event): void {
       state.links.set(event.peer, now)
       if (announceRecovery(step)) return
       recordPeerSeen(step, event.peer)
+      // Forget the last status sent, so that the next heartbeat carries it in full.
       state.heartbeats.sentStatus = ''
       handleConnected(step, event.peer)
       handleVoterConnect(step, event.peer)
