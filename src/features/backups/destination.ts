@@ -66,6 +66,7 @@ export class BackupFolder implements BackupDestination {
       list: async () => ((await nullIfMissing(stat(directory))) === null ? [] : folder.list()),
       fetch: (name, to) => folder.fetch(name, to),
       put: async (backup, from) => {
+        // Throws if the parent directory is missing or its disk is not mounted.
         await this.#listFiles()
         await makeDirectoryDurably(directory)
         await folder.put(backup, from)
@@ -93,6 +94,7 @@ export class BackupFolder implements BackupDestination {
 
   async put(backup: CheckedBackup, from: string): Promise<void> {
     const { name } = backup.about
+    // Throws if the directory is missing or its disk is not mounted.
     await this.#listFiles()
 
     const partialPath = `${this.path(name)}.part`
@@ -127,6 +129,7 @@ export class BackupFolder implements BackupDestination {
     return checked
   }
 
+  /** Writes an empty marker file, whose modification time is the backup's `verifiedAt`. */
   async markVerified(name: string): Promise<void> {
     await writeDurably(`${this.path(name)}${VERIFIED_EXTENSION}`, '')
   }

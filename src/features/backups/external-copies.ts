@@ -1,4 +1,7 @@
-/** Copies backups to external destinations, and tracks which backups each destination is missing. */
+/**
+ * Copies backups to external destinations, tracks which backups each destination is missing, and deletes expired
+ * backups.
+ */
 
 import { errorText } from '../../core/base/error-text.ts'
 import type { Digest } from '../../core/base/ids.ts'
@@ -23,13 +26,14 @@ const CHECK_INTERVAL_MS = 10 * 60_000
 /** How often an upload is retried while an external destination is known to lack a backup. */
 const RETRY_INTERVAL_MS = 60_000
 
+/** Deletes this cluster's expired backups from a destination, which can also be the local backup directory. */
 export async function applyRetention(
   destination: BackupDestination,
-  { id: genesis }: Pick<Cluster, 'id'>,
+  { id: clusterId }: Pick<Cluster, 'id'>,
   retainCount: number,
   { log, clock }: Context,
 ): Promise<void> {
-  const storedBackups = backupsOfCluster(genesis, await destination.list())
+  const storedBackups = backupsOfCluster(clusterId, await destination.list())
   const expiredIds = new Set(beyondRetention(storedBackups, retainCount, clock.now()))
 
   for (const { id, about } of storedBackups) {
@@ -41,6 +45,7 @@ export async function applyRetention(
 
 export class ExternalCopies {
   readonly destinations: readonly BackupDestination[]
+  /** For each destination, the errors of the failed uploads, by backup name. */
   readonly missingBackups: ReadonlyMap<BackupDestination, Map<string, BackupError>>
   readonly #local: BackupFolder
   readonly #retainCount: number
@@ -119,6 +124,7 @@ export class ExternalCopies {
       ]
       const expiredIds = new Set(beyondRetention(allBackups, this.#retainCount, clock.now()))
 
+      // Take each backup off `pending` only when it has been handled, so that an error is recorded for all the rest.
       for (let [backup] = pending; backup !== undefined; [backup] = pending) {
         const { id, about } = backup
         const existingCopy = storedBackups.find((stored) => stored.about.name === about.name)

@@ -126,6 +126,10 @@ async function refuseKubeVip(setup: ClusterSetup | null): Promise<void> {
   }
 }
 
+/**
+ * Restarts the expiry time of an unpacked backup, and adds its manifests to the content store. Returns the manifests,
+ * or null if the backup is no longer unpacked or its manifests are damaged.
+ */
 export async function retainUnpackedBackup(
   id: Digest,
   options: BackupOptions,

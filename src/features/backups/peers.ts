@@ -49,7 +49,7 @@ interface BackupServingOptions {
 
 export async function serveBackups(
   streams: Streams,
-  { local, rateLimit, mayHaveBackups: mayHave, catchUp, isDaily }: BackupServingOptions,
+  { local, rateLimit, mayHaveBackups, catchUp, isDaily }: BackupServingOptions,
 ): Promise<void> {
   const find = async (name: string): Promise<ServedFile | null> => {
     if (!BACKUP_NAME.test(name)) return null
@@ -67,7 +67,7 @@ export async function serveBackups(
   await serveFiles(streams, {
     protocol: PROTOCOL,
     rateLimit,
-    mayDownload: mayHave,
+    mayDownload: mayHaveBackups,
     onProtocolViolation: () => undefined,
     fileStatus: async ({ file, from }) => {
       if (file === DAILY_QUERY) return toFileStatus(isDaily() ? wholeFile(Buffer.from('yes'), 3) : null)
@@ -179,6 +179,7 @@ export class BackupPeer implements BackupSource {
     }
   }
 
+  /** @param from the byte offset at which to start the download, or null to ask only whether the peer has the file */
   async #request(
     file: string,
     from: number | null,

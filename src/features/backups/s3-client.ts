@@ -28,6 +28,7 @@ export interface BucketObject {
   readonly size: number
   /** The object's modification time, in milliseconds since 1970. */
   readonly at: number
+  /** The object's ETag. */
   readonly tag: string
 }
 

@@ -69,6 +69,7 @@ export class S3Destination implements BackupDestination {
 
   /** Returns the backup name in `s3://BUCKET/…/NAME`, or null if the URL has another bucket or prefix. */
   async nameIn(address: string): Promise<string | null> {
+    // Find the bucket first, because `#s3Url` is only a guess until then.
     await this.#withBucket(async () => undefined)
     const name = address.slice(this.#s3Url.length + 1).replace(/\.backup$/, '')
     return address.startsWith(`${this.#s3Url}/`) && BACKUP_NAME.test(name) ? name : null
@@ -318,6 +319,9 @@ export class S3Destination implements BackupDestination {
     throw new Error('the bucket has too many objects to list: use a dedicated prefix for the backups')
   }
 
+  /**
+   * Returns 'deleted' if the object has vanished since the listing, and null if it is damaged or S3 refuses the read.
+   */
   async #readHeader(
     bucket: BucketClient,
     { key, size, tag }: BucketObject,

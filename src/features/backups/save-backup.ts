@@ -47,6 +47,7 @@ export class BackupSaver {
     return this.#replicate(this.#locations.jobs.run(() => this.#create(name, isScheduled, restoredId)))
   }
 
+  /** Saves one backup per rollout, before the rollout changes anything. A failure is only logged. */
   async beforeChange(rollout: string): Promise<void> {
     if (rollout === this.#backedUpFor) return
 

@@ -126,6 +126,7 @@ export class ScheduledBackups {
     ]
   }
 
+  /** Saves the backup that is due, if it is this server's turn. The servers take turns in time windows. */
   async #saveInLocalWindow(cluster: BackupCluster, schedule: BackupSchedule): Promise<void> {
     // Fetch the other servers' backups first, because one of them may already have saved the backup that is due.
     await this.#peers.catchUp()
@@ -169,6 +170,7 @@ export class ScheduledBackups {
     const schedule = usesDefault && this.#defaultSchedule.isDaily ? DAILY_SCHEDULE : settings.schedule
 
     const hasQueriedPeers = Number.isFinite(this.#peers.caughtUpAt)
+    // A scheduled backup without a trigger (`occasion`) is a periodic one, which shows that some server has a schedule.
     const isUnscheduled =
       usesDefault &&
       schedule === null &&

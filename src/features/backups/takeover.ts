@@ -28,6 +28,7 @@ import { BackupError } from './backup-errors.ts'
 import { type ClusterSetup, differingSettings } from './core/setup.ts'
 import { extractFixedFlags, type SavedSettings } from './saved-settings.ts'
 
+/** What a datastore restore adopts from a backup besides the data. */
 export interface Takeover {
   /**
    * The manifests to apply after a datastore restore. If the backup contains no manifests, none are applied, because
@@ -59,11 +60,11 @@ export function buildTakeover(
   const unrecordedFlags = needsFlagCheck
     ? checkFixedFlags(saved?.fixed ?? {}, cluster.settings, backupLabel)
     : []
-  const packed = saved?.manifests.filter(({ packed }) => packed !== null) ?? []
+  const includedManifests = saved?.manifests.filter(({ packed }) => packed !== null) ?? []
   const lostManifests = saved?.manifests.filter(({ packed }) => packed === null) ?? []
 
   return {
-    manifests: packed.map(({ name, url, sha256 }) => ({ name, url, sha256 })),
+    manifests: includedManifests.map(({ name, url, sha256 }) => ({ name, url, sha256 })),
     isKnown: saved !== null,
     present: manifestsOf(cluster.settings),
     remarks: [

@@ -22,6 +22,7 @@ export interface ExistingBackupOptions extends Omit<ExistingK3s, 'workDirectory'
 
 export interface ExistingBackup extends Pick<K3sSnapshot, 'version'> {
   readonly bytes: number
+  /** The number of keys in etcd. */
   readonly keys: number
   /** The settings that the new cluster needs to use the imported datastore, or null if they are unknown. */
   readonly requiredSettings: NeededSettings | null

@@ -32,10 +32,12 @@ import { copyServer } from './copy-server.ts'
 import { parseServerArguments } from './node-args.ts'
 
 export interface ExistingK3s {
+  /** The k3s data directory. */
   readonly data: string
   /** The path of the k3s binary, or null to search the usual paths. */
   readonly binary: string | null
   readonly workDirectory: string
+  /** The directories that are searched for programs, in the format of $PATH. */
   readonly path: string
   /** Called before the data is copied and converted, which is slow. */
   onCopy(): void
@@ -177,6 +179,7 @@ async function takeSnapshot(
   const etcd = connectEtcd(keys)
   try {
     for (const prefix of droppedPrefixes) await etcd.deleteAll(ETCD_URL, prefix)
+    // An empty prefix matches all keys, and a limit of 0 only counts them.
     const { revision, count } = await etcd.list(ETCD_URL, '', 0)
     const nodes = await readNodes(etcd)
     await saveSnapshot(ETCD_URL, keys, path)
@@ -243,13 +246,13 @@ const temporaryServerFlags = (copyDirectory: string): string[] => [
 
 type StartK3s = ReturnType<typeof createK3sStarter>
 
-const createK3sStarter = (binary: string, path: string) => (args: readonly string[]) =>
+const createK3sStarter = (binary: string, searchPath: string) => (args: readonly string[]) =>
   streamProgram(binary, args, {
     mergesStderr: true,
     cwd: '/',
     graceMs: STOP_GRACE_MS,
     // Ignore the existing config files: they belong to the old cluster, and may name a server to join.
-    env: { PATH: path, K3S_CONFIG_FILE: '/dev/null' },
+    env: { PATH: searchPath, K3S_CONFIG_FILE: '/dev/null' },
     isEnvWhole: true,
   })
 
