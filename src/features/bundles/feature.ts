@@ -8,12 +8,12 @@ import { startBundles } from './loaded-bundles.ts'
 
 export function bundlesFeature(context: FeatureContext): Feature {
   const { config, driver } = context
-  const planned = (): ClusterSettings | null => driver.settings()?.settings ?? null
+  const plannedSettings = (): ClusterSettings | null => driver.settings()?.settings ?? null
   const bundles = startBundles({
     ...config,
     ...context,
     configuredSettings: config.settings.cluster,
-    plannedSettings: planned,
+    plannedSettings,
   })
   return {
     routes: bindRoutes(BUNDLE_ROUTES, {

@@ -44,6 +44,7 @@ export interface Bundles {
   load(path: string, signal: AbortSignal): Promise<BundleAnswer>
   /** Fetches a file from a bundle that was loaded on any machine. */
   get(request: BundleFileRequest, signal: AbortSignal): Promise<BundleFileAnswer>
+  /** Finds an OS image by name in this machine's bundles, newest first. */
   system(name: string): Promise<{ readonly file: BundledFile; readonly path: string } | null>
   /** Lists the k3s binaries in this machine's bundles, newest first. */
   k3s(): (Pick<BundledFile, 'arch' | 'sha256'> & { readonly version: string })[]
@@ -169,10 +170,10 @@ class LoadedBundles implements Bundles {
   }
 
   #requireCompatible(path: string, manifest: BundleManifest): void {
-    const { configuredSettings: configured, etcd, plannedSettings: planned } = this.#options
-    const settings = planned()
+    const { configuredSettings, etcd, plannedSettings } = this.#options
+    const settings = plannedSettings()
     const incompatibility = findIncompatibility(manifest, {
-      settings: settings ?? configured,
+      settings: settings ?? configuredSettings,
       etcd,
       isFormed: settings !== null,
       arch: hostArchitecture(),

@@ -52,7 +52,7 @@ export const manifestSchema = z.object({
   network: z.string().max(200),
   distribution: z.object({ kind: z.string().max(32), version: z.string().max(64).nullable() }),
   files: z.array(fileSchema).max(BUNDLE_FILES_MAX),
-  /** The muster packages, for machines on which muster is not installed yet. */
+  /** The packages with which muster itself is installed or updated. */
   muster: z.array(packageSchema).max(PACKAGES_MAX).optional(),
 })
 export type BundleManifest = Readonly<z.infer<typeof manifestSchema>>

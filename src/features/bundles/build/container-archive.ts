@@ -52,6 +52,7 @@ export async function archiveContainer(
   for (const { config, layers } of manifests) {
     const content = await blobs.document(config)
     if (document.kind === 'manifest') {
+      // An image without an index has one platform. `chooseManifest` throws if it is not the requested one.
       const platform = parseConfig(content, `the configuration of ${blobs.name}`)
       for (const architecture of architectures) {
         chooseManifest([{ ...config, platform }], blobs.name, architecture)

@@ -12,6 +12,7 @@ import { type ImageReference, parseReference } from '../../../host/os/images/reg
 import type { BundledFile } from '../manifest.ts'
 
 export interface BundlePart extends Pick<BundledFile, 'what' | 'name' | 'arch' | 'architectures' | 'source'> {
+  /** The file's name in the bundle. */
   readonly file: string
   readonly from: PartSource
 }
@@ -184,6 +185,7 @@ export function parseOsImagePart(arg: string, architectures: readonly string[]):
   const reference = text === undefined ? null : parseReference(text)
   if (reference !== null) {
     const { repository, target, digest } = reference
+    // Name the file after the tag, or after the first 12 hex digits of `sha256:DIGEST`.
     const name = safeFileName(
       `${posix.basename(repository)}-${digest === null ? target : digest.slice(7, 19)}.tar`,
     )

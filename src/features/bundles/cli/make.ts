@@ -82,7 +82,7 @@ export function addBundleMake(bundle: Command, context: Context): void {
 }
 
 async function make(files: readonly string[], options: Options, context: Context): Promise<void> {
-  const { io, printNote, terminal, setExitCode: end } = context
+  const { io, printNote, terminal, setExitCode } = context
   const config = readConfig({ files, env: io.env, flags: {}, isForOthers: true })
   const { network } = config.settings
   const origin = buildOriginOptions(config)
@@ -148,7 +148,7 @@ async function make(files: readonly string[], options: Options, context: Context
   if (bundle === null) {
     showProgress('')
     printNote('interrupted: run the same command again to continue')
-    return end(EXIT.failed)
+    return setExitCode(EXIT.failed)
   }
 
   if (options.json) return context.printJson({ file: output, bundle, remarks: warnings })
