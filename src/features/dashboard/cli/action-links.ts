@@ -10,7 +10,7 @@ import type { Html } from '../markup.ts'
 import type { DashboardActions } from '../render.ts'
 import { DASHBOARD_ACTIONS } from './actions.ts'
 
-type ActionLink = readonly [words: string, label: string, known?: Readonly<Record<string, string>>]
+type ActionLink = readonly [command: string, label: string, prefilled?: Readonly<Record<string, string>>]
 
 export const formPath = (command: string): string => `do/${command.replace(' ', '-')}`
 

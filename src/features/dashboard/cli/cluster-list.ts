@@ -13,7 +13,7 @@ export const clustersPage = (sites: readonly SiteSummary[], base: string, now: D
     base,
     html`<section><table id="clusters"><thead><tr><th>cluster</th><th>state</th><th>alive</th><th>rollout</th><th>worst problem</th></tr></thead>
 <tbody>${sites.map((site) => renderClusterRow(site, base, now))}</tbody></table></section>`,
-    15,
+    15, // seconds between refreshes
   )
 
 function renderClusterRow(site: SiteSummary, base: string, now: Date): Html {
@@ -31,7 +31,7 @@ function renderClusterRow(site: SiteSummary, base: string, now: Date): Html {
   } = site
   const tone = isReachable ? stateTone(state) : 'bad'
   const lastSeen = seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`
-  // An error from the rendezvous has a more recent time than this computer's last contact.
+  // `offlineMs` is set if the rendezvous reported the outage. Its message then has a more recent time than `seenAt`.
   const unreachableText =
     site.offlineMs !== undefined ? errorMessage : `${errorMessage ?? ''}; last seen ${lastSeen}`
   const worstProblem =

@@ -10,6 +10,10 @@ import { errorText } from '../../../core/base/error-text.ts'
 import type { Asset } from '../assets.ts'
 import type { Html } from '../markup.ts'
 
+/**
+ * @param base the target of the "Back" link and the path of the style sheet, or null to omit both
+ * @param isRunning true for the page of an unfinished action, which reloads every two seconds
+ */
 export const smallPage = (title: string, base: string | null, body: Html, isRunning = false): Html =>
   htmlDocument(
     title,
