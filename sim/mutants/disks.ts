@@ -41,7 +41,7 @@ export const diskMutants: readonly Mutant[] = [
   bug(
     'a partition leads to a stored clear key',
     'core/unlock-servers',
-    'drop.length === bindings.length',
+    'bindingsToRemove.length === bindings.length',
     'true',
   ),
   bug(

@@ -78,16 +78,16 @@ export class Binder {
 
     // Read the member list again, because an unlock server may have left the cluster during the unlock tests above.
     const disk = { bindings, hasClearKey: clearKey !== undefined }
-    const { hasClearKey, bindingsToRemove: drop } = planHeaderUpdate(
+    const { hasClearKey: needsClearKey, bindingsToRemove } = planHeaderUpdate(
       { ...clusterView(), tang },
       disk,
       working,
     )
-    await this.#changeKeySlots(drop, clearKey?.slot, hasClearKey)
+    await this.#changeKeySlots(bindingsToRemove, clearKey?.slot, needsClearKey)
 
-    const remainingBindings = bindings.filter((binding) => !drop.includes(binding))
+    const remainingBindings = bindings.filter((binding) => !bindingsToRemove.includes(binding))
     this.report = {
-      hasClearKey,
+      hasClearKey: needsClearKey,
       takesRecoveryKey,
       keepers: this.#reportServers(tang, remainingBindings),
       fault: firstError,
@@ -165,6 +165,10 @@ export class Binder {
     }
   }
 
+  /**
+   * Tests a binding, and records the result in `#verifiedAt`. After a recent unlock test, it is enough that the unlock
+   * server still has the key.
+   */
   async #verify(binding: StoredBinding): Promise<void> {
     const { slot, keeper: unlockServer, key, jwe } = binding
     const isRecentlyVerified = this.#isRecentlyVerified(jwe)
@@ -183,11 +187,13 @@ export class Binder {
    * necessary.
    */
   async #ensureBinding(server: UnlockServer, bindings: readonly StoredBinding[]): Promise<StoredBinding> {
-    const { clusterView, requestOffer: askOffer, paths, log } = this.#options
+    const { clusterView, requestOffer, paths, log } = this.#options
     const { self } = clusterView()
     const { id, name, thumbprint } = server
     const tangOffer = isTang(server) ? await this.#clevis.fetchOffer(server) : null
 
+    // A binding to a Tang server must use its current key. A binding to a member must belong to this machine's current
+    // ID.
     const existing = bindings
       .filter(
         (binding) =>
@@ -196,7 +202,7 @@ export class Binder {
       .find(({ owner, key }) => (tangOffer ? key === tangOffer.key : owner === self))
     if (existing) return existing
 
-    const offer = tangOffer ?? (await askOffer(id))
+    const offer = tangOffer ?? (await requestOffer(id))
     if (!tangOffer) await this.#clevis.find(offer.key)
     const jwe = await this.#clevis.encrypt(newPassphrase(), server, offer)
     const token = {

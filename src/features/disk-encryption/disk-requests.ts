@@ -23,6 +23,7 @@ export const TANG_OFFER_CALL: DedicatedCall<object, TangOffer> = {
   response: offerSchema,
 }
 
+/** `keeps` lists the IDs of the machines that the member holds a Tang key for. It is empty unless `withKeys` is set. */
 const stateSchema = z.object({ report: diskReportSchema.nullable(), keeps: z.array(z.string().max(128)) })
 
 export const DISK_STATE_CALL: DedicatedCall<{ withKeys: boolean }, z.infer<typeof stateSchema>> = {

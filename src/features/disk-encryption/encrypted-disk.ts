@@ -52,6 +52,7 @@ export class EncryptedDisk {
   #reports: readonly MemberDisk[] = []
   /** The IDs of the members whose disks are not encrypted. */
   readonly #unencrypted = new Set<string>()
+  /** The last error of each loop that is failing, by the description of its task. */
   readonly #errors = new Map<string, string>()
 
   constructor(options: EncryptedDiskOptions) {
@@ -79,7 +80,7 @@ export class EncryptedDisk {
       const membersToQuery = this.#clusterView().otherMembers.filter(
         (member) => isServer || member.isServer || owners.has(member.id),
       )
-      this.#reports = await this.#queryDisks(membersToQuery, false)
+      this.#reports = await this.#queryDisks(membersToQuery, /* withKeys */ false)
       return backOffMs(++polls, INTERVAL_MIN_MS, INTERVAL_MAX_MS)
     })
 
@@ -118,6 +119,7 @@ export class EncryptedDisk {
 
   problems(): HostProblem[] {
     const plan = this.#options.plan()
+    // A member whose `keeps` is null did not respond to the last poll.
     const alive = new Set([
       this.#options.self,
       ...this.#reports.flatMap(({ id, keeps }) => (keeps === null ? [] : id)),
@@ -256,6 +258,7 @@ export class EncryptedDisk {
 /** Vetoes a reboot unless a test unlock of this machine's disk succeeds now. */
 export async function rebootVeto(paths: EncryptedDiskPaths, signal: AbortSignal): Promise<Veto | null> {
   const timeout = AbortSignal.timeout(REBOOT_TEST_TIMEOUT_MS)
+  // Without a mapper name, the unlock is only a test.
   if (await unlockWithServers(paths, null, AbortSignal.any([signal, timeout]))) return null
   return {
     message:

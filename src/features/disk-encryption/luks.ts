@@ -148,6 +148,7 @@ export class Luks {
     return metadataSchema.parse(JSON.parse(await this.#run(['luksDump', '--dump-json-metadata'])))
   }
 
+  /** Runs cryptsetup with the device between the leading arguments and the trailing one, which `[]` omits. */
   #run(leadingArgs: readonly string[], trailingArg: string | [] = [], input?: string): Promise<string> {
     return runTool('cryptsetup', ['--batch-mode', ...leadingArgs, this.#device, trailingArg].flat(), {
       input,

@@ -30,6 +30,7 @@ export class TangKeys {
     this.#paths = diskPaths
   }
 
+  /** Returns the node IDs of the members that this machine holds a key pair for. */
   owners(): string[] {
     return [...new Set(this.#files().map(ownerOf))]
   }

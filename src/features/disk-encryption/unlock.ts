@@ -33,8 +33,8 @@ export async function unlockWithServers(
   const luks = new Luks(device)
   const { clearKey, bindings } = await luks.read()
   const unlocked = new AbortController()
-  const ended = AbortSignal.any([signal, unlocked.signal])
-  const clevis = new Clevis(runDirectory, ended)
+  const stopSignal = AbortSignal.any([signal, unlocked.signal])
+  const clevis = new Clevis(runDirectory, stopSignal)
 
   const attempts = [
     ...(clearKey ? [async () => luks.open(clearKey.slot, clearKey.passphrase, name)] : []),
@@ -45,9 +45,9 @@ export async function unlockWithServers(
     do
       await attempt().then(
         () => unlocked.abort(),
-        () => sleep(RETRY_DELAY_MS, null, { signal: ended }).catch(() => null),
+        () => sleep(RETRY_DELAY_MS, null, { signal: stopSignal }).catch(() => null),
       )
-    while (!ended.aborted)
+    while (!stopSignal.aborted)
   }
 
   // Return as soon as one server has unlocked the disk. Aborting the requests to the other servers can take seconds.
@@ -111,7 +111,10 @@ export async function checkDisk({ device, run: runDirectory }: EncryptedDiskPath
   }
 }
 
-/** Returns the information that the console shows while the disk is locked. */
+/**
+ * Returns what the console shows while the disk is locked. `keepers` names the unlock servers, and `recoveryKey` is
+ * only the key's fingerprint.
+ */
 export async function lockedDiskInfo({ device }: EncryptedDiskPaths) {
   const { bindings, recovery } = await new Luks(device).read()
   return {

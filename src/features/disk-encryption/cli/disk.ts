@@ -84,10 +84,7 @@ function localDiskPaths(): EncryptedDiskPaths {
       )
 }
 
-async function check(
-  { json }: JsonOption,
-  { io, print, printJson, setExitCode: end }: Context,
-): Promise<void> {
+async function check({ json }: JsonOption, { io, print, printJson, setExitCode }: Context): Promise<void> {
   const result = await checkDisk(localDiskPaths(), io.stopSignal())
   const { isProtected, recoveryKey, keepers: unlockServers } = result
   if (
@@ -95,7 +92,7 @@ async function check(
     unlockServers.length === 0 ||
     unlockServers.some(({ fault: error }) => error !== null)
   ) {
-    end(EXIT.failed)
+    setExitCode(EXIT.failed)
   }
   if (json) return printJson(result)
 
@@ -125,6 +122,7 @@ async function open(
 
 async function waitUntilUnlocked(seconds: number, { print }: Context): Promise<void> {
   const paths = localDiskPaths()
+  // Encrypt the disk if it is new and still locked (`shut`).
   if (existsSync(paths.isNew) && existsSync(paths.shut)) await formatDisk(paths)
   const { keepers: unlockServers, recoveryKey, addresses } = await lockedDiskInfo(paths)
   const ended = new AbortController()

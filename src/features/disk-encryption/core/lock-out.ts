@@ -1,6 +1,6 @@
 /**
- * Determines which machines cannot unlock their disks, either now or after another machine leaves (rule 22 of
- * docs/protocol.md).
+ * Determines which machines cannot unlock their disks, either now or after another machine leaves. A reachable unlock
+ * server may leave only if each machine that depends on it has another one (rule 22 of docs/protocol.md).
  */
 
 import * as z from 'zod'
@@ -12,7 +12,9 @@ import { isTang } from './unlock-servers.ts'
 const textSchema = z.string().max(1_024)
 
 export const diskReportSchema = z.object({
+  /** Whether the disk's key is stored unencrypted on the disk, which then unlocks itself. */
   hasClearKey: z.boolean(),
+  /** Whether the key slot of the recovery key passed its last test. */
   takesRecoveryKey: z.boolean(),
   /** The disk's current and configured unlock servers. `opens` is true if the server passed its last unlock test. */
   keepers: z.array(z.object({ id: textSchema, name: textSchema, opens: z.boolean() })).max(64),
@@ -25,7 +27,8 @@ export const CHECK_UNLOCK_SERVERS_HINT =
   'keep the machine powered on until one of its unlock servers is back, because a reboot would require the recovery key. To test the unlock servers, run `muster disk check` on the machine'
 
 /**
- * Lists a disk's encryption problems. Unreachable unlock servers are not listed, because they are reported separately.
+ * Lists a disk's encryption problems. While another unlock server works, an unreachable member is not listed as
+ * failing, because it is reported separately. A failing Tang server is always listed.
  */
 export function diskProblems(name: string, report: DiskReport, aliveIds: ReadonlySet<string>): HostProblem[] {
   const recoverySlotProblem: HostProblem = {
@@ -93,6 +96,8 @@ export interface MemberDisk {
  * depends on the machine must report another working unlock server. A server that merely stores a key is not enough.
  */
 export function lockOutRefusal(departing: MemberDisk, remaining: readonly MemberDisk[]): Veto | null {
+  // A member may be able to unlock a disk if it holds a key for it, and passed the disk's last test. If the disk has
+  // not reported its tests, the key alone counts.
   const mayUnlock = (server: MemberDisk, { id, report }: MemberDisk): boolean =>
     server.keeps?.includes(id) === true &&
     (report?.keepers.some((unlockServer) => unlockServer.id === server.id && unlockServer.opens) ?? true)
@@ -101,6 +106,8 @@ export function lockOutRefusal(departing: MemberDisk, remaining: readonly Member
     disk.report?.keepers.some((unlockServer) => isTang(unlockServer) && unlockServer.opens) ||
     remaining.some((server) => mayUnlock(server, disk))
 
+  // At risk: the departing member holds a key for the disk, and no other unlock server is confirmed to work. Stranded:
+  // the disk also has no clear key, and the departing member is the only one that may unlock it.
   const atRisk = remaining.filter(
     (disk) => departing.keeps?.includes(disk.id) && (disk.report === null || !hasAlternative(disk)),
   )

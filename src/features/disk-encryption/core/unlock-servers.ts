@@ -53,8 +53,8 @@ export interface ClusterView {
  */
 const AGENTS_MAX = 3
 /**
- * If a disk has more Clevis bindings than this, the bindings to unreachable machines are removed. Each binding uses one
- * of LUKS2's 32 key slots.
+ * If a disk has more Clevis bindings than this and one of them works, all bindings that have not just been verified are
+ * removed. Each binding uses one of LUKS2's 32 key slots.
  */
 const BINDINGS_MAX = 16
 
@@ -67,6 +67,10 @@ function hasLeftPermanently(view: Pick<ClusterView, 'departedMembers'>, id: stri
   return reason != null && reason !== 'dead'
 }
 
+/**
+ * Returns the unlock servers that the disk should be bound to: the configured Tang servers if there are any, and
+ * otherwise all reachable servers and the nearest reachable agents. A revoked machine gets none.
+ */
 export function desiredUnlockServers(
   view: ClusterView,
   bindings: readonly Binding[],
@@ -76,6 +80,8 @@ export function desiredUnlockServers(
 
   const alive = view.otherMembers.filter(({ isAlive }) => isAlive)
 
+  // Rank the agents that are already bound first, so that bindings stay stable, and unencrypted agents last. The others
+  // are ranked by round-trip time.
   const distance = ({ id, rttMs, isUnencrypted }: Neighbour): number => {
     if (bindings.some(({ keeper: unlockServer }) => unlockServer.id === id)) return -1
     return isUnencrypted ? Number.MAX_VALUE : rttMs
@@ -96,6 +102,7 @@ export interface HeaderUpdate {
 
 /**
  * Decides which Clevis bindings to remove from a LUKS2 disk, and whether its key must be stored unencrypted to boot.
+ * `hasClearKey` is the disk's current state in the argument, and its desired state in the result.
  * @param verified one working binding for each unlock server that has just passed an unlock test
  */
 export function planHeaderUpdate(
@@ -116,6 +123,9 @@ export function planHeaderUpdate(
 
   const working = verified.filter((binding) => !hasLeft(binding))
 
+  // Whether a binding that is not among the working ones may work again. There must be room for it, a binding to a
+  // member must belong to this machine's current ID, and its unlock server must still be a candidate and have no other
+  // binding that works.
   const mayComeBack = ({ keeper: unlockServer, owner }: Binding): boolean =>
     bindings.length <= BINDINGS_MAX &&
     (isTang(unlockServer) || owner === self) &&
@@ -125,12 +135,12 @@ export function planHeaderUpdate(
   const isReplaced = (binding: Binding): boolean =>
     working.length > 0 && working.every(({ slot }) => slot !== binding.slot) && !mayComeBack(binding)
 
-  const drop = bindings.filter((binding) => hasLeft(binding) || isReplaced(binding))
+  const bindingsToRemove = bindings.filter((binding) => hasLeft(binding) || isReplaced(binding))
 
   // If no Clevis binding remains, the disk key must be stored unencrypted so that the machine can boot. Never do this
   // on a machine that has left the cluster, because its disk may be sold or discarded.
-  const isLockedOut = drop.length === bindings.length && isMember
-  return { bindingsToRemove: drop, hasClearKey: working.length === 0 && (hasClearKey || isLockedOut) }
+  const isLockedOut = bindingsToRemove.length === bindings.length && isMember
+  return { bindingsToRemove, hasClearKey: working.length === 0 && (hasClearKey || isLockedOut) }
 }
 
 /**
