@@ -74,6 +74,7 @@ async function reset(nodeArg: string, options: CommandOptions, context: Context)
     )
   }
 
+  // Without a reset ID, this is a dry run, which finds out whether and how the machine can be reset.
   const { way: method } = await prepare(machine, null, client)
   if (options.yes !== true) await beforeDeparture(client, name, context)
   const volumes = await previewDeparture(client, status, 'erase', machine, options.allowUnchecked)
