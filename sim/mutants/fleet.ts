@@ -42,7 +42,7 @@ export const fleetMutants: readonly FleetMutant[] = [
     name: 'fleet: a closed shop counts as cut off by the release',
     effect: 'stuck',
     file: `${CORE}/wave.ts`,
-    from: ' && unconfirmed.includes(siteKey(site))',
+    from: ' && unconfirmedSites.includes(siteKey(site))',
     to: '',
   },
   {

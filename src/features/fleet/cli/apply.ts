@@ -110,14 +110,14 @@ class FleetRun {
     this.#contextsWithoutWave = folder.unassignedContexts
 
     const connect = (desiredSite: DesiredSite): RemoteSite => {
-      const { name, savedContext: saved } = desiredSite
+      const { name, savedContext } = desiredSite
       const printNote = (text: string): void => progress.note(name, text)
       const site = { ...desiredSite, options: { ...options, yes: true as const } }
 
       try {
-        if (saved instanceof Error) throw saved
+        if (savedContext instanceof Error) throw savedContext
         return new RemoteSite(
-          { ...site, context: connections.contextOf(name, saved, printNote) },
+          { ...site, context: connections.contextOf(name, savedContext, printNote) },
           !isSelected(name),
         )
       } catch (error) {
@@ -169,7 +169,10 @@ class FleetRun {
     )
   }
 
-  /** A real run looks for drift only where it updates an app, and finds the faults later. */
+  /**
+   * Adds notes and drift (changes made with kubectl) to a site's preview. A dry run also lists the site's faults. A
+   * real run looks for drift only where it updates an app, and finds the faults later.
+   */
   async #inspect(site: RemoteSite): Promise<void> {
     const state = this.#runner.stateOf(site)
     const { waves } = this.#runner

@@ -1,4 +1,7 @@
-/** Compares a site's settings and image with the folder, using the code and the guards of the single-site commands. */
+/**
+ * Compares a site's settings, sealed settings and image with the folder, using the code and the guards of the
+ * single-site commands.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import { RESET_NOTE, refuseForeignToken, settingsFromFiles } from '../../../cli/config/apply.ts'
 import {
@@ -143,6 +146,7 @@ export const compareSettings: ComparePart = async (site, status) => {
   if (changes.length === 0) return null
 
   const requestedChanges = diffSettings(currentWithoutRevoked, withoutKeys(fromFiles.kept, revoked), secrets)
+  // A reset is a change that results only from a key that the folder omits.
   const resets = changes.filter(
     (change) => !requestedChanges.some((other) => isDeepStrictEqual(other, change)),
   )

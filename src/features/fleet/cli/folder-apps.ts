@@ -71,7 +71,10 @@ export async function loadSiteApps({ layers }: LayoutSite, reader: FolderReader)
   return { apps, retired: [...retired] }
 }
 
-/** A later path or URL has nothing to do with the repository of the chart that it replaces. */
+/**
+ * Merges an app's entry over that of an earlier layer. If a path or URL replaces a chart from a repository, the earlier
+ * entry's other keys are dropped, except for the namespace and, for an OCI URL, the version.
+ */
 function overlayEntry(base: AppEntry, override: AppEntry): AppEntry {
   const isReplaced = base.repo !== undefined && override.source !== undefined && !isChartName(override.source)
   if (!isReplaced) return { ...base, ...override }
@@ -150,10 +153,10 @@ async function loadValues(
   origin: AppSource,
   reader: FolderReader,
 ): Promise<string[]> {
-  const { writtenYaml: written } = reader.file
+  const { writtenYaml } = reader.file
   const texts: string[] = []
   for (const [index, item] of (entry.values ?? []).entries()) {
-    const itemPath = written.itemPath([...path, 'values'], index)
+    const itemPath = writtenYaml.itemPath([...path, 'values'], index)
     if (!origin.isChart) {
       throw reader.configError(
         itemPath,
@@ -163,7 +166,7 @@ async function loadValues(
     }
 
     if (typeof item !== 'string') {
-      const text = `${written.textAt(itemPath)}\n`
+      const text = `${writtenYaml.textAt(itemPath)}\n`
       texts.push(
         listValues(text).some((value) => reader.secrets.includes(value)) ? markDecrypted(text) : text,
       )

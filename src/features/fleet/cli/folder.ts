@@ -134,20 +134,21 @@ const lastLayerWith = (layers: readonly Layer[], key: keyof SiteEntry): Layer | 
   layers.findLast(({ entry }) => entry[key] !== undefined)
 
 function loadSettings({ layers }: LayoutSite, reader: FolderReader): ClusterFiles | null {
-  const { document, writtenYaml: written } = reader.file
+  const { document, writtenYaml } = reader.file
   const inlinePaths = new Map<string, KeyPath>()
   const files = layers.flatMap(({ entry, path: layerPath }) =>
     entry.settings.map((item, index) => {
-      const path = written.itemPath([...layerPath, 'settings'], index)
+      const path = writtenYaml.itemPath([...layerPath, 'settings'], index)
       if (typeof item === 'string') return reader.resolvePath(path, item)
       const name = `${document.file} (${formatKeyPath(path)})`
-      inlinePaths.set(name, written.keysAt(path).join() === 'muster' ? [...path, 'muster'] : path)
+      // Inline settings may be wrapped in a single `muster` key, as in a configuration file.
+      inlinePaths.set(name, writtenYaml.keysAt(path).join() === 'muster' ? [...path, 'muster'] : path)
       return name
     }),
   )
   if (files.length === 0) return null
 
-  const texts = new Map([...inlinePaths].map(([name, path]) => [name, `muster: ${written.textAt(path)}`]))
+  const texts = new Map([...inlinePaths].map(([name, path]) => [name, `muster: ${writtenYaml.textAt(path)}`]))
   try {
     return reader.cached(['settings', files], () => withoutManifests(readClusterFiles(files, {}, texts)))
   } catch (error) {
@@ -204,6 +205,7 @@ async function loadBucket(
   const credentials = keys.credentials && reader.resolvePath([...path, 'credentials'], keys.credentials)
   const bucket = await reader.load(path, keys, () => readBucket({ url, region, credentials }, reader.context))
 
+  // The path of a site's own entry is ['sites', NAME].
   const hasSiteUrl = layers.some((layer) => layer.path[1] === name && layer.entry.bucket?.url !== undefined)
   const siteUrl = hasSiteUrl ? bucket.url : `${bucket.url}/${name}`
   const otherSite = sitesByUrl.get(siteUrl)

@@ -1,4 +1,7 @@
-/** Compares a site's revocations and key labels with the folder (rule 29 of docs/protocol.md). */
+/**
+ * Compares a site's revocations and key labels with the folder. A site remembers revoked keys, and authorizes them
+ * again only if a command reinstates them (rule 29 of docs/protocol.md).
+ */
 import { settingsFromFiles } from '../../../cli/config/apply.ts'
 import { sendSettings } from '../../../cli/config/change-settings.ts'
 import { fetchKeyRecords, refuseLockout } from '../../../cli/operator/allowed-keys.ts'

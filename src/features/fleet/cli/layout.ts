@@ -37,11 +37,11 @@ export function buildLayout(
   reader: LayoutReader,
   { byName: validContexts, invalidEntries: invalidContexts }: ClusterContexts,
 ): Layout {
-  const { fleet, writtenYaml: written } = reader.file
+  const { fleet, writtenYaml } = reader.file
   const contexts = [...validContexts.keys(), ...invalidContexts.keys()]
   const groups = new Map(Object.entries(fleet.groups))
   const selectors = fleet.waves.map(({ sites }) => sites)
-  const entries = written.keysAt(['sites'])
+  const entries = writtenYaml.keysAt(['sites'])
 
   // A wave or group can name a site before it has a context, or after its context was removed.
   const namedSites = [...selectors, ...groups.values()]
@@ -77,28 +77,31 @@ function noContextError(name: string, invalid: Error | undefined): CliError {
   return new CliError('MUSTER_E_CONTEXTS', `no context is called ${name}`, hint, { isMissing: true })
 }
 
-/** Throws for a mistake in the names (rule 24 of docs/protocol.md). Returns the patterns that match no site. */
+/**
+ * Throws for a mistake in the names, because a command must affect only the clusters that the user meant (rule 24 of
+ * docs/protocol.md). Returns the names and patterns that match no site.
+ */
 export function checkLayout(
   layout: Layout,
   reader: LayoutReader,
   { byName: validContexts, invalidEntries: invalidContexts }: ClusterContexts,
 ): string[] {
-  const { waves, groups, unassignedContexts: unplaced } = layout
+  const { waves, groups, unassignedContexts } = layout
   const contexts = [...validContexts.keys(), ...invalidContexts.keys()]
   checkGroups(groups, contexts, reader)
   checkGroupMembers(groups, contexts, reader)
   checkWaveMembers(groups, contexts, reader)
 
-  const { fleet, writtenYaml: written } = reader.file
+  const { fleet, writtenYaml } = reader.file
   const sitesInWaves = waves.flatMap(({ sites }) => sites.map(({ name }) => name))
   const selectors = new Set([...fleet.waves.map(({ sites }) => sites), ...groups.values()].flat())
   const unmatched = [...selectors].filter(
-    (selector) => !selectsAny(selector, [...sitesInWaves, ...unplaced], groups),
+    (selector) => !selectsAny(selector, [...sitesInWaves, ...unassignedContexts], groups),
   )
 
-  for (const key of written.keysAt(['sites'])) {
+  for (const key of writtenYaml.keysAt(['sites'])) {
     if (selectsAny(key, sitesInWaves, groups) || unmatched.includes(key)) continue
-    if (selectsAny(key, unplaced, groups)) {
+    if (selectsAny(key, unassignedContexts, groups)) {
       throw reader.configError(['sites', key], 'is in no wave', 'add the site to a wave')
     }
     const hint = `${didYouMeanHint(key, sitesInWaves, 'sites')}. If the site has no context yet, list its name in a wave too`
@@ -143,7 +146,7 @@ function checkGroupMembers(groups: Groups, contexts: readonly string[], reader: 
 
 /** A mistyped name would move the real site to another wave, or leave it without the release. */
 function checkWaveMembers(groups: Groups, contexts: readonly string[], reader: LayoutReader): void {
-  const { fleet, writtenYaml: written } = reader.file
+  const { fleet, writtenYaml } = reader.file
   const listedNames = fleet.waves.flatMap(({ sites }) => sites)
   const candidates = [...contexts, ...groups.keys()].filter((name) => !listedNames.includes(name))
   const unusedGroups = candidates.filter((name) => groups.has(name) && !hasEntry(name, reader))
@@ -163,7 +166,7 @@ function checkWaveMembers(groups: Groups, contexts: readonly string[], reader: L
       if (hasEntry(name, reader)) continue
       const suggestion = similarName(name, candidates)
       if (suggestion !== undefined) {
-        throw typoError(written.itemPath(['waves', wave, 'sites'], index), name, suggestion, reader)
+        throw typoError(writtenYaml.itemPath(['waves', wave, 'sites'], index), name, suggestion, reader)
       }
     }
   }

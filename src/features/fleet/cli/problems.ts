@@ -34,11 +34,12 @@ export const findRelayAnswer = (error: unknown): RelayError['answer'] =>
   error instanceof Error && error.cause instanceof RelayError ? error.cause.answer : null
 
 /** Returns how long ago this computer or a rendezvous last saw a site that has not answered, or null if that is unknown. */
-export function lastSeenMs(error: unknown, { savedContext: saved, context }: Site): number | null {
+export function lastSeenMs(error: unknown, { savedContext, context }: Site): number | null {
   const answer = findRelayAnswer(error)
+  // Any other answer from the rendezvous does not show that the site is offline, so it counts as just seen.
   if (answer !== null && answer.kind !== 'offline') return 0
 
-  const lastSeenAt = saved instanceof Error ? null : saved.seen
+  const lastSeenAt = savedContext instanceof Error ? null : savedContext.seen
   const savedMs = context.io.now().getTime() - (Date.parse(lastSeenAt ?? '') || 0)
   if (answer?.forMs != null) return Math.min(answer.forMs, savedMs)
   // muster does not update a shared contexts file, so an old time in that file proves nothing.

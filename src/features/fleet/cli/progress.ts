@@ -65,7 +65,7 @@ export class Progress {
     const sites = names.flatMap((name) => this.#sites.get(name) ?? [])
     const remainingMs = sites
       .filter(({ phase }) => phase === 'soaking')
-      .map(({ soak: soakNote }) => soakMs - soakNote.steadyMs)
+      .map(({ soak }) => soakMs - soak.steadyMs)
     const soakNote =
       remainingMs.length === 0 ? '' : `; ${durationText(Math.max(...remainingMs))} of the soak left`
     return sanitizeText(`${title}: ${formatStateCounts(sites.map(({ phase }) => phase))}${soakNote}`)

@@ -19,7 +19,10 @@ export class UrgentChanges {
     this.#runner = runner
   }
 
-  /** A site that does not get its new key here gets it, or fails, in its wave. */
+  /**
+   * Sends new credentials for an unchanged bucket URL. A site that does not get them here gets them, or fails, in its
+   * wave.
+   */
   async replaceBucketKeys(sites: readonly RemoteSite[]): Promise<void> {
     const replaceKey = async (site: RemoteSite): Promise<void> => {
       const { phase, pending } = this.#runner.stateOf(site)
@@ -62,7 +65,10 @@ export class UrgentChanges {
     else this.#unrevoked.set(site, result.kind === 'later' ? 'offline' : 'failed')
   }
 
-  /** A site may have come online in a wave that the run never reached, or only to refuse the folder. */
+  /**
+   * Tries once more at the sites that were offline. Such a site may have come online in a wave that the run never
+   * reached, or only to refuse the folder.
+   */
   async revokeAtMissedSites(): Promise<void> {
     const missedSites = [...this.#unrevoked].filter(([, cause]) => cause === 'offline')
     await Promise.all(missedSites.map(([site]) => this.#limitReads(() => this.#revokeAt(site, true, 1))))

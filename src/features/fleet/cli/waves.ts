@@ -1,4 +1,9 @@
-/** Runs the waves in order. This file only queries the sites and acts on them; every decision is made in ../core. */
+/**
+ * Runs the waves in order. This file only queries the sites and acts on them; every decision is made in ../core.
+ *
+ * The sites of the first wave are the pilots. A mark is an entry in the pilots' release records. It says that a site of
+ * a later wave is being changed, and has not passed its soak yet (../core/baseline.ts).
+ */
 import { setMaxListeners } from 'node:events'
 import type { Clock } from '../../../host/base/clock.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
@@ -91,6 +96,7 @@ export type RunOutcome = { readonly kind: 'passed' | 'scheduled' } | (Halt & { r
 
 export class WaveRunner {
   #waves: readonly Wave[]
+  /** Whether a site of a later wave goes first, because no site of the first wave takes part in the run. */
   #hasSubstitute = false
   readonly #options: WaveRunOptions
   readonly #states = new Map<SiteAccess, SiteState>()
@@ -98,6 +104,7 @@ export class WaveRunner {
   readonly #limitChanges = limitConcurrency(CONCURRENT_CHANGES_MAX)
   /** The sites that the records of the first wave mark as unconfirmed. */
   readonly #unconfirmedMarks = new Set<RecordKey>()
+  /** The parts that differed at any site in the preview. */
   #release: readonly Part[] = []
   /** The index of the first wave whose image waits for a maintenance window. */
   #scheduledWave: number | null = null
@@ -141,6 +148,7 @@ export class WaveRunner {
     this.#waves = this.#waves.map((wave) => ({ ...wave, sites: wave.sites.filter(isKept) }))
   }
 
+  /** If the first wave is empty and there is something to change, moves one site into a new first wave of its own. */
   #ensurePilot(): void {
     const [firstWave] = this.#waves
     if (firstWave === undefined || firstWave.sites.length > 0 || this.#release.length === 0) return
@@ -317,6 +325,7 @@ export class WaveRunner {
     this.#setState(site, withFailedImageJudged(afterScan(state, scanResult), this.#release))
   }
 
+  /** Checks that a site which has finished its soak still matches the folder. An unreachable site gets a second try. */
   async #verify(site: SiteAccess): Promise<void> {
     const state = this.stateOf(site)
     if (!hasSoaked(state)) return
@@ -355,11 +364,11 @@ export class WaveRunner {
       return false
     }
 
-    const opening = state.baseline && recordBeforeChange(state.baseline, change.part)
-    if (opening !== null) {
+    const recordUpdate = state.baseline && recordBeforeChange(state.baseline, change.part)
+    if (recordUpdate !== null) {
       // The write may fail, because a missing entry only makes a later run stricter.
-      await site.writeRecord(opening.entries)
-      this.#setState(site, { ...state, baseline: opening.baseline })
+      await site.writeRecord(recordUpdate.entries)
+      this.#setState(site, { ...state, baseline: recordUpdate.baseline })
     }
     return true
   }
@@ -379,7 +388,7 @@ export class WaveRunner {
     await Promise.all(writes.map(({ site, entries }) => this.#limitReads(() => site.writeRecord(entries))))
   }
 
-  /** Returns whether any pilot has answered. */
+  /** Loads the pilots' marks into `#unconfirmedMarks`. Returns whether any pilot has answered. */
   async #readMarks(): Promise<boolean> {
     const answers = await this.#queryPilots((pilot) => pilot.readRecord())
     const records = answers.filter((record) => record !== null)

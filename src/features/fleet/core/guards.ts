@@ -16,6 +16,7 @@ export const namedOsRelease = (name: string, images: OsRelease['images']): OsRel
   images,
 })
 
+/** Compares the folder's image with what the site runs, and with its latest OS rollout. */
 export function imageState(
   status: StatusDocument,
   release: OsRelease,
@@ -49,7 +50,10 @@ export function awaitsImageReport(status: StatusDocument, release: OsRelease): b
 export const needsDowntime = ({ nodes }: StatusDocument): boolean =>
   nodes.filter(({ role }) => role === 'server').length < 3
 
-/** Whether the leader may refuse a change only because of work that ends by itself. */
+/**
+ * Whether the leader may refuse a change only because of work that ends by itself: a disruption lock (`act`), a
+ * machine's rollout step (`turns`), or a rollout of the settings.
+ */
 export const isSiteBusy = (status: StatusDocument): boolean =>
   status.act !== null ||
   status.turns.length > 0 ||

@@ -433,11 +433,11 @@ export function afterChange(site: SiteState, result: ChangeResult, now: number, 
   if (result.kind === 'later') return waitOrTimeOut(site, result.why, rules, result.hint)
 
   const [part, ...pending] = site.pending
-  const sent = result.kind === 'sent' && part !== undefined ? [...site.sentParts, part] : site.sentParts
+  const sentParts = result.kind === 'sent' && part !== undefined ? [...site.sentParts, part] : site.sentParts
   return {
     ...site,
     pending,
-    sentParts: sent,
+    sentParts,
     progress: { at: now, reasons: [] },
     checkedAt: now,
     soak: NEW_SOAK,

@@ -1,4 +1,7 @@
-/** Decides whether a site's apps have stayed ready for the soak time (rule 26 of docs/protocol.md). */
+/**
+ * Decides whether a site's apps have stayed ready for the soak time. Time in which their readiness is unknown does not
+ * count (rule 26 of docs/protocol.md).
+ */
 import type { Health, ObservedReadiness } from './health.ts'
 
 export type SoakObservation =
@@ -47,7 +50,10 @@ export const NEW_SOAK: Soak = {
 /** One interruption only starts the soak again, because many apps exit once while their database starts. */
 const INTERRUPTIONS_MAX = 1
 
-/** @param elapsedMs the time since the previous observation */
+/**
+ * Advances a site's soak by one observation.
+ * @param elapsedMs the time since the previous observation
+ */
 export function soakAfter(
   soak: Soak,
   observation: SoakObservation,
