@@ -3,6 +3,8 @@
  * single failure would take down all apps. The leader writes a HelmChartConfig for Traefik, and sets those fields of
  * CoreDNS that k3s' manifest leaves unset.
  *
+ * If the cluster has a shared address, the leader also lets k3s' load balancer tolerate the servers' taints.
+ *
  * An annotation records what muster last wrote. A value that differs was set by an operator, and is left alone.
  */
 
@@ -169,6 +171,9 @@ const valuesSchema = z.object({ tolerations: tolerationsSchema })
 
 const computeDigest = (text: string): string => sha256Hex(text).slice(0, 16)
 
+/**
+ * Updates Traefik's HelmChartConfig, unless an operator has written it. Returns the add-on if its values were written.
+ */
 export async function spreadIngress(api: ApiRequester, nodes: Nodes): Promise<ScaledAddOns> {
   const chart = await readObject(api, `${HELM_API_PATH}/helmcharts/traefik`, helmSchema)
   const path = `${HELM_API_PATH}/helmchartconfigs/traefik`

@@ -40,7 +40,7 @@ export function startSpreadingApps(context: FeatureContext, isEnabled: () => boo
       const hasPull = nextPull(triedPulls, index, true, now).action.kind !== 'none'
       if (!hasPull && spreadApps(state, index, now).actions.length === 0) return index
     }
-    return new WorkloadIndex(await readWorkloads(api, false), members(), clock.now())
+    return new WorkloadIndex(await readWorkloads(api, /* isBrief */ false), members(), clock.now())
   }
 
   const runPass = async (client: LocalApiClient): Promise<void> => {

@@ -45,6 +45,7 @@ export async function addBalancerTolerations(api: ApiRequester, keys: readonly s
   if (keys.length === 0) return []
 
   const desired = JSON.stringify(keys.map((key) => ({ key, operator: 'Exists' })))
+  // Change a Service only if it has no tolerations yet, or still has those that muster wrote.
   const outdatedServices = (await listObjects(api, '/api/v1/services', serviceSchema)).filter(
     ({ metadata: { annotations }, spec }) =>
       spec.type === 'LoadBalancer' &&

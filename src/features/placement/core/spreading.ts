@@ -53,8 +53,8 @@ export function spreadApps(
   index: WorkloadIndex,
   now: number,
 ): { readonly state: SpreadState; readonly actions: readonly SpreadAction[] } {
-  const crowded = new Map<string, number>()
-  const moves = new Map<string, { readonly pod: AppPod; readonly at: number }>()
+  const crowdedSince = new Map<string, number>()
+  const pendingEvictions = new Map<string, { readonly pod: AppPod; readonly at: number }>()
   const actions: SpreadAction[] = []
   const dueEvictions: { readonly key: string; readonly pod: AppPod; readonly since: number }[] = []
 
@@ -65,15 +65,17 @@ export function spreadApps(
     const [pod] = servingPods.sort((a, b) => b.createdAt - a.createdAt)
     if (crowding === null || pod === undefined) continue
 
-    const move = previous.pendingEvictions.get(key)
+    const eviction = previous.pendingEvictions.get(key)
     // Check whether an earlier eviction took effect. A PodDisruptionBudget may have kept the pod running.
-    const hasLeft = move !== undefined && servingPods.every(({ uid }) => uid !== move.pod.uid)
-    if (hasLeft && crowding.cause === 'short') moves.set(key, move)
+    const hasLeft = eviction !== undefined && servingPods.every(({ uid }) => uid !== eviction.pod.uid)
+    // `short` means that not all replicas are ready, so the replacement is still starting. Only an app that is on one
+    // machine by `chance`, or whose last eviction was `refused`, can be spread.
+    if (hasLeft && crowding.cause === 'short') pendingEvictions.set(key, eviction)
     if (crowding.cause !== 'chance' && crowding.cause !== 'refused') continue
 
     if (hasLeft) actions.push({ kind: 'give-up', pod })
     const since = previous.crowdedSince.get(key) ?? now
-    crowded.set(key, since)
+    crowdedSince.set(key, since)
     if (now - since >= EVICT_AFTER_MS) dueEvictions.push({ key, pod, since })
   }
 
@@ -81,19 +83,19 @@ export function spreadApps(
   const [nextEviction] = dueEvictions.sort(
     (a, b) => a.since - b.since || Number(isSystemApp(b.pod)) - Number(isSystemApp(a.pod)),
   )
-  if (nextEviction !== undefined && [...moves.values()].every(({ at }) => now - at >= MOVE_TIMEOUT_MS)) {
-    crowded.delete(nextEviction.key)
-    moves.set(nextEviction.key, { pod: nextEviction.pod, at: now })
+  if (
+    nextEviction !== undefined &&
+    [...pendingEvictions.values()].every(({ at }) => now - at >= MOVE_TIMEOUT_MS)
+  ) {
+    crowdedSince.delete(nextEviction.key)
+    pendingEvictions.set(nextEviction.key, { pod: nextEviction.pod, at: now })
     actions.push({ kind: 'evict', pod: nextEviction.pod })
   }
 
-  return { state: { crowdedSince: crowded, pendingEvictions: moves }, actions }
+  return { state: { crowdedSince, pendingEvictions }, actions }
 }
 
 /** Whether a pod eviction for rebalancing is in progress or due. The caller polls more often while this is true. */
-export const isSpreading = (
-  { crowdedSince: crowded, pendingEvictions: moves }: SpreadState,
-  now: number,
-): boolean =>
-  [...moves.values()].some(({ at }) => now - at < MOVE_TIMEOUT_MS) ||
-  [...crowded.values()].some((since) => now - since >= EVICT_AFTER_MS)
+export const isSpreading = ({ crowdedSince, pendingEvictions }: SpreadState, now: number): boolean =>
+  [...pendingEvictions.values()].some(({ at }) => now - at < MOVE_TIMEOUT_MS) ||
+  [...crowdedSince.values()].some((since) => now - since >= EVICT_AFTER_MS)
