@@ -17,6 +17,7 @@ import { buildOutcomeSchema } from '../../host/base/outcome.ts'
 import { backupSchema, takeoverSchema } from '../backups/api.ts'
 import { volumePreviewSchema } from '../volumes/core/listing.ts'
 
+/** The items that a recovery cannot restore or still waits for, each with the reason. */
 export const missingSchema = z.array(z.object({ what: z.string(), why: z.string() }))
 
 const previewSchema = z.object({

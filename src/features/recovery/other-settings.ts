@@ -69,6 +69,10 @@ function restoreRevocations(
   }
 }
 
+/**
+ * Restores the webhook or the heartbeat. Returns the command for that, the reason against it, or null if none is
+ * needed.
+ */
 function restoreReceiver<Value>(
   saved: unknown,
   setting: Restorable<Value>,

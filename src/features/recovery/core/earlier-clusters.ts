@@ -37,6 +37,7 @@ export function recoveryCandidates<T extends Backup>(
     !about.isScheduled || about.restoredFrom !== undefined || clusters.get(about.cluster)?.length !== 1
 
   const newestPerCluster = [...clusters.values()].flatMap((clusterBackups) => clusterBackups.slice(0, 1))
+  // Apply the tests in order, and skip a test that no remaining backup passes.
   const likelyBackups = [hasNoSuccessor, wasUsed, canDecrypt].reduce(
     (remaining, test) => (remaining.some(test) ? remaining.filter(test) : remaining),
     newestPerCluster,
@@ -72,6 +73,7 @@ export const isMisdated = (
 
 /** Whether the date at the end of a backup's default name, such as shop-20261220-073018, is much later than `at`. */
 export function isNamedMuchNewer(name: string, at: number): boolean {
+  // Both sides are digits from the year downwards, so they can be compared as text.
   const digits = /-(\d{8})-(\d{6})$/.exec(name)?.slice(1).join('') ?? ''
   return digits > new Date(at + MUCH_NEWER_THRESHOLD_MS).toISOString().replace(/\D/g, '')
 }

@@ -40,14 +40,14 @@ const NEVER_RESTORED: MergeInputs['obstacles'] = {
 }
 
 export function mergeSettings(inputs: MergeInputs): { wanted: ClusterSettings; missing: UnrestoredItem[] } {
-  const { savedSetup: saved, current } = inputs
+  const { savedSetup, current } = inputs
   const { keys, missing } = mergeKeys(inputs)
   const { readers: _, ...otherFields } = current.settings
   let desired: ClusterSettings = { ...otherFields, ...parseAuthorizedKeys(keys) }
 
-  for (const name of differingSettings(saved.settings, current.settings)) {
+  for (const name of differingSettings(savedSetup.settings, current.settings)) {
     if (name === 'operators' || name === 'readers') continue
-    const value = settingOf(saved.settings, name)
+    const value = settingOf(savedSetup.settings, name)
     // If the backup lacks a setting that was introduced in a later release, keep the new cluster's value.
     if (value === undefined && SETTINGS[name].newClusterDefault) continue
 
@@ -73,14 +73,15 @@ function obstacleTo(name: SettingName, inputs: MergeInputs): string | null {
     : (inputs.obstacles[name] ?? NEVER_RESTORED[name] ?? null)
 }
 
+/** Whether the user has set a setting of the new cluster, in a configuration file or with a later command. */
 const isExplicit = (name: SettingName, { unset, current }: MergeInputs): boolean =>
   !unset.includes(name) || !agreeOnSetting(name, current.settings, current.configured)
 
 function mergeKeys(inputs: MergeInputs) {
-  const { savedSetup: saved, current, isInPlace, mayBeOutdated } = inputs
-  const backupKeys = formatAuthorizedKeys(saved.settings)
+  const { savedSetup, current, isInPlace, mayBeOutdated } = inputs
+  const backupKeys = formatAuthorizedKeys(savedSetup.settings)
   const currentKeys = formatAuthorizedKeys(current.settings)
-  const inOldFile = formatAuthorizedKeys(saved.configured)
+  const inOldFile = formatAuthorizedKeys(savedSetup.configured)
   const inAnyFile = [...inOldFile, ...formatAuthorizedKeys(current.configured)]
 
   // Drop operator keys that are in the lost cluster's configuration file but not in its backup. Those keys were
@@ -106,6 +107,7 @@ function mergeKeys(inputs: MergeInputs) {
   return { keys, missing }
 }
 
+/** Returns a copy of the object with the value at a key path replaced. An undefined value removes the key. */
 function withValue<T>(object: T, [key = '', ...remainingPath]: readonly string[], value: unknown): T {
   const { [key]: inner, ...otherFields } = Object(object)
   const changed = remainingPath.length === 0 ? value : withValue(inner, remainingPath, value)
