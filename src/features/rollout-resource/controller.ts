@@ -86,6 +86,7 @@ interface ReconcileProgress extends StepOutcomes {
   warnings?: string[]
 }
 
+/** Watches and reconciles the Rollout objects for as long as this server stays the leader. */
 class LeaderTerm {
   readonly #options: RolloutControllerOptions
   readonly #stop = new AbortController()
@@ -187,8 +188,8 @@ class LeaderTerm {
 
       const status =
         progress.warnings === undefined ? reconciled : { ...reconciled, warnings: progress.warnings }
-      const isWritten = isDeepStrictEqual(status, resource.status)
-      if (!isWritten && !(await this.#writeStatus(api, resource, status))) return
+      const isUnchanged = isDeepStrictEqual(status, resource.status)
+      if (!isUnchanged && !(await this.#writeStatus(api, resource, status))) return
 
       if (nextStep?.kind === 'order') {
         const { command, once, why: reason } = nextStep
@@ -204,7 +205,7 @@ class LeaderTerm {
       } else if (nextStep?.kind === 'image') {
         if (!progress.isPreparingImage) this.#prepareImage(name, progress, nextStep.desiredImage)
         return
-      } else if (isWritten) {
+      } else if (isUnchanged) {
         return
       }
     }

@@ -27,6 +27,7 @@ export interface RolloutClusterState {
   readonly index: number
   readonly rollout: StatusRollout | null
   readonly history: readonly HistoryEntry[]
+  /** The current time, in ISO 8601. */
   readonly at: string
 }
 
@@ -147,6 +148,7 @@ export function formatCommandIssuer({ metadata: { name, generation } }: RolloutR
   return `${prefix}${name.slice(0, ISSUER_LENGTH_MAX - prefix.length - suffix.length)}${suffix}`
 }
 
+/** Whether the plan's history shows a command for this generation of the resource, after the plan index `since`. */
 const isCarriedOut = (resource: RolloutResource, { history }: RolloutClusterState, since: number): boolean =>
   history.some(({ index, by }) => index > since && by?.who === formatCommandIssuer(resource))
 
