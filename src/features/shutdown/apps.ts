@@ -63,9 +63,7 @@ export async function stopApps(
   )
 
   const sparedNamespaces = await systemNamespaces(api)
-  const readyNodes = nodes.filter(
-    ({ name, ready: readyNodes }) => readyNodes && stoppingMachines.includes(name),
-  )
+  const readyNodes = nodes.filter(({ name, ready }) => ready && stoppingMachines.includes(name))
   const pods = (await Promise.all(readyNodes.map(({ name }) => api.pods(name))))
     .flat()
     .filter((pod) => isDrainable(pod) && !sparedNamespaces.has(pod.metadata.namespace))
@@ -94,6 +92,7 @@ export async function stopApps(
 export const nodesCordonedByShutdown = async (api: KubernetesApi): Promise<KubernetesNode[]> =>
   (await api.nodes()).filter(({ annotations }) => SHUTDOWN_ANNOTATION in annotations)
 
+/** Uncordons the Nodes after a shutdown. A Node that muster has also cordoned for a drain stays cordoned. */
 export async function startApps(
   api: KubernetesApi,
   nodesToUncordon: readonly KubernetesNode[],

@@ -17,16 +17,18 @@ export interface ShutdownMachine extends Pick<FeatureContext, 'status' | 'member
   readonly id: NodeId
   plan(): Plan | null
   uptime(): Uptime
-  /**
-   * Sends a shutdown request to a member, or only polls its progress if `order` is null. Returns
-   * null if the call fails.
-   */
-  call(id: NodeId, order: ShutdownRequestMessage | null, ending: AbortSignal): Promise<ShutdownReport | null>
+  /** Sends a shutdown request to a member, or only polls its progress if `request` is null. Returns null on failure. */
+  call(
+    id: NodeId,
+    request: ShutdownRequestMessage | null,
+    signal: AbortSignal,
+  ): Promise<ShutdownReport | null>
   /** Runs a function with a client of this server's Kubernetes API. */
   withApi<T>(use: (api: KubernetesApi) => Promise<T>): Promise<T>
   /** Saves a datastore backup, and returns its name. */
   backUp(): Promise<string>
   saveRecord(record: ShutdownRecord): Promise<void>
   readonly power: PowerSwitch
+  /** Tells the core to suspend failover, server replacement and rollouts, or to resume them if `hold` is null. */
   onHold(hold: ShutdownHold): void
 }

@@ -12,6 +12,7 @@ import { SHUTDOWN_CALL_TIMEOUT_MS } from './core/calls.ts'
 import { type ShutdownReport, shutdownReportSchema } from './core/stages.ts'
 import type { ShutdownMachine } from './machine.ts'
 
+/** `order` is the shutdown request, or null if the caller only polls the member's progress. */
 const requestSchema = z.object({ order: shutdownRequestMessageSchema.nullable() })
 type Request = { readonly order: ShutdownRequestMessage | null }
 
@@ -46,8 +47,8 @@ export const shutdownHandlers = (
 
 export const shutdownCaller =
   ({ ask, send }: PeerClient): ShutdownMachine['call'] =>
-  (id, order, ending) => {
-    const signal = AbortSignal.any([ending, AbortSignal.timeout(SHUTDOWN_CALL_TIMEOUT_MS)])
+  (id, order, callerSignal) => {
+    const signal = AbortSignal.any([callerSignal, AbortSignal.timeout(SHUTDOWN_CALL_TIMEOUT_MS)])
     return send(id, SHUTDOWN_CALL, { order }, signal).catch((error: unknown) =>
       isUnsupportedCall(error) ? itemFrom(ask, id, LEGACY_SHUTDOWN_CALL, { order }, signal) : null,
     )

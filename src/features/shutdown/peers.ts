@@ -46,13 +46,13 @@ export class MemberCalls {
   }
 
   #startPolling(id: NodeId): ControllerLoop {
-    const { call, record, uptime, onUpdate: onNews } = this.#options
+    const { call, record, uptime, onUpdate } = this.#options
     const loop: ControllerLoop = new ControllerLoop({
       reconcile: async () => {
         const report = await call(id, toShutdownRequest(this.#lastKnownState(id), record()), loop.stopped)
         const { callee, againMs: nextCallDelayMs } = afterCall(this.#lastKnownState(id), report, uptime().now)
         this.#callees.set(id, callee)
-        onNews()
+        onUpdate()
         return nextCallDelayMs
       },
     })

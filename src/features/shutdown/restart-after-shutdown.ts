@@ -24,17 +24,17 @@ export class RestartAfterShutdown {
    * Whether all reachable servers confirm that they are not shutting down. The check is needed because this machine may
    * have rebooted while the cluster shutdown was still in progress.
    */
-  async isShutdownOver(ending: AbortSignal): Promise<boolean> {
+  async isShutdownOver(signal: AbortSignal): Promise<boolean> {
     const servers = otherMembers(this.#machine).filter(({ role, alive }) => role === 'server' && alive)
-    const reports = await Promise.all(servers.map(({ id }) => this.#machine.call(id, null, ending)))
+    const reports = await Promise.all(servers.map(({ id }) => this.#machine.call(id, null, signal)))
     return reports.every((report) => report?.stage === null)
   }
 
   /**
    * Uncordons the Nodes once the apps may start again.
-   * @param ending is aborted if a new shutdown begins
+   * @param signal is aborted if a new shutdown begins
    */
-  async startAppsIfDue(ending: AbortSignal): Promise<void> {
+  async startAppsIfDue(signal: AbortSignal): Promise<void> {
     const { status, members, withApi, uptime, log } = this.#machine
     if (!hasKubernetes(status()) || !isServing(status())) {
       this.#cordonedSince = null
@@ -50,7 +50,7 @@ export class RestartAfterShutdown {
         annotations[SHUTDOWN_ANNOTATION] === 'on' ? name : [],
       )
       if (!mayStartApps(awaitedMachines, { nodes: members() }, uptime().now - this.#cordonedSince)) return
-      if (!(await this.isShutdownOver(ending)) || ending.aborted) return
+      if (!(await this.isShutdownOver(signal)) || signal.aborted) return
 
       await startApps(api, cordonedNodes)
       this.#cordonedSince = null

@@ -40,6 +40,7 @@ const SAVE_TIMEOUT_MS = 2_000
 const POWER_OFF_ATTEMPTS = 3
 const POWER_OFF_RETRY_DELAY_MS = 1_000
 
+/** Whether this machine is a healthy server, which can stop or start the apps and save a backup. */
 export const isServing = (status: StatusDocument): boolean =>
   status.self.role === 'server' && status.self.stage === 'ready' && status.distribution.healthy
 
@@ -50,7 +51,7 @@ export class ShutdownSequence {
   readonly #machine: ShutdownMachine
   readonly #record: StoredShutdown
   readonly #calls: MemberCalls
-  readonly #ending = new AbortController()
+  readonly #stopping = new AbortController()
   readonly #startedTasks = new Set<string>()
   #isPoweringOff = false
   #remainingApps: readonly string[] = []
@@ -101,7 +102,7 @@ export class ShutdownSequence {
   }
 
   stop(): void {
-    this.#ending.abort()
+    this.#stopping.abort()
     this.#calls.stop()
   }
 
@@ -112,6 +113,7 @@ export class ShutdownSequence {
     const peers = role === 'server' ? otherMembers(this.#machine) : []
     return {
       self: { id, role, isServing: isServing(status) },
+      // `stateOf` also starts calling a member that has not been called yet.
       peers: peers.map((member) => ({ ...member, ...this.#calls.stateOf(member.id) })),
       hasApps: hasKubernetes(status),
       appsLeft: this.#remainingApps,
@@ -127,7 +129,7 @@ export class ShutdownSequence {
 
   #recordOutcome(task: 'apps' | 'backup', text: string): void {
     const record = this.#record.current()
-    if (this.#ending.signal.aborted || record.remarks[task] !== null) return
+    if (this.#stopping.signal.aborted || record.remarks[task] !== null) return
     this.#record.change({
       ...record,
       remarks: { ...record.remarks, [task]: text.slice(0, SHUTDOWN_WARNING_LENGTH_MAX) },
@@ -138,7 +140,7 @@ export class ShutdownSequence {
     const { withApi, clock, log } = this.#machine
     const podsToStop = new Set<string>()
 
-    while (!this.#ending.signal.aborted && this.#record.current().stage === 'apps') {
+    while (!this.#stopping.signal.aborted && this.#record.current().stage === 'apps') {
       const stoppingMachines = this.progress().machines.flatMap(({ name, state }) =>
         state === 'going' ? name : [],
       )
@@ -174,10 +176,10 @@ export class ShutdownSequence {
   async #powerOff(): Promise<void> {
     const { power, clock, uptime } = this.#machine
     await Promise.race([this.#record.whenSaved(), clock.sleep(SAVE_TIMEOUT_MS)])
-    for (let attempt = 1; !this.#ending.signal.aborted; attempt += 1) {
+    for (let attempt = 1; !this.#stopping.signal.aborted; attempt += 1) {
       const error = await power.powerOff(this.#record.current().until - uptime().now)
       this.#isPoweringOff = error === null
-      if (error === null || this.#ending.signal.aborted) return
+      if (error === null || this.#stopping.signal.aborted) return
       if (attempt === POWER_OFF_ATTEMPTS) {
         return this.#record.change(markShutdownFailed(this.#record.current(), error, uptime().now))
       }

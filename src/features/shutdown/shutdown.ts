@@ -45,7 +45,8 @@ export class Shutdown {
   readonly #writes = new SerialQueue()
   /** The cluster state, cached for `problems()`. That method cannot call `status()`, because `status()` calls it. */
   #restartView: RestartView | null = null
-  #heldAt = Number.NEGATIVE_INFINITY
+  /** The uptime at which the cluster was last seen to be starting up after a shutdown. */
+  #lastRestartingAt = Number.NEGATIVE_INFINITY
   /**
    * Resolves when the shutdown state next changes. The progress stream waits on this promise, so that the CLI receives
    * the final update before the machine powers off.
@@ -108,7 +109,7 @@ export class Shutdown {
 
   suppressesAlerts(about: 'machines' | 'apps'): boolean {
     if (shutdownHoldOf(this.#record) !== null) return true
-    return about === 'apps' && this.#machine.uptime().now < this.#heldAt + APPS_START_GRACE_MS
+    return about === 'apps' && this.#machine.uptime().now < this.#lastRestartingAt + APPS_START_GRACE_MS
   }
 
   problems(): HostProblem[] {
@@ -204,7 +205,7 @@ export class Shutdown {
       return SHUTDOWN_POLL_INTERVAL_MS
     }
 
-    if (record?.phase === 'returning' || this.#restart.areAppsStopped) this.#heldAt = uptime().now
+    if (record?.phase === 'returning' || this.#restart.areAppsStopped) this.#lastRestartingAt = uptime().now
     // Restart the apps that the last cluster shutdown stopped. Stop waiting if a new shutdown is requested (`woken`),
     // so that a hanging Kubernetes API call cannot delay it.
     await Promise.race([this.#restart.startAppsIfDue(woken), aborted(woken, woken)])

@@ -31,6 +31,9 @@ export interface Callee extends Pick<ShutdownPeer, 'answer' | 'reported'> {
 
 export const NOT_YET_CALLED: Callee = { answer: 'awaited', reported: null, clock: null }
 
+/**
+ * Builds the request for a member. Returns null until its boot ID and uptime are known, so that the call only polls.
+ */
 export function toShutdownRequest({ clock }: Callee, record: ShutdownRecord): ShutdownRequestMessage | null {
   const { phase, expected, failure, ...request } = record
   return clock && { ...request, boot: clock.boot, until: request.until + clock.aheadMs }

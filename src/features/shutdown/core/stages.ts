@@ -29,6 +29,7 @@ const STAGE_END_FRACTIONS = {
 /** The minimum time that must remain during a shutdown for the datastore backup to be attempted. */
 const BACKUP_MIN_DURATION_MS = 5_000
 
+/** Returns the uptime at which a stage must end. `until` is the deadline of the whole shutdown. */
 export const endOfStage = ({ until, timeoutMs }: ShutdownRecord, stage: ShutdownStage): number =>
   until - timeoutMs * (1 - STAGE_END_FRACTIONS[stage])
 
@@ -61,7 +62,10 @@ export interface ShutdownView {
   readonly hasDatastore: boolean
 }
 
-/** A member's state during a shutdown. `silent` means unreachable. Only earlier releases report `older`. @until 15 */
+/**
+ * A member's state during a shutdown. `on` has not accepted the request yet, `going` has accepted it, `silent` is
+ * unreachable, and `stays` has rejected it or failed to power off. Only earlier releases report `older`. @until 15
+ */
 export const peerStateSchema = z.enum(['on', 'going', 'off', 'silent', 'older', 'stays'])
 type PeerState = z.infer<typeof peerStateSchema>
 
@@ -85,12 +89,13 @@ const otherServers = ({ peers }: ShutdownView): ShutdownPeer[] =>
 function hasQuorum(view: ShutdownView): boolean {
   const servers = otherServers(view)
   const runningServers = servers.filter((peer) => !['off', 'silent'].includes(stateOfPeer(peer)))
+  // Add this server to both counts.
   return runningServers.length + 1 >= majorityOf(servers.length + 1)
 }
 
 /**
- * Whether this server is responsible for stopping the apps and saving a backup during a cluster shutdown. Both tasks
- * are safe to repeat if another server takes over.
+ * Whether this server is responsible for stopping the apps and saving a backup during a cluster shutdown. That is the
+ * healthy server with the lowest ID. Both tasks are safe to repeat if another server takes over.
  */
 export const isShutdownWorker = (view: ShutdownView): boolean =>
   view.self.isServing &&
@@ -183,7 +188,7 @@ function backupSkipReason(view: ShutdownView, remainingMs: number): string | nul
 /** The progress that `muster shutdown` displays. */
 export const shutdownProgressSchema = z.object({
   stage: stageSchema,
-  /** The warnings to show to the operator. */
+  /** The outcomes of stopping the apps and of the backup, as text for the operator. */
   remarks: warningsSchema,
   /** All machines, starting with the reporting server. For a machine that stays powered on, `why` gives the reason. */
   machines: z.array(
