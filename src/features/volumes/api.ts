@@ -60,11 +60,13 @@ export const VOLUME_ROUTES = {
     lines: fileLineSchema,
     needsServer: true,
   }),
+  /** Lists the deleted claims that still have backups. */
   deletedClaims: get('/v1/volumes/deleted', 'datastore', {
     answer: buildOutcomeSchema(z.object({ claims: z.array(claimSchema), silent: unreachableSchema })),
     timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
+  /** Lists the old volume directories that restores and moves have renamed instead of deleting them. */
   setAsideCopies: get('/v1/volumes/set-aside', 'datastore', {
     answer: buildOutcomeSchema(
       z.object({ copies: z.array(quarantinedCopySchema), silent: unreachableSchema }),

@@ -30,6 +30,7 @@ const hostSchema = z.union([z.ipv4(), z.ipv6()])
 const listenerSchema = z.object({ port: z.int().min(1).max(65_535), secret: z.hex().max(64) })
 const previousDataPathSchema = z.string().max(4_200).nullable()
 
+/** The RPCs by name. `asks` is the schema of the request, and `gives` is the schema of the response. */
 const CALLS = {
   /**
    * The RPC that checks whether a volume's directory exists. An existing directory is `known` if muster has backed it
@@ -70,9 +71,11 @@ const CALLS = {
   },
   /** Replaces the volume's directory with the restored one, and returns the old data's new path. It is idempotent. */
   swap: { asks: pathRequestSchema.extend({ order: z.uuid() }), gives: previousDataPathSchema },
+  /** Renames a volume's stale directory on a former machine, and returns its new path. */
   retire: { asks: pathRequestSchema, gives: previousDataPathSchema },
   /** The RPC that starts an rsync daemon on the target machine of a volume move. muster 0.3.0 lacks rsync moves. */
   receive: { asks: pathRequestSchema.extend({ order: z.uuid(), host: hostSchema }), gives: listenerSchema },
+  /** Makes the source machine of a volume move copy the data to the target's rsync daemon. */
   send: {
     asks: transferPassSchema.extend({ to: listenerSchema.extend({ host: hostSchema }) }),
     gives: z.null(),
@@ -81,6 +84,7 @@ const CALLS = {
   seal: { asks: transferPassSchema, gives: z.null() },
   /** The RPC that asks a server to list a PersistentVolumeClaim's backups. */
   backups: { asks: z.object({ claim: claimSchema, isLocal: z.boolean().optional() }), gives: backupsSchema },
+  /** Tells a server that a volume's record has changed, or is about to get a request for that server. */
   wake: { asks: z.null(), gives: z.null() },
 }
 type CallName = keyof typeof CALLS

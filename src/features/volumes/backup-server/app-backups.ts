@@ -90,6 +90,7 @@ export class AppBackups {
     this.#datastore = datastore
   }
 
+  /** Names the off-site destinations whose datastore backup contains the volume's app. Null until that is known. */
   readonly destinationsWithApp = (volume: LocalVolume): string[] | null =>
     this.#saved &&
     Object.entries(this.#saved).flatMap(([destination, { volumes }]) =>
@@ -185,6 +186,10 @@ export class AppBackups {
     else await patchObject(api, CONFIG_MAP_PATH, stored, { data })
   }
 
+  /**
+   * Returns a volume's entry in `Contents.volumes`. It changes when a workload that mounts the volume is added or
+   * replaced.
+   */
   #keyOf({ name, claim, record }: LocalVolume): string {
     const users = this.#workloads.flatMap(({ uid, claims }) => (claims.includes(claim) ? uid : []))
     return hashValues(name, claim, record?.cluster, users)

@@ -57,7 +57,7 @@ export async function backUpVolume(
   const previousCopies = volume.record?.copies ?? []
   const localCopy = buildCopyState(server.localStore, previousCopies)
   // Keep only the off-site locations that have an error, so that their errors stay visible. The other off-site
-  // locations are listed again once the new backup has been copied to them.
+  // locations are listed again once the new backup has been copied to them. The first copy is the backup server's.
   const failingCopies = previousCopies
     .slice(1)
     .filter(({ fault: error, damage }) => (error ?? damage) !== null)
@@ -162,8 +162,8 @@ export async function copyOffSite(
     )
   }
 
-  for (const store of server.offSiteStores.filter(({ locationName: place }) =>
-    server.view().offSiteLocations.includes(place()),
+  for (const store of server.offSiteStores.filter(({ locationName }) =>
+    server.view().offSiteLocations.includes(locationName()),
   )) {
     job.report(`copying it to ${store.locationName()}`)
     const copying = withDeadline(server, transferTimeoutMs(volume), job.signal, (deadline) =>
@@ -273,6 +273,7 @@ export async function saveToLocalRepository(
   }
 }
 
+/** Returns the size with which the next backup is compared. A backup that has shrunk keeps the earlier baseline. */
 const baselineAfter = (size: Pick<Snapshot, 'bytes' | 'baseline'>) =>
   hasShrunk(size) ? size.baseline : size.bytes
 

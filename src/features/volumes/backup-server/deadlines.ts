@@ -1,6 +1,6 @@
 /**
- * Limits how long volume jobs can take, and how long they wait for a backup directory or S3 bucket (rule 21 of
- * docs/protocol.md).
+ * Limits how long volume jobs can take, and how long they wait for a backup directory or S3 bucket. An unresponsive
+ * location must not block a job (rule 21 of docs/protocol.md).
  */
 import { once } from 'node:events'
 import { exactDurationText } from '../../../core/base/setting-keys.ts'

@@ -1,7 +1,7 @@
 /**
  * Executes a requested backup, restore or move of a volume, in the steps that features/volumes/core/record.ts defines.
  * Whenever this server saves its progress, it checks that it still owns the operation. A disconnected server therefore
- * stops once another server has taken over.
+ * stops once another server has taken over. The operation is stored in the `order` field of the volume's record.
  */
 
 import { formatMebibytes } from '../../../host/base/files/free-space.ts'
@@ -52,7 +52,8 @@ export class VolumeOperation {
   readonly #jobContext: JobContext
   #request: StoredVolumeRequest
   #progress: string
-  #caveat = ''
+  /** Text that is appended to the success message. */
+  #successNote = ''
 
   constructor(server: BackupServer, volume: LocalVolume, order: StoredVolumeRequest, signal: AbortSignal) {
     this.#server = server
@@ -194,7 +195,7 @@ export class VolumeOperation {
       }
     } catch (error) {
       signal.throwIfAborted()
-      this.#caveat = `; the data could not be copied while the app ran: ${toErrorReason(error).message}`
+      this.#successNote = `; the data could not be copied while the app ran: ${toErrorReason(error).message}`
       return false
     }
 
@@ -225,8 +226,8 @@ export class VolumeOperation {
   ): Promise<Source> {
     const server = this.#server
     const { claim } = this.#volume
-    const { localStore, offSiteStores: external, tools } = server
-    const store = [localStore, ...external].find((candidate) => candidate.kind === kind)
+    const { localStore, offSiteStores, tools } = server
+    const store = [localStore, ...offSiteStores].find((candidate) => candidate.kind === kind)
     const from =
       store && (await findRepositoryWithin(server, store, claim, PROBE_INTERVAL_MS, jobContext.signal))
     if (!store || !from) throw new Error(`${location} no longer has the backup`)
@@ -329,7 +330,7 @@ export class VolumeOperation {
     await this.#recordOutcome(
       true,
       {
-        message: `the volume ${claim} is on ${to}, and its app is starting${previousDataNote}${this.#caveat}`,
+        message: `the volume ${claim} is on ${to}, and its app is starting${previousDataNote}${this.#successNote}`,
         hint: '',
       },
       ({ left: formerMachines }) => ({
@@ -397,6 +398,7 @@ export class VolumeOperation {
     this.#server.log(ok ? 'info' : 'warn', 'volume.order-ended', { message: result.message })
   }
 
+  /** Renews this server's lease on the operation, and throws if it has lost the lease. */
   readonly #confirmLease = (): Promise<void> => this.#updateRequest({})
 
   #updateRequest(fields: Partial<StoredVolumeRequest>): Promise<void> {

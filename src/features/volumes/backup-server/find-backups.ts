@@ -30,7 +30,7 @@ const failedListing = (name: string, error: unknown): FoundBackups => ({
 export async function listLocalBackups(
   server: BackupServer,
   { claim, isLocal }: VolumeCallRequest<'backups'>,
-  ended: AbortSignal,
+  callerSignal: AbortSignal,
 ): Promise<FoundBackups> {
   const lists = [server.localStore, ...(isLocal ? [] : server.offSiteStores)].map(
     async (store): Promise<FoundBackups> => {
@@ -43,12 +43,15 @@ export async function listLocalBackups(
         }))
 
       try {
-        const repository = await findRepositoryWithin(server, store, claim, FIND_TIMEOUT_MS, ended)
+        const repository = await findRepositoryWithin(server, store, claim, FIND_TIMEOUT_MS, callerSignal)
         if (repository === null) return mergeListings([])
         const list = abandonOnAbort((signal) =>
           server.tools.listSnapshots(repository, { signal, isUrgent: true }),
         )
-        return { backups: withLocation(await withDeadline(server, LIST_TIMEOUT_MS, ended, list)), silent: [] }
+        return {
+          backups: withLocation(await withDeadline(server, LIST_TIMEOUT_MS, callerSignal, list)),
+          silent: [],
+        }
       } catch (error) {
         return {
           ...failedListing(store.locationName(), error),
@@ -63,6 +66,7 @@ export async function listLocalBackups(
 /**
  * Lists a PersistentVolumeClaim's backups. All servers are queried, because each may have its own backup directory.
  * Backups on the servers' own disks are listed before off-site backups.
+ * @param isLocal true to skip the off-site locations
  */
 export async function findBackups(
   server: BackupServer,

@@ -32,7 +32,7 @@ export async function ensureLocalRepository(
   { claim, record }: Pick<LocalVolume, 'claim' | 'record'>,
   jobContext: JobContext,
 ): Promise<Repository> {
-  const { localStore, offSiteStores: external, log } = server
+  const { localStore, offSiteStores, log } = server
   const key = await server.key()
   const existing = await localStore.find(key, claim)
   if (existing !== null) return existing
@@ -51,7 +51,7 @@ export async function ensureLocalRepository(
     })
   }
 
-  for (const store of external.toReversed()) {
+  for (const store of offSiteStores.toReversed()) {
     try {
       const templateRepository = await findRepositoryWithin(
         server,
@@ -122,6 +122,7 @@ async function prune(
       ({ cluster }) => store.kind === 'server' || cluster === server.view().cluster,
     )
     const ids = expiredSnapshots(prunable).map(({ id }) => id)
+    // A disk is low on space if a further 1 GiB of backups would not fit.
     const isLowOnSpace =
       store.kind !== 'bucket' &&
       (await server.tools.requireRoom(repository.address, 2 ** 30, 'backup').then(

@@ -30,8 +30,8 @@ const LIST_CONTENT_TYPE = 'application/vnd.x.restic.rest.v2'
 const CONNECTIONS_MAX = 32
 
 /**
- * Serves the repository while `job` runs. Returns the job's result and any uploaded restic snapshot. The snapshot is
- * added to the repository only if the job succeeds.
+ * Serves the repository while `job` runs. Returns the job's result (`given`) and any uploaded restic snapshot. The
+ * snapshot is added to the repository only if the job succeeds.
  */
 export async function serveRepository<T>(
   repository: Repository,

@@ -64,11 +64,11 @@ async function retireOldCopies(
     const isInUse = volumes.some(
       (other) => other.path === path && [other.machine, other.record?.order?.to].includes(machine),
     )
-    const backupCopyPath = isInUse
+    const setAsidePath = isInUse
       ? null
       : await server.call(requireAliveMachine(server, machine), 'retire', { path }, signal)
-    if (backupCopyPath !== null) {
-      server.log('info', 'volume.moved-aside', { claim, machine, aside: backupCopyPath })
+    if (setAsidePath !== null) {
+      server.log('info', 'volume.moved-aside', { claim, machine, aside: setAsidePath })
     }
     await changeRecord(server, volume, ({ left: formerMachines }) => ({
       left: formerMachines.filter((name) => name !== machine),
@@ -111,6 +111,6 @@ async function recover(server: BackupServer, volume: LocalVolume, signal: AbortS
     server,
     { kind: 'restore', claim, to: null, at: null, live: false, dryRun: false },
     signal,
-    true,
+    true, // isAutomatic
   )
 }

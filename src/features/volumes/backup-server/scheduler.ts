@@ -106,7 +106,7 @@ export class Scheduler {
       stalledJobProblems(volume, view, now - (this.#progress.get(toProgressKey(volume)) ?? now)),
     )
 
-    const activeRequests = volumes.filter(({ record }) => record?.order).length
+    const requestCount = volumes.filter(({ record }) => record?.order).length
     for (const volume of volumes.toSorted((a, b) => (a.record?.triedAt ?? 0) - (b.record?.triedAt ?? 0))) {
       const running = this.#running.get(volume.claim)
       if (running !== undefined && mustGiveWay(running, volume)) {
@@ -118,7 +118,7 @@ export class Scheduler {
         sinceAnnouncement: now - this.#announcedAt,
         sinceJob: this.#sinceJob(volume),
       })
-      if (job !== null && (job !== 'recover' || activeRequests < RECOVERIES_MAX)) {
+      if (job !== null && (job !== 'recover' || requestCount < RECOVERIES_MAX)) {
         this.#start(job, volume, (jobServer, signal) => runJob(jobServer, job, volume, signal))
       }
     }
@@ -127,7 +127,7 @@ export class Scheduler {
       deleted.filter((volume) => needsCopy(volume, view)),
       volumes,
     )
-    if (activeRequests > 0) return BUSY_POLL_INTERVAL_MS
+    if (requestCount > 0) return BUSY_POLL_INTERVAL_MS
 
     // Read the backup encryption key for its side effect, which saves a copy of the key on this server's disk.
     if (volumes.some(({ record }) => record !== null)) await server.key()

@@ -139,7 +139,7 @@ export function bucketStore(options: S3Options): BackupStore {
       endpoint,
       bucket,
       prefix,
-      isVirtualHosted: isByHost,
+      isVirtualHosted,
       isThere: exists,
     } = await destination.locate(`${repositoryPath(key, claim)}/config`)
     // With credentials in its environment, restic does not look for them at a cloud's metadata address.
@@ -147,7 +147,7 @@ export function bucketStore(options: S3Options): BackupStore {
     const repository: Repository = {
       address: `s3:${endpoint}/${bucket}/${prefix}${repositoryPath(key, claim)}`,
       password: derivePassword(key, claim),
-      args: [`--option=s3.region=${region}`, `--option=s3.bucket-lookup=${isByHost ? 'dns' : 'path'}`],
+      args: [`--option=s3.region=${region}`, `--option=s3.bucket-lookup=${isVirtualHosted ? 'dns' : 'path'}`],
       env: {
         ...goOutboundVariables(origin.env),
         AWS_ACCESS_KEY_ID: id,

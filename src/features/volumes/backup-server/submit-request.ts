@@ -37,9 +37,9 @@ export async function submitVolumeRequest(
   isAutomatic = false,
 ): Promise<PlannedOperation> {
   const { kind, claim } = request
-  const { volumes, skippedVolumes: unsaved, deleted } = await readInventory(server.api)
+  const { volumes, skippedVolumes, deleted } = await readInventory(server.api)
   const volume = volumes.find((candidate) => candidate.claim === claim)
-  if (volume === undefined) throw noLocalVolumeError(claim, unsaved)
+  if (volume === undefined) throw noLocalVolumeError(claim, skippedVolumes)
 
   const view = server.view()
   if (kind === 'cancel') return await cancel(server, volume, request.dryRun)
@@ -94,9 +94,9 @@ export async function submitVolumeRequest(
   return planned
 }
 
-function noLocalVolumeError(claim: string, unsaved: Inventory['skippedVolumes']): VolumeError {
-  const unsavedVolume = unsaved.find(({ name }) => name === claim)
-  if (unsavedVolume === undefined) {
+function noLocalVolumeError(claim: string, skippedVolumes: Inventory['skippedVolumes']): VolumeError {
+  const skippedVolume = skippedVolumes.find(({ name }) => name === claim)
+  if (skippedVolume === undefined) {
     return new VolumeError(
       `the claim ${claim} does not exist or has no volume`,
       'see `muster volume list`; if the claim was deleted, apply its app again first',
@@ -104,7 +104,7 @@ function noLocalVolumeError(claim: string, unsaved: Inventory['skippedVolumes'])
   }
 
   return new VolumeError(
-    `muster does not back up ${claim}: ${unsavedVolume.why}`,
+    `muster does not back up ${claim}: ${skippedVolume.why}`,
     'back up the volume with the tools of its storage provider',
   )
 }
@@ -266,9 +266,7 @@ async function chooseTargetMachine(
   allVolumes: readonly LocalVolume[],
 ): Promise<string> {
   const view = server.view()
-  const readyNodes = (await server.api.nodes()).filter(
-    ({ name, ready: readyNodes }) => readyNodes && isAlive(view, name),
-  )
+  const readyNodes = (await server.api.nodes()).filter(({ name, ready }) => ready && isAlive(view, name))
   const schedulableNodes = readyNodes
     .filter(
       ({ isCordoned, taints }) => !isCordoned && taints.every(({ effect }) => effect === 'PreferNoSchedule'),
@@ -376,6 +374,7 @@ async function chooseBackupToRestore(
       warnings.push('this backup is almost empty compared with the volume’s earlier backups')
     }
   }
+  // Check whether --live would choose another backup.
   if (choose(eligible, true) !== backup) {
     warnings.push('there is a newer live copy, which you can select with --live')
   }

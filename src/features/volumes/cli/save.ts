@@ -30,7 +30,7 @@ export function addVolumeSave(volume: Command, context: Context): void {
       'confirm that the volume has shrunk on purpose, so that restores default to this backup',
     )
     .addHelpText('after', HELP)
-    .action((word: string, options: Options) => save(parseClaim(word), options, context))
+    .action((claimArg: string, options: Options) => save(parseClaim(claimArg), options, context))
 }
 
 async function save(claim: string, options: Options, context: Context): Promise<void> {

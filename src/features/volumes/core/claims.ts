@@ -1,4 +1,7 @@
-/** Decides which PersistentVolumeClaims a deletion destroys, and when a deleted claim may go. */
+/**
+ * Decides which PersistentVolumeClaims a deletion destroys, when a deleted claim may go, and which backups of a
+ * recreated claim a restore passes over.
+ */
 
 import * as z from 'zod'
 import type { DepartedMember } from '../../../core/plan/plan.ts'
@@ -30,10 +33,15 @@ export interface DeletedObject {
 const OWNS_NO_CLAIM =
   /^(ConfigMap|Secret|Service|ServiceAccount|Ingress|Deployment|DaemonSet|(Cron)?Job|(Cluster)?Role(Binding)?|NetworkPolicy|PodDisruptionBudget)$/
 
-/** Other objects can be deleted even if no server can list the claims. */
+/**
+ * Whether deleting the object may delete a claim. Other objects can be deleted even if no server can list the claims.
+ */
 export const mayOwnClaims = ({ kind }: DeletedObject): boolean => !OWNS_NO_CLAIM.test(kind)
 
-/** A claim names its Helm release but not the HelmChart's namespace, and its owner's API group but not the CRD. */
+/**
+ * Returns the key by which a claim refers to an object that owns it. A claim names its Helm release but not the
+ * HelmChart's namespace, and its owner's API group but not the CRD, so the key omits those.
+ */
 export function parentKey({ kind, namespace, name }: DeletedObject): string {
   if (kind === 'CustomResourceDefinition') return `${kind} ${name.slice(name.indexOf('.') + 1)}`
   return ['Namespace', 'HelmChart', 'Addon'].includes(kind)

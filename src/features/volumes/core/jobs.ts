@@ -1,4 +1,7 @@
-/** Decides a server's next job for a volume, and where volumes and their backups are placed. */
+/**
+ * Decides a server's next job for a volume, and where volumes and their backups are placed. In a volume's record,
+ * `order` is the requested backup, restore or move, and `keeper` is the ID of the backup server.
+ */
 
 import { isBackupOnSameMachine } from './protection.ts'
 import {
@@ -15,6 +18,11 @@ import {
 } from './record.ts'
 import { preferring } from './snapshots.ts'
 
+/**
+ * `back up` is a scheduled backup, and `copy` copies the newest backup off site. `retire` sets aside the stale
+ * directories on former machines. `recover` restores a volume after disaster recovery. The last three run, complete or
+ * roll back a requested operation.
+ */
 export type Job = 'back up' | 'copy' | 'retire' | 'recover' | 'carry out' | 'finish' | 'undo'
 
 /** Durations that this server has measured on its own monotonic clock. */

@@ -1,4 +1,7 @@
-/** Defines the requests and responses of `muster volume`. Only add fields. Times are Unix milliseconds. */
+/**
+ * Defines the requests and responses of `muster volume`, and builds the volume list. Only add fields. Times are Unix
+ * milliseconds.
+ */
 
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
@@ -40,7 +43,7 @@ const listedSchema = z.object({
   /** The error of the volume's last automatic restore. Null while that restore is running or waiting for a machine. */
   restoreError: reasonSchema.nullish(),
   problems: z.array(reasonSchema.extend({ message: z.string() })),
-  /** The operator's request that is in progress. */
+  /** The requested backup, restore or move that is in progress. */
   order: z.object({ id: z.string(), progress: z.string() }).nullable(),
   outcome: outcomeSchema.nullable(),
 })
@@ -51,6 +54,7 @@ export type NamedReason = Inferred<typeof namedReasonSchema>
 
 export const listingSchema = z.object({
   volumes: z.array(listedSchema),
+  /** The volumes that muster does not back up, each with the reason. */
   unsaved: z.array(namedReasonSchema),
   /** The deleted claims whose last backup is missing from an off-site location. Absent up to muster 0.5.0. */
   notCopied: z.array(z.object({ claim: z.string(), message: z.string(), hint: z.string() })).optional(),

@@ -24,7 +24,9 @@ export const methodSchema = z.discriminatedUnion('kind', [
     printedBytes: z.number().optional(),
   }),
   z.object({ kind: z.literal('live') }),
-  /** Backs up the volume's files directly, without a temporary copy. A move uses this once it has stopped the app. */
+  /**
+   * Backs up the volume's files directly, without a temporary copy. Moves and final backups use this, once no pod runs.
+   */
   z.object({ kind: z.literal('stopped') }),
 ])
 export type BackupMethod = Inferred<typeof methodSchema>

@@ -46,8 +46,8 @@ const UNSCHEDULED_PROBLEM: HostProblem = {
  * Whether a backup is overdue. A backup dated far in the future also counts, so a wrong clock cannot hide missed
  * backups.
  */
-const isOverdue = (at: number, { backupIntervalMs: everyMs, now }: ClusterView): boolean =>
-  Math.abs(now - at) > (everyMs || Number.POSITIVE_INFINITY) + OVERDUE_GRACE_MS
+const isOverdue = (at: number, { backupIntervalMs, now }: ClusterView): boolean =>
+  Math.abs(now - at) > (backupIntervalMs || Number.POSITIVE_INFINITY) + OVERDUE_GRACE_MS
 
 export const isLate = ({ record, policy }: LocalVolume, view: ClusterView): boolean =>
   record !== null && policy.method !== null && isOverdue(record.backup?.at ?? record.since, view)

@@ -25,6 +25,7 @@ const operationSchema = z.object({
   by: z.string(),
   at: z.number(),
   cluster: z.string(),
+  /** The machine that has the volume after the operation. */
   to: z.string(),
   snapshot: locatedSnapshotSchema.nullable(),
   /**
@@ -85,6 +86,7 @@ export const recordSchema = z.object({
   cluster: z.string(),
   /** When the volume was first seen on its current machine. */
   since: z.number(),
+  /** The machine that had the volume before it last changed machines. */
   cameFrom: z.string().nullable().default(null),
   /** Machines that may still have an outdated copy at the volume's path. */
   left: z.array(z.string()).default([]),
@@ -106,12 +108,13 @@ export const recordSchema = z.object({
   copies: z.array(copySchema).default([]),
   /** The time of the last usable backup that reached each off-site location, by location name. */
   copiedAt: z.record(z.string(), z.number()).optional(),
+  /** When a backup or an automatic restore was last attempted. Null makes the next one due at once. */
   triedAt: z.number().nullable().default(null),
-  /** The error of the last backup, if it failed. */
+  /** The error of the last backup or automatic restore, if it failed. */
   fault: reasonSchema.nullable().default(null),
   /** The ID of the cluster in which the volume's automatic restore after disaster recovery last failed. */
   restoreFailedIn: z.string().optional(),
-  /** The operator's request that is in progress. */
+  /** The backup, restore or move in progress that an operator, a recovery or a claim's deletion has requested. */
   order: operationSchema.nullable().default(null),
   /** Changing this value cancels the volume's running scheduled backup. */
   cancellation: z.string().optional(),

@@ -72,8 +72,8 @@ export const preferring = <T>(items: readonly T[], test: (item: T) => boolean): 
   items.some(test) ? items.filter(test) : items
 
 /**
- * Chooses the backup to restore (rule 19 of docs/protocol.md). If several locations have that backup, it returns the
- * copy that is listed first.
+ * Chooses the backup to restore, which by default is the cluster's newest sound one (rule 19 of docs/protocol.md). If
+ * several locations have that backup, it returns the copy that is listed first.
  * @param cluster backups from this cluster rank before all others, because a test cluster may write to the same bucket
  */
 export function chooseSnapshot<T extends Snapshot>(
@@ -89,6 +89,8 @@ export function chooseSnapshot<T extends Snapshot>(
   const isMisdated = (snapshot: T): boolean =>
     snapshot.serial === undefined && snapshot.at > now + CLOCK_SKEW_MAX_MS
 
+  // In order of priority, avoid backups that are from another cluster, have shrunk, are inconsistent, or are misdated.
+  // A backup at exactly the requested time passes all tests except the one for consistency.
   const preferences = [
     (snapshot: T) => snapshot.at === at || snapshot.cluster === cluster,
     (snapshot: T) => snapshot.at === at || !hasShrunk(snapshot),
@@ -188,7 +190,7 @@ const RETENTION_PERIODS = [
 ] as const
 
 /**
- * Returns the volume backups to prune (rule 20 of docs/protocol.md).
+ * Returns the volume backups to prune. Pruning must not destroy the only copy of data (rule 20 of docs/protocol.md).
  *
  * Retention is applied separately to each group of backups, so that suspect backups never push out good backups.
  * Backups are grouped by cluster, PersistentVolume, backup method, and whether the volume had suddenly shrunk. A whole
