@@ -17,6 +17,7 @@ import { deletedClaims, discardCopy, leftoverHandlers, listQuarantinedCopies } f
 import { previewVolumes, type VolumePreviewer } from './recovery-preview.ts'
 import { Volumes, type VolumesOptions } from './volumes.ts'
 
+/** Connects the volume components to the daemon's API routes, peer RPCs, vetoes and metrics. */
 export function volumesFeature(
   context: FeatureContext,
   backups: Omit<DatastoreBackups, 'settings'> & Pick<VolumesOptions, 'bucket'>,

@@ -1,6 +1,7 @@
 /**
- * Backs up a volume after its last write and before its claim disappears. A command that deletes a claim first gives it
- * a finalizer. Any server removes that finalizer once the claim's pods have ended and the volume is backed up.
+ * Backs up a volume after its last write and before its claim disappears. A command that deletes a claim first holds
+ * it, which means that it adds a finalizer. Any server removes that finalizer once the claim's pods have ended and the
+ * volume is backed up.
  */
 
 import * as z from 'zod'
@@ -45,6 +46,7 @@ export class FinalBackups {
   readonly #context: FeatureContext
   readonly #volumes: Volumes
   readonly #loop: ControllerLoop
+  /** When `hold` last ran on this server, in monotonic milliseconds. */
   #heldAt = Number.NEGATIVE_INFINITY
   readonly #heldClaims = new HeldClaims()
 
@@ -96,6 +98,7 @@ export class FinalBackups {
       const states: ClaimState[] = []
       for (const storedClaim of claims) {
         const { claim, metadata, volumeName, isDeleted } = storedClaim
+        // Skip a claim that has backups disabled, or whose volume is neither local nor erased with the claim.
         const volume = volumes.find((candidate) => candidate.claim === claim)
         if (
           parseBackupPolicy(metadata.annotations).method === null ||
@@ -129,7 +132,10 @@ export class FinalBackups {
     })
   }
 
-  /** Holds the claims that these deletions destroy. An agent can only confirm that there are none, and throws otherwise. */
+  /**
+   * Adds the finalizer to the claims that these deletions destroy. An agent can only confirm that there are none, and
+   * throws otherwise.
+   */
   async holdClaimsOf(deleted: readonly DeletedObject[]): Promise<void> {
     const allClaims = await this.claims().catch(async (error: unknown) => {
       await this.#context.clock.sleep(CALL_RETRY_DELAY_MS)

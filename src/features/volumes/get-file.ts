@@ -36,11 +36,11 @@ const SERVE_REPOSITORY_CALL = peerCall({
 })
 
 async function localRepository(
-  { localStore, offSiteStores: external, key }: BackupServer,
+  { localStore, offSiteStores, key }: BackupServer,
   claim: string,
   store: LocatedSnapshot['store'],
 ): Promise<Repository> {
-  const repository = await [localStore, ...external]
+  const repository = await [localStore, ...offSiteStores]
     .find(({ kind }) => kind === store)
     ?.find(await key(), claim)
   if (repository) return repository
@@ -70,6 +70,7 @@ export const serveRepositoryHandler = (volumes: Volumes): PeerCallHandler =>
     await serving
   })
 
+/** Chooses the backup that the request asks for, and returns it with a repository from which it can be read. */
 async function openBackup(server: BackupServer, ask: QueryPeer, request: FileRequest, signal: AbortSignal) {
   const { claim } = request
   const { self, cluster, now } = server.view()
@@ -101,6 +102,9 @@ async function openBackup(server: BackupServer, ask: QueryPeer, request: FileReq
   }
 }
 
+/**
+ * Yields a line that describes the backup, and then the file in base64 chunks. A directory is sent as a tar archive.
+ */
 export async function* getFile(
   volumes: Volumes,
   ask: QueryPeer,

@@ -54,10 +54,10 @@ export const leftoverHandlers = (volumes: Volumes): PeerCallHandler[] => [
 
 async function listLocalClaims({
   localStore,
-  offSiteStores: external,
+  offSiteStores,
   key,
 }: BackupServer): Promise<(string | NamedReason)[]> {
-  const lists = [localStore, ...external].map(async (store) =>
+  const lists = [localStore, ...offSiteStores].map(async (store) =>
     store.claims(await key()).then(
       (names) => names.filter((name) => claimSchema.safeParse(name).success),
       (error: unknown) => ({ name: store.locationName(), why: toErrorReason(error).message }),
@@ -96,6 +96,9 @@ async function callAllMachines<Item>(
   return { items, silent }
 }
 
+/**
+ * Lists the claims that have backups but no volume. `silent` lists the servers and locations that could not be read.
+ */
 export async function deletedClaims({ api, view }: BackupServer, ask: QueryPeer) {
   const { items, silent } = await callAllMachines(
     ask,

@@ -44,6 +44,7 @@ const NETWORK_ERROR_PATTERN =
 
 /** Throws unless restic 0.14 or later is installed. restic can restore sparse files from 0.15 on. */
 export async function requireRestic(jobOptions: JobOptions): Promise<{ restoresSparse: boolean }> {
+  // A version that does not begin with `0.` counts as new enough.
   const [version, minor = '15'] =
     /^restic 0\.(\d+)/.exec(await runTool('restic', ['version'], jobOptions)) ?? []
   if (Number(minor) < 14) {
@@ -158,6 +159,7 @@ export async function restoreSnapshot(
     jobOptions,
   )
 
+  // An old restic has written sparse files at their full size. Make them sparse again if the original had holes.
   const largeFileFilter = [target, '-type', 'f', '-size', '+1M']
   if (restoresSparse || (await runTool('find', [...largeFileFilter, '-print', '-quit'], jobOptions)) === '') {
     return
@@ -182,6 +184,7 @@ export async function findInSnapshot(
   jobOptions: JobOptions,
 ): Promise<z.infer<typeof nodeSchema> | null> {
   const firstNode = async (...args: string[]) => {
+    // The first line of the output describes the snapshot, and each further line one file or directory.
     const [, line] = (
       await runRestic(repository, ['ls', '--no-lock', '--json', id, ...args], {
         ...jobOptions,

@@ -1,5 +1,8 @@
 /**
- * Backs up local volumes with restic, restores and moves them. This module connects the parts to the daemon.
+ * Runs the background loops for local volumes, and answers requests to list, back up, restore and move them.
+ *
+ * Every machine serves the volumes on its own disk (machine/). A server also acts as a backup server (backup-server/):
+ * it schedules the jobs, and calls the volume's machine for each step. A backup takes this path:
  *
  *     the volume's machine                            its backup server
  *     volume ──pause──▶ mirror ──restic, over the mesh──▶ repository ──restic copy──▶ folder, bucket
@@ -80,11 +83,13 @@ export class Volumes {
   readonly peerCalls: readonly PeerCallHandler[]
   readonly #loops: readonly ControllerLoop[]
   readonly #stores: () => Pick<BackupServer, 'localStore' | 'offSiteStores'>
+  /** Serializes access to the backup encryption key, because reading it may also create and store it. */
   readonly #keyReads = new SerialQueue()
   readonly #scheduler: Scheduler
   #lastSeen: (Omit<Inventory, 'skippedVolumes'> & { readonly view: ClusterView }) | null = null
   /** True if this server has read the volumes from Kubernetes, and last found neither a volume nor a record of one. */
   hadNoVolumes = false
+  /** Triggers datastore backups, so that the apps' Kubernetes objects are saved along with their volumes. */
   readonly #apps: AppBackups
   #diskProblems: readonly HostProblem[] = []
 
@@ -99,6 +104,7 @@ export class Volumes {
     } = options
     this.machine = new VolumeMachine(join(stateDirectory, 'volumes'), cgroupRoot('freezer'), options.clock)
 
+    // A failed pass is logged only at debug level, and retried with a growing delay.
     const onError = (error: unknown, failures: number): number => {
       log('debug', 'volume.not-looked', { message: toErrorReason(error).message })
       return backOffMs(failures, BUSY_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS)
@@ -157,14 +163,14 @@ export class Volumes {
   /** Lists the volumes. `isBrief` omits hostPath volumes, because finding them requires reading all pods. */
   list(isBrief: boolean): Promise<VolumeListing> {
     return this.withServer(async ({ api }) => {
-      const { volumes, skippedVolumes: unsaved, deleted } = await readInventory(api)
+      const { volumes, skippedVolumes, deleted } = await readInventory(api)
       const view = this.#view()
       this.#scheduler.volumes = volumes
       this.#scheduler.deleted = deleted
       this.#updateLastSeen()
       return {
         volumes: volumes.map((volume) => toListedVolume(volume, view)),
-        unsaved: [...unsaved, ...(isBrief ? [] : await hostPaths(api))],
+        unsaved: [...skippedVolumes, ...(isBrief ? [] : await hostPaths(api))],
         notCopied: listedNotCopied(deleted, view),
       }
     })
@@ -270,9 +276,10 @@ export class Volumes {
 
   #view(): ClusterView {
     const { cluster, self } = this.#options.status()
-    const external = this.#stores().offSiteStores.map((store) => store.locationName())
+    const offSiteLocations = this.#stores().offSiteStores.map((store) => store.locationName())
     // The cluster's bucket is named by its URL. A former one no longer counts, because its owner may delete it.
-    const isInUse = (location: string): boolean => !/^https?:/i.test(location) || external.includes(location)
+    const isInUse = (location: string): boolean =>
+      !/^https?:/i.test(location) || offSiteLocations.includes(location)
     const taintRules = this.#options.nodeRules().filter(({ taints }) => taints.length > 0)
     return {
       cluster: cluster.id ?? '',
@@ -288,7 +295,7 @@ export class Volumes {
         isTainted: role === 'server' && taintRules.some((rule) => matchesRule(rule, name, role)),
       })),
       removed: removedMachines(this.#options.departedMembers(), this.#options.members()),
-      offSiteLocations: this.#options.datastore.isDrill() ? [] : external,
+      offSiteLocations: this.#options.datastore.isDrill() ? [] : offSiteLocations,
       destinationsWithApp: (volume) => this.#apps.destinationsWithApp(volume)?.filter(isInUse) ?? null,
       backupIntervalMs: this.#options.backupIntervalMs(),
       now: this.#options.clock.now(),
@@ -304,6 +311,9 @@ export class Volumes {
     return isKubernetes(kind) && this.#options.status().self.role === 'server'
   }
 
+  /**
+   * Calls `use` with the API client, stores and tools of a backup server. Throws unless this is a Kubernetes server.
+   */
   async withServer<T>(use: (server: BackupServer) => Promise<T>): Promise<T> {
     const { stateDirectory, status, kubeconfig, log, clock } = this.#options
     const { address } = status().self

@@ -14,7 +14,10 @@ import { persistentVolumeSchema } from '../../../host/observe/health/workload-sc
 const VOLUMES_PATH = '/api/v1/persistentvolumes'
 /** The local-path provisioner deletes a volume's data on the machine that this annotation names. */
 const SELECTED_NODE_ANNOTATION = 'local.path.provisioner/selected-node'
-/** The maximum number of API writes to delete a PersistentVolume. It takes three, plus retries after conflicts. */
+/**
+ * The maximum number of API writes to delete a PersistentVolume, or to get a claim rebound. A deletion takes three,
+ * plus retries after conflicts.
+ */
 const STEPS_MAX = 20
 
 const objectSchema = z.object({
@@ -91,6 +94,7 @@ export async function bindVolume(
   }
 
   await confirmLease()
+  // Replace the old machine's name wherever it appears in the node affinity.
   const nodeAffinity = JSON.parse(JSON.stringify(spec.nodeAffinity), (_, value) =>
     value === from ? to : value,
   )
@@ -110,10 +114,7 @@ export async function bindVolume(
 const claimSchema = z.object({ metadata: metadataSchema, status: z.object({ phase: z.string() }) })
 const REBIND_POLL_INTERVAL_MS = 250
 
-/**
- * Touches a Lost PersistentVolumeClaim so that Kubernetes rebinds it now, rather than in its next resync after up to 15
- * s.
- */
+/** Touches a Lost PersistentVolumeClaim so that Kubernetes rebinds it now, and not up to 15 s later. */
 export async function triggerClaimRebind(api: ApiRequester, clock: Clock, claim: string): Promise<void> {
   const path = `/api/v1/namespaces/${claim.split('/').map(encodeURIComponent).join('/persistentvolumeclaims/')}`
   for (let steps = 0; steps < STEPS_MAX; steps++) {

@@ -34,10 +34,10 @@ export async function execInContainer(
   kubeconfig: string,
   target: Container,
   command: string,
-  ended: AbortSignal,
+  cancelSignal: AbortSignal,
 ): Promise<number> {
   const { server, credentials } = parseKubeconfig(kubeconfig)
-  const signal = AbortSignal.any([ended, AbortSignal.timeout(COMMAND_TIMEOUT_MS)])
+  const signal = AbortSignal.any([cancelSignal, AbortSignal.timeout(COMMAND_TIMEOUT_MS)])
   const query = new URLSearchParams({ container: target.container, stdout: 'true', stderr: 'true' })
   for (const arg of ['sh', '-c', WITH_PIPEFAIL, command]) query.append('command', arg)
 

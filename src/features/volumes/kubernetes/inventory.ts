@@ -12,7 +12,9 @@ import { readRecords, recordName } from './records.ts'
 
 export interface Inventory {
   readonly volumes: readonly LocalVolume[]
+  /** The PersistentVolumes that muster cannot back up, each with the reason. */
   readonly skippedVolumes: readonly NamedReason[]
+  /** The volumes that still have a stored backup state (a record), but no longer a claim. */
   readonly deleted: readonly DeletedVolume[]
 }
 
@@ -29,7 +31,7 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
   const records = new Map((await readRecords(api)).map((record) => [record.volume, record]))
   const existingObjects = await listObjects(api, '/api/v1/persistentvolumes', wholeObjectSchema)
   // A running restore or move temporarily deletes its PersistentVolume from Kubernetes. Add the copies that those
-  // operations have saved, so that their volumes are still listed.
+  // operations have saved in their request (`order`), so that their volumes are still listed.
   const savedObjects = [...records.values()].flatMap(({ order }) => (order === null ? [] : [order.object]))
   const objects = new Map(
     [...existingObjects, ...savedObjects].map((object) => [
@@ -47,15 +49,15 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
   )
 
   const volumes: LocalVolume[] = []
-  const unsaved: NamedReason[] = []
+  const skippedVolumes: NamedReason[] = []
   for (const [name, object] of objects) {
     const { claim, machine, path } = persistentVolumeSchema.parse(object)
     const record = records.get(name)
     const reason = unsupportedReason(detailsSchema.parse(object))
     if (claim === null || !(annotations.has(claim) || record?.order)) {
-      unsaved.push({ name, why: 'no claim uses it' })
+      skippedVolumes.push({ name, why: 'no claim uses it' })
     } else if (reason !== null || machine === null || path === null) {
-      unsaved.push({ name: claim, why: reason ?? 'it is not a directory on one machine' })
+      skippedVolumes.push({ name: claim, why: reason ?? 'it is not a directory on one machine' })
     } else {
       volumes.push({
         name,
@@ -69,7 +71,7 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
     }
   }
 
-  // A volume whose job has outlived its claim is in both lists.
+  // The records that remain are those without a claim. A volume whose job has outlived its claim is in both lists.
   for (const { name, claim } of volumes) if (annotations.has(claim)) records.delete(name)
   const deleted = [...records].map(([name, record]) => ({
     name,
@@ -78,7 +80,7 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
     configMap: recordName(name),
     isRetained: objects.has(name),
   }))
-  return { volumes: volumes.sort((a, b) => compareText(a.claim, b.claim)), skippedVolumes: unsaved, deleted }
+  return { volumes: volumes.sort((a, b) => compareText(a.claim, b.claim)), skippedVolumes, deleted }
 }
 
 function unsupportedReason({ metadata, spec }: z.infer<typeof detailsSchema>): string | null {

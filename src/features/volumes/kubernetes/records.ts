@@ -54,7 +54,10 @@ export async function readRecords(api: ApiRequester): Promise<VolumeRecord[]> {
   return stored.flatMap(({ record }) => record ?? [])
 }
 
-/** Whether an API error is worth retrying. Backups slow down etcd's disk, and one timeout must not fail a long job. */
+/**
+ * Whether an API error is worth retrying: no response, or a status from 429 up. Backups slow down etcd's disk, and one
+ * timeout must not fail a long job.
+ */
 const isBusy = (error: unknown): boolean =>
   error instanceof KubernetesApiError && (error.status ?? 500) >= 429
 
@@ -88,13 +91,16 @@ export async function changeRecord(
   }
 }
 
-/** Returns a fencing token for a volume's backup state. A job that sees the token change has been superseded. */
+/**
+ * Returns a fencing token for a volume's backup state. A job that sees the token change has been superseded. The token
+ * covers the operator's request in progress (`order`), and without one also the time of the last backup.
+ */
 const fencingToken = (record: VolumeRecord | null): string =>
   `${epochOf(record)} ${record?.order ? '' : record?.backup?.at}`
 
 /**
  * Updates a volume's stored backup state, but throws if another job has taken over the volume since `volume` was read
- * (rule 21 of docs/protocol.md).
+ * (rule 21 of docs/protocol.md: a superseded job commits nothing).
  */
 export const changeIfCurrent: typeof changeRecord = (server, volume, change) =>
   changeRecord(server, volume, (record) => {

@@ -1,4 +1,4 @@
-/** Makes a crash-consistent copy of a volume: it copies while the app runs, then pauses the pods and copies the rest. */
+/** Makes a crash-consistent copy of a volume: copies while the app runs, then pauses the pods and copies the rest. */
 import type { Clock } from '../../../host/base/clock.ts'
 import { InconsistentCopy } from '../errors.ts'
 import type { JobOptions } from '../tools.ts'
@@ -50,6 +50,7 @@ export async function copyConsistently(options: CopyOptions): Promise<{ path: st
   }
 }
 
+/** Makes one attempt at a consistent copy, and returns how long the pods were paused, in milliseconds. */
 async function attemptCopy(
   mirror: Mirror,
   { volume, cgroups, pauseMs, pauseRecordFile, signal, isUrgent, clock }: CopyOptions,

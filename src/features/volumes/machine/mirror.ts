@@ -63,6 +63,7 @@ export class Mirror {
   /** Whether the file system supports reflinks, as XFS and btrfs do. */
   #usesReflinks = false
   #copier: Copier = 'gnu-cp'
+  /** The size limit of the copy, or null if there is none. It applies only if another disk is mounted in the volume. */
   #bytesMax: number | null = null
 
   constructor(volume: string, directory: string, clock: Clock) {
@@ -193,6 +194,7 @@ export class Mirror {
     )
   }
 
+  /** Updates the copy of a large file in place. Returns false if the file must be deleted and copied again instead. */
   async #patch(
     path: string,
     entry: Entry | undefined,

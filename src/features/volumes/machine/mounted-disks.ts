@@ -22,17 +22,17 @@ const readMounts = async (): Promise<Mount[]> =>
   parseMountInfo(await readFile('/proc/self/mountinfo', 'utf8'))
 
 const mountsWithin = async (path: string) =>
-  (await readMounts()).filter(({ mountPoint: point }) => isWithin(point, path))
+  (await readMounts()).filter(({ mountPoint }) => isWithin(mountPoint, path))
 
 export const isMountPoint = async (path: string): Promise<boolean> =>
-  (await readMounts()).some(({ mountPoint: point }) => point === path)
+  (await readMounts()).some(({ mountPoint }) => mountPoint === path)
 
 /**
  * Throws if a disk that should be mounted in the volume is not, so that an empty mount point is never backed up.
  * @param file the file that lists the volume's mount points as of earlier backups
  */
 export async function requireDisks(volume: string, file: string, fstab = '/etc/fstab'): Promise<void> {
-  const mounted = (await mountsWithin(volume)).map(({ mountPoint: point }) => point)
+  const mounted = (await mountsWithin(volume)).map(({ mountPoint }) => mountPoint)
   const fstabText = (await nullIfMissing(readFile(fstab, 'utf8'))) ?? ''
   const configured = fstabMountPoints(fstabText)
 

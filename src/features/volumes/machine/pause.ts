@@ -11,6 +11,7 @@ import { startProgram } from '../../../host/base/start-program.ts'
 import { InconsistentCopy } from '../errors.ts'
 import { readPaths } from './path-list.ts'
 
+/** Writing `on` or `off` to the file `control` freezes or thaws a cgroup. The file `state` then contains `frozen`. */
 const CGROUP_V1_FREEZER = {
   control: 'freezer.state',
   on: 'FROZEN',
@@ -47,6 +48,7 @@ const THAW_AFTER_FRACTION = 0.95
 
 /**
  * Runs a job while the pods' cgroups are frozen, and returns the length of the pause in milliseconds.
+ * @param pods the paths of the pods' cgroups
  * @param recordFile lists the frozen cgroups, so that {@link thawRecordedPods} can thaw them after a crash
  * @throws InconsistentCopy if the pods resumed before the job was done
  */

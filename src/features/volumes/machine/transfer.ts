@@ -48,7 +48,10 @@ export class Transfers {
   readonly #clock: Clock
   /** The functions that stop the rsync daemons, by the directory that they write to. */
   readonly #receivers = new Map<string, () => Promise<unknown>>()
-  /** For each volume being moved, the files that rsync last sent. A file with an empty `stamp` must be sent again. */
+  /**
+   * For each volume being moved, the ID of the move request (`order`) and the files that rsync last sent. A file with
+   * an empty `stamp` must be sent again.
+   */
   readonly #sent = new Map<string, { readonly order: string; readonly tree: Tree }>()
 
   constructor(cgroups: string, clock: Clock) {
@@ -56,6 +59,7 @@ export class Transfers {
     this.#clock = clock
   }
 
+  /** Starts accepting one pass into the staging directory `incoming`. Returns the port and the one-time password. */
   async receive(
     incoming: string,
     { order: requestId, host }: VolumeCallRequest<'receive'>,
@@ -104,6 +108,7 @@ export class Transfers {
     this.#receivers.delete(incoming)
   }
 
+  /** Ends a pass and flushes the received files to disk. The final pass also marks the data as complete by a rename. */
   async seal(
     incoming: string,
     { order: requestId, isFinal }: VolumeCallRequest<'seal'>,

@@ -7,7 +7,8 @@
  *     .muster/DIR/known        marks that muster has backed up or restored DIR on this disk
  *     .muster/DIR/mounts       the mount points that must be mounted for a backup
  *     .muster/DIR/mirror/      see mirror.ts
- *     .muster/DIR/incoming/    a restore: `part` during the download, renamed to the request's ID once synced
+ *     .muster/DIR/incoming/    a restore: `part` during the download, renamed to the request's ID once synced;
+ *                              a move uses `ID.part` in the same way
  */
 
 import { existsSync } from 'node:fs'
@@ -73,6 +74,9 @@ export class VolumeMachine {
     void this.#copyQueue.run(() => thawRecordedPods(this.#pauseRecordFile)).catch(() => undefined)
   }
 
+  /**
+   * The steps that a backup server can request, as declared in calls.ts. The steps for one volume run one at a time.
+   */
   readonly handlers: Omit<CallHandlers, 'backups' | 'wake'> = {
     look: this.#queued(async ({ path }) => {
       this.#lastCheckedAt.set(path, this.#clock.now())
@@ -173,6 +177,7 @@ export class VolumeMachine {
     }
   }
 
+  /** Backs up a volume with restic. The result's `misfit` says why the backup may be inconsistent (kind `unfit`). */
   async #save(
     { path, repository, method, about: snapshotInfo, isUrgent }: VolumeCallRequest<'save'>,
     signal: AbortSignal,
@@ -215,11 +220,13 @@ export class VolumeMachine {
 
     // Check that the volume's disks are still mounted. If not, this throws, and the incomplete backup is discarded.
     await requireDisks(path, workPathOf(path, 'mounts'))
+    // An old restic would restore sparse files at their full size, which may not fit on this disk.
     const isTooSparse =
       !restoresSparse && bytes > diskBytes && !(await hasFreeSpace(path, bytes - diskBytes, 'restore'))
     return { ...saved, bytes, diskBytes, isTooSparse }
   }
 
+  /** Makes a consistent copy for restic to read (`source`). If that fails, the source is the live volume. */
   async #copy(
     volume: string,
     pauseMs: number,
@@ -258,6 +265,7 @@ export class VolumeMachine {
     }
   }
 
+  /** Moves the restored data into the volume's place. Returns where the previous data was set aside, if anywhere. */
   async #swap({ path, order: requestId }: VolumeCallRequest<'swap'>): Promise<string | null> {
     const incoming = workPathOf(path, 'incoming', requestId)
     const [restored] = await readdir(incoming)
@@ -305,6 +313,7 @@ async function markKnown(path: string): Promise<void> {
   if (!existsSync(workPathOf(path, 'known'))) await writeDurably(workPathOf(path, 'known'), '')
 }
 
+/** Empties the staging directory, and checks that the disk has room for the data of a restore or move. */
 async function prepareIncoming(
   { path, bytes, diskBytes = bytes }: VolumeCallRequest<'clear'>,
   signal: AbortSignal,
@@ -329,12 +338,12 @@ async function prepareIncoming(
 
 async function downloadSnapshot(
   { path, repository, snapshot, order: requestId }: VolumeCallRequest<'fetch'>,
-  ended: AbortSignal,
+  cancelSignal: AbortSignal,
 ): Promise<null> {
   const partialPath = workPathOf(path, 'incoming', 'part')
   await makeDirectoryDurably(partialPath)
   try {
-    await withFreeSpaceGuard(partialPath, 'restore', ended, (signal) =>
+    await withFreeSpaceGuard(partialPath, 'restore', cancelSignal, (signal) =>
       restoreSnapshot(repository, snapshot, partialPath, { signal, isUrgent: true }),
     )
 
@@ -348,7 +357,7 @@ async function downloadSnapshot(
       )
     }
 
-    await runTool('sync', ['--file-system', partialPath], { signal: ended, isUrgent: true })
+    await runTool('sync', ['--file-system', partialPath], { signal: cancelSignal, isUrgent: true })
     await rename(partialPath, workPathOf(path, 'incoming', requestId))
     await syncDirectory(dirname(partialPath))
     return null

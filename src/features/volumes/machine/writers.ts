@@ -29,6 +29,7 @@ async function listProcesses(cgroup: string): Promise<string[][]> {
   return [directPids, ...(await Promise.all((await childCgroups(cgroup)).map(listProcesses))).flat()]
 }
 
+/** Returns the mounts of the first of these processes that still runs. */
 async function mountsOfAny(pids: readonly string[]): Promise<Mount[]> {
   for (const pid of pids) {
     const text = await readProcessFile(`/proc/${pid}/mountinfo`)
@@ -43,13 +44,13 @@ export async function findWritingProcesses(path: string, cgroups: string): Promi
   if (disk === null) throw new Error(`cannot find the file system that contains ${path}`)
   const pathOnDisk = join(disk.root, relative(disk.mountPoint, path), '/')
 
-  const isOfVolume = ({ source, root, mountPoint: point, isReadOnly }: Mount): boolean =>
+  const isOfVolume = ({ source, root, mountPoint, isReadOnly }: Mount): boolean =>
     source === disk.source &&
     !isReadOnly &&
     join(root, '/').startsWith(pathOnDisk) &&
     // Ignore mounts under the kubelet's pod directories. Monitoring and CSI pods see every volume there, and must not
     // be counted as writers of this volume.
-    !/\/pods\/[^/]+\/volume(s|-subpaths)\//.test(point)
+    !/\/pods\/[^/]+\/volume(s|-subpaths)\//.test(mountPoint)
 
   const writers: string[] = []
   for (const pod of await podCgroups(cgroups)) {
