@@ -7,7 +7,9 @@ export const apiDocumentSchema = <Shape extends z.ZodRawShape>(shape: Shape) =>
   z.object({ apiVersion: z.literal('muster/v1'), ...shape })
 
 export const settingsSchema = apiDocumentSchema({
+  /** The version of the plan from which the settings were read. */
   index: z.number(),
   settings: clusterSettingsSchema,
+  /** The previous k3s or k0s settings, to which a rollback would return. */
   before: kubernetesSettingsSchema.nullable().optional(),
 })

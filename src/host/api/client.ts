@@ -1,4 +1,7 @@
-/** Implements the API client, for the local daemon's socket (`connectToDaemon`) or any other transport (`createDaemonClient`). */
+/**
+ * Implements the API client, for the local daemon's socket (`connectToDaemon`) or any other transport
+ * (`createDaemonClient`).
+ */
 
 import type { Digest } from '../../core/base/ids.ts'
 import { MAX_FORMAT_LEVEL } from '../../core/base/levels.ts'
@@ -47,6 +50,7 @@ export function createDaemonClient(transport: DaemonTransport) {
     },
     recover: (generationId: Digest, operator: ClusterGeneration['operator']) =>
       methods.recover({ era: generationId, operator: withBase64Signature(operator) }),
+    /** Submits a cluster command. `verb` is the command's name. */
     order(
       { verb, ...commandFields }: Command,
       { who, why, operator, once, basis, listsSettings, allowUnchecked, drain }: ApiIssuer,
@@ -63,9 +67,9 @@ export function createDaemonClient(transport: DaemonTransport) {
 }
 
 /**
- * Sends a request with optional fields, listed newest first. While an older daemon rejects the request, it is sent again
- * with one field less. Releases up to 0.8.0 reject `drain`, up to 0.6.0 also `listsSettings`, up to 0.4.0 also `basis`,
- * and up to 0.3.0 also `allowUnchecked`.
+ * Sends a request with optional fields, listed newest first. While an older daemon rejects the request, it is sent
+ * again with one field less. Releases up to 0.8.0 reject `drain`, up to 0.6.0 also `listsSettings`, up to 0.4.0 also
+ * `basis`, and up to 0.3.0 also `allowUnchecked`.
  */
 async function withNewerFields<T>(fields: object, send: (fields: object) => Promise<T>): Promise<T> {
   const setFields = Object.entries(fields).filter(([, value]) => value)

@@ -1,3 +1,4 @@
+/** Implements API requests to the daemon's components, and turns their expected errors into refusals. */
 import type { Artefact } from '../../core/file-sources.ts'
 import { acceptedAnswer, type Command, type CommandAnswer, refusedAnswer } from '../../core/plan/commands.ts'
 import type { OsRelease } from '../../core/plan/os.ts'
@@ -89,6 +90,7 @@ export function withAcceptedDowntime(
   return { ...command, policy: { ...command.policy, acceptDowntime: true } }
 }
 
+/** Makes this machine accept a state directory that was created on other hardware. */
 export function adoptDisk(driver: CoreDriver): CommandAnswer {
   const needsAdoption = driver.status().problems.some((problem) => problem.code === 'state.other-machine')
   if (!needsAdoption) {
@@ -102,13 +104,14 @@ export function adoptDisk(driver: CoreDriver): CommandAnswer {
   )
 }
 
+/** Leaves the cluster, stops the daemon's components and services, and moves the state directory aside. */
 export async function resetMachine(
   driver: CoreDriver,
   stateDirectory: string,
-  leave: () => Promise<void>,
+  stopComponents: () => Promise<void>,
 ): Promise<CommandAnswer> {
   await driver.leaveCluster()
-  await leave()
+  await stopComponents()
 
   const { backupDirectory } = await resetDirectory(stateDirectory)
   return acceptedAnswer(

@@ -111,6 +111,7 @@ const createBuiltinHandlers = (view: DaemonParts) =>
       if (planSettings === null) return errorResponse(404, NO_PLAN_ERROR)
 
       const { index, settings, before: k3s } = planSettings
+      // Convert the previous settings to the requested format level too.
       const before = k3s && settingsAtLevel(level, { ...settings, k3s }).k3s
       return { apiVersion, index, settings: settingsAtLevel(level, settings), before }
     },

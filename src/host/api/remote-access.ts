@@ -15,8 +15,11 @@ interface Permission {
   readonly agent: AccessLevel
   /** The access of a remote client that authenticates with an operator key. */
   readonly operator: AccessLevel
+  /** The access of a remote client that authenticates with a read-only key. */
   readonly reader: AccessLevel
+  /** The access of the read-only dashboard. */
   readonly page: AccessLevel
+  /** The access of anyone who has the network token. */
   readonly token: AccessLevel
 }
 

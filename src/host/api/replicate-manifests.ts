@@ -44,6 +44,7 @@ export async function replicateManifest(
 ): Promise<StoredFileAnswer> {
   const servers = nodes.filter(({ role }) => role === 'server')
   const otherServers = servers.filter(({ id }) => id !== self.id)
+  // If no server was filtered out, this machine is not a server.
   if (otherServers.length === servers.length) return { ok: true, sha256 }
 
   const signal = AbortSignal.timeout(REPLICATION_TIMEOUT_MS)
@@ -59,6 +60,7 @@ export async function replicateManifest(
     return false
   }
 
+  // This server's own copy counts towards the majority.
   let missingCopies = Math.floor(servers.length / 2)
   const majorityReached = Promise.withResolvers<void>()
   const transfers = otherServers.map(async (server) => {

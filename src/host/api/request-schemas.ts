@@ -32,7 +32,10 @@ const operatorSignatureSchema = z.strictObject({
 })
 export const generationSignatureSchema = operatorSignatureSchema.omit({ index: true })
 
-/** `allowUnchecked` lets a machine leave the cluster, or a manifest change, even if a check for data loss was inconclusive. */
+/**
+ * `allowUnchecked` lets a machine leave the cluster, or a manifest change, even if a check for data loss was
+ * inconclusive.
+ */
 export const overrideSchema = z.strictObject({ allowUnchecked: z.boolean().optional() })
 
 export const departureOptionsSchema = overrideSchema.extend({ drain: drainModeSchema.optional() })
@@ -42,7 +45,9 @@ export type ApiIssuer = CommandIssuer & DepartureOptions
 const commandRequestSchema = z.looseObject({
   ...issuerSchema.shape,
   ...departureOptionsSchema.shape,
+  /** The values that the client read. The command is refused if they have changed since, as with HTTP's If-Match. */
   basis: basisSchema.optional(),
+  /** True if `why` already names the changed settings, so that the history need not list them. */
   listsSettings: z.boolean().optional(),
   operator: operatorSignatureSchema.nullable().default(null),
   /** An idempotency key, so that a retried command runs only once. `index` is the plan version at the first try. */

@@ -47,10 +47,10 @@ export const IMAGE_TRANSFER_TIMEOUT_MS = 4 * 3_600_000
 
 const routeBuilder =
   (method: Route['method'], timeoutMs: number) =>
-  <Details extends RouteDetails>(path: string, may: PermissionName, details: Details) => ({
+  <Details extends RouteDetails>(path: string, permission: PermissionName, details: Details) => ({
     method,
     path,
-    permission: may,
+    permission,
     timeoutMs,
     ...details,
   })

@@ -135,7 +135,7 @@ export const ROUTES = {
       source: boundedText(1_024),
       architectures: z.array(boundedText(32)).max(8).default([]),
       signature: z.string().max(1_024).nullable().default(null),
-      // Converts a container image that has failed before. Send it only after `needsRetryFlag`, because 0.6.0 rejects it.
+      // Converts a container image that has failed before. Send it only after `needsRetry`, because 0.6.0 rejects it.
       retry: z.literal(true).optional(),
     }),
     answer: z.discriminatedUnion('ok', [
@@ -219,7 +219,10 @@ export const ROUTES = {
     isSecret: true,
   }),
 
-  /** Asks for permission to start a `muster run` command, once this machine holds the cluster-wide lock for it. */
+  /**
+   * Asks for permission to start a guarded command (`muster run`), once this machine holds the disruption lock for it.
+   * In these routes, `errand` means a guarded command, `act` is the disruption lock, and `attempt` is the lock's ID.
+   */
   beginGuardedCommand: post('/v1/errand/begin', 'act', {
     request: z.strictObject({ attempt: countSchema, process: processSchema, reboots: z.boolean() }),
     answer: commandAnswerSchema,
@@ -233,6 +236,7 @@ export const ROUTES = {
     request: z.strictObject({ attempt: countSchema }),
     answer: commandAnswerSchema,
   }),
+  /** Reports that a guarded command has exited with this code. */
   endGuardedCommand: post('/v1/errand/over', 'act', {
     request: z.strictObject({ process: processSchema, code: z.number().int().min(0).max(255) }),
     answer: commandAnswerSchema,

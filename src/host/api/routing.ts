@@ -109,6 +109,7 @@ export function serveRoute(routes: Routes, route: BoundRoute, caller: RemoteCall
       return errorResponse(426, UPGRADE_REQUIRED_ERROR)
     }
 
+    // The third argument is `isLocal`.
     const reply = (await route.handle(
       request.data as never,
       context.req.raw.signal,

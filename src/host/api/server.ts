@@ -72,6 +72,7 @@ function readGroupId(groupFile: string): number | null {
     ?.split('\n')
     .find((line) => line.startsWith(`${SOCKET_GROUP}:`))
     ?.split(':')
+  // The third field of a line in /etc/group is the GID.
   return fields?.[2] !== undefined && /^[0-9]+$/.test(fields[2]) ? Number(fields[2]) : null
 }
 

@@ -1,4 +1,4 @@
-/** Implements the part of the API client that `muster status` uses. The schemas of all other routes are slow to load. */
+/** Implements the part of the API client that `muster status` uses. The other routes' schemas are slow to load. */
 import { DaemonApiError } from './errors.ts'
 import { STATUS_ROUTES } from './status-routes.ts'
 import { createSocketTransport, type DaemonTransport, routeMethods } from './transport.ts'

@@ -35,6 +35,7 @@ export function statusFigures(
   const apps = (health && groupAppsByOwner(health)?.userApps) ?? []
   // Show no backup time if there are no etcd members. The datastore is then external, and muster does not back it up.
   const backup = distribution.members.length === 0 ? null : (health?.backup ?? null)
+  // `remarks` holds the warnings about apps, and `saved` describes the volumes that have a backup.
   const saved = health?.remarks?.saved
   const unsavedVolumeCount = Math.max(0, (health?.remarks?.volumes ?? 0) - (saved?.count ?? 0))
 
@@ -80,6 +81,7 @@ function volumeBackupFigure(
   ]
 }
 
+/** Returns how many volumes have a backup on another server, and how many have one off site. */
 function protectionFigures(
   protection: AppWarnings['protection'],
   now: Date,
@@ -171,6 +173,7 @@ const RELAY_REASONS = {
 
 const SEVERITY_ORDER: readonly StatusProblem['severity'][] = ['error', 'warning', 'info']
 
+/** Sorts problems by severity, then root causes before their symptoms, then oldest first. */
 export const bySeverity = (a: StatusProblem, b: StatusProblem): number =>
   SEVERITY_ORDER.indexOf(a.severity) - SEVERITY_ORDER.indexOf(b.severity) ||
   Number(isRootCause(b)) - Number(isRootCause(a)) ||

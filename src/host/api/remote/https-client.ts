@@ -75,6 +75,7 @@ const CONNECTIONS_BURST = 128
  */
 const SAME_MEMBER_ATTEMPTS = 20
 
+/** The member that handled a command's first step (`isFirstStep`), and must therefore get the later steps too. */
 interface BoundMember {
   readonly id: NodeId
   /** The address used to reach the member. A load balancer or DNS name may also route to other members. */
@@ -88,6 +89,10 @@ export function createHttpsTransport(cluster: ClusterAccess): DaemonTransport {
   const withConnectionSlot = limitConcurrency(CONNECTING_MAX)
   const connectionRate = new RateLimit(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST, performance.now())
 
+  /**
+   * Sends a request to the first member that connects. Tries the other addresses if that member does not know the
+   * client's key, or is not ready for a GET.
+   */
   async function send(
     request: ApiRequest,
     member: BoundMember | null,
@@ -143,6 +148,7 @@ export function createHttpsTransport(cluster: ClusterAccess): DaemonTransport {
     async open(request, signal) {
       const usualAddresses = cluster.addresses()
       const fallbackAddresses = cluster.fallbackAddresses?.() ?? usualAddresses
+      // Only reads may go to another server, and only if that widens the choice of members.
       const mayFailOver =
         request.route.method === 'GET' &&
         (boundMember !== null || fallbackAddresses.length > usualAddresses.length)
@@ -238,6 +244,7 @@ async function connectToAnyMember(
     (index) => stepMs + (index === 0 ? 0 : RELAYED_STAGGER_DELAY_MS),
   )
 
+  // Give up on the direct attempts once every relayed attempt has failed and the timeout has passed.
   if (relayed.length > 0) {
     const overdue = sleep(DIRECT_AFTER_RELAY_FAILURE_TIMEOUT_MS, undefined, { signal: cancelSignal })
     void Promise.allSettled([...relayedAttempts, overdue]).then((results) => {
@@ -302,10 +309,10 @@ async function connectTls(
       ...(relayedSocket ? { socket: relayedSocket } : { host, port, ...DNS_LOOKUP_OPTIONS }),
     })
 
-    const fail = (reason: string, who: AddressError['unexpectedPeer'] = null): void => {
+    const fail = (reason: string, unexpectedPeer: AddressError['unexpectedPeer'] = null): void => {
       cancelSignal.removeEventListener('abort', onAbort)
       socket.destroy()
-      reject(new AddressError(address, reason, who))
+      reject(new AddressError(address, reason, unexpectedPeer))
     }
 
     const onAbort = (): void => fail('does not answer in time')
@@ -355,14 +362,15 @@ async function connectTls(
 class AddressError extends Error {
   readonly address: string
   readonly isRelayed: boolean
+  /** Who answered: a machine that is no known member (`stranger`), or a member other than the bound one (`another`). */
   readonly unexpectedPeer: 'stranger' | 'another' | null
 
-  constructor(address: MemberAddress, reason: string, who: AddressError['unexpectedPeer'] = null) {
+  constructor(address: MemberAddress, reason: string, unexpectedPeer: AddressError['unexpectedPeer'] = null) {
     super(`${formatMemberAddress(address)} ${reason}`)
     this.name = 'AddressError'
     this.address = formatMemberAddress(address)
     this.isRelayed = address.relayTo !== undefined
-    this.unexpectedPeer = who
+    this.unexpectedPeer = unexpectedPeer
   }
 }
 

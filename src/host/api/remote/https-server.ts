@@ -79,6 +79,7 @@ class ClientConnections {
   readonly #options: RemoteOptions
   readonly #httpServers: Readonly<Record<RemoteCaller, HttpServer>>
   readonly #tlsServer: TlsServer
+  /** Limits the rate of new connections from each source. */
   readonly #rateLimits = new KeyedRateLimits(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST)
   readonly #handshakes = new PendingHandshakes(HANDSHAKES_MAX)
   readonly #clients = new Map<TLSSocket, { readonly id: NodeId; readonly role: RemoteCaller }>()
@@ -142,10 +143,10 @@ class ClientConnections {
   }
 
   #roleOf(id: NodeId): RemoteCaller | null {
-    const planned = this.#options.view.settings()
-    if (planned === null) return null
+    const planSettings = this.#options.view.settings()
+    if (planSettings === null) return null
 
-    const { operators, readers = [] } = planned.settings
+    const { operators, readers = [] } = planSettings.settings
     if (operators.includes(id)) return 'operator'
     return readers.includes(id) ? 'reader' : null
   }

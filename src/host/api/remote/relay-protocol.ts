@@ -36,6 +36,7 @@ const LINE_BYTES_MAX = 8 * 1024
  * (export_restriction) is obsolete, so clients cannot confuse it with a firewall's alert. Node ignores unknown alerts.
  */
 const RATE_ALERT = 60
+/** The alert as a TLS record: type 21 (alert), version 3.3 (TLS 1.2), length 2, level 2 (fatal), and the code. */
 export const RATE_ALERT_RECORD = Uint8Array.of(21, 3, 3, 0, 2, 2, RATE_ALERT)
 
 export class RelayLimitError extends Error {
@@ -48,9 +49,11 @@ export class RelayLimitError extends Error {
   }
 }
 
+/** A server's signature that proves that it has the network token (site-key.ts). */
 const proofSchema = z.base64().length(88)
 const ticketSchema = z.uuid()
 
+/** What a cluster server tells the rendezvous about itself, when it registers and in later heartbeats. */
 export const announcementSchema = z.object({
   /** The cluster's operator keys and read-only keys. Null if the machine is not in a cluster yet. */
   keys: z.array(nodeIdSchema).max(32).nullable(),
