@@ -47,6 +47,7 @@ export function readMemoryStat(group: string): (field: string) => number {
 /** Counts anonymous memory and tmpfs, but not the page cache, which the kernel can reclaim. */
 export function unreclaimableBytes(group: string): number {
   const stat = readMemoryStat(group)
+  // The first sum is NaN with cgroup v1, which names the fields differently.
   return stat('anon') + stat('shmem') || stat('total_rss') + stat('total_shmem')
 }
 

@@ -57,7 +57,10 @@ export function readStartTime(pid: number): string | null {
 /** Whether the process is a session leader, as every detached process is. */
 export const isSessionLeader = (pid: number): boolean => processStat(pid)[3] === String(pid)
 
-/** Returns the fields of /proc/PID/stat from the third on, or none if the process does not exist. */
+/**
+ * Returns the fields of /proc/PID/stat from the third on, or none if the process does not exist. Index 0 is the state,
+ * 1 the parent's PID, 3 the session ID, and 19 the start time.
+ */
 export function processStat(pid: number, root = '/'): string[] {
   const text = readTextOrNull(join(root, `proc/${pid}/stat`))
   if (text === null) return []

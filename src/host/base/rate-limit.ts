@@ -1,4 +1,4 @@
-/** Implements token bucket rate limiters. */
+/** Implements token bucket rate limiters, the limits for peers, and the keys by which senders share a limit. */
 import ipaddr from 'ipaddr.js'
 import { setBounded } from '../../core/base/bounded-map.ts'
 

@@ -39,6 +39,7 @@ export class ResidentShell {
       .map((directory) => resolve(directory, program))
       .find(existsSync)
 
+    // The shell runs one program at a time, and takes only non-empty arguments in printable ASCII.
     const canUseShell =
       !this.#isBusy && path !== undefined && [path, ...args].every((arg) => /^[ -~]+$/.test(arg))
     const shell = canUseShell ? this.#ensureShell(env) : null

@@ -1,6 +1,6 @@
 /**
- * Attributes a program's permission error to AppArmor or SELinux. Only the audit log can prove a denial, and a container
- * cannot read that log. So the result is a likely cause, with the command that confirms it.
+ * Attributes a program's permission error to AppArmor or SELinux. Only the audit log can prove a denial, and a
+ * container cannot read that log. So the result is a likely cause, with the command that confirms it.
  */
 import { basename } from 'node:path'
 import { readTextOrNull } from './files/read.ts'

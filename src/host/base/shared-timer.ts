@@ -27,6 +27,7 @@ function tick(): void {
   timer = setTimeout(tick, TICK_INTERVAL_MS).unref()
 
   for (const poll of [...polls]) {
+    // Run a poll up to half a tick early. Skip it if an earlier callback has cancelled it.
     if (lastTickAt < poll.dueAt - TICK_INTERVAL_MS / 2 || !polls.has(poll)) continue
     poll.dueAt = nextDueAt(lastTickAt, poll.intervalMs)
     poll.callback()

@@ -35,7 +35,7 @@ interface Setting {
 }
 
 const ASSIGNMENT = /^[ \t]*(?:export[ \t]+)?(\w+)[ \t]*=[ \t]*/
-/** A proxy that is set in another syntax, such as `https_proxy: URL`, `setenv https_proxy URL` or `A=… https_proxy=URL`. */
+/** A proxy in another syntax, such as `https_proxy: URL`, `setenv https_proxy URL` or `A=… https_proxy=URL`. */
 const STRAY_PROXY = /(?:^|[\s;])((?:https?|all)_proxy)(?:[ \t]*[=:][ \t]*\S|[ \t]+\S*[.:])/gi
 /** This is not a valid URL, so connections fail instead of bypassing the proxy. */
 const UNUSABLE_PROXY = 'unusable proxy'

@@ -12,8 +12,9 @@ interface HashOptions {
 }
 
 /**
- * Hashes a file that has just been opened, or that was only accessed at explicit positions. All chunks share one buffer,
- * because a stream allocates about 100 MiB between garbage collections, which malloc may never return to the system.
+ * Hashes a file that has just been opened, or that was only accessed at explicit positions. All chunks share one
+ * buffer, because a stream allocates about 100 MiB between garbage collections, which malloc may never return to the
+ * system.
  */
 export async function hashFile(
   algorithm: string,

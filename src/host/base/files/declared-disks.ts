@@ -1,4 +1,4 @@
-/** Finds the disks that are not mounted although /etc/fstab or a mount unit declares them, or that cannot run programs. */
+/** Finds disks that /etc/fstab or a mount unit declares but that are not mounted, and disks mounted with noexec. */
 
 import { globSync } from 'node:fs'
 import { join } from 'node:path'

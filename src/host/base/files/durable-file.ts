@@ -91,7 +91,7 @@ export async function removeDurably(path: string): Promise<void> {
   await syncDirectory(dirname(path))
 }
 
-/** Fsyncs a directory, which makes the renames, creations and removals in it durable. */
+/** Fsyncs a directory, which makes the renames, creations and removals in it durable. It also works on a file. */
 export async function syncDirectory(path: string): Promise<void> {
   const directory = await open(path, 'r')
   try {

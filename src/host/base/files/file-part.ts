@@ -1,3 +1,4 @@
+/** Reads a range of bytes from a file. */
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 

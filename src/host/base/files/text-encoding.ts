@@ -7,7 +7,7 @@ export type DecodedText =
 
 export const decodeText = (bytes: Uint8Array): DecodedText => decode(bytes, normaliseText)
 
-/** Like `decodeText`, but keeps the Unicode separators and byte-order marks that can be part of a YAML or JSON value. */
+/** Like `decodeText`, but keeps the Unicode separators and byte-order marks that a YAML or JSON value may contain. */
 export const decodeYaml = (bytes: Uint8Array): DecodedText => decode(bytes, normaliseYaml)
 
 function decode(bytes: Uint8Array, normalise: (text: string) => string): DecodedText {

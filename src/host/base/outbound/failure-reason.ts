@@ -21,12 +21,13 @@ const REASONS_BY_CODE: Readonly<Record<string, string>> = {
   UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNTRUSTED_CERTIFICATE,
 }
 
-/** Whether a server answered a TLS handshake in plain text. During a write, Node gives OpenSSL's reason only as text. */
+/** Whether a server answered a TLS handshake in plain text. During a write, Node gives the reason only as text. */
 export const isWithoutTls = (error: unknown): boolean =>
   errorCode(error) === 'ERR_SSL_WRONG_VERSION_NUMBER' ||
   (errorCode(error) === 'EPROTO' &&
     /wrong version number|packet length too long/.test(asError(error).message))
 
+/** Returns a short reason for users. If several IP addresses were tried, it describes the first failure. */
 export function connectionFailureReason(error: Error): string {
   const cause = error instanceof AggregateError ? asError(error.errors[0]) : error
   if (isWithoutTls(cause)) return 'the port does not use TLS, so its URL must begin with http://'

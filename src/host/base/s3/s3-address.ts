@@ -33,12 +33,12 @@ export function possibleBuckets(address: string): BucketAddress[] {
     host: string,
     bucket: string,
     prefixSegments: readonly string[],
-    isByHost: boolean,
+    isVirtualHosted: boolean,
   ): BucketAddress => ({
     endpoint: `${protocol}//${host}${port === '' ? '' : `:${port}`}`,
     bucket,
     prefix: prefixSegments.map((segment) => `${segment}/`).join(''),
-    isVirtualHosted: isByHost,
+    isVirtualHosted,
   })
 
   const awsMatch = AWS_HOST.exec(hostname)?.groups
