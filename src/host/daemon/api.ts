@@ -54,12 +54,13 @@ export async function startApiServers(context: DaemonContext, view: DaemonView):
   return localApi
 }
 
+/** Builds the object through which the API handlers read the daemon's state and run its operations. */
 export function createDaemonView(
   context: DaemonContext,
   parts: DaemonComponents,
   ask: QueryPeer,
 ): DaemonView {
-  const { bugs, config, features, log, metrics, token, cleanup, keepServices, requestExit: end } = context
+  const { bugs, config, features, log, metrics, token, cleanup, keepServices, requestExit } = context
   const { mesh, distribution, driver } = parts
 
   const previousSettings = trackPreviousSettings(config.stateDirectory, driver.settings, (error) =>
@@ -120,7 +121,7 @@ export function createDaemonView(
         resetMachine(driver, config.stateDirectory, async () => {
           keepServices.isOn = false
           await cleanup.disposeAsync()
-        }).finally(() => end('reset')),
+        }).finally(() => requestExit('reset')),
       ),
   }
 }
@@ -149,7 +150,10 @@ function fileHandlers({ content, driver, slots }: DaemonComponents, ask: QueryPe
   } satisfies Partial<DaemonView>
 }
 
-/** The handlers through which `muster run` coordinates its command with the disruption lock. */
+/**
+ * The handlers through which `muster run` coordinates its guarded command with the disruption lock. The core's events
+ * call such a command an `errand`, and the lock's ID `attempt`.
+ */
 function guardedCommandHandlers(
   { identity }: DaemonContext,
   { driver, commandWatch, guardedCommandDrain }: DaemonComponents,
@@ -159,6 +163,7 @@ function guardedCommandHandlers(
     async drainForGuardedCommand({ attempt: lockId }) {
       driver.handle({ kind: 'errand.wanted', attempt: lockId })
       const answer = guardedCommandDrain.requestDrain(lockId)
+      // While the client must retry (`later`), prefer the status's description of what the node waits for.
       const waiting = driver.status().nodes.find(({ id }) => id === identity.id)?.serving?.waiting
       return answer.later && waiting !== undefined ? { ...answer, message: waiting } : answer
     },

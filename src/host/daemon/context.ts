@@ -47,6 +47,7 @@ export interface DaemonContext extends DaemonOptions {
   readonly store: StateStore<Durable>
   /** The node's consensus state as loaded from disk. Null on a new machine, or if the state file is unreadable. */
   readonly durable: Durable | null
+  /** The problem to report if the state file is unreadable, and null otherwise. */
   readonly damaged: NodeStart['damaged']
   /** The record of the last `muster shutdown`, as read when the daemon started. */
   readonly shutdown: ShutdownRecord | null
@@ -54,6 +55,7 @@ export interface DaemonContext extends DaemonOptions {
   readonly fallbackBoot: FallbackBoot | null
   readonly identity: Identity
   readonly crypto: Crypto
+  /** The configured and the rotated network token, and old keys for members that missed a rotation. */
   readonly token: TokenHistory
   /** The network token as written in the configuration files. It is outdated if the cluster has rotated its token. */
   readonly configuredToken: Token
@@ -116,6 +118,7 @@ export async function openDaemonContext(options: DaemonOptions): Promise<DaemonC
       tokenForRejoin === null
         ? asBootstrapped(options.config, durable?.genesis?.genesis.networkId ?? null)
         : withToken(options.config, tokenForRejoin)
+    // A machine has a genesis record once it belongs to a cluster. `certified` is its latest committed plan.
     const isNew = (durable?.genesis ?? null) === null
     if (isNew && config.newMachineErrors.length > 0) throw new ConfigError(config.newMachineErrors)
 

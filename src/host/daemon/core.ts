@@ -1,4 +1,7 @@
-/** Starts the core state machine, and connects its effects to the components that execute them. */
+/**
+ * Starts the core state machine, and connects its effects to the components that execute them. The core makes all
+ * decisions but does no I/O, so this file also reads the machine's state for it, and runs the preflight checks.
+ */
 
 import { randomBytes } from 'node:crypto'
 import { configuredHosts } from '../../config.ts'
@@ -41,6 +44,7 @@ interface Components extends MeshComponents, FileComponents, SystemComponents {
   readonly failover: Failover
 }
 
+/** The running state machine, and the preflight checks that keep reporting to it. */
 export interface Core {
   readonly driver: CoreDriver
   readonly preflight: Preflight
@@ -58,16 +62,19 @@ export async function runStartupChecks({
   durable,
   identity,
 }: DaemonContext): Promise<StartupChecks> {
+  // The claim is this machine's description of itself for its peers. `mayServe` is whether it may become a server.
   const mayServe = machineClaim(identity, config.settings).serverPreference !== 'never'
   const preflightConfig = { ...config, cluster, mayServe, hosts: configuredHosts(config) }
   return {
     config: preflightConfig,
+    // `durable` is the state on disk, and `certified` its latest committed plan, which only a cluster member has.
     initialResult: durable?.certified
       ? { problems: [], routes: '' }
       : await runPreflightChecks(preflightConfig),
   }
 }
 
+/** Starts the state machine from the saved state, and then the preflight checks that repeat while the daemon runs. */
 export function startCore(
   context: DaemonContext,
   parts: Components,
@@ -76,6 +83,7 @@ export function startCore(
   const { config, core, crypto, durable, identity, log, network, cleanup, redactor } = context
   const { stateDirectory, settings } = config
 
+  // From format level 15 on, the hardware IDs are in a file of their own instead of the state file.
   const knownHardwareIds = durable?.hardware ?? HARDWARE_IDS_FILE.read(stateDirectory)
   const start: NodeStart = {
     id: identity.id,
@@ -102,6 +110,7 @@ export function startCore(
     preflight: initialResult.problems.map(({ code }) => code),
   }
 
+  // If the state file is unreadable (`damaged`), the daemon only reports that error, and takes no part in the cluster.
   const driver =
     start.damaged === null
       ? startCoreDriver(crypto, createCoreHost(context, parts), start)
@@ -125,6 +134,10 @@ export function startCore(
   return { driver, preflight }
 }
 
+/**
+ * Returns the functions that execute the core's effects. Each `apply…Spec` passes a desired state to the component that
+ * brings it about.
+ */
 function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
   const { bugs, config, identity, log, network, report, redactor, token } = context
   const { stateDirectory } = config
@@ -161,9 +174,11 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
         ),
       ),
     applyOsSpec: (spec) => void slots.then((osUpdater) => osUpdater.apply(spec)),
+    // The serving checks verify, around an upgrade, that this machine can run pods and serve traffic.
     applyServingSpec: parts.serving.apply,
     applyGuardedCommandSpec: guardedCommandRunner.apply,
     watchGuardedCommand: commandWatch.watch,
+    // Switches to a rotated network token.
     renewNetwork: (rotation) => {
       token.rotate(rotation)
       if (rotation.secret !== null) redactor.setSecrets(daemonSecrets(identity, token.all(), config))

@@ -12,6 +12,7 @@ import { refusalToLeave, sendThroughFeatures } from './vetoes.ts'
 export interface Departures {
   /** Submits any cluster command. */
   submitCommand(command: Command, issuer: ApiIssuer): Promise<CommandAnswer>
+  /** Checks the vetoes and drains this machine, and then calls `execute` to reset it. */
   reset(options: DepartureOptions, execute: () => Promise<CommandAnswer>): Promise<CommandAnswer>
 }
 

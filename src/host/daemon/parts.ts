@@ -70,7 +70,7 @@ export function startMeshComponents({
   network,
   ...context
 }: DaemonContext): MeshComponents {
-  const { cleanup, keepServices, redactor, isClusterInternal: isInside } = context
+  const { cleanup, keepServices, redactor, isClusterInternal } = context
 
   const mesh = startMesh({
     ...report,
@@ -78,7 +78,7 @@ export function startMeshComponents({
     listenPort: config.meshPort,
     listenIps: config.listen.flatMap((text) => ipOf(parseAddress(text)) ?? []),
     privateKey: identity.wireguard.privateKey.reveal(),
-    isClusterInternal: isInside,
+    isClusterInternal,
     services: () => clusterCidrs(core.settings())['service-cidr'],
     podsBypassMesh: () => core.settings().distribution === 'k0s',
     onObservedState: (observed) => core.report({ kind: 'mesh', observed: redactor.observedState(observed) }),
@@ -220,9 +220,11 @@ export function startFailoverComponent(context: DaemonContext, distribution: Dis
   return failover
 }
 
+/** Returns the directory for marker files that must disappear at reboot. It is next to the API socket. */
 export const notesPathOf = ({ socketPath }: DaemonContext['config']): string =>
   socketPath.replace(/\.sock$/, '.notes')
 
+/** Starts the serving checks, which verify that this machine can run pods and serve traffic. */
 export function startServingComponent(context: DaemonContext, distribution: Distribution): Serving {
   const { config, core, peerClient, redactor } = context
   const serving = startServing({
@@ -250,6 +252,7 @@ export interface SystemComponents {
   readonly guardedCommandRunner: GuardedCommandRunner
 }
 
+/** Starts the components that can take this machine down: the OS updater and the guarded commands of `muster run`. */
 export function startSystemComponents(
   context: DaemonContext,
   { content }: FileComponents,
@@ -274,7 +277,7 @@ export function startSystemComponents(
   const notesPath = notesPathOf(config)
   const slots = startOsUpdater({
     directory: join(config.stateDirectory, 'os'),
-    embeddedCloudConfig: carriedFileHooks(context),
+    embeddedCloudConfig: embeddedCloudConfigHooks(context),
     root: '/',
     env,
     os: config.os,
@@ -308,8 +311,8 @@ export function startSystemComponents(
   return { serving, slots, rebooters, ...startGuardedCommands(context, drainer, beforeReboot) }
 }
 
-/** Returns the hooks with which the OS updater checks the files that are carried over to a new OS image. */
-function carriedFileHooks({ config, core, features }: DaemonContext): EmbeddedCloudConfig {
+/** Returns the hooks with which the OS updater checks, keeps and reverts the cloud-config that an OS image embeds. */
+function embeddedCloudConfigHooks({ config, core, features }: DaemonContext): EmbeddedCloudConfig {
   return {
     admit: (system) => {
       for (const feature of features) feature.checkImage?.(system)
@@ -329,7 +332,10 @@ function carriedFileHooks({ config, core, features }: DaemonContext): EmbeddedCl
   }
 }
 
-/** Starts the components that run the commands of `muster run` under the disruption lock. */
+/**
+ * Starts the components that run guarded commands (`muster run`) under the disruption lock. The core's events call such
+ * a command an `errand`, and the lock's ID `attempt`.
+ */
 function startGuardedCommands(
   { config, core, redactor, cleanup }: DaemonContext,
   drainer: NodeDrainer,
@@ -382,7 +388,7 @@ export function startControllers(
   const controlPlane = createControlPlane(context, distribution)
   rebooters.join(controlPlane)
 
-  // Start the controller that publishes machine names in CoreDNS even if that feature is disabled (`config.names`),
+  // Start the controller that publishes machine names in CoreDNS even if that feature is disabled (`writesHostNames`),
   // because the controller must then remove the DNS entries that it published earlier.
   cleanup.defer(
     startPodNames({ ...controlPlane, isOn: config.writesHostNames, names: names.current, log: log.write })
@@ -396,6 +402,7 @@ export function startControllers(
   cleanup.defer(() => conntrackTuner.stop())
 }
 
+/** Returns a peer RPC client for components that start before the real one. Calls fail until that client exists. */
 const askOnceStarted =
   (peerClient: DaemonContext['peerClient']): QueryPeer =>
   (...call) =>

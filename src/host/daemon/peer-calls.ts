@@ -104,6 +104,7 @@ export function startPeerCalls(context: DaemonContext, parts: DaemonComponents):
   return peers
 }
 
+/** Returns every secret that must be redacted from logs and support archives. */
 export const knownSecrets = async ({
   identity,
   token,

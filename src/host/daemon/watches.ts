@@ -113,6 +113,7 @@ function checkOnSymptoms(readSymptoms: () => string, check: Check, routineInterv
     const currentSymptoms = readSymptoms()
     const now = performance.now()
     const isQuiet = currentSymptoms === '' && previous.length === 0
+    // The interval grows to a tenth of the time for which the symptoms have stayed the same.
     const intervalMs = isQuiet
       ? routineIntervalMs
       : Math.min(CHECK_INTERVAL_MAX_MS, (checkedAt - changedAt) / 10)

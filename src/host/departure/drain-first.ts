@@ -1,6 +1,7 @@
 /**
  * Has the affected machines drain themselves, and then carries out the command that takes them out of service (rule 31
- * of docs/protocol.md). A drain that fails only adds a warning to the answer, so that the machine leaves in any case.
+ * of docs/protocol.md). A drain that fails only adds a warning to the answer, so that the machine leaves in any case. A
+ * drain is a lease: the machine returns to service unless requests keep renewing it.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
@@ -59,6 +60,7 @@ export async function drainThenExecute(
 
   const earlierReports = await renewLeases()
   if (busyAnswer !== null) return busyAnswer
+  // Check the vetoes before a drain starts, but not each time that a client polls a running drain.
   if (earlierReports.some((report) => report?.state !== 'running')) {
     const veto = await departure.veto()
     if (veto !== null) return veto

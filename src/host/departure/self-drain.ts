@@ -47,9 +47,11 @@ interface Departure {
   /** The two steps resolve to a warning, or to null if they have succeeded. */
   readonly handover: Promise<string | null>
   eviction: Promise<string | null> | null
+  /** What the drain waits for, as the end of a sentence that starts with "the drain". */
   waiting: string
   readonly begunAt: number
   requestedAt: number
+  /** When Kubernetes was last seen ready on this machine. */
   readyAt: number
 }
 
@@ -64,6 +66,8 @@ export class SelfDrain {
   constructor(options: SelfDrainOptions) {
     this.#options = options
     const { markerPath, drainer } = options
+    // A departure reuses the drain of `muster run`, which uncordons the Node once no disruption lock is held. The
+    // placeholder lock ID 0 keeps the Node cordoned.
     const heldLock = (): number | null => (this.#staysCordoned() ? 0 : null)
     this.#drain = startGuardedCommandDrain({ markerPath, drainer, heldLock, pollMs: CHECK_INTERVAL_MS })
   }
@@ -94,7 +98,10 @@ export class SelfDrain {
     await this.#drain.stop()
   }
 
-  /** Anyone with the token can become an agent, so an agent needs an operator's command (rule 9 of docs/protocol.md). */
+  /**
+   * Returns this machine's plan entry, and throws unless the sender may drain it. Anyone with the token can become an
+   * agent, so an agent needs an operator's signed command (rule 9 of docs/protocol.md).
+   */
   #authorise(from: NodeId, signed: DrainRequest['signed'], action: DrainRequest['action']): Member {
     const { self, driver } = this.#options
     const plan = driver.plan()
@@ -107,8 +114,8 @@ export class SelfDrain {
     if (signed !== null) {
       const { command, signature, ...operatorFields } = signed
       const operator = { ...operatorFields, signature: new Uint8Array(Buffer.from(signature, 'base64')) }
-      const { machines, busyAnswer: busy } = driver.previewDeparture({ command, origin: from, operator })
-      if (machines.some(({ id }) => id === self) && (busy === null || action === 'keep')) return member
+      const { machines, busyAnswer } = driver.previewDeparture({ command, origin: from, operator })
+      if (machines.some(({ id }) => id === self) && (busyAnswer === null || action === 'keep')) return member
     }
     throw new PeerCallError(
       'MUSTER_E_REFUSED',
@@ -173,7 +180,10 @@ export class SelfDrain {
     }
   }
 
-  /** A rollout's drain uses the same cordon, and an uncordon needs a Kubernetes that is ready. */
+  /**
+   * Whether the Node must stay cordoned: during a departure, during maintenance such as a rollout, which uses the same
+   * cordon, and until Kubernetes is ready for the uncordon.
+   */
   #staysCordoned(): boolean {
     if (this.#departure !== null) return true
     const status = this.#options.driver.status()
