@@ -113,6 +113,7 @@ export async function restoreSafetyCopy(directory: string, name: string): Promis
   await rm(partialPath, { recursive: true, force: true })
 }
 
+/** Returns the name of the safety copy that is made before the restore that begins this epoch. */
 export const copyNameBeforeRestore = ({ genesis, epoch }: Marker): string =>
   `before-${epoch}-${genesis.slice(0, 12)}`
 

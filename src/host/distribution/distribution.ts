@@ -93,11 +93,11 @@ class SwitchingDistribution implements Distribution {
   }
 
   #runCertificateRenewal(
-    { root, serviceManager: manager, dataDirectory }: NonNullable<DistributionOptions['kubernetes']>,
+    { root, serviceManager: chosenManager, dataDirectory }: NonNullable<DistributionOptions['kubernetes']>,
     socketPath: string,
   ): Promise<void> {
     const renewal = new CertificateRenewal({
-      serviceManager: manager ?? serviceManager(root),
+      serviceManager: chosenManager ?? serviceManager(root),
       socketPath,
       spec: () => this.#spec,
       dataDirectoryOf: (kind) => dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind],

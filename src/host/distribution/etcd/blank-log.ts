@@ -16,6 +16,7 @@ const INSPECTED_BYTES = 16_384
 export function isLogBlank(etcdDirectory: string): boolean {
   const walDirectory = join(etcdDirectory, 'member/wal')
   const segments = listDirectoryNames(walDirectory).filter((name) => name.endsWith('.wal'))
+  // A blank log consists of the first segment only.
   if (segments.join() !== FIRST_SEGMENT) return false
 
   try {

@@ -66,6 +66,7 @@ function withClusterId(metadata: Uint8Array, clusterId: bigint): Uint8Array {
   while (reader.pos < reader.len) {
     const [field, wireType] = reader.tag()
     const value = reader.skip(wireType)
+    // Field 2 of etcd's metadata record is the cluster ID.
     if (field === 2) writer.tag(field, wireType).uint64(clusterId)
     else writer.tag(field, wireType).raw(value)
   }

@@ -128,6 +128,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     return listQuarantined(this.data.path)
   }
 
+  /** Rebuilds the datastore with this server as its only member, from a backup or else from the local data. */
   async reset(spec: EtcdSpec): Promise<void> {
     if (spec.backup !== undefined) return this.#restore(spec, spec.backup)
 
@@ -148,6 +149,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
         return memberState === 'voter' && hasQuorum && members.length === 1
       },
       toError: (reason: Parameters<typeof exitProblem>[0]) => {
+        // With no exit status and no failures, only an exit with a known cause yields a problem.
         const knownProblem = exitProblem(reason, '', 0, this.#options, spec)
         return knownProblem === null ? forceNewClusterFailed(reason.text) : new DatastoreError(knownProblem)
       },
@@ -161,6 +163,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     const { directory, etcdBinary, peerPort } = this.#options
     const { loop, logEvent, stopService } = this.#reconciler
     const { isPresent, marker } = this.readData()
+    // Replace only this datastore's own earlier data. `made` is the epoch in which the datastore was created.
     if (isPresent && !isEarlierEpoch(marker, spec, spec.made)) {
       throw foreignData(this.data.path, marker, spec)
     }

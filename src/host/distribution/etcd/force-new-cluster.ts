@@ -18,9 +18,11 @@ import { findEtcdPid } from './process.ts'
 export const FORCE_NEW_CLUSTER = '--force-new-cluster'
 
 export interface ForceNewClusterOptions extends Pick<Launch, 'binary' | 'args' | 'environment'> {
+  /** `modifiedPath` is the directory that etcd changes, and of which a safety copy is made first. */
   readonly data: { readonly path: string; readonly markerPath: string; readonly modifiedPath: string }
   readonly dataDirectory: string
   readonly log: string
+  /** Whether the running etcd has become a healthy single-member cluster. */
   isAlone(): Promise<boolean>
   toError(reason: ExitReason): DatastoreError
 }

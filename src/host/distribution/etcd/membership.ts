@@ -74,7 +74,7 @@ export async function promoteLocalLearner(
   url: string,
   { members }: Pick<EtcdObservation, 'members'>,
 ): Promise<boolean> {
-  const localMember = members.find(({ isLocal: isOwn, isLearner }) => isOwn && isLearner)
+  const localMember = members.find(({ isLocal, isLearner }) => isLocal && isLearner)
   return (
     localMember !== undefined &&
     changeMembership('promote this learner', () => etcd.promote(url, localMember.id))
@@ -97,6 +97,7 @@ export async function flushCommitIndex(etcd: Pick<EtcdClient, 'deleteAll'>, url:
   }
 }
 
+/** `gone` names the removed machines, and `evict` the learners whose join was aborted. */
 type PlannedMembers = Pick<MemberSpec, 'gone' | 'evict'> & {
   readonly knownMembers: readonly DatastoreMember[]
 }
@@ -150,6 +151,7 @@ export class OrphanedMembers {
   }
 }
 
+/** Returns after which delay an etcd member is removed and which event is logged, or null if the member stays. */
 function decideRemoval(
   member: ObservedMember,
   { knownMembers, gone, evict }: PlannedMembers,

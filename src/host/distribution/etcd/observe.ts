@@ -11,6 +11,7 @@ export interface ObservedMember extends EtcdMember {
   /** Whether the member responds and knows a leader. */
   readonly isHealthy: boolean
   readonly isLocal: boolean
+  /** The name of the machine that runs the member. */
   readonly node: string
 }
 
@@ -23,6 +24,7 @@ export interface EtcdObservation {
   readonly hasQuorum: boolean
   /** Whether the local member responds but reports no leader. */
   readonly isLeaderless: boolean
+  /** Whether the NOSPACE alarm is active, so that etcd rejects writes. */
   readonly isFull: boolean
   /** The Raft commit index. It is reported only without a quorum, because otherwise it changes on every poll. */
   readonly logIndex: number | null
@@ -88,9 +90,9 @@ async function observeServing(
   const hasQuorum = isVoter && status.hasLeader && (await succeeds(etcd.linearizableRead(localUrl)))
 
   const observeMember = async (member: EtcdMember): Promise<ObservedMember> => {
-    const isOwn = member.id === status.memberId
-    const isHealthy = isOwn ? hasQuorum : await knowsLeader(etcd, member, clientPort)
-    return { ...member, isLocal: isOwn, node: nodeOf(member), isHealthy }
+    const isLocal = member.id === status.memberId
+    const isHealthy = isLocal ? hasQuorum : await knowsLeader(etcd, member, clientPort)
+    return { ...member, isLocal, node: nodeOf(member), isHealthy }
   }
 
   return {
@@ -117,12 +119,12 @@ async function observeStarting(
   const hasQuorum = memberState === 'voter'
 
   const observeMember = async (member: EtcdMember): Promise<ObservedMember> => {
-    const isOwn = member.peerUrls.some((url) => hostFromUrl(url) === address)
+    const isLocal = member.peerUrls.some((url) => hostFromUrl(url) === address)
     // Wait only briefly for a peer. It may be starting too, and a request to a starting etcd hangs.
-    const isHealthy = isOwn
+    const isHealthy = isLocal
       ? hasQuorum
       : await withTimeout(PEER_STATUS_TIMEOUT_MS, knowsLeader(etcd, member, clientPort))
-    return { ...member, isLocal: isOwn, node: nodeOf(member), isHealthy: isHealthy ?? false }
+    return { ...member, isLocal, node: nodeOf(member), isHealthy: isHealthy ?? false }
   }
 
   return {

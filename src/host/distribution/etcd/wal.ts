@@ -23,6 +23,7 @@ export function parseSegment(file: Buffer): { records: WalRecord[]; rest: Buffer
   const records: WalRecord[] = []
   let offset = 0
   while (offset + 8 <= file.length) {
+    // The 8-byte prefix has the length in its low bytes, and the amount of padding in the low bits of its last byte.
     const length = file.readUIntLE(offset, 6)
     if (length === 0) break
     if (offset + 8 + length > file.length) throw new Error('a record in etcd’s write-ahead log is truncated')

@@ -23,6 +23,7 @@ const FAST_POLLS_MAX = 300
 const PENDING_POLL_INTERVAL_MS = 3_000
 const IDLE_POLL_INTERVAL_MS = 30_000
 
+/** Starts the cleanup loop. `withApi` supplies a client for an API server that works. */
 export function startFailoverCleanup(
   options: LocalControlPlane & { readonly log: WriteLog },
   withApi: <T>(use: (api: KubernetesApi) => Promise<T>) => Promise<T>,

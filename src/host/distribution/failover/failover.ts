@@ -48,6 +48,7 @@ class FailoverController implements Failover {
   readonly #loop: ControllerLoop
   readonly #cleanup: ControllerLoop
   #spec: FailoverSpec | null = null
+  /** The lost machines that have been marked as failed at least once. */
   #markedNames = new Set<string>()
   #failures = 0
   /** Each server's latest error since the last successful attempt, in the order tried: ready servers come first. */
@@ -99,6 +100,7 @@ class FailoverController implements Failover {
 
   async #reconcile(): Promise<number> {
     const servers = this.#spec?.servers ?? []
+    // Each failure moves on to the next server.
     const server = servers[this.#failures % servers.length]
     if (server === undefined || this.#lostMachines().length === 0) return IDLE_INTERVAL_MS
 

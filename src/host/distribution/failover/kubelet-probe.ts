@@ -7,8 +7,8 @@ import { KUBELET_PORT } from '../kubernetes/paths.ts'
 
 /**
  * Whether a TCP connection to the kubelet gets no response. A refused connection counts as a response, because the
- * machine is then up, and its pods keep running while k3s restarts. The probe always lasts KUBELET_PROBE_TIMEOUT_MS, so that muster on
- * the probed machine also has that long to show that it is alive.
+ * machine is then up, and its pods keep running while k3s restarts. The probe always lasts KUBELET_PROBE_TIMEOUT_MS, so
+ * that muster on the probed machine also has that long to show that it is alive.
  */
 export async function isKubeletUnreachable(address: string, port = KUBELET_PORT): Promise<boolean> {
   let isUnreachable = true
@@ -22,6 +22,7 @@ export async function isKubeletUnreachable(address: string, port = KUBELET_PORT)
   })
 
   await sleep(KUBELET_PROBE_TIMEOUT_MS)
+  // Let the event loop deliver a response that arrived while this process was busy.
   await readSockets()
   socket.destroy()
   return isUnreachable

@@ -51,6 +51,7 @@ export async function untaintReturned(
   return stillTainted
 }
 
+/** Sets the taint with this Lease version as its value, and the label. Null removes both. */
 async function setLostTaint(api: ApiRequester, node: NodeObject, value: string | null): Promise<void> {
   const otherTaints = node.spec.taints.filter(({ key }) => key !== LOST_NODE_TAINT)
   await patchObject(api, nodePath(node.metadata.name), node, {

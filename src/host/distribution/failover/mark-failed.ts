@@ -161,6 +161,7 @@ async function releaseLeases(api: ApiRequester, { hostName }: LostMachine): Prom
   )
 }
 
+/** Deletes the pods whose volumes all have a healthy replica on another machine, so that they restart elsewhere. */
 async function moveReplicatedPods(
   api: ApiRequester,
   machine: string,

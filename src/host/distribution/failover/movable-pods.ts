@@ -23,6 +23,7 @@ const DEFAULT_TOLERATION_SECONDS = 300
 const isRunBy = (pod: Pod, kinds: readonly string[]): boolean =>
   !pod.isTerminating && !pod.isFinished && kinds.includes(pod.controller?.kind ?? '')
 
+/** Whether the pod is a stateless replica, which can be replaced at once. */
 export const mayMovePod = (pod: Pod): boolean =>
   isRunBy(pod, REPLICA_CONTROLLERS) && mayRunElsewhere(pod.spec)
 
@@ -38,6 +39,7 @@ export const mayRunElsewhere = (spec: Pod['spec']): boolean =>
   spec.volumes.every((volume) => Object.keys(volume).every((field) => STATELESS_VOLUME_FIELDS.has(field))) &&
   !spec.tolerations.some(isCustomToleration)
 
+/** Whether the user has chosen how long the pod stays on an unreachable Node. An empty key or effect matches all. */
 const isCustomToleration = ({
   key,
   effect,

@@ -2,7 +2,7 @@
  * Builds k0s' command line, its environment, and k0s.yaml for controllers.
  *
  * A controller with neither data nor a join token creates a new cluster. Every start except the bootstrap therefore
- * passes a token (rule 4 of docs/protocol.md). k0s ignores the token once it has joined.
+ * passes a token, as there must be only one datastore (rule 4 of docs/protocol.md). k0s ignores it once it has joined.
  */
 import { stringify } from 'yaml'
 import { ELECTION_HEARTBEATS } from '../../../core/kubernetes/etcd-heartbeat.ts'
@@ -148,6 +148,7 @@ const lastFlagValue = (args: readonly string[], name: string): string | null =>
     (flag) => flag.name === name,
   )?.value ?? null
 
+/** Whether this machine runs a kubelet. A server does unless the user passes `--enable-worker=false`. */
 export const hasNode = ({
   role,
   settings,

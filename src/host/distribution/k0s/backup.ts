@@ -18,6 +18,7 @@ import { DATASTORE_RESET_TIMEOUT_MS, ETCD_SNAPSHOT_TIMEOUT_MS } from '../timing.
 import { quarantineK0sData, readData, restoreQuarantinedData } from './data.ts'
 import type { K0sPaths } from './paths.ts'
 
+/** Makes the named backup before a rollout, unless it is the one that was made last. */
 export async function ensureBackup(
   name: string,
   binary: string,

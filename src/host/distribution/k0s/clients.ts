@@ -44,6 +44,7 @@ export class K0sClients {
     return this.#cached?.connections.etcd ?? null
   }
 
+  /** Reads the administrator's credentials. Returns null until k0s has created them. */
   admin(): Promise<ClientCredentials | null> {
     const { pki } = this.#paths
     return readCredentials(join(pki, 'ca.crt'), join(pki, 'admin.crt'), join(pki, 'admin.key'))

@@ -110,6 +110,7 @@ class K0sDistro implements Distro {
   async repair(version: string): Promise<string[]> {
     const dropInDirectory = join(dirname(this.paths.config), 'containerd.d')
     const hasContainerd2 = releasesWithMissingFeature('containerd-2', version) === null
+    // 3 is the version of containerd's configuration format.
     if (hasContainerd2) await writeSyncDropIn(this.paths.binaryInfo, dropInDirectory, 3)
     else await rm(syncDropInPath(dropInDirectory), { force: true })
     return []

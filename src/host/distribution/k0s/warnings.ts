@@ -20,7 +20,7 @@ export async function k0sWarnings(
 ): Promise<HostProblem[]> {
   const { role, settings } = spec
   const { machine, version } = context
-  const features: readonly (readonly [isNeeded: boolean, feature: ReleaseFeature, cannot: string])[] = [
+  const features: readonly (readonly [isNeeded: boolean, feature: ReleaseFeature, limitation: string])[] = [
     [true, 'settings', 'does not support the settings that muster generates, and does not start'],
     [
       machine.isTunnel,
@@ -68,7 +68,7 @@ async function isNetworkOutdated(
 }
 
 /**
- * Serialises the network settings of k0s.yaml for comparison, without the MTU. A changed MTU does not deserve a warning,
+ * Serialises the network settings of k0s.yaml for comparison, without the MTU. A changed MTU needs no warning,
  * and takes effect at k0s' next start.
  */
 function serializeNetwork(config: unknown): string | undefined {

@@ -45,8 +45,8 @@ export function k3sConfig(spec: KubernetesSpec, input: K3sConfigInput): K3sConfi
   const { role, self, settings } = spec
   const { paths, machine, target } = input
   const { args, replaceArgs } = settings[role]
-  const nodeMarks = computeLabelsAndTaints(settings.rules, self.name, role)
-  const labels = Object.entries(nodeMarks.labels).filter(([label]) => mayKubeletSetLabel(label))
+  const labelsAndTaints = computeLabelsAndTaints(settings.rules, self.name, role)
+  const labels = Object.entries(labelsAndTaints.labels).filter(([label]) => mayKubeletSetLabel(label))
   const { outsideAddress } = machine
   const managesFlannel = !replaceArgs && settings.flannel !== 'none' && !isFlagSet(args, 'flannel-iface')
 
@@ -64,7 +64,7 @@ export function k3sConfig(spec: KubernetesSpec, input: K3sConfigInput): K3sConfi
     // flannel derives the pod MTU from its interface's MTU, minus 50 bytes for the VXLAN header.
     ...(machine.interface !== null && managesFlannel ? { 'flannel-iface': machine.interface } : {}),
     ...(labels.length > 0 ? { 'node-label': labels.map(([label, value]) => `${label}=${value}`) } : {}),
-    ...(nodeMarks.taints.length > 0 ? { 'node-taint': nodeMarks.taints } : {}),
+    ...(labelsAndTaints.taints.length > 0 ? { 'node-taint': labelsAndTaints.taints } : {}),
   }
 }
 
@@ -135,6 +135,7 @@ export const k3sEnvironment = (
  */
 const KEYS_WITHOUT_RESTART: ReadonlySet<string> = new Set(['server', 'tls-san', 'node-external-ip'])
 
+/** Serialises the settings that require a restart of k3s when they change. */
 export function restartFingerprint(
   spec: KubernetesSpec,
   configuration: K3sConfig,

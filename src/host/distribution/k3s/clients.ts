@@ -76,13 +76,13 @@ export class K3sClients {
 
   async connect(spec: KubernetesSpec): Promise<K3sClientset> {
     const { role, members } = spec
-    const [apiKeys, etcdKeys] = await Promise.all([
+    const [kubernetesCredentials, etcdKeys] = await Promise.all([
       apiCredentials(this.#paths, role),
       role === 'server' && !spec.settings.external ? etcdCredentials(this.#paths) : null,
     ])
 
     const url = apiUrl(role)
-    const cacheKey = [role, apiKeys, etcdKeys, members.length]
+    const cacheKey = [role, kubernetesCredentials, etcdKeys, members.length]
     if (this.#cached !== null && isDeepStrictEqual(this.#cached.cacheKey, cacheKey)) {
       return this.#cached.connections
     }
@@ -90,7 +90,7 @@ export class K3sClients {
     this.#disconnect()
     const connections: K3sClientset = {
       anonymous: connectKubernetes(url, null),
-      api: apiKeys === null ? null : connectKubernetes(url, apiKeys),
+      api: kubernetesCredentials === null ? null : connectKubernetes(url, kubernetesCredentials),
       etcd: etcdKeys === null ? null : connectEtcd(etcdKeys),
     }
     this.#cached = { connections, cacheKey }

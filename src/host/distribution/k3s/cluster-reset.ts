@@ -49,6 +49,7 @@ export async function resetDatastore(
   }
 
   const { hasLog, marker } = readData(paths)
+  // The reset starts from the local data, from a local snapshot (`source`), or from a backup.
   const hasSource = hasLog || spec.source !== null || backup !== null
   if (marker === null || !hasSource) throw noData(server, spec)
   if (context.machine.interface === null) throw addressMissing('k3s', spec.self.address)

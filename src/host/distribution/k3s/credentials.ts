@@ -2,6 +2,8 @@
  * Discards k3s keys, certificates and passwords that a power cut has corrupted. k3s never fsyncs these files, and
  * trusts any that exist. It writes them at the first start, at renewals and at restores, and rewrites the CAs whenever
  * a shared file differs from the datastore's copy. k3s regenerates missing files, or reads them from the datastore.
+ *
+ * This module also flushes those files, and creates the node password durably.
  */
 import { createPrivateKey, randomBytes, X509Certificate } from 'node:crypto'
 import { existsSync } from 'node:fs'
@@ -65,6 +67,7 @@ async function credentialFiles({ server, agent, etcd }: K3sPaths): Promise<strin
   return fileLists.flat().filter((path) => CREDENTIAL_FILE_PATTERN.test(path))
 }
 
+/** Whether a file was only partly written: it is empty, padded with zeros, or has incomplete JSON or PEM blocks. */
 function isTorn(path: string, text: string): boolean {
   if (text === '' || text.startsWith('\0\0') || text.endsWith('\0\0')) return true
   if (basename(path) === SERVING_CERTIFICATE) return jsonOrNull(text) === null

@@ -15,7 +15,8 @@ import { readMarker } from '../marker.ts'
 import type { ServerPaths } from './paths.ts'
 
 export function readData({ server, etcd, marker }: ServerPaths): KubernetesData {
-  // k3s treats etcd as initialised if the `wal` directory exists, even if it is empty.
+  // k3s treats etcd as initialised if the `wal` directory exists, even if it is empty. An unreadable directory
+  // counts too, for which the listing has a placeholder entry.
   const walDirectory = join(etcd, 'member/wal')
   const hasLog = existsSync(walDirectory) || listDirectoryNames(walDirectory).length > 0
   const isPresent =

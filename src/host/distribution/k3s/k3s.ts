@@ -97,7 +97,7 @@ class K3sDistro implements Distro {
   readonly #podNetwork = new PodNetwork()
   readonly #strandedPods: StrandedPods
   readonly #nameServers: PodNameServers
-  /** The configuration that the latest call of `writeK3sFiles` built. */
+  /** The configuration that the latest call of `writeFiles` built. */
   #config: K3sConfig | null = null
 
   constructor(options: K3sOptions) {

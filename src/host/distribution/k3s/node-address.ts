@@ -14,6 +14,7 @@ const INTERNAL_IP_ANNOTATION = 'k3s.io/internal-ip'
 const PROVIDED_IP_ANNOTATION = 'alpha.kubernetes.io/provided-node-ip'
 const UNSPECIFIED_IP = '0.0.0.0'
 
+/** Sets the Node's InternalIP. Returns false if the Node already has that address. */
 export async function setInternalIp(
   node: KubernetesNode,
   address: string,

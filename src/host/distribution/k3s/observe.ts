@@ -99,6 +99,7 @@ export async function observeServer(
   // and each request would cost a new connection.
   const queryApi = isStarting && !isReady ? null : api
   const [isSupervisorUp, version, nodes] = await Promise.all([
+    // Without a password, the supervisor cannot be asked and counts as up. Without a client, it counts as down.
     password === null || queryApi === null ? password === null : isSupervisorReady(queryApi, password),
     queryApi === null ? null : nullOnApiError(queryApi.version()),
     queryApi === null ? null : nullOnApiError(queryApi.nodes()),

@@ -46,6 +46,7 @@ function readRestoreRecord(paths: K3sPaths, { epoch }: WithEpoch): RestoreRecord
   return record?.epoch === epoch ? record : null
 }
 
+/** Records that a restore has begun, so that k3s starts with the backup's password, if there is one. */
 export async function recordRestore(
   paths: K3sPaths,
   { epoch }: WithEpoch,
@@ -72,11 +73,13 @@ export const isRestoreUnfinished = (paths: K3sPaths, spec: WithEpoch): boolean =
 export const hasFormerToken = (paths: K3sPaths, spec: WithEpoch): boolean =>
   readRestoreRecord(paths, spec)?.password != null
 
+/** Returns the backup's server password if k3s must start with it, and otherwise null. */
 export function passwordOfBackup(paths: K3sPaths, spec: WithEpoch): string | null {
   const record = readRestoreRecord(paths, spec)
   return record?.isTold === true ? record.password : null
 }
 
+/** Switches the next start between the backup's password and the cluster's current one. */
 export function tryOtherToken(paths: K3sPaths, spec: WithEpoch): void {
   const record = readRestoreRecord(paths, spec)
   if (record !== null) {
@@ -84,6 +87,7 @@ export function tryOtherToken(paths: K3sPaths, spec: WithEpoch): void {
   }
 }
 
+/** Finishes a recorded restore, if any. Returns false if k3s must restart to use the rotated token. */
 export async function finishRestore(
   spec: KubernetesSpec,
   api: KubernetesApi,

@@ -11,6 +11,7 @@ export async function ensureNewToken(
   api: Pick<KubernetesApi, 'request'>,
 ): Promise<boolean> {
   const { secret, otherSecret, made: secretEpoch, renews } = spec
+  // `otherSecret` is set only during a rotation. `renews` is false while this server must keep the old secret.
   if (!renews || secret === null || otherSecret === null) return true
 
   const desiredPassword = serverPassword(secret, secretEpoch)

@@ -1,9 +1,9 @@
 /** Parses the user-supplied k3s flags that affect muster's own behaviour. */
 import { type Flag, parseFlags as parse, RESERVED_NAMES } from '../../../core/kubernetes/reserved-flags.ts'
 
-const { shortFlags: letters, flags: reservedFlags } = RESERVED_NAMES.k3s
+const { shortFlags, flags: reservedFlags } = RESERVED_NAMES.k3s
 
-export const parseFlags = (args: readonly string[]): Flag[] => parse(args, letters)
+export const parseFlags = (args: readonly string[]): Flag[] => parse(args, shortFlags)
 
 /** Returns all values of a flag that may be repeated or hold a comma-separated list. */
 export const flagValues = (args: readonly string[], name: string): string[] =>

@@ -46,7 +46,9 @@ export interface Distro {
 
   // --- Data directory ---
   readData(): KubernetesData
+  /** Moves the cluster's data aside, and returns its new path. */
   quarantineData(epoch: number): Promise<string>
+  /** Rolls back an interrupted restore, and returns whether it did. */
   undoRestore(spec: KubernetesSpec): Promise<boolean>
   quarantinedPaths(): string[]
   /**
@@ -68,9 +70,11 @@ export interface Distro {
   /** Creates the certificate authorities of a new cluster, before its first start. */
   createAuthorities?(): Promise<void>
   launch(spec: KubernetesSpec, start: LaunchContext): Omit<Launch, 'binary'>
+  /** Rebuilds the datastore with this server as its only member, from its data, a snapshot or a backup. */
   reset(spec: KubernetesSpec, context: StartContext, resetContext: ResetContext): Promise<void>
   podNetworkState(spec: KubernetesSpec, machine: MachineNetwork): PodNetworkState
   warnings(spec: KubernetesSpec, context: StartContext): Promise<HostProblem[]>
+  /** Lists the local files that other machines must be able to download. */
   sharedFiles(spec: KubernetesSpec): readonly { readonly sha256: string; readonly path: string }[]
 
   // --- Monitoring and membership ---
@@ -93,13 +97,15 @@ export interface Distro {
   /** Asks the etcd member at `voterAddress` to remove the learner of this server's interrupted join, if any. */
   removeStaleLearner?(spec: KubernetesSpec, voterAddress: string): Promise<boolean>
   removeDepartedNodes(spec: KubernetesSpec, observed: ClusterObservation, now: number): Promise<RemovedNode[]>
+  /** Applies the configured labels and taints, and returns the names of the Nodes that changed. */
   syncLabels(spec: KubernetesSpec, observed: ClusterObservation): Promise<string[]>
-  ensureSnapshot(name: string, binary: InstalledBinary, path: string): Promise<void>
+  /** Takes the named snapshot before a rollout, unless it was already taken. */
+  ensureSnapshot(name: string, binary: InstalledBinary, searchPath: string): Promise<void>
   save(
     spec: KubernetesSpec,
     binary: InstalledBinary,
     directory: string,
-    path: string,
+    searchPath: string,
   ): Promise<DatastoreSnapshot>
   checkBackup(backup: OpenedBackup): void
   exitProblem(

@@ -137,6 +137,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   #usesCurrentToken = false
   /** Whether the keys and certificates that k3s or k0s wrote at its last start have been flushed to disk. */
   #areKeysFlushed = false
+  /** Whether the log has shown that etcd removed this member. */
   #isRemoved = false
   /** The error message with which k3s or k0s first exited in the current crash loop. */
   #firstExitMessage: string | null = null
@@ -149,6 +150,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
    * The SHA-256 of the k3s or k0s binary that this server shares on request, in addition to the configured downloads.
    */
   #offeredSha256: string | null = null
+  /** Records whether the node has been ready since k3s or k0s last started. */
   readonly #wasReady: ReadyMarker
   readonly #fallback: FallbackGuard
   readonly #stalePods: StalePods
@@ -300,6 +302,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     return current?.installedBinary != null
   }
 
+  /** Determines what a start would use now, for comparison with the last start. It also reports warnings. */
   async desired(spec: KubernetesSpec): Promise<DesiredBinaryStart> {
     const { role, revision, self } = spec
     await this.#stalePods.adopt(spec)
@@ -466,6 +469,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     return isAnnotated ? observed : { ...observed, clusterId: null }
   }
 
+  /** If a node that was ready is no longer, adds which part fails, and how to restart it if its Node was deleted. */
   async #withUnreadyPart(spec: KubernetesSpec, observed: ClusterObservation): Promise<ClusterObservation> {
     const hasNode = this.#distro.hasNode(spec)
     if (isReady(spec, observed, hasNode)) {
@@ -728,6 +732,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
       performance.now(),
     )
 
+    // The results have the order of the list above: current, upcoming, and after a refused fallback the last version.
     return preparations.slice(0, 2).map((prepared, index) => {
       const revision = index === 0 ? spec : prepare
       const usesOsBinary = previousStart !== null && revision.settings.version === null
@@ -837,6 +842,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     return { ...this.#distro.launch(spec, { ...desired, isNew: false }), binary, oneTimeArgs: [] }
   }
 
+  /** Does a server's periodic work: removes departed Nodes, updates labels, and takes a rollout's snapshot. */
   async #maintainCluster(
     spec: KubernetesSpec,
     observed: ClusterObservation,
@@ -846,6 +852,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
     const api = this.#distro.currentApi()
     const now = performance.now()
+    // After a restore, `release` deletes the pods of Nodes whose machines no longer exist, and names those Nodes.
     const lostNodes = api === null ? [] : await this.#restoredNodes.release(spec, observed.nodes, api, now)
     const gone = [...new Set([...spec.gone, ...lostNodes])]
     for (const { event, name } of await this.#distro.removeDepartedNodes({ ...spec, gone }, observed, now)) {
@@ -856,7 +863,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
     const { snapshot, settings } = spec
     if (snapshot === null || settings.external || installedBinary === null) return
-    // Skip the backup during a token rotation, because a k3s backup from that time could not be restored.
+    // Skip the backup while a token rotation has not reached this server (`renews` is false), because a k3s backup from
+    // that time could not be restored.
     if (spec.renews && readSnapshotName(this.#paths.state) !== snapshot) {
       await this.#options.backUp?.(snapshot)
     }

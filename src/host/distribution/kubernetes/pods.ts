@@ -42,8 +42,8 @@ export const claimsOf = ({ metadata, spec }: Pod): string[] =>
   )
 
 /**
- * Whether a drain evicts the pod. A DaemonSet's pod would be recreated at once, a static pod belongs to the kubelet, and
- * a pod without a controller would be lost. Static pods and pods without a controller restart after the reboot.
+ * Whether a drain evicts the pod. A DaemonSet's pod would be recreated at once, a static pod belongs to the kubelet,
+ * and a pod without a controller would be lost. Static pods and pods without a controller restart after the reboot.
  */
 export const isDrainable = ({ metadata, isFinished, controller }: Pod): boolean =>
   !(MIRROR_POD_ANNOTATION in metadata.annotations) &&

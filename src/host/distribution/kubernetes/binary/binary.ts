@@ -63,6 +63,10 @@ export interface BinarySources {
     | undefined
 }
 
+/**
+ * Returns the verified binary for these settings. If they list a download for this architecture, its checksum decides.
+ * Otherwise the installed binary is used, and failing that one from an earlier download, a server or a k3s release.
+ */
 export async function findBinary(
   settings: Pick<KubernetesSettings, 'artefacts' | 'version'>,
   sources: BinarySources,
@@ -135,6 +139,7 @@ export async function installVerifiedCopy(
   throw wrongChecksum(paths.binaryInfo.kind, source, actualSha256 ?? 'of nothing', sha256)
 }
 
+/** Returns an earlier download that has this version, or any version if `version` is null. */
 export async function findDownloadedBinary(
   version: string | null,
   sources: BinarySources,
@@ -150,6 +155,7 @@ export async function findDownloadedBinary(
   return null
 }
 
+/** Downloads and verifies the binary that a server offers. Returns null if no server offers one. */
 export async function downloadFromServers(
   request: BinaryRequest,
   sources: BinarySources,
@@ -184,26 +190,29 @@ export async function downloadFromServers(
   return verifyBinary(path, version, sources)
 }
 
+/** Returns the path of a file with the artefact's checksum: an installed binary if one matches, or else a download. */
 async function locateOrFetchArtefact(
   artefact: KubernetesSettings['artefacts'][number],
   version: string | null,
-  { paths, configuredBinary: local, store, checksums, searchPath }: BinarySources,
+  { paths, configuredBinary, store, checksums, searchPath }: BinarySources,
   fetchOptions: FetchOptions,
 ): Promise<string> {
   const { arch, sha256, url } = artefact
   const { kind } = paths.binaryInfo
 
   let checksumError: DatastoreError | null = null
-  if (local !== null) {
-    const localSha256 = await checksums.sha256(local)
-    if (localSha256 === sha256) return local
+  if (configuredBinary !== null) {
+    const localSha256 = await checksums.sha256(configuredBinary)
+    if (localSha256 === sha256) return configuredBinary
     // The installed binary has the wrong checksum, and there is no URL to download the right one from. Save the error
     // for later, because another machine may still supply the right binary.
-    if (localSha256 !== null && url === null) checksumError = wrongChecksum(kind, local, localSha256, sha256)
+    if (localSha256 !== null && url === null) {
+      checksumError = wrongChecksum(kind, configuredBinary, localSha256, sha256)
+    }
   }
 
   const name = `${kind} ${version ?? sha256.slice(0, 12)}`
-  for (const candidate of local === null ? usualPaths(kind, searchPath) : []) {
+  for (const candidate of configuredBinary === null ? usualPaths(kind, searchPath) : []) {
     if ((await checksums.sha256(candidate)) === sha256) return candidate
   }
 
@@ -214,7 +223,7 @@ async function locateOrFetchArtefact(
         kind,
         name,
         sha256,
-        local ?? `/usr/local/bin/${kind}, or the path in muster.distribution.bin`,
+        configuredBinary ?? `/usr/local/bin/${kind}, or the path in muster.distribution.bin`,
       )
     )
   }
@@ -240,18 +249,14 @@ function usualPaths(kind: KubernetesKind, searchPath: string): string[] {
   return [...new Set(directories.map((directory) => join(directory, kind)))]
 }
 
-async function findLocalBinaryPath({
-  configuredBinary: local,
-  paths,
-  searchPath,
-}: BinarySources): Promise<string> {
+async function findLocalBinaryPath({ configuredBinary, paths, searchPath }: BinarySources): Promise<string> {
   const { kind } = paths.binaryInfo
   const defaultPaths = usualPaths(kind, searchPath)
-  const candidates = local === null ? defaultPaths : [local]
+  const candidates = configuredBinary === null ? defaultPaths : [configuredBinary]
   for (const candidate of candidates) {
     if ((await isExecutable(candidate)) && !(await isManagedLink(candidate, paths))) return candidate
   }
-  throw noBinary(kind, local === null ? defaultPaths : [local])
+  throw noBinary(kind, configuredBinary === null ? defaultPaths : [configuredBinary])
 }
 
 /** Whether the path is muster's link to a downloaded binary, as opposed to a binary that the operator installed. */

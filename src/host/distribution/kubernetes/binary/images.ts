@@ -18,6 +18,7 @@ const COMPRESSION_MAGICS = [
   ['04224d18', '.tar.lz4'],
 ] as const
 
+/** Returns an archive's path. For k3s, a name without a known extension gets the one that matches the content. */
 export function imagePath({ images, binaryInfo }: KubernetesPaths, name: string): string {
   if (binaryInfo.kind === 'k0s' || KNOWN_EXTENSION.test(name)) return join(images, name)
   const candidateNames = [

@@ -249,6 +249,7 @@ export class K3sSupply {
       }
     }
 
+    // Wait for all responses or the timeout, unless the download has already started.
     return search.version !== null || haveAllResponded(responses) || hasTimedOut(search) ? version : null
   }
 
@@ -283,6 +284,7 @@ export class K3sSupply {
     fetchOptions: FetchOptions,
   ): Promise<InstalledBinary> {
     const { version, arch } = file
+    // If this machine's own download fails, it asks the servers to download the file for it.
     const isStuck = this.#downloads.peek(file)?.failure != null
     const servers = await this.#options.queryVersions({ ...file, isStuck }, 'servers', fetchOptions.signal)
     const isOnServer = firstReported(servers, 'has') !== null
@@ -298,6 +300,7 @@ export class K3sSupply {
     ) {
       throw localError
     }
+    // Before starting a download, wait a while for a server that has the binary or has not responded yet.
     if (search.version === null && (isOnServer || !haveAllResponded(servers))) {
       if (!hasTimedOut(search)) throw seekingBinary()
       if (isOnServer) throw localError
@@ -341,6 +344,7 @@ export class K3sSupply {
 export const mayDownload = ({ code }: HostProblem, bin: string | null): boolean =>
   code === 'k3s.wrong-version' || (code === 'k3s.no-binary' && bin === null)
 
+/** Returns the first value that any machine reported for a field, such as the version that it `has` or `chose`. */
 const firstReported = (responses: readonly VersionResponse[], key: keyof VersionReport): string | null =>
   responses.map(({ versionReport }) => versionReport?.[key] ?? null).find((value) => value !== null) ?? null
 

@@ -12,6 +12,7 @@ import { datastoreError } from '../../datastore-problems.ts'
 import type { LastStart } from '../start/last-start.ts'
 import type { PreparedBinary } from './preparation.ts'
 
+/** Returns `prepared`, or a problem in its place if the binary has an older minor version than the last start. */
 export function unlessOlderMinor(
   kind: KubernetesKind,
   prepared: PreparedBinary,

@@ -27,17 +27,17 @@ interface PreparationTask {
 
 export class Preparations {
   readonly #sources: BinarySources
-  readonly #onEnd: () => void
+  readonly #onChange: () => void
   readonly #onNotOffered: (error: unknown) => void
   readonly #tasks = new Map<string, PreparationTask>()
 
   /**
-   * `onEnd` is called when the k3s or k0s binary and images are downloaded, and when a download error appears or
+   * `onChange` is called when the k3s or k0s binary and images are downloaded, and when a download error appears or
    * clears.
    */
-  constructor(sources: BinarySources, onEnd: () => void, onNotOffered: (error: unknown) => void) {
+  constructor(sources: BinarySources, onChange: () => void, onNotOffered: (error: unknown) => void) {
     this.#sources = sources
-    this.#onEnd = onEnd
+    this.#onChange = onChange
     this.#onNotOffered = onNotOffered
   }
 
@@ -52,6 +52,7 @@ export class Preparations {
 
     for (const [key, settings] of desiredSettings) {
       const task = this.#tasks.get(key)
+      // Start a new download, and retry a failed one after a delay.
       const isDue =
         task === undefined ||
         (task.result.installedBinary === null &&
@@ -91,7 +92,7 @@ export class Preparations {
     const onProblem = (problem: HostProblem | null): void => {
       if (signal.aborted || isDeepStrictEqual(problem, task.result.problem)) return
       task.result = { installedBinary: null, problem }
-      this.#onEnd()
+      this.#onChange()
     }
 
     const prepare = async (): Promise<PreparedBinary> => {
@@ -111,7 +112,7 @@ export class Preparations {
         if (signal.aborted) return
         task.result = result
         task.endedAt = performance.now()
-        this.#onEnd()
+        this.#onChange()
 
         if (result.installedBinary === null) return
         void this.#unpack(result.installedBinary, signal)

@@ -29,6 +29,7 @@ export interface ReleaseDownload {
 interface DownloadTask {
   readonly download: ReleaseDownload
   readonly abort: AbortController
+  /** The idle timer that cancels the download. Each request restarts it. */
   readonly lease: NodeJS.Timeout
   /** When the download failed, in monotonic milliseconds, or null if it has not failed. */
   failedAt: number | null

@@ -105,7 +105,7 @@ async function isIntact(binDirectory: string): Promise<boolean> {
   return checksums.size > 0
 }
 
-/** Whether k3s has created the symlinks for all of its CNI plugins. True for old releases without a `cniDirectory` directory. */
+/** Whether k3s has created the symlinks for all of its CNI plugins. True for old releases without `data/cni`. */
 async function hasCniLinks(binDirectory: string, cniDirectory: string): Promise<boolean> {
   if (!existsSync(cniDirectory)) return true
   const plugins = (await readTwoColumnFile(binDirectory, '.links')).filter(([, target]) => target === 'cni')

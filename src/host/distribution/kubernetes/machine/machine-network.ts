@@ -27,11 +27,12 @@ export interface MachineNetwork {
   readonly outsideAddress: string | null
   /** The network interface that has `lanAddress`, or else the one that has the node's address. */
   readonly lanInterface: string | null
+  /** The IPv4 networks of the physical interfaces and of the node's interface. */
   readonly ranges: readonly { readonly interface: string; readonly cidr: string }[]
 }
 
 /**
- * Reads this machine's addresses and interfaces. `isSiteUnreachable` means that all other servers are on other LANs. A private LAN
+ * Reads this machine's addresses and interfaces. `isAway` means that all other servers are on other LANs. A private LAN
  * address is then not used as the Node's external IP: an unrelated host on those LANs may have the same address, and
  * Kubernetes would redirect traffic that is meant for that host.
  */

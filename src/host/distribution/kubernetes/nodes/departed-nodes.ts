@@ -101,6 +101,7 @@ export class DepartedNodes {
     return [...events, ...(await this.#orphans.remove(observed, plan, this.#delays, clients.etcd, now))]
   }
 
+  /** Deletes a Node, and on later passes unblocks its finalizers. Returns true only if the first attempt found it. */
   async #deleteNode(
     { name, finalizers, resourceVersion }: KubernetesNode,
     hasMember: boolean,

@@ -64,6 +64,7 @@ export class Evictions {
     this.isBlocked = false
     for (const pod of pods) {
       const { uid } = pod.metadata
+      // The list of pods to hold back goes stale, so a slow pass leaves the remaining evictions to the next pass.
       const isExpired = holds.state === 'known' && performance.now() - passStartedAt > DRAIN_ANSWER_TTL_MS
       if (!pod.isTerminating && (isExpired || !decision.mayEvict(uid))) {
         this.isBlocked = true
@@ -87,13 +88,13 @@ export class Evictions {
     return pods.flatMap(({ metadata }) => this.#evictionAttempts.get(metadata.uid)?.refusal ?? [])[0]
   }
 
-  #report({ waitReason: waiting, warnings }: DrainPass): void {
+  #report({ waitReason, warnings }: DrainPass): void {
     for (const message of warnings) {
       if (!this.#warnings.has(message)) this.#options.log('warn', 'drain.app-at-risk', { message })
       this.#warnings.add(message)
     }
 
-    const notes = waiting === null ? [...this.#warnings] : [waiting, ...this.#warnings]
+    const notes = waitReason === null ? [...this.#warnings] : [waitReason, ...this.#warnings]
     this.#options.guard?.setStatusNote(notes.length === 0 ? null : `the drain ${notes.join(', and ')}`)
   }
 

@@ -72,7 +72,7 @@ export function labelPatch(node: KubernetesNode, desired: LabelsAndTaints): obje
   }
 
   if (hasDesiredTaints) return { metadata: { labels, annotations } }
-  // A merge patch replaces the whole list of taints. Without the precondition, it could drop a concurrently added taint.
+  // A merge patch replaces the whole list of taints. Without the precondition, it could drop a taint added meanwhile.
   return {
     metadata: { labels, annotations, ...versionPrecondition(node) },
     spec: { taints: [...keptTaints, ...addedTaints.flatMap((text) => parseTaint(text) ?? [])] },

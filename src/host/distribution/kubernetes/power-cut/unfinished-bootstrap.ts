@@ -1,6 +1,6 @@
 /**
  * Maintains a flag file that exists from the start of a cluster bootstrap until the datastore is first healthy. While
- * the file exists, no other server relies on the datastore, so the bootstrap may start over (rule 4 of
+ * the file exists, no other server relies on the datastore, so starting over cannot create a second one (rule 4 of
  * docs/protocol.md). The plan cannot be used to tell whether the bootstrap finished, because the local copy may be
  * outdated after a power cut.
  */
