@@ -31,6 +31,7 @@ export async function stoppedDaemonProblems({
       const portStates = await Promise.all(
         [ETCD_PEER_PORT, KUBELET_PORT].map((port) => probeTcp(address, port)),
       )
+      // An open port of etcd or the kubelet proves that the machine is on.
       if (!portStates.includes('open')) return []
       return [
         {

@@ -49,7 +49,7 @@ export async function kubernetesModuleProblems(root: string): Promise<HostProble
   if (missing.length === 0) return backEnds.includes('legacy') ? [] : await legacyIptablesProblems(root)
 
   const message = `this kernel lacks modules that Kubernetes needs: ${missing.join(', ')}`
-  // Without ip_set, k3s runs but enforces no network policies.
+  // If only ip_set is missing, k3s runs but enforces no network policies.
   const severity = missing.join() === 'ip_set' ? 'warning' : 'error'
   return [{ code: 'kernel.modules-missing', severity, message, hint: modulesHint(root) }]
 }

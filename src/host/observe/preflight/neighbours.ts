@@ -24,6 +24,7 @@ export class Neighbours {
   /** The times of the first and the latest failed probe, for each peer and network path. */
   readonly #failures = new Map<string, { readonly since: number; readonly at: number }>()
 
+  /** `wallMs` is this machine's wall-clock time. `now` is monotonic time, in all methods of this class. */
   recordReport(peer: string, report: NeighbourReport, wallMs: number, now: number): void {
     const aheadMs = report.now - wallMs
     const isSkewed = Math.abs(aheadMs) > CLOCK_SKEW_MAX_MS
@@ -60,6 +61,7 @@ export class Neighbours {
     return isSkewed || NEIGHBOUR_PATHS.some((path) => this.#failures.has(`${peer} ${path}`))
   }
 
+  /** Returns the paths whose probes have failed recently, and for at least `REPORT_AFTER_MS`. */
   failingPaths(peer: string, now: number): NeighbourPath[] {
     return NEIGHBOUR_PATHS.filter((path) => {
       const failure = this.#failures.get(`${peer} ${path}`)

@@ -40,6 +40,7 @@ const TUNNEL_IDLE_TIMEOUT_MS = 30_000
 const PEERS_PER_ROUND_MAX = 8
 const REPORTED_PROBLEMS_MAX = 8
 
+/** Returns a text that changes with this machine's addresses, ignoring the mesh and virtual interfaces. */
 const stableAddresses = (meshInterface: string): string =>
   [...addressesOn((name) => name !== meshInterface && !isVirtualInterface(name))].sort().join()
 
@@ -75,6 +76,7 @@ export interface Preflight {
    * state machine learns of the peer, because it could otherwise form a cluster despite an overlap.
    */
   connected(peer: NodeId, addresses: readonly string[]): void
+  /** Starts answering the reports of peers, and starts the periodic checks. */
   join(network: PeerNetwork): Promise<void>
   stop(): Promise<void>
 }
@@ -331,6 +333,7 @@ class PeerChecks {
     // unbound. Probe only peers on the LAN, because a NAT router would drop the probe just as a firewall does.
     const address = this.#peerAddresses.get(peer)
     const canProbeUdp = idlePort !== null && address !== undefined && isOnLocalNetwork(address)
+    // A path that cannot be probed counts as working.
     recordProbe('udp', !canProbeUdp || (await isUdpRefused(address, idlePort)))
 
     const { self, nodes } = this.#options.status()

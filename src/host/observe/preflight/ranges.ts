@@ -60,7 +60,7 @@ export async function newClusterRangeProblems(config: PreflightConfig): Promise<
     return { code: `${owner}.range-overlap`, severity: 'error', message: formatRangeConflict(conflict), hint }
   })
 
-  // The errors for the pod and Service ranges share a code.
+  // Keep only the first problem of each code, because the errors for the pod and Service ranges share a code.
   return problems.filter((problem) => problems.find(({ code }) => code === problem.code) === problem)
 }
 

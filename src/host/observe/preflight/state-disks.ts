@@ -104,6 +104,7 @@ export async function rememberStateDisks(config: DiskConfig, log: WriteLog, root
   const knownMountPoints = new Set(knownDisks(config, root).map(({ mountPoint }) => mountPoint))
   for (const path of dataPaths(config)) {
     const mountPoint = findMount(mounts, resolveSymlinks(path))?.mountPoint ?? '/'
+    // The record must be on another disk than the one that it names.
     const file = recordFiles(config).find((recordFile) => !isWithin(recordFile, mountPoint))
     if (file === undefined || knownMountPoints.has(mountPoint) || ephemeralReason(path, root) !== null) {
       continue

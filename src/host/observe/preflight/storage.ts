@@ -15,6 +15,7 @@ import type { PreflightConfig } from './environment.ts'
 export type StorageConfig = Pick<DaemonPaths, 'stateDirectory' | 'k3s'> &
   Pick<PreflightConfig, 'cluster' | 'etcd'>
 
+/** Reports the first directory with the cluster's programs that is on a file system mounted with `noexec`. */
 export function noexecProblems(
   { cluster, stateDirectory, k3s, etcd }: StorageConfig,
   root = '/',

@@ -64,7 +64,7 @@ function samplePackets({ direction, port, device = 'cni0', from, to, excludedRan
   }))
 }
 
-/** Returns null if the value matches only a part of the traffic, or if the packet's address is unknown. */
+/** Returns null if the value may match only a part of the traffic, or is an address range of the form `FIRST-LAST`. */
 function matchesValue(field: Field, value: string, packet: Packet): boolean | null {
   const packetValue = packet[field]
   if (field === 'from' || field === 'to') {
@@ -75,6 +75,7 @@ function matchesValue(field: Field, value: string, packet: Packet): boolean | nu
   return /[+*]$/.test(value) ? packetValue?.startsWith(value.slice(0, -1)) === true : packetValue === value
 }
 
+/** Returns null if the condition may or may not match the packet. */
 function evaluateCondition({ field, values, isNegated }: Condition, packet: Packet): boolean | null {
   if (field === undefined) return null
   const results = values.map((value) => matchesValue(field, value, packet))
@@ -135,11 +136,13 @@ export function judgeChains(chains: readonly BaseChain[], traffic: Traffic, lanT
         (outcome) => outcome === 'drop' || (outcome === 'return' && dropsByDefault),
       )
       isUnknown ||= drops.length > 0
+      // The chain blocks the packet only if every possible outcome drops it.
       if (drops.length < outcomes.size) continue
 
       const index = Math.min(...outcomes.values())
       commands.push(fix(traffic, index))
       blockingRules.push(describe(index))
+      // Blocked pod traffic is certain only if neither Kubernetes nor a rule up to this one may make an exception.
       isCertain ||=
         !awaitsKubernetes &&
         !table

@@ -110,6 +110,7 @@ function* neededTraffic(
   }
 }
 
+/** Adds a LAN's interface and addresses to traffic that has a port. Other traffic is returned unchanged. */
 function withLanAddresses(
   traffic: Traffic,
   lan: Lan | undefined,

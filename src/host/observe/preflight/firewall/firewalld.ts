@@ -77,6 +77,7 @@ async function zoneRules(zone: string, binding: Pick<Rule, 'from' | 'device'>): 
   const services = await Promise.all(fieldValues(zone, 'services').map(servicePorts))
   const [target] = fieldValues(zone, 'target')
   return [
+    // Rich rules that deny come before those that allow.
     ...richRules.sort((a, b) => Number(a.allows) - Number(b.allows)),
     { ...baseRule, allows: true, ports: [...fieldValues(zone, 'ports'), ...services.flat()] },
     { ...baseRule, allows: target === 'ACCEPT' },

@@ -76,10 +76,10 @@ export function coversPort(range: string, port = ''): boolean {
 export const overlapsAddresses = (
   range?: string,
   addresses?: string,
-  internal: readonly string[] = [],
+  excludedRanges: readonly string[] = [],
 ): boolean =>
   coversAddress(range, addresses) ||
-  (coversAddress(addresses, range) && !internal.some((cidr) => coversAddress(cidr, range)))
+  (coversAddress(addresses, range) && !excludedRanges.some((cidr) => coversAddress(cidr, range)))
 
 /** Whether the rule matches all of the traffic, or any part of it if `compare` is `overlapsAddresses`. */
 export const matchesRule = (
