@@ -79,6 +79,7 @@ type SizedImage = Pick<ImageOffer['images'][number], 'digest' | 'size' | 'arch'>
 export interface OsUpdater {
   /** Requests the next action of an OS upgrade on this machine. The action waits until the slot status can be read. */
   apply(spec: OsSpec): void
+  /** Prepares the images of an upgrade, and returns what a rollout distributes. */
   offer(request: OfferRequest, signal: AbortSignal): Promise<ImageOffer>
   /** Describes the current step of the conversion of this source, or returns null if it is not being converted. */
   progressOf(source: string): string | null
@@ -217,7 +218,7 @@ class RunningOsUpdater implements OsUpdater {
     this.#options = options
     this.#shell = shell
     this.#storage = storage
-    this.#engineSearch = this.#findEngine()
+    this.#engineSearch = this.#findEngineAndStart()
   }
 
   readonly apply: OsUpdater['apply'] = (spec) => {
@@ -297,7 +298,7 @@ class RunningOsUpdater implements OsUpdater {
   }
 
   /** Finds this machine's slot engine, and starts the controller that performs the steps of an upgrade with it. */
-  async #findEngine(): Promise<void> {
+  async #findEngineAndStart(): Promise<void> {
     const options = this.#options
     const { directory, root, os, log } = options
     const { signal } = this.#stopController
@@ -381,7 +382,7 @@ function createSlotController(
   conversions: Conversions,
   options: OsUpdaterOptions,
 ): SlotController {
-  const { directory, root, env, os, drainer, content, onObserved: onFacts, log } = options
+  const { directory, root, env, os, drainer, content, onObserved, log } = options
   log('info', 'slots.found', { engine: kind })
 
   const ensure = (artefact: Artefact, ensureOptions: EnsureOptions) =>
@@ -414,7 +415,7 @@ function createSlotController(
         log,
       }),
     health: startHealthChecks({ ...os.health, env: outboundVariables(process.env) }),
-    onObserved: onFacts,
+    onObserved,
     log,
   })
 }

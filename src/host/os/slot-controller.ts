@@ -161,7 +161,7 @@ export class SlotController {
 
   async #observeAndPublish(record: RolloutStepRecord, spec: OsSpec | null): Promise<void> {
     const { engine, health, levelsOf, name, uptimeMs = () => uptime() * 1_000 } = this.#options
-    const { traits: declares } = engine
+    const { traits } = engine
     const status = await this.#bootedImage.status()
     await record.observe(status)
 
@@ -177,13 +177,13 @@ export class SlotController {
     this.#publish({
       engine: name,
       booted,
-      staged: isTargetBooted ? spec.number : stagedRolloutOf(status, image, declares.stageArms),
+      staged: isTargetBooted ? spec.number : stagedRolloutOf(status, image, traits.stageArms),
       isReversible: status.reversible !== null,
       ...(levelsOf && { levels: await levelsOf(status) }),
       fetched: null,
       ...(await observeMaintenanceWindow(spec)),
-      drained: findDrainedLockId(state, status, declares),
-      armed: findArmedLockId(state, status, declares),
+      drained: findDrainedLockId(state, status, traits),
+      armed: findArmedLockId(state, status, traits),
       armedVersion: armedVersionOf(status),
       trial: isTrial ? state.attempt : null,
       isOrdered: isTrial && state.isOrdered,

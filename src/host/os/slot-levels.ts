@@ -36,6 +36,7 @@ export function trackSlotLevels(directory: string, isNew: boolean) {
     levelsByDigest ??= new Map(
       imageLevelsSchema.parse(jsonOrNull(await readFile(path, 'utf8').catch(() => ''))),
     )
+    // An image without a digest is recorded only on a new machine, where it must be the installed image.
     if (levelsByDigest.get(booted.digest) !== MAX_FORMAT_LEVEL && (booted.digest !== null || isNew)) {
       levelsByDigest.set(booted.digest, MAX_FORMAT_LEVEL)
       // Save the images' format levels, but ignore write errors, so that the OS status is still reported on a full
@@ -51,6 +52,7 @@ export function trackSlotLevels(directory: string, isNew: boolean) {
       .filter(({ slot, state }) => slot !== booted.slot && state !== 'empty' && state !== 'bad')
       .map(({ slot, digest }) => ({ slot, level: levelsByDigest?.get(digest) ?? FIRST_LEVEL }))
     const fallbackLevels = otherSlots.filter(({ slot }) => slot !== 'recovery').map(({ level }) => level)
+    // A fallback image may exist although the update tool lists no slot for it. Its level is then unknown.
     const isUnlisted = fallbackLevels.length === 0 && (reversible !== null || slots.length === 0)
     return {
       fallback: isUnlisted ? FIRST_LEVEL : Math.min(MAX_FORMAT_LEVEL, ...fallbackLevels),

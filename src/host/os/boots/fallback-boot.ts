@@ -67,6 +67,7 @@ const passiveBootWarning = (reason: string): FallbackBoot => ({
 
 interface Partition {
   readonly label: string
+  /** `sound` (intact), `repaired`, `damaged`, `missing` or `shut` (encrypted and locked). */
   readonly state: string
   readonly device: string
 }

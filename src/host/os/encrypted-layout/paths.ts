@@ -17,6 +17,7 @@ export function encryptedDiskPaths(root: string) {
     run,
     /** The mount point of the unencrypted COS_OEM partition. After unlocking, /oem is on the encrypted partition. */
     clear,
+    /** A file that exists only on a machine with an encrypted disk. */
     device: join(run, 'device'),
     /** A marker file that exists until the disk is unlocked and its data is mounted. */
     shut: join(run, 'shut'),

@@ -59,11 +59,11 @@ export class ExecTool implements SlotTool {
   readonly #program: string
   readonly #shell: Shell
 
-  private constructor(program: string, shell: Shell, declares: EngineTraits) {
+  private constructor(program: string, shell: Shell, traits: EngineTraits) {
     this.name = program
     this.#program = program
     this.#shell = shell
-    this.traits = declares
+    this.traits = traits
   }
 
   static async start(program: string, shell: Shell): Promise<ExecTool> {

@@ -22,6 +22,7 @@ export interface SearchOptions {
 
 const RETRY_DELAY_MS = 10_000
 
+/** Returns null if this machine has no OS update mechanism, or if the search is aborted. */
 export async function findSlotEngine(
   machine: EngineContext,
   settings: SlotsSettings,

@@ -122,6 +122,7 @@ export class FlatcarTool implements SlotTool {
     const isChanged =
       spare !== null && spare.label === savedState.spare?.label && spare.hash !== savedState.spare.hash
     if (isChanged && (await this.observe()).next.slot !== spare.label) {
+      // Clear the priority, the success flag and the tries, so that the partly written partition never boots.
       await runOrThrow(this.#shell, 'cgpt', ['add', '-P0', '-S0', '-T0', partitionPath(spare.label)])
     }
 

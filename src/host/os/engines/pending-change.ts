@@ -47,6 +47,7 @@ export async function selectingNextBoot<T>(
     return await action()
   } finally {
     const slotAfter = (await tool.observe()).next.slot
+    // If the action left the next boot unchanged, keep the earlier record: another program may have selected that slot.
     await shell.writeMarker(
       SELECTION_MARKER,
       slotAfter === slotBefore && recordedSelection !== IN_PROGRESS ? recordedSelection : (slotAfter ?? ''),

@@ -37,9 +37,9 @@ export class RaucTool implements SlotTool {
   readonly #shell: Shell
   readonly #options: readonly string[]
 
-  private constructor(shell: Shell, declares: EngineTraits, options: readonly string[]) {
+  private constructor(shell: Shell, traits: EngineTraits, options: readonly string[]) {
     this.#shell = shell
-    this.traits = declares
+    this.traits = traits
     this.#options = options
   }
 
@@ -82,6 +82,7 @@ export class RaucTool implements SlotTool {
       timeoutMs: STAGE_TIMEOUT_MS,
     })
     const { slots } = await this.#status()
+    // The bundle is in the inactive slot that was installed most recently.
     const writtenSlot = slots
       .filter(({ details }) => details.state !== 'booted')
       .sort((a, b) => installTimeOf(b).localeCompare(installTimeOf(a)))

@@ -68,6 +68,7 @@ export class RpmOstreeTool implements SlotTool {
 
   async prefetch(target: StageTarget): Promise<void> {
     const command = await this.#commandFor(target)
+    // A command of one word is rpm-ostree itself, and not `atomic host`.
     if (command !== null && target.ref !== null && this.#command.length === 1) {
       await this.#deploy(command, '--download-only')
     }

@@ -41,6 +41,10 @@ const recordSchema = z.strictObject({
     )
     .max(32),
   staged: z.strictObject({ slot: nameSchema, own: nameSchema.nullable(), digest: nameSchema }).nullable(),
+  /**
+   * The trial boot that is scheduled or running. `attempt` is the ID of the upgrade's disruption lock, and `from` is
+   * the slot that was running when the trial boot was scheduled.
+   */
   armed: z
     .strictObject({
       attempt: attemptSchema,
@@ -56,6 +60,7 @@ const recordSchema = z.strictObject({
       isSet: z.boolean(),
     })
     .nullable(),
+  /** The outcome of the last upgrade that has ended. */
   ended: z
     .strictObject({
       attempt: attemptSchema,
@@ -470,11 +475,13 @@ const isRunningArmedImage = (
   armed: { readonly slot: string; readonly own: string | null; readonly digest: string },
 ): boolean => running?.slot === armed.slot && running.digest === armed.own && !isOverwritten(armed.digest)
 
+/** Returns the disruption lock ID of the upgrade that installed the running slot, if it can be rolled back. */
 function findReversibleLockId({ record: { ended, armed }, running }: EngineState): number | null {
   if (ended === null || armed !== null || running === null || running.slot !== ended.slot) return null
   return ended.from === null || ended.from === running.slot ? null : ended.attempt
 }
 
+/** Returns the trial boot that is scheduled or running, or null if there is none or the machine has fallen back. */
 function computeTrial(state: EngineState): SlotStatus['trial'] {
   const { record, bootId } = state
   const { armed } = record

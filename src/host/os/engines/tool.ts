@@ -13,7 +13,9 @@ export interface ObservedToolState {
 
 export type FallbackCause = Pick<Fallback, 'reason' | 'evidence'>
 
+/** A slot that is selected for a trial boot. */
 export interface ArmedSlot {
+  /** The ID of the upgrade's disruption lock. */
   readonly attempt: number
   readonly digest: string
   readonly slot: string

@@ -1,6 +1,7 @@
 /**
  * Runs the command of `muster run --all` in this machine's rollout step. The command may restart the daemon, so it runs
- * detached and writes to `ATTEMPT.log` and `ATTEMPT.code`. A missing exit code means that it was interrupted.
+ * detached and writes to `ATTEMPT.log` and `ATTEMPT.code`, where the attempt is the ID of the step's disruption lock.
+ * A missing exit code means that the command was interrupted.
  */
 import { closeSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -30,7 +31,9 @@ export interface GuardedCommandRunnerOptions {
    * Whether this machine accepts only signed updates (`os.keys`). If so, it refuses the unsigned `muster run --all`.
    */
   readonly requiresSignatures: boolean
+  /** Asks the core for permission to start the command. */
   begin(command: GuardedCommandBegin): Promise<CommandAnswer>
+  /** Reports the result of the rollout step. `failure` is null if the step succeeded. */
   onVerdict(attempt: number, failure: string | null): void
   withoutSecrets(text: string): string
   drain(signal: AbortSignal): Promise<void>

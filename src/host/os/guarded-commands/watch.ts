@@ -9,7 +9,9 @@ import { isProcessAlive } from '../../base/processes.ts'
 import { runProgram } from '../../base/run-program.ts'
 
 export interface GuardedCommandWatch {
+  /** Starts polling a process, which is identified by its PID and start time. It replaces the previous process. */
   watch(process: string): void
+  /** Records the exit code to report for the process. */
   ended(process: string, code: number): void
   stop(): void
 }
@@ -25,12 +27,7 @@ const POLL_INTERVAL_MS = 500
 const QUERY_TIMEOUT_MS = 5_000
 
 export function startGuardedCommandWatch(options: GuardedCommandWatchOptions): GuardedCommandWatch {
-  const {
-    onExit: onOver,
-    root = '/',
-    pollMs = POLL_INTERVAL_MS,
-    isGoingDown = () => isShuttingDown(root),
-  } = options
+  const { onExit, root = '/', pollMs = POLL_INTERVAL_MS, isGoingDown = () => isShuttingDown(root) } = options
   const stopped = new AbortController()
   const exitCodes = new Map<string, number>()
   let watchedProcess: string | null = null
@@ -40,7 +37,7 @@ export function startGuardedCommandWatch(options: GuardedCommandWatchOptions): G
       if (!isProcessAlive(process, root) && !(await isGoingDown())) {
         if (stopped.signal.aborted || watchedProcess !== process) return
         watchedProcess = null
-        onOver(process, exitCodes.get(process) ?? null)
+        onExit(process, exitCodes.get(process) ?? null)
         return
       }
       await sleep(pollMs, undefined, { signal: stopped.signal }).catch(() => undefined)

@@ -38,6 +38,7 @@ const NEVER_PERSISTENT = [
 export const isPersistent = (path: string, addedDirectories: readonly string[]): boolean =>
   [...ALWAYS_PERSISTENT, ...addedDirectories].some((directory) => isWithin(path, directory))
 
+/** Whether the path is persistent anyway, or else overlaps no directory of either list. */
 function mayPersist(path: string): boolean {
   if (isPersistent(path, [])) return true
   if (NEVER_PERSISTENT.some((directory) => isWithin(path, directory))) return false

@@ -28,7 +28,7 @@ const PER_MACHINE_KEYS = {
   '/etc/ssh/ssh_host_ed25519_key': 'SSH keys',
 } as const
 
-/** Kairos generates new keys and names on each machine. */
+/** Some checks exempt Kairos, which generates new keys and names on each machine. */
 const isKairos = (files: ImageFiles): Promise<boolean> => hasFile(files, '/etc/kairos-release')
 
 export async function checkSharedKeys(files: ImageFiles): Promise<Explanation | null> {

@@ -12,6 +12,7 @@ export interface Inode {
   readonly size: number
 }
 
+/** Follows symlinks within the image. Returns null if the path does not exist. */
 export async function findInode(image: string, path: string): Promise<Inode | null> {
   let currentPath = path
   for (let links = 0; links < SYMLINKS_MAX; links++) {

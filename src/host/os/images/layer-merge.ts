@@ -78,7 +78,10 @@ function addsToLower({ lower, directories }: ExtractedLayer, path: string): bool
   return stats !== undefined && (stats.isDirectory() || !directories.has(fromByteString(path)))
 }
 
-/** Deletes the lower layers' files that whiteouts hide, and the whiteouts themselves. */
+/**
+ * Deletes the lower layers' files that whiteouts hide, and the whiteouts themselves.
+ * @param hasLower whether the directory adds to a directory of the lower layers
+ */
 async function applyWhiteouts(layer: ExtractedLayer, directory: string, hasLower: boolean): Promise<void> {
   const upperDirectory = hostPath(layer.upper, directory)
   const { atime, mtime } = lstatSync(upperDirectory)

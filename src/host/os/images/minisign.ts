@@ -38,6 +38,7 @@ const SIGNATURE_LENGTH_MAX = 4_096
 export function parseSigningKey(text: string): MinisignKey | null {
   const line = nonEmptyLines(text).find((candidate) => !candidate.startsWith('untrusted comment:'))
   const bytes = line === undefined ? null : decodeBase64(line, 2 + KEY_ID_BYTES + KEY_BYTES)
+  // Every public key starts with `Ed`, whichever algorithm its signatures use.
   if (bytes === null || bytes.toString('latin1', 0, 2) !== LEGACY_ALGORITHM) return null
 
   const x = bytes.subarray(2 + KEY_ID_BYTES).toString('base64url')
@@ -86,6 +87,7 @@ export function parseSignature(text: string): MinisignSignature {
   )
 }
 
+/** Verifies the signature of a file, and returns its trusted comment. @throws SlotError */
 export async function verifySignature(
   path: string,
   signature: MinisignSignature,

@@ -110,6 +110,7 @@ export function chooseManifest(
       platform === undefined || (platform.os === 'linux' && platform.architecture === architecture),
   )
   const images = matchingManifests.filter(isPlainImage)
+  // Without a plain image, settle for any entry that explicitly names this platform.
   const chosen = images[0] ?? matchingManifests.find(({ platform }) => platform !== undefined)
 
   if (chosen !== undefined) {

@@ -184,6 +184,7 @@ async function checkImage(
   return { path, digest, size, version: request.version ?? inspected.version, ref: null }
 }
 
+/** Reads and verifies a container image's manifest, and calls `use` while the image's temporary files exist. */
 export async function withContainer<Result>(
   source: ContainerSource,
   request: PrepareRequest,
@@ -203,6 +204,7 @@ export async function withContainer<Result>(
     const blobs = await openBlobs(source, workDirectory, options)
     const { rootDigest, manifest } = await readVerifiedManifest(blobs, request, workDirectory, options)
     const config = parseConfig(await blobs.document(manifest.config), `the configuration of ${blobs.name}`)
+    // This call only throws if the configuration names another platform.
     chooseManifest([{ ...manifest.config, platform: config }], blobs.name, architectureOf(options))
     options.onConfig?.(config)
 

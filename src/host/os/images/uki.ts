@@ -30,6 +30,7 @@ export async function namesInUki(
       if (!/^07070[12]/.test(header)) throw notUkiError(path)
 
       const hexFieldAt = (offset: number): number => Number.parseInt(header.slice(offset, offset + 8), 16)
+      // The header has the length of the name at offset 94, and the size of the file at offset 54.
       const nameBytes = hexFieldAt(94)
       // cpio aligns both entry headers and file data to four bytes.
       const name = (await archive.take(alignToFour(CPIO_HEADER_BYTES + nameBytes) - CPIO_HEADER_BYTES))

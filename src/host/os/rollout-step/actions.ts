@@ -1,7 +1,7 @@
 /**
  * Performs the actions of this machine's rollout step, such as stage, drain, reboot and confirm. An action may be
  * interrupted at any point. The state machine in src/core repeats the request until the reported status shows that it
- * is done.
+ * is done. An `attempt` is the ID of the disruption lock under which this machine upgrades or rolls back.
  */
 
 import { isImageOf, type OsRelease, type OsSpec } from '../../../core/plan/os.ts'
@@ -87,6 +87,7 @@ export class RolloutStepActions {
       case 'drain':
         if (isOnTrial(state) || hasFailed(state, step.attempt)) return
         if (findDrainedLockId(state, status, engine.traits) === step.attempt) return
+        // A request to drain after the reboot of the same attempt means that the wrong system has booted.
         if (state.kind === 'up' && state.attempt === step.attempt && state.bootId !== status.bootId) {
           await this.#refuse(
             step.attempt,
@@ -113,6 +114,7 @@ export class RolloutStepActions {
         await this.#record.move(state, { kind: 'up', attempt: step.attempt, bootId: null, undoes: null })
         log('info', 'slots.confirmed', { attempt: step.attempt })
         return
+      // Reject the image on trial without rebooting. A tool that reboots to roll back must wait for `rollback`.
       case 'disown':
         if (!engine.traits.rollbackReboots) await this.#failTrial(step.attempt, step.reason, status)
         return
@@ -127,9 +129,9 @@ export class RolloutStepActions {
   /** Ends any unfinished rollout step. This runs at every poll, and each read of the slots may start a program. */
   async #finishStep(initialStatus: SlotStatus): Promise<void> {
     const { engine } = this.#options
-    const { state, isDrained: isEmpty } = this.#record
+    const { state, isDrained } = this.#record
     const isUnfinished =
-      isEmpty || initialStatus.trial !== null || ['staging', 'ready', 'down'].includes(state.kind)
+      isDrained || initialStatus.trial !== null || ['staging', 'ready', 'down'].includes(state.kind)
     if (isUnfinished) await this.#withdraw()
     const status = isUnfinished ? await this.#bootedImage.status() : initialStatus
 
@@ -153,7 +155,7 @@ export class RolloutStepActions {
   }
 
   /**
-   * Writes the new image to a slot before it is this machine's turn to reboot. On systems where writing the image also
+   * Writes the new image to a slot before this machine's rollout step begins. On systems where writing the image also
    * selects it for the next boot, only downloads the image.
    */
   async #stage(rolloutNumber: number, target: OsRelease, { fetch }: StepContext): Promise<void> {
@@ -282,6 +284,7 @@ export class RolloutStepActions {
     await this.#becomeReady(attempt, status, reversible)
   }
 
+  /** Selects the image from before the upgrade `undoneAttempt`. If that fails for good, refuses and returns false. */
   async #rollBack(attempt: number, undoneAttempt: number): Promise<boolean> {
     try {
       this.#options.embeddedCloudConfig?.undo()
@@ -294,6 +297,7 @@ export class RolloutStepActions {
     }
   }
 
+  /** Records that only the reboot remains. `undoes` is the upgrade attempt that a rollback undoes, or else null. */
   async #becomeReady(attempt: number, { bootId }: SlotStatus, undoes: number | null): Promise<void> {
     await this.#record.move(this.#requireOffTrial(), { kind: 'ready', attempt, bootId, undoes })
     this.#options.log('info', 'slots.emptied', { attempt })

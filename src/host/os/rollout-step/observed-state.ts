@@ -41,6 +41,7 @@ export function findDrainedLockId(
   { armReboots }: EngineTraits,
 ): number | null {
   if (state.kind !== 'ready' && state.kind !== 'down') return null
+  // An upgrade is ready only once its trial boot is scheduled, unless scheduling it would already reboot.
   return state.undoes !== null || armReboots || trial?.attempt === state.attempt ? state.attempt : null
 }
 
@@ -60,6 +61,7 @@ export function findArmedLockId(
   return state.kind === 'staging' && next.slot !== null && next.slot !== booted.slot ? state.attempt : null
 }
 
+/** Returns the version of the image whose trial boot is scheduled but has not begun, or null. */
 export const armedVersionOf = ({ trial, booted, slots }: SlotStatus): string | null =>
   trial === null || trial.isBooted
     ? null

@@ -81,9 +81,9 @@ const NO_ACTIONS: CompletedActions = {
   takenBack: null,
 }
 
-const encodeRollout = ({ state, image, isDrained: isEmpty }: RolloutStepMemory): Rollout => ({
+const encodeRollout = ({ state, image, isDrained }: RolloutStepMemory): Rollout => ({
   staged: image,
-  isEmpty,
+  isEmpty: isDrained,
   ...NO_ACTIONS,
   ...encodeState(state),
 })
@@ -163,7 +163,7 @@ function decodeState(completed: CompletedActions, secondTry: SecondTry | null): 
 }
 
 interface WithAttempt {
-  /** Identifies one OS upgrade or rollback attempt on this machine. The number keeps increasing across rollouts. */
+  /** The ID of the disruption lock for one OS upgrade or rollback on this machine. It increases across rollouts. */
   readonly attempt: number
 }
 /** A rollout step state that is valid only until the next reboot, which is detected by a changed boot ID. */

@@ -139,6 +139,7 @@ type Trial = NonNullable<SlotStatus['trial']>
 
 function computeTrialState(state: RolloutStepState, { attempt, digest, triesLeft }: Trial): RolloutStepState {
   const isSameAttempt = state.kind !== 'idle' && state.attempt === attempt
+  // A boot is "ordered" if muster requested the reboot.
   const wasOrdered = 'isOrdered' in state ? state.isOrdered : state.kind === 'down' || state.kind === 'up'
   return {
     kind: 'trial',

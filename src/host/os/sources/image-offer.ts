@@ -40,7 +40,7 @@ export interface OfferRequest {
 export type ImageOffer = Pick<OsTarget, 'version' | 'images'>
 
 export interface OfferOptions extends Omit<PrepareOptions, 'ensure'> {
-  /** This machine's update mechanism. All other machines are assumed to use the same mechanism. */
+  /** This machine's update mechanism. The other machines are assumed to use the same, or `kairos` if it is `none`. */
   readonly kind: SlotKind
   readonly content: Pick<Content, 'adoptLocal'>
   readonly conversions: Conversions
@@ -99,10 +99,13 @@ export async function offerImage(request: OfferRequest, options: OfferOptions): 
   if (REFERENCE_KINDS.has(options.kind) && source.kind === 'registry') {
     return await offerReference(source.reference, request, options)
   }
+  // A machine without an update mechanism (`none`) builds file system images too, for the machines that have slots.
   if (options.kind !== 'kairos' && options.kind !== 'none') {
     throw unsupportedSource(options.kind, request.source)
   }
-  if (options.keys.length > 0 && source.kind !== 'file') throw await buildImageToSign(request, options)
+  // Only a file can have a signature already. Any other source is built into a file, which the user must sign first.
+  if (options.keys.length > 0 && source.kind !== 'file')
+    throw await buildImageAndSigningError(request, options)
   return await offerPrepared(request, source.kind === 'registry' ? source.reference : null, options)
 }
 
@@ -296,7 +299,7 @@ function checkSigned(
  * Handles an upgrade that lacks a required signature: builds the OS image, and returns an error that asks the user to
  * sign that file. The file is kept, because a second build would differ and would not match the signature.
  */
-async function buildImageToSign(
+async function buildImageAndSigningError(
   { source, architectures, retry }: OfferRequest,
   options: OfferOptions,
 ): Promise<SlotError> {
@@ -325,6 +328,7 @@ async function buildImageToSign(
   )
 }
 
+/** Prepares a file system image for each architecture, and stores it for the other machines to download. */
 async function offerPrepared(
   { source, architectures, signature, retry }: OfferRequest,
   reference: ImageReference | null,

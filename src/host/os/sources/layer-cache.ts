@@ -40,7 +40,7 @@ export class LayerCache {
     void options.keep(Object.values(this.#layers).flat())
   }
 
-  /** Links the layers that any member has into the download directory. */
+  /** Fetches the layers that any member has, and hard-links them into the download directory. */
   async restore(layers: readonly OciDescriptor[], directory: string, signal: AbortSignal): Promise<void> {
     await mkdir(directory, { recursive: true, mode: 0o700 })
     for (const layer of layers) {

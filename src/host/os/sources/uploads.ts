@@ -69,9 +69,9 @@ export class Uploads {
   #uploads: readonly Upload[]
   readonly #queue = new SerialQueue()
 
-  private constructor(options: UploadsOptions, parts: ContentStore) {
+  private constructor(options: UploadsOptions, partialStore: ContentStore) {
     this.#options = options
-    this.#partialStore = parts
+    this.#partialStore = partialStore
     this.#recordPath = join(options.directory, 'uploads.json')
     // If uploads.json is unreadable, start with an empty list, which causes all partial uploads to be deleted.
     this.#uploads = readJsonFile(this.#recordPath, z.array(uploadSchema).max(UPLOADS_MAX)) ?? []

@@ -6,6 +6,7 @@ import type { KairosSlot } from './layout.ts'
 export interface BootedSlot {
   /** The slot that booted, or null if the system booted from elsewhere, such as live media. */
   readonly slot: KairosSlot | null
+  /** Whether GRUB booted this slot because a trial boot has failed. */
   readonly isAfterFailure: boolean
   readonly bootId: string
   /** Why GRUB fell back to this slot. Absent if the slot is the default or was selected manually. */

@@ -72,7 +72,7 @@ export class KairosEngine implements SlotEngine {
     layout,
     disk,
     booted,
-    checkBootable: fits,
+    checkBootable,
     ignoresLabel = false,
     stages,
     grubConfig,
@@ -80,7 +80,7 @@ export class KairosEngine implements SlotEngine {
     this.#layout = layout
     this.#disk = disk
     this.#readBootedSlot = booted
-    this.#checkBootable = fits ?? (async () => undefined)
+    this.#checkBootable = checkBootable ?? (async () => undefined)
     this.#ignoresLabel = ignoresLabel
     this.#stages = stages ?? NO_STAGES
     this.#grubConfig = grubConfig
@@ -146,6 +146,7 @@ export class KairosEngine implements SlotEngine {
     const { record, uuids, booted } = state
     refuseOnTrial(computeTrial(state))
 
+    // The active image becomes the new fallback only if it is running and has not been rolled back.
     const isActiveRunning = booted.slot === 'active' && findDisplacedImage(record, booted.bootId) === null
     const isActiveGood = isActiveRunning && uuids.active !== null && !isRolledBack(record, uuids.active)
     const needsCopy = isActiveGood && uuids.passive !== uuids.active
@@ -157,6 +158,7 @@ export class KairosEngine implements SlotEngine {
     await this.checkSize(image.digest, image.size)
     await this.#checkBootable(image.path)
 
+    // The slot that is not running is spare if it holds another image that the upgrade would replace anyway.
     const hasSpareSlot = needsCopy || (booted.slot === 'passive' && uuids.active !== uuids.passive)
     const needsLink = await this.#disk.writable(async () => {
       await this.#discardStaged(record)
@@ -245,6 +247,7 @@ export class KairosEngine implements SlotEngine {
     await this.#disk.remove(this.#layout.temporaryCopy)
   }
 
+  /** Returns the sizes of the active and the passive image in bytes. A missing image has size 0. */
   async #slotSizes(): Promise<readonly [number, number]> {
     const { active, passive } = this.#layout
     return [(await this.#disk.size(active)) ?? 0, (await this.#disk.size(passive)) ?? 0]
@@ -267,6 +270,7 @@ export class KairosEngine implements SlotEngine {
     const installedTrial =
       (isSameAttempt || isAwaitingReboot) && uuids.active === uuid && !shouldRetry ? record.armed : null
 
+    // Nothing is left to do if this attempt has already made the image GRUB's default, or has rebooted since.
     const isArmed = grubenv.get(assessment.SAVED_ENTRY) === assessment.ENTRY_ACTIVE
     if (installedTrial !== null && isSameAttempt && (isArmed || !isAwaitingReboot)) return
 
@@ -366,7 +370,7 @@ export class KairosEngine implements SlotEngine {
     const { assessment: path, bootError } = this.#layout
     const booted = await this.#readBootedSlot()
     const env = await this.#readEnv(path)
-    const { changes, shouldReboot: shouldRetry } = assessment.decideAfterBoot(booted, env)
+    const { changes, shouldReboot } = assessment.decideAfterBoot(booted, env)
     await this.#updateAssessment(env, changes)
 
     const isNormalBoot = booted.slot !== 'recovery' && booted.fallbackTrigger === undefined
@@ -376,7 +380,7 @@ export class KairosEngine implements SlotEngine {
 
     // A new grub.cfg has not proved itself if it has booted only a fallback.
     if (booted.isConfigTrial === true && booted.slot === 'active') await this.#configUpdate.accept()
-    return shouldRetry
+    return shouldReboot
   }
 
   /**
@@ -583,7 +587,7 @@ function requireImageFile(target: StageTarget): PreparedImage {
 
 const mebibytes = (bytes: number): number => Math.ceil(bytes / (1024 * 1024))
 
-/** Returns the UUID of the running OS image if an upgrade has replaced its file on disk since boot, or else null. */
+/** Identifies the running OS image if an upgrade has replaced its file on disk since boot. Otherwise returns null. */
 function findDisplacedImage(
   { armed, ended }: SlotRecord,
   bootId: string,
@@ -606,6 +610,7 @@ function bootedUuid(
   return slot === 'active' || slot === 'passive' ? uuids[slot] : null
 }
 
+/** Returns the trial boot that is scheduled or running, or null if there is none or the machine has fallen back. */
 function computeTrial({
   record,
   booted,
@@ -628,7 +633,7 @@ function computeTrial({
 }
 
 /**
- * Returns the attempt number of the upgrade that installed the running image, if that upgrade can be rolled back.
+ * Returns the disruption lock ID (`attempt`) of the upgrade that installed the running image, if it can be rolled back.
  * Returns null otherwise, for example if the passive slot no longer holds the previous image.
  */
 function findReversibleLockId({ record, booted, bootedUuid: runningUuid, uuids }: SlotState): number | null {

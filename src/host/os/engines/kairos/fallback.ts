@@ -35,6 +35,7 @@ export function diagnoseFallback({
     }
   }
 
+  // The trial has not failed if the machine has not rebooted yet, or if it runs the new image.
   if (armed.bootId === booted.bootId || (bootedUuid === armed.uuid && booted.slot === 'active')) return null
 
   const buildFallback = (reason: Fallback['reason'], evidence: string): Fallback => ({

@@ -12,11 +12,13 @@ export interface KairosLayout {
   readonly state: string
   readonly active: string
   readonly passive: string
+  /** The staged image, until it is renamed to the active image. */
   readonly transition: string
   /** The temporary path to which the running OS image is copied before it atomically replaces the passive image. */
   readonly temporaryCopy: string
   /** The files of the recovery system. GRUB boots the image or the installer's squashfs, whichever exists. */
   readonly recovery: { readonly image: string; readonly squashed: string; readonly temporaryCopy: string }
+  /** The GRUB environment file that stores the boot counters. */
   readonly assessment: string
   /** The GRUB environment file that stores the default boot entry. */
   readonly grubenv: string

@@ -37,6 +37,7 @@ export function layoutBlobs(directory: string, tag: string | null): ImageBlobs {
   }
 }
 
+/** Returns an index with only the entries that have this tag. */
 export function taggedRoot(index: Uint8Array, tag: string, name: string): Uint8Array {
   const document = parseOciDocument(index, name)
   const allManifests = document.kind === 'index' ? document.manifests : []

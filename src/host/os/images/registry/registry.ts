@@ -91,6 +91,7 @@ class RegistryBlobs implements ImageBlobs {
     } catch (error) {
       if (!this.#mayBeMirrorFault(error)) throw error
 
+      // Keep only the last host, which is the registry itself.
       this.#hosts.splice(0, this.#hosts.length - 1)
       return await action()
     }
