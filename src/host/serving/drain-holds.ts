@@ -25,7 +25,7 @@ const QUERY_TIMEOUT_MS = DRAIN_ANSWER_TTL_MS - 3_000
 
 export const drainHoldsHandler = (controlPlane: LocalControlPlane): PeerCallHandler =>
   handleCall(HOLDS_CALL, async (_request, _signal, from) => {
-    const workloads = await readForPeer(controlPlane, ({ api }) => readWorkloads(api, false))
+    const workloads = await readForPeer(controlPlane, ({ api }) => readWorkloads(api, /* isBrief */ false))
     const status = controlPlane.status()
     const caller = status.nodes.find(({ id }) => id === from)
     if (caller === undefined) throw new Error('the caller is not a member')

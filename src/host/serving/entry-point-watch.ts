@@ -35,8 +35,10 @@ export function watchEntryPoint({ find, probe, onChange }: EntryPointWatchOption
 
     const outcome = entryPoint && (await probe(entryPoint))
     const failure = outcome?.state === 'failed' ? outcome.reason : null
+    // Count the consecutive results that contradict the current state.
     contraryResults = (failure !== null) === isDown ? 0 : contraryResults + 1
 
+    // The load balancer pod exists, but is not ready.
     const isStarting = entryPoint?.balancer?.host === null
     if (contraryResults >= (isStarting ? CONFIRMING_PROBES_WHILE_STARTING : CONFIRMING_PROBES)) {
       isDown = !isDown

@@ -125,6 +125,7 @@ export async function probeFromPod(
     neighbour,
   }
 
+  // Keep only the command that starts Node.js, without its options and muster's script.
   const nodeCommand = selfCommandLine().slice(0, -1 - process.execArgv.length)
   const commandLine = [...nodeCommand, '-e', PROBE_SCRIPT]
   const [nodeBinary = '', ...args] = commandLine

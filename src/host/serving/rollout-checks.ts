@@ -184,6 +184,7 @@ export class RolloutChecks {
       if (!run.isDone) return isOverdue(run) ? OVERDUE_ROUND_INTERVAL_MS : ROUND_INTERVAL_MS
     }
 
+    // A scan without a pod request deletes the test pod.
     if (this.#mayHavePod) await this.#machine.scanNode(null)
     this.#mayHavePod = false
     return IDLE_INTERVAL_MS
@@ -191,7 +192,7 @@ export class RolloutChecks {
 
   async #recordBaseline(run: CheckRun): Promise<void> {
     const { sandboxImage, report, log } = this.#machine
-    const { change, baselineTimeoutMs: baselineMs, deadlineMs } = run.spec
+    const { change, baselineTimeoutMs, deadlineMs } = run.spec
     if (this.#baselineOf(run) === null) {
       const image = sandboxImage()
       const outcomes = await this.#runRound(run, image, [])
@@ -203,7 +204,7 @@ export class RolloutChecks {
       const retryMs = mayBeIntended ? POLICY_RETRY_WINDOW_MS : BASELINE_RETRY_WINDOW_MS
       const mayImprove =
         states.includes('unknown') || (states.includes('failed') && !hasRetried(run, retryMs))
-      if (mayImprove && elapsedMs(run) < baselineMs) return
+      if (mayImprove && elapsedMs(run) < baselineTimeoutMs) return
 
       const workloads = readyWorkloads(run.pods, deadlineMs)
       const baseline = {
@@ -252,6 +253,7 @@ export class RolloutChecks {
     // Wait for k3s or k0s to start, because the pause image is read from the containerd configuration it generates.
     if (baseline === null && !isReady()) return
 
+    // If the baseline was taken without a pause image, the pod checks stay off. Otherwise prefer the current image.
     const image = baseline?.image === null ? null : (sandboxImage() ?? baseline?.image ?? null)
     const areWorkloadsKnown = baseline !== null && outcomeBefore(baseline, 'workloads').state !== 'unknown'
     const workloads = areWorkloadsKnown ? baseline.workloads : null

@@ -228,6 +228,7 @@ async function probeFromLan(options: ServingOptions, port: number): Promise<Chec
     await Promise.all(servers.map(({ id }) => itemsFrom(options.ask, id, PROBE_CALL, { host, port })))
   ).flat()
 
+  // A server on another LAN sends no item. A null stands for a server that has not answered.
   if (answers.includes(true)) return PASSED
   if (answers.length > 0 && !answers.includes(false)) return failedOutcome('no other server has answered')
   return answers.includes(false)
