@@ -91,7 +91,7 @@ export interface CoreHost {
   applyFailoverSpec(spec: FailoverSpec): void
   /** Resolves to true if the kubelet at this address does not respond within PROBE_INTERVAL_MS. */
   isKubeletUnreachable(address: string): Promise<boolean>
-  /** Asks Kubernetes which apps lack replicas. The list is null if Kubernetes does not answer. */
+  /** Asks Kubernetes which apps lack replicas. The result is unknown if Kubernetes does not answer. */
   appsMissingReplicas(): Promise<Observation<DegradedApps>>
   applyOsSpec(spec: OsSpec): void
   applyServingSpec(spec: ServingSpec | null): void
@@ -192,7 +192,7 @@ const STOPPED_ANSWER = refusedAnswer(
   'the command may still have been carried out: see `muster history`',
 )
 
-const STOPPED_SURVEY: RecoveryScan = {
+const STOPPED_SCAN: RecoveryScan = {
   era: null,
   nodes: [],
   proposal: null,
@@ -263,7 +263,7 @@ class RunningCoreDriver implements CoreDriver {
 
   /** The callers that wait for the core's answer, by request ID. */
   readonly #pendingCommands = new Map<string, (answer: CommandAnswer) => void>()
-  readonly #pendingSurveys = new Map<string, (survey: RecoveryScan) => void>()
+  readonly #pendingScans = new Map<string, (scan: RecoveryScan) => void>()
   #requestCount = 0
 
   #cachedStatus: { readonly at: Millis; readonly status: StatusDocument } | null = null
@@ -327,13 +327,13 @@ class RunningCoreDriver implements CoreDriver {
 
   readonly prepareRecovery: CoreDriver['prepareRecovery'] = (from, { who, why }) =>
     new Promise((resolve) => {
-      if (!this.#isRunning) return resolve(STOPPED_SURVEY)
+      if (!this.#isRunning) return resolve(STOPPED_SCAN)
       if (this.#storeProblem !== null) {
-        return resolve({ ...STOPPED_SURVEY, refused: refusalWhileDiskFull(this.#storeProblem) })
+        return resolve({ ...STOPPED_SCAN, refused: refusalWhileDiskFull(this.#storeProblem) })
       }
 
       const request = this.#nextRequestId()
-      this.#pendingSurveys.set(request, resolve)
+      this.#pendingScans.set(request, resolve)
       this.handle({ kind: 'survey', request, from, who, why })
     })
 
@@ -351,7 +351,7 @@ class RunningCoreDriver implements CoreDriver {
     this.#isRunning = false
     this.#wakeLoop?.()
     await this.#loopEnded
-    this.#answerPendingRequests(STOPPED_ANSWER, STOPPED_SURVEY)
+    this.#answerPendingRequests(STOPPED_ANSWER, STOPPED_SCAN)
   }
 
   // Queries of the state.
@@ -512,7 +512,7 @@ class RunningCoreDriver implements CoreDriver {
     this.#storeProblem = problem
 
     this.#answerPendingRequests(unsavedCommand(problem), {
-      ...STOPPED_SURVEY,
+      ...STOPPED_SCAN,
       refused: refusalWhileDiskFull(problem),
     })
     this.#trackHostProblems(clock())
@@ -526,6 +526,7 @@ class RunningCoreDriver implements CoreDriver {
   #perform(effect: Effect): void {
     const host = this.#host
 
+    // In effects, an `errand` is a guarded command, an `era` a cluster generation, and a `survey` a recovery scan.
     switch (effect.kind) {
       case 'persist':
       case 'bootstrap-levels':
@@ -589,8 +590,8 @@ class RunningCoreDriver implements CoreDriver {
         host.applyGuardedCommandSpec(effect.spec)
         return
       case 'surveyed':
-        this.#pendingSurveys.get(effect.request)?.(effect.survey)
-        this.#pendingSurveys.delete(effect.request)
+        this.#pendingScans.get(effect.request)?.(effect.survey)
+        this.#pendingScans.delete(effect.request)
         return
       case 'block-peers':
         host.blockPeers(effect.peers)
@@ -655,12 +656,12 @@ class RunningCoreDriver implements CoreDriver {
     return String(this.#requestCount)
   }
 
-  #answerPendingRequests(answer: CommandAnswer, survey: RecoveryScan): void {
+  #answerPendingRequests(answer: CommandAnswer, scan: RecoveryScan): void {
     for (const resolve of this.#pendingCommands.values()) resolve(answer)
     this.#pendingCommands.clear()
 
-    for (const resolve of this.#pendingSurveys.values()) resolve(survey)
-    this.#pendingSurveys.clear()
+    for (const resolve of this.#pendingScans.values()) resolve(scan)
+    this.#pendingScans.clear()
   }
 
   #hostProblems(): readonly HostProblem[] {
@@ -712,7 +713,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: BugReporter, startOpti
     mayHaveManifests: () => false,
     beginGuardedCommand: async () => STOPPED_ANSWER,
     command: async () => answer,
-    prepareRecovery: async () => ({ ...STOPPED_SURVEY, refused: refusal }),
+    prepareRecovery: async () => ({ ...STOPPED_SCAN, refused: refusal }),
     recover: async () => answer,
     leaveCluster: async () => undefined,
     resetMark: () => null,

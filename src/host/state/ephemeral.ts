@@ -8,7 +8,7 @@ import { findMount, parseMountInfo, resolveSymlinks } from '../base/files/mounts
 import { readTextOrNull } from '../base/files/read.ts'
 
 /** The marker files of the Kairos boot modes that have no persistent storage. */
-const EPHEMERAL_BOOT_MODES: readonly (readonly [file: string, what: string])[] = [
+const EPHEMERAL_BOOT_MODES: readonly (readonly [file: string, reason: string])[] = [
   ['run/cos/live_mode', 'this is a live system'],
   ['run/cos/recovery_mode', 'this is the recovery system'],
   ['run/cos/uki_install_mode', 'this is an installer'],

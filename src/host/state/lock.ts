@@ -37,19 +37,20 @@ export async function takeLock(path: string): Promise<Lock> {
   }
 }
 
+/** Tries to lock the file without waiting. Returns false if another process holds the lock. */
 async function flock(fd: number): Promise<boolean> {
   const child = startProgram('flock', ['-x', '-n', '3'], {
     stdio: ['ignore', 'ignore', 'ignore', fd],
     env: { PATH: process.env.PATH ?? '/usr/sbin:/usr/bin:/sbin:/bin', LC_ALL: 'C' },
   })
-  const { exitCode, startError: error } = await child.ended
-  if (error !== null) {
+  const { exitCode, startError } = await child.ended
+  if (startError !== null) {
     throw new StoreError(
       'MUSTER_E_STATE_LOCK',
-      `cannot lock the state directory: the command flock does not run (${error.code ?? error.message})`,
+      `cannot lock the state directory: the command flock does not run (${startError.code ?? startError.message})`,
       'install util-linux, which provides flock',
       {},
-      { cause: error },
+      { cause: startError },
     )
   }
 

@@ -29,6 +29,7 @@ const rejoinSchema = z.object({
 
 const hashToken = (token: Token): string => sha256Hex(encodeToken(token))
 
+/** Formats the file that makes `pinned`, which can only join the existing cluster, replace the configured token. */
 export const rejoinText = (configured: Token, pinned: Token): string =>
   `${JSON.stringify({ insteadOf: hashToken(configured), token: encodeToken(pinned) })}\n`
 

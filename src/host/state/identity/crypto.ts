@@ -109,6 +109,7 @@ function open(
   }
 }
 
+/** Returns null if the peer's key is invalid. `ephemeral` and `recipient` are the public keys that form the salt. */
 function deriveCipherKeys(
   privateKey: KeyObject,
   peerPublicKey: Uint8Array,

@@ -26,6 +26,7 @@ const VENDOR_DEFAULTS: ReadonlySet<string> = new Set([
   'fefefefe-fefe-fefe-fefe-fefefefefefe',
 ])
 
+/** Returns null if the DMI UUID is a placeholder, or if the machine has neither that UUID nor a valid machine ID. */
 export function machineFingerprint(root = '/'): Digest | null {
   const dmi = dmiUuid(root)
   if (dmi !== null) return isPlaceholder(dmi) ? null : computeFingerprint('dmi', dmi)
