@@ -25,6 +25,7 @@ async function checkNames(image: string, directory: string): Promise<void> {
       const names = new Set<string>()
       for (const [, inode = '', mode = '', name = ''] of listing.matchAll(LISTING_ENTRY)) {
         if (name === '.' || name === '..') continue
+        // Refuse a name that is empty, is repeated or has a slash or NUL, and a directory that is linked twice.
         if (/^$|\/|\\x00/.test(name) || names.has(name) || visitedInodes.has(inode)) {
           throw new DiskError(
             'MUSTER_E_DISK_SYSTEM',

@@ -24,6 +24,7 @@ import { restoreUuid } from './reproducible.ts'
 export interface ImageFile {
   readonly name: string
   readonly form: UploadRequest['form']
+  /** Whether the file is a disk image, of which `read` streams only the active slot. */
   readonly isInDisk: boolean
   /** Streams the image. Each call starts from the beginning. */
   read(): AsyncIterable<Uint8Array>
@@ -56,12 +57,12 @@ export async function openImageFile(name: string): Promise<ImageFile> {
       )
     }
 
-    const outerForm = await readImageFormat(path)
-    const read = outerForm === 'disk' ? await activeSlotReader(path) : await unpackedReader(path)
+    const outerFormat = await readImageFormat(path)
+    const read = outerFormat === 'disk' ? await activeSlotReader(path) : await unpackedReader(path)
     return {
       name,
       form: await detectForm(name, read()),
-      isInDisk: outerForm === 'disk',
+      isInDisk: outerFormat === 'disk',
       read: () => withReadErrors(name, read()),
     }
   } catch (error) {
@@ -71,12 +72,12 @@ export async function openImageFile(name: string): Promise<ImageFile> {
 
 /** Returns a reader for a file, which decompresses gzip or Zstandard if necessary. */
 export async function unpackedReader(path: string): Promise<ImageFile['read']> {
-  const outerForm = await readImageFormat(path)
+  const outerFormat = await readImageFormat(path)
   const openRawStream = () => createReadStream(path, { highWaterMark: READ_CHUNK_BYTES })
-  if (outerForm === 'gzip') {
+  if (outerFormat === 'gzip') {
     return () => pipeline(openRawStream(), createGunzip({ chunkSize: READ_CHUNK_BYTES }), () => undefined)
   }
-  return outerForm === 'zstd' ? () => decompressZstdFrames(openRawStream()) : openRawStream
+  return outerFormat === 'zstd' ? () => decompressZstdFrames(openRawStream()) : openRawStream
 }
 
 async function detectForm(name: string, bytes: AsyncIterable<Uint8Array>): Promise<ImageFile['form']> {

@@ -107,21 +107,24 @@ export async function writeDiskImage(
   const table = ['label: gpt', 'unit: sectors']
   let nextStartMib = GPT_MIB
 
-  const addPartition = (name: string, size: number, type: string): number => {
+  /** Appends a partition to the table, and returns its start in MiB. */
+  const addPartition = (name: string, sizeMib: number, type: string): number => {
     const startMib = nextStartMib
     table.push(
-      `start=${startMib * SECTORS_PER_MIB}, size=${size * SECTORS_PER_MIB}, type=${type}, name=${name}`,
+      `start=${startMib * SECTORS_PER_MIB}, size=${sizeMib * SECTORS_PER_MIB}, type=${type}, name=${name}`,
     )
-    nextStartMib += size
+    nextStartMib += sizeMib
     return startMib
   }
 
   const coreSector = addPartition('bios', BIOS_MIB, PARTITION_TYPES.bios) * SECTORS_PER_MIB
+  // GRUB's installation takes this partition's offset (`at`) and size in bytes.
   const efi = {
     at: addPartition('efi', EFI_MIB, PARTITION_TYPES.efi) * MIB,
     size: EFI_MIB * MIB,
     label: 'COS_GRUB',
   }
+  // For the ext4 partitions, `at` is the start in MiB.
   const ext4Partitions = EXT4_PARTITIONS.map((name) => ({
     name,
     at: addPartition(name, sizes[name], PARTITION_TYPES.linux),

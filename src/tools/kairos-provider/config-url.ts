@@ -48,6 +48,7 @@ export async function withConfigUrl(
   const usableCache = cached?.config_url === url ? cached : null
   if (usableCache === null && hasToken(merged)) return { config: merged, fromUrl: null }
 
+  // With a cached copy, one failed download is enough to fall back to it.
   const deadline = performance.now() + (usableCache === null ? retryTimeoutMs : 0)
   for (;;) {
     const downloadOrError = typeof url === 'string' ? await fetchCloudConfig(url, root).catch(errorText) : {}

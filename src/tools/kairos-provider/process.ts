@@ -3,6 +3,7 @@
 import { runProgram } from '../../host/base/run-program.ts'
 import { answerEvent } from './provider.ts'
 
+/** Handles one plugin event, and returns the JSON response for kairos-agent. */
 export async function answerKairos(event: string, text: string, version: string): Promise<string> {
   const response = await answerEvent(event, text, {
     root: '/',

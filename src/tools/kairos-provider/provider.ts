@@ -156,10 +156,10 @@ async function resolveConfigUrl(
 ): Promise<FetchedCloudConfig> {
   if (!('config_url' in received)) return { config: received, fromUrl: null }
 
-  const { root, retryTimeoutMs: patienceMs } = machine
+  const { root, retryTimeoutMs } = machine
   const cachedText = await readTextOrNull(join(root, LAST_CLOUD_CONFIG))
   const cachedConfig = cachedText === null ? null : parseCloudConfig(cachedText)
-  const fetched = await withConfigUrl(received, cachedConfig, root, patienceMs)
+  const fetched = await withConfigUrl(received, cachedConfig, root, retryTimeoutMs)
 
   const { fromUrl } = fetched
   const text = clusterConfigText(fromUrl ?? {})
@@ -222,6 +222,7 @@ async function startOpenRc(machine: ProviderMachine): Promise<PluginResponse> {
   const command = /^command="\$\{MUSTER_COMMAND:-([^}]+)\}"/m.exec(
     await readFile(join(root, service), 'utf8'),
   )?.[1]
+  // A default command that is not an absolute path stands for `muster` in the service's PATH.
   const binary = command?.startsWith('/') === false ? 'muster' : command
   if (binary !== undefined && !binaryExists(root, binary) && !existsSync(join(root, OPENRC_SETTINGS_PATH))) {
     await installFile(machine, OPENRC_SETTINGS_PATH, `MUSTER_COMMAND=${musterPath}\n`, 0o644)

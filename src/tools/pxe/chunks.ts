@@ -32,6 +32,7 @@ export async function splitIntoChunks(
   await using file = await open(path)
   const buffer = Buffer.alloc(DATA_CHUNK_MIB_MAX * MIB)
   const zeros = Buffer.alloc(MIB)
+  /** The chunk that is still growing. `at` is its offset in MiB, and `hash` is null for a chunk of zeros. */
   let openChunk: { at: number; hash: ReturnType<typeof createHash> | null } | null = null
 
   const closeChunk = (offsetMib: number): void => {
@@ -61,6 +62,7 @@ export async function splitIntoChunks(
       const isZero = mebibyte.equals(zeros)
       const isPartitionTableBoundary = offsetMib === 1 || offsetMib === sizeMib - 1
       const maxMib = isZero ? ZERO_CHUNK_MIB_MAX : DATA_CHUNK_MIB_MAX
+      // A new chunk starts at the partition tables, at each change between zeros and data, and at the size limit.
       if (
         isPartitionTableBoundary ||
         openChunk === null ||

@@ -12,6 +12,7 @@ import type { BootInterface } from './network-interface.ts'
 export type BootFiles = ReadonlyMap<number, string>
 
 export interface BootEvent {
+  /** `asked`: the client sent a PXE request. `offered`: it got a boot file or a lease. `loaded`: it got a TFTP file. */
   readonly kind: 'asked' | 'offered' | 'loaded'
   /** The client's MAC address, or null if only its IP address is known. */
   readonly card: string | null

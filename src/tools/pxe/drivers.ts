@@ -103,12 +103,12 @@ const moduleName = (path: string): string =>
  * which resolves to crc32c_generic.
  */
 export function parseModuleDependencies(
-  dep: string,
+  modulesDep: string,
   softdep: string,
   alias: string,
 ): ReadonlyMap<string, readonly string[]> {
   const hardDependencies = new Map(
-    dep.split('\n').flatMap((line) => {
+    modulesDep.split('\n').flatMap((line) => {
       const [path = '', dependencies = ''] = line.split(':')
       return path === '' ? [] : [[path, dependencies.split(' ').filter(Boolean)] as const]
     }),

@@ -78,6 +78,7 @@ export async function makeInstaller(
     encodeBootEntry('muster', image.efi, `\\EFI\\BOOT\\${uefiBootFileName(bootLoaders.arch)}`),
   )
 
+  // The mark is `Installer.volumeId` in on-disk byte order.
   const mark = randomBytes(4)
   const markVariables = `efi_at=${image.partitionOffsets.get('efi')} mark=${mark.toString('hex')}`
   await writeFile(join(root, 'image'), `image_id=${image.id} image_mib=${image.size} ${markVariables}\n`)
@@ -124,6 +125,7 @@ async function readBusybox(systemImage: string, arch: Architecture, workDirector
     ...hostPaths.map((path) => readFile(path).catch(() => null)),
   ])
 
+  // A dynamically linked binary names its loader, such as /lib/ld-linux.so, near its start.
   const staticBusybox = candidates.find(
     (binary) =>
       binary !== null && parseElfArchitecture(binary) === arch && !binary.subarray(0, 4_096).includes('/ld-'),

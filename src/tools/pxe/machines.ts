@@ -36,6 +36,7 @@ const REPORTED_STATES = [
 ] as const
 type ReportedState = (typeof REPORTED_STATES)[number]
 export type MachineState =
+  /** The machine has sent a PXE request. */
   | 'asked'
   /** The machine sent a PXE request, but downloaded nothing. */
   | 'ignores'
@@ -44,6 +45,7 @@ export type MachineState =
   | 'stuck'
   /** The machine downloaded the installer, which never reported back. */
   | 'silent'
+  /** The machine runs muster, but has not joined the cluster yet. */
   | 'runs'
   | 'member'
   | ReportedState
@@ -213,15 +215,19 @@ export class MachineTracker {
   /** Marks the machines whose network boot has timed out. */
   expire(now: number): void {
     for (const machine of this.all.values()) {
-      const { state, text, lastSeenAt: heardAt } = machine
-      if (state === 'asked' && now - heardAt > DOWNLOAD_TIMEOUT_MS) {
+      const { state, text, lastSeenAt } = machine
+      if (state === 'asked' && now - lastSeenAt > DOWNLOAD_TIMEOUT_MS) {
         this.#setState(machine, 'ignores', NO_DOWNLOAD_TEXT, now)
       }
       const diagnosis = state === 'loading' ? STUCK_DIAGNOSES.get(text) : undefined
-      if (diagnosis !== undefined && now - heardAt > DOWNLOAD_TIMEOUT_MS) {
+      if (diagnosis !== undefined && now - lastSeenAt > DOWNLOAD_TIMEOUT_MS) {
         this.#setState(machine, 'stuck', diagnosis, now)
       }
-      if (state === 'loading' && text === PROGRESS_BY_FILE.initrd && now - heardAt > INSTALLER_TIMEOUT_MS) {
+      if (
+        state === 'loading' &&
+        text === PROGRESS_BY_FILE.initrd &&
+        now - lastSeenAt > INSTALLER_TIMEOUT_MS
+      ) {
         this.#setState(machine, 'silent', NO_REPORT_TEXT, now)
       }
     }
@@ -239,12 +245,12 @@ export class MachineTracker {
     return newMachine
   }
 
-  #setState(machine: Machine, state: MachineState, text: string, heardAt: number): void {
+  #setState(machine: Machine, state: MachineState, text: string, now: number): void {
     if (machine.state === state && machine.text === text) return
     Object.assign(machine, {
       state,
       text,
-      lastSeenAt: heardAt,
+      lastSeenAt: now,
       percent: null,
       skipsInstaller: SKIPS_INSTALLER[state] ?? machine.skipsInstaller,
     })
@@ -257,5 +263,6 @@ function findMacAddress(address: string | null): string | null {
   const rows = readFileSync('/proc/net/arp', 'utf8')
     .split('\n')
     .map((line) => line.split(/\s+/))
+  // The fourth column is the hardware address.
   return rows.find(([ip]) => ip === address)?.[3] ?? null
 }

@@ -17,6 +17,7 @@ export type ClusterMembership = Pick<Member, 'id' | 'name' | 'role' | 'address'>
 interface MemberCallbacks {
   /** Called for each connected peer. @param membership its cluster membership, or null if it has not joined yet */
   onMuster(ip: string, membership: ClusterMembership | null): void
+  /** Called with the number of members whenever a member list arrives. */
   onCluster(machines: number): void
 }
 
@@ -25,6 +26,7 @@ export async function followMembers(token: Token, options: MemberCallbacks): Pro
   const { psk, mdnsTag } = deriveKeys(token)
   const ipsByPeer = new Map<NodeId, string>()
   let members: readonly Member[] = []
+  /** The newest plan that a peer has announced: its cluster generation (`era`) and index. Index 0 is the genesis. */
   let newestDigest = { era: '', index: -1 }
   let isAnswered = false
 

@@ -87,8 +87,8 @@ export class InstallPrompts {
 
   /** Cancels the "erase this disk?" prompts of machines that have stopped polling for an answer. */
   expire(now: number): void {
-    for (const [mac, { lastSeenAt: heardAt }] of this.#byMac) {
-      if (now - heardAt > PROMPT_TTL_MS) this.withdraw(mac)
+    for (const [mac, { lastSeenAt }] of this.#byMac) {
+      if (now - lastSeenAt > PROMPT_TTL_MS) this.withdraw(mac)
     }
   }
 }

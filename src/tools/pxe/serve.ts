@@ -139,7 +139,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
 /** Writes the list of machines that skip the installer. The write is atomic, because GRUB may read at any time. */
 function writeSkipList(tftpRoot: string, machines: MachineTracker): void {
   const lines = [...machines.all.values()]
-    .filter(({ skipsInstaller: leaves }) => leaves !== 'no')
+    .filter(({ skipsInstaller }) => skipsInstaller !== 'no')
     .map(({ card: mac }) => `if [ "$net_default_mac" = "${mac}" ]; then set leave=yes; fi\n`)
   const path = join(tftpRoot, SKIP_LIST_FILE)
   writeFileSync(`${path}.new`, `# Machines that skip the installer.\n${lines.join('')}`)
@@ -152,7 +152,7 @@ function writeSkipList(tftpRoot: string, machines: MachineTracker): void {
 async function followCluster(
   token: Token,
   machines: MachineTracker,
-  { onStep, onMember, onClusterComplete: onWhole }: ServeOptions,
+  { onStep, onMember, onClusterComplete }: ServeOptions,
 ): Promise<() => Promise<void>> {
   // Import lazily, because this module loads libp2p, which other commands do not need.
   const { followMembers } = await import('./members.ts')
@@ -168,7 +168,7 @@ async function followCluster(
       if (isComplete || count < (token.expect ?? Number.POSITIVE_INFINITY)) return
       isComplete = true
       onStep(`${token.network} is a cluster of ${count} machine${count === 1 ? '' : 's'}`)
-      onWhole()
+      onClusterComplete()
     },
   })
 }

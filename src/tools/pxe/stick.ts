@@ -94,6 +94,7 @@ async function writeStick(
   const dataMib = dataChunks.reduce((sum, { size }) => sum + size, 0)
 
   const file = await open(path, 'wx', 0o600)
+  // The 3 MiB hold the GPT at each end of the stick, and the BIOS boot partition.
   await file.truncate((3 + bootMib + dataMib) * MIB).finally(() => file.close())
   const table = [
     'label: gpt',

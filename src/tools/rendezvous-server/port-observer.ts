@@ -83,7 +83,7 @@ export class PortObserver {
 
     if (!this.#handshakeLimits.take(limitKey, now)) return
     requests
-      .find(({ matchesInitiation: isMeant }) => isMeant(datagram))
+      .find(({ matchesInitiation }) => matchesInitiation(datagram))
       ?.answer(formatEndpoint(address, port))
   }
 

@@ -81,6 +81,7 @@ export class RelayQuota implements RelayShare {
     GUARANTEED_BURST_BYTES,
     performance.now(),
   )
+  /** The monotonic time at which the connection last had data to relay. */
   passedAt = performance.now()
 
   constructor(names: readonly string[], budgets: readonly RateLimit[]) {
@@ -88,6 +89,7 @@ export class RelayQuota implements RelayShare {
     this.#budgets = budgets
   }
 
+  /** Charges stream data to the budgets. Returns false if the caller must wait with `waitForBudget`. */
   chargeData(bytes: number): boolean {
     const now = performance.now()
     this.passedAt = now
@@ -98,6 +100,7 @@ export class RelayQuota implements RelayShare {
     await sleep(this.#spendAndGetDelayMs(0, performance.now()))
   }
 
+  /** Returns whether a datagram fits the budgets, and charges it only if it does. */
   mayForward(bytes: number): boolean {
     const now = performance.now()
     this.passedAt = now

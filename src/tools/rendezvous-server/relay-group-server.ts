@@ -38,6 +38,7 @@ const IDLE_CHECK_INTERVAL_MS = 60_000
 const REQUESTS_BURST = 128
 const ANSWER_INTERVAL_MS = 500
 
+/** A registered machine. In the protocol, `table` is the ID of its group, and `seat` is its ID within that group. */
 interface GroupMember extends GroupRegistration {
   readonly connection: Connection
   readonly client: string
@@ -121,7 +122,7 @@ async function serveUdpRelay(
   return () => sockets.close()
 }
 
-/** Identifies a member. In the protocol, `table` is the ID of its group, and `seat` is its ID within that group. */
+/** Identifies a member across all groups. */
 const memberKey = ({ table, seat }: GroupRegistration): string => `${table} ${seat}`
 
 const pairKey = (first: GroupRegistration, second: GroupRegistration): string =>

@@ -115,6 +115,7 @@ export class RemoteRelay {
 
     // A server may reconnect before its dead connection times out. At a limit, the new registration replaces the old.
     const [oldest, ...newer] = this.#onlineServers.get(id)
+    // `newer.length + 1` counts this server's registrations, and `makeRoom` returns a limit if the pool has no room.
     if (oldest && (newer.length + 1 >= REGISTRATIONS_PER_SERVER || pool.makeRoom(address, evict))) {
       evict(oldest)
     }
@@ -212,6 +213,7 @@ export class RemoteRelay {
     const announcements = new Map(
       [...this.#bySite.get(siteId)].map(({ id, announcement }) => [id, announcement]),
     )
+    // List the online servers first.
     const servers = [...announcements]
       .sort(([a], [b]) => Number(this.#offlineServers.has(a)) - Number(this.#offlineServers.has(b)))
       .map(([id, { sites }]) => ({ id, proof: sites.find(({ site }) => site === siteId)?.proof ?? '' }))
@@ -223,6 +225,7 @@ export class RemoteRelay {
     const server = [...this.#onlineServers.get(id)].at(-1)
     if (server === undefined) {
       const lastSeen = this.#offlineServers.get(id)
+      // Only a key that the server has announced may learn when the server was last seen.
       const offlineForMs = lastSeen?.announcement.keys?.includes(client.id)
         ? Math.round(performance.now() - lastSeen.seenAt)
         : null

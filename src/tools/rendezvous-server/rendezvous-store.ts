@@ -10,6 +10,7 @@ import { BoundedStore } from '../../host/net/p2p/discovery/bounded-store.ts'
 
 /** The maximum number of entries. Each takes about 1 KiB, including the machine's addresses. */
 export const ENTRIES_MAX = 10_000
+/** The maximum number of provider records in the answer to one query. */
 export const ANSWERS_MAX = 100
 
 const RECORD_KEY_PREFIX = '/dht/record/'

@@ -49,6 +49,7 @@ export class ServerPool<T extends Server> {
     if (this.#servers.size < this.#limits.maxMachines) return null
 
     const fairShare = Math.max(GUARANTEED_SERVERS, this.#byNetwork.get(widenRateLimitKey(address)).size + 1)
+    // The largest network loses a server only if it has more than `fairShare`.
     const newest = [...this.#byNetwork.largest()].slice(fairShare).at(-1)
     if (newest === undefined) return 'maxMachines'
     evict(newest)

@@ -1,4 +1,4 @@
-/** Gives an operating system what the cloud-config asks for, whether muster or the owner's Dockerfile built it. */
+/** Adds the boot settings and the k3s or k0s binary that the cloud-config asks for to an unpacked OS image. */
 import { ENCRYPTION_BINARIES, findMissingBinaries } from '../../host/os/images/base-binaries.ts'
 import { type BootSettings, missingSettings, readBootSettings } from '../../host/os/images/boot-settings.ts'
 import { filesInRoot, findBinaryInImage } from '../../host/os/images/image-files.ts'

@@ -1,4 +1,4 @@
-/** Makes the container image in which muster runs bootable, for `muster image finish`. */
+/** Implements `muster image finish`, which runs in a container build and makes that container image bootable. */
 import { existsSync } from 'node:fs'
 import { readlink } from 'node:fs/promises'
 import { join } from 'node:path'

@@ -46,6 +46,7 @@ function installedFiles(prefix: string): PackageFile[] {
   })
 }
 
+/** Lists the package files of a checkout or of the npm package. A checkout is bundled first. */
 async function projectFiles(root: string, signal: AbortSignal): Promise<PackageFile[]> {
   if (!existsSync(join(root, 'config/debian/install.sh'))) {
     throw new DiskError(

@@ -17,6 +17,7 @@ export const INSTALLED_FILE_PATTERNS = [
   'share/fish/vendor_completions.d/muster.fish',
 ]
 
+/** Returns the prefix, such as /usr, of an installed package. Returns null for a checkout or the npm package. */
 export function installationPrefix(entryScript: string): string | null {
   const prefix = dirname(dirname(dirname(entryScript)))
   const isPackaged =
