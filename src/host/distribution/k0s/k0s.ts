@@ -305,7 +305,7 @@ class K0sDistro implements Distro {
     const kubeletTarget = readKubeletCluster(this.paths.kubeletConfig)
     if (kubeletTarget === null) return
 
-    const localHosts = ['localhost', '127.0.0.1', '[::1]', spec.self.address]
+    const localHosts = ['localhost', '127.0.0.1', '::1', spec.self.address]
     const pointsToSelf = localHosts.includes(hostFromUrl(kubeletTarget.server))
     const hasOtherCa = kubeletTarget.ca !== this.#authority.readPem(spec)
     const isStale = hasOtherCa || (spec.role === 'agent' && pointsToSelf)

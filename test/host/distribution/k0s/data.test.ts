@@ -197,6 +197,13 @@ describe('preparing the configuration files before k0s starts', () => {
       true,
     ],
     [
+      'moves aside a demoted server’s kubelet kubeconfig that names the IPv6 loopback address',
+      'agent',
+      'https://[::1]:6443',
+      CA,
+      true,
+    ],
+    [
       'keeps an agent’s kubelet kubeconfig that names this cluster’s CA',
       'agent',
       'https://10.86.0.2:6443',
