@@ -52,12 +52,8 @@ export function absentAgentsHint(plan: Plan, agents: readonly NodeId[]): string 
     : `bring ${formatAgentNames(plan, agents)} back online so that they catch up, or remove them with \`muster node remove NAME\``
 }
 
-const LISTED_NAMES_MAX = 5
-
 export function formatAgentNames(plan: Plan, agents: readonly NodeId[]): string {
-  const names = agents.map((id) => nameOf(plan, id)).sort()
-  const overflow = names.length > LISTED_NAMES_MAX ? [`${names.length - LISTED_NAMES_MAX} more`] : []
-  return joinNames([...names.slice(0, LISTED_NAMES_MAX), ...overflow])
+  return joinNames(agents.map((id) => nameOf(plan, id)).sort())
 }
 
 /** Returns the hint for work that is refused because a rollout of this kind is unfinished. */
