@@ -8,10 +8,11 @@ export function openAlertIds(
   events: readonly ClusterEvent[],
   { standing }: DeliveredEvents,
   outages: readonly Outage[],
-  { rollout, beside: osRollout }: StatusDocument,
+  { rollout, beside: osRollout, otherRollouts = [] }: StatusDocument,
 ): string[] {
   // No event resolves a halt, so the newest halt events count as open, one for each rollout that is still halted.
-  const haltedCount = [rollout, osRollout].filter((candidate) => candidate?.state === 'halted').length
+  const rollouts = [rollout, osRollout, ...otherRollouts]
+  const haltedCount = rollouts.filter((candidate) => candidate?.state === 'halted').length
   const haltEvents = events
     .filter(({ event }) => event === 'rollout.halted')
     .toReversed()
