@@ -125,7 +125,11 @@ export function lockBreakCommand(
   }
 
   const lockId = lockNumber === undefined ? firstLock.attempt : Number(lockNumber)
-  const lock = locks.find((candidate) => candidate.attempt === lockId) ?? firstLock
-  const question = `${lock.node} has held lock ${lock.attempt} (${lockLabel(lock.kind)}) for ${durationText(lock.ageMs)}. This releases the lock, and another disruptive operation may start immediately.`
+  const lock = locks.find((candidate) => candidate.attempt === lockId)
+  // This machine's status can be older than the leader's plan, so the leader decides whether the lock exists.
+  const question =
+    lock === undefined
+      ? `This machine’s status lists no lock ${lockId}. If the leader has granted that lock, this releases it, and another disruptive operation may start immediately.`
+      : `${lock.node} has held lock ${lock.attempt} (${lockLabel(lock.kind)}) for ${durationText(lock.ageMs)}. This releases the lock, and another disruptive operation may start immediately.`
   return { command: { verb: 'act-break', attempt: lockId }, question }
 }

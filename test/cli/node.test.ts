@@ -2,6 +2,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { CLUSTER } from '../../sim/engine/defaults.ts'
+import { lockBreakCommand } from '../../src/cli/lock.ts'
 import { digest, nodeId } from '../../src/core/base/ids.ts'
 import { deriveKeys, encodeToken, makeToken, pinToken, rotatedToken } from '../../src/core/base/token.ts'
 import type { HistoryEntry } from '../../src/core/status/status.ts'
@@ -196,6 +197,13 @@ describe('managing disruption locks', () => {
     expect(stderr).toContain('give the number of the lock')
     expect((await run(at('act', 'break', '7', '--yes'))).code).toBe(0)
     expect(lab().daemon.orders[0]?.command).toEqual({ verb: 'act-break', attempt: 7 })
+  })
+
+  it('`muster lock break` does not describe another machine’s lock if the lock number is unknown', () => {
+    const { command, question } = lockBreakCommand('6', { ...readyStatus(), act })
+    expect(command).toEqual({ verb: 'act-break', attempt: 6 })
+    expect(question).toContain('no lock 6')
+    expect(question).not.toContain('rack-2')
   })
 
   it('`muster lock break` exits with 1 if no machine holds a lock', async () => {
