@@ -35,7 +35,6 @@ export function disableTimers(state: NodeState): void {
     version: 0,
     nodes: new Map(),
     datastore: null,
-    datastoreVersion: 0,
     ahead: null,
     holder: null,
   }

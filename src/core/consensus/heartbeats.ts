@@ -34,7 +34,6 @@ export const initialHeartbeatState = (now: Millis): HeartbeatState => ({
     version: 0,
     nodes: new Map(),
     datastore: null,
-    datastoreVersion: 0,
     ahead: null,
     holder: null,
   },
@@ -214,7 +213,6 @@ function refreshView(step: Step, localStatus: NodeStatusReport): void {
   const datastore = bestDatastoreReport(state, now)
   if (JSON.stringify(datastore) !== JSON.stringify(view.datastore)) {
     view.datastore = datastore
-    view.datastoreVersion = version
     hasChanged = true
   }
 
@@ -228,7 +226,6 @@ function resetView({ heartbeats, replication }: NodeState): void {
     version: 1,
     nodes: new Map(),
     datastore: null,
-    datastoreVersion: 0,
     ahead: null,
     excused: heartbeats.view.excused,
     holder: null,
@@ -537,7 +534,6 @@ function applyView(state: NodeState, fromTerm: Term, leaderView: LeaderView | nu
     version: leaderView.version,
     nodes,
     datastore: leaderView.datastore,
-    datastoreVersion: 0,
     ahead: leaderView.ahead ?? null,
     apps: leaderView.apps,
     excused: leaderView.excused,

@@ -44,8 +44,6 @@ export interface HeartbeatState {
     version: number
     readonly nodes: Map<NodeId, VersionedNodeView>
     datastore: DatastoreView | null
-    /** The `version` of the view in which `datastore` last changed. It is 0 except on the leader. */
-    datastoreVersion: number
     /** What the rollout is waiting for, as a phrase that completes "waits for …". */
     ahead: string | null
     /** The apps that a rollout is waiting for, as a phrase that completes "waits for …". */
