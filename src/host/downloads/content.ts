@@ -312,8 +312,7 @@ class ContentService implements Content {
     // Wait for running garbage collections of the store. They may have started before this file was marked as in use,
     // and could delete it after the check below.
     await Promise.allSettled(this.#runningCollections)
-    // `openVerified` lists the complete files in the store.
-    if ((await this.#store.names()).openVerified.includes(sha256)) return
+    if ((await this.#store.names()).complete.includes(sha256)) return
 
     const { found: actualSha256 } = await this.#store.adopt(path, sha256, this.#stopping.signal)
     if (actualSha256 !== sha256) throw checksumMismatch({ name: basename(path), sha256 }, path, actualSha256)

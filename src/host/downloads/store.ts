@@ -63,15 +63,12 @@ export class ContentStore {
     return join(this.directory, sha256)
   }
 
-  /**
-   * Lists the checksums of the complete files (`openVerified`) and of the partial downloads (`openPartial`), after the
-   * methods that open them. Nothing is opened or verified here.
-   */
-  async names(): Promise<{ readonly openVerified: string[]; readonly openPartial: string[] }> {
+  /** Lists the checksums of the complete files and of the partial downloads, without verifying any file. */
+  async names(): Promise<{ readonly complete: string[]; readonly partial: string[] }> {
     const names = await readdir(this.directory)
     return {
-      openVerified: names.filter((name) => /^[0-9a-f]{64}$/.test(name)),
-      openPartial: names.filter((name) => name.endsWith('.part')).map((name) => name.slice(0, -5)),
+      complete: names.filter((name) => /^[0-9a-f]{64}$/.test(name)),
+      partial: names.filter((name) => name.endsWith('.part')).map((name) => name.slice(0, -5)),
     }
   }
 
@@ -153,8 +150,8 @@ export class ContentStore {
   }
 
   async collectGarbage(keep: ReadonlySet<string>): Promise<string[]> {
-    const { openVerified: whole, openPartial: partial } = await this.names()
-    const unneeded = [...new Set([...whole, ...partial])].filter((sha256) => !keep.has(sha256)).sort()
+    const { complete, partial } = await this.names()
+    const unneeded = [...new Set([...complete, ...partial])].filter((sha256) => !keep.has(sha256)).sort()
     for (const sha256 of unneeded) await this.#remove(sha256)
     return unneeded
   }
@@ -196,10 +193,10 @@ export class ContentStore {
    * Returns the SHA-256 of the file `source` if the download cache already has an identical file, and null otherwise.
    */
   async #findCopy(size: number, source: string, expectedSha256: string | null): Promise<string | null> {
-    const { openVerified: whole } = await this.names()
+    const { complete } = await this.names()
     // Ignore `stat` errors, because garbage collection may have deleted a file since the directory was listed.
-    const stats = await Promise.all(whole.map((name) => stat(this.path(name)).catch(() => null)))
-    const candidates = whole.filter(
+    const stats = await Promise.all(complete.map((name) => stat(this.path(name)).catch(() => null)))
+    const candidates = complete.filter(
       (name, i) => stats[i]?.size === size && (expectedSha256 === null || name === expectedSha256),
     )
     if (candidates.length === 0) return null

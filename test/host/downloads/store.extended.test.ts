@@ -51,7 +51,7 @@ describe('a partial download', () => {
     await part.append(randomContent(100))
     expect(part.checksum()).not.toBe(SUM)
     await part.discard()
-    expect(await store.names()).toEqual({ openVerified: [], openPartial: [] })
+    expect(await store.names()).toEqual({ complete: [], partial: [] })
   })
 })
 
@@ -60,7 +60,7 @@ describe('the local cache of downloaded files', () => {
     await writeFile(join(root, SUM), BYTES.subarray(1))
     const store = await ContentStore.open(root)
     expect(await store.openVerified(SUM)).toBeNull()
-    expect(await store.names()).toEqual({ openVerified: [], openPartial: [] })
+    expect(await store.names()).toEqual({ complete: [], partial: [] })
   })
 
   it('stores one copy of a file that is imported twice, and does not store a file with the wrong checksum', async () => {
@@ -73,7 +73,7 @@ describe('the local cache of downloaded files', () => {
     await copyFile(source, `${source}2`)
     await appendFile(`${source}2`, 'more')
     expect((await store.adopt(`${source}2`, SUM)).found).not.toBe(SUM)
-    expect(await store.names()).toEqual({ openVerified: [SUM], openPartial: [] })
+    expect(await store.names()).toEqual({ complete: [SUM], partial: [] })
     expect(await store.collectGarbage(new Set())).toEqual([SUM])
   })
 

@@ -15,11 +15,8 @@ export class Keyring {
   readonly #keyByConnection = new WeakMap<object, Uint8Array>()
   readonly #sentNonces = new Set<string>()
   readonly #selfConnections = new WeakSet<object>()
-  /**
-   * For each address, the index of the key that was last used to dial it, and whether that dial succeeded (the field
-   * `recordDialSuccess`).
-   */
-  readonly #lastDials = new Map<string, { readonly index: number; recordDialSuccess: boolean }>()
+  /** For each address, the index of the key that was last used to dial it, and whether that dial succeeded. */
+  readonly #lastDials = new Map<string, { readonly index: number; hasSucceeded: boolean }>()
 
   constructor(key: Uint8Array) {
     this.#keys = [key]
@@ -48,14 +45,14 @@ export class Keyring {
   chooseKeyForDial(address: string): Uint8Array {
     const lastDial = this.#lastDials.get(address)
     const index =
-      lastDial === undefined ? 0 : (lastDial.index + (lastDial.recordDialSuccess ? 0 : 1)) % this.#keys.length
-    setBounded(this.#lastDials, address, { index, recordDialSuccess: false }, TRACKED_ENTRIES_MAX)
+      lastDial === undefined ? 0 : (lastDial.index + (lastDial.hasSucceeded ? 0 : 1)) % this.#keys.length
+    setBounded(this.#lastDials, address, { index, hasSucceeded: false }, TRACKED_ENTRIES_MAX)
     return this.#keys[index] ?? this.#keys[0]
   }
 
   recordDialSuccess(address: string): void {
     const lastDial = this.#lastDials.get(address)
-    if (lastDial !== undefined) lastDial.recordDialSuccess = true
+    if (lastDial !== undefined) lastDial.hasSucceeded = true
   }
 
   /** Records a handshake nonce that we sent. If the same nonce is later received, this process has dialled itself. */
