@@ -1,4 +1,7 @@
-/** Encodes everything that is hashed, signed, stored or sent as DAG-CBOR, which has one encoding per value. */
+/**
+ * Encodes everything that is hashed, signed, stored or sent as DAG-CBOR, which has one encoding per value. Also has
+ * helpers that compare, sort and format such values.
+ */
 import { decode as decodeCbor, encode as encodeCbor } from '@ipld/dag-cbor'
 import type { Crypto, Statement } from './crypto.ts'
 import { compareText, type Digest } from './ids.ts'

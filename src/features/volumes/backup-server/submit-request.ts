@@ -27,7 +27,8 @@ import { type BackupServer, requireAliveMachine, wakeServers } from './backup-se
 import { findBackups } from './find-backups.ts'
 
 /**
- * Plans a volume backup, restore or move, and stores the request for a server to execute.
+ * Plans a volume backup, restore or move, and stores the request for a server to execute. A request of the kind `cancel`
+ * cancels the volume's current job instead.
  * @param isAutomatic true if no user is watching; doubts about which backup to restore are then errors, not warnings
  */
 export async function submitVolumeRequest(

@@ -10,8 +10,8 @@ import type { ListedVolume } from '../core/listing.ts'
 
 const POLL_INTERVAL_MS = 1_000
 /**
- * How long the CLI keeps polling a volume job without getting a response. The time is long enough for a leader election
- * or a restart of Kubernetes.
+ * How long the CLI keeps polling a volume job while no response lists the volume. The time is long enough for a leader
+ * election or a restart of Kubernetes.
  */
 const RESPONSE_TIMEOUT_MS = 120_000
 /** The minimum interval between progress lines that differ only in their byte count. */

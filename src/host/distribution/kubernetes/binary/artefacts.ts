@@ -38,8 +38,8 @@ export function keptArtefacts(
 }
 
 /**
- * Returns the checksums of the binaries and images that k3s or k0s starts with, and those of the previous version, so
- * that both sets stay on disk. `downloadedSha256` is the checksum of an automatically downloaded k3s binary.
+ * Returns the checksums of the binaries and images in these settings, for all architectures, and those of the previous
+ * version, so that both sets stay on disk. `downloadedSha256` is the checksum of an automatically downloaded k3s binary.
  */
 export function artefactsToRecord(
   settings: KubernetesSettings,

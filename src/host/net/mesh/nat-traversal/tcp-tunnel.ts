@@ -1,5 +1,6 @@
 /**
- * Carries WireGuard's datagrams to one peer over a libp2p stream, and so over TCP, where UDP is blocked.
+ * Carries WireGuard's datagrams to one peer over a libp2p stream, and so over TCP, where UDP is blocked. While a
+ * UDP relay is open, the datagrams go through that relay instead.
  *
  *     WireGuard ─▶ socket on loopback, the peer's endpoint ─▶ stream ─▶ the other side's socket ─▶ its WireGuard
  */
