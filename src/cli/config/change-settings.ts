@@ -259,8 +259,8 @@ export async function sendSettings(
   options: ChangeOptions,
   context: Context,
 ): Promise<string> {
-  // The reverse change adds the settings that were absent.
-  // The basis holds the values that the user reviewed. The leader refuses the command if they have changed since.
+  // The basis holds the values that the user reviewed, and the leader refuses the command if they have changed since.
+  // The reverse change, from `desired` to `current`, adds the settings that were absent.
   const basis = { settings: { ...current, ...buildSettingsChange(desired, current) } }
   const reason = buildHistoryReason(diffSettings(current, desired, options.secrets), options)
   return await confirmAndSend(

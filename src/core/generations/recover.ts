@@ -339,7 +339,7 @@ function datastoreSurvives(
   })
 }
 
-/** Whether the members that report data of the current datastore are no majority of its members. */
+/** Whether at most half of the datastore's members report that they still have its data. */
 function isDatastoreLost(plan: Plan, replies: ReadonlyMap<NodeId, ScanAnswer>): boolean {
   const { clusterId, members } = plan.datastore
   if (clusterId === null || !isDatastoreInternal(plan)) return false

@@ -134,7 +134,10 @@ export function handleJoin(step: Step, from: NodeId, message: MessageOf<'join'>)
   }
 }
 
-/** Whether a former server may rejoin: its name is free again, and it was removed after the last `muster recover`. */
+/**
+ * Whether a server that was removed as dead may rejoin. Its name must still be free, and it must have been removed
+ * after the last `muster recover`.
+ */
 const mayReturn = (state: NodeState, plan: Plan, id: NodeId): boolean =>
   mayRejoin(plan, id) &&
   isNameFree(state, plan, { id, name: nameOf(plan, id) }) &&

@@ -101,7 +101,7 @@ export const NO_TRAITS: EngineTraits = {
 }
 
 export interface TrialBoot {
-  /** The ID of the disruption lock for one OS upgrade on this machine. It increases across rollouts. */
+  /** The ID of the rollout step in which this machine upgrades. It increases across rollouts. */
   readonly attempt: number
   readonly digest: string
 }

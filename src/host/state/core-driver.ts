@@ -89,7 +89,7 @@ export interface CoreHost {
   applyManifestsSpec(spec: ManifestsSpec): void
   applyAddressSpec(spec: AddressSpec): void
   applyFailoverSpec(spec: FailoverSpec): void
-  /** Resolves to true if the kubelet at this address does not respond within PROBE_INTERVAL_MS. */
+  /** Resolves to true if the kubelet at this address does not respond within KUBELET_PROBE_TIMEOUT_MS. */
   isKubeletUnreachable(address: string): Promise<boolean>
   /** Asks Kubernetes which apps lack replicas. The result is unknown if Kubernetes does not answer. */
   appsMissingReplicas(): Promise<Observation<DegradedApps>>

@@ -90,7 +90,7 @@ function targetKind(
   const candidates =
     active.length === 0 && isImageRolloutPreferred(plan) ? (['image'] as const) : [...active, ...deferred]
 
-  // `resume` applies to a rollout that is not running, and every other command to a running one.
+  // `resume` prefers a rollout that is not running, and every other command prefers a running one.
   const isApplicable = (kind: RolloutKind): boolean =>
     (rolloutOf(plan, kind)?.state === 'running') === (command !== 'resume')
 

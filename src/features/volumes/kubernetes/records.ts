@@ -93,7 +93,8 @@ export async function changeRecord(
 
 /**
  * Returns a fencing token for a volume's backup state. A job that sees the token change has been superseded. The token
- * covers the operator's request in progress (`order`), and without one also the time of the last backup.
+ * covers the operation in progress (`order`) and the server that owns it. Without an operation, it covers the last
+ * outcome, the last cancellation and the time of the last backup.
  */
 const fencingToken = (record: VolumeRecord | null): string =>
   `${epochOf(record)} ${record?.order ? '' : record?.backup?.at}`

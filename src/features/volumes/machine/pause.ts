@@ -11,7 +11,10 @@ import { startProgram } from '../../../host/base/start-program.ts'
 import { InconsistentCopy } from '../errors.ts'
 import { readPaths } from './path-list.ts'
 
-/** Writing `on` or `off` to the file `control` freezes or thaws a cgroup. The file `state` then contains `frozen`. */
+/**
+ * `control` and `state` name files of a cgroup. `on` and `off` are the values for `control` that freeze and thaw the
+ * cgroup, and `frozen` is the text that `state` contains once the freeze is complete.
+ */
 const CGROUP_V1_FREEZER = {
   control: 'freezer.state',
   on: 'FROZEN',

@@ -73,8 +73,8 @@ export const TUNNEL_BACKOFF_MAX_MS = 60_000
 /** How long WireGuard keeps using a tunnel whose stream broke, which is enough time to open a new stream. */
 export const TUNNEL_GRACE_MS = 8_000
 /**
- * How long a peer must be unreachable before a TCP tunnel to it is opened. It is less than {@link
- * ENDPOINT_TRIAL_DURATION_MS}, so that the tunnel is ready when the attempt with the first direct endpoint times out.
+ * How long a peer must be unreachable before a TCP tunnel to it is opened. It is less than
+ * {@link ENDPOINT_TRIAL_DURATION_MS}, so that the tunnel is ready when the first direct endpoint times out.
  */
 export const TUNNEL_AFTER_MS = 3_000
 export const SIMULTANEOUS_OPEN_WINDOW_MS = 3_000

@@ -17,7 +17,7 @@ export function encryptedDiskPaths(root: string) {
     run,
     /** The mount point of the unencrypted COS_OEM partition. After unlocking, /oem is on the encrypted partition. */
     clear,
-    /** A file that exists only on a machine with an encrypted disk. */
+    /** The path by which cryptsetup opens the encrypted partition. It exists only if the disk is encrypted. */
     device: join(run, 'device'),
     /** A marker file that exists until the disk is unlocked and its data is mounted. */
     shut: join(run, 'shut'),

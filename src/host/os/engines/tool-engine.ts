@@ -42,7 +42,7 @@ const recordSchema = z.strictObject({
     .max(32),
   staged: z.strictObject({ slot: nameSchema, own: nameSchema.nullable(), digest: nameSchema }).nullable(),
   /**
-   * The trial boot that is scheduled or running. `attempt` is the ID of the upgrade's disruption lock, and `from` is
+   * The trial boot that is scheduled or running. `attempt` is the ID of the upgrade's rollout step, and `from` is
    * the slot that was running when the trial boot was scheduled.
    */
   armed: z
@@ -475,7 +475,7 @@ const isRunningArmedImage = (
   armed: { readonly slot: string; readonly own: string | null; readonly digest: string },
 ): boolean => running?.slot === armed.slot && running.digest === armed.own && !isOverwritten(armed.digest)
 
-/** Returns the disruption lock ID of the upgrade that installed the running slot, if it can be rolled back. */
+/** Returns the ID of the rollout step that installed the running slot, if it can be rolled back. */
 function findReversibleLockId({ record: { ended, armed }, running }: EngineState): number | null {
   if (ended === null || armed !== null || running === null || running.slot !== ended.slot) return null
   return ended.from === null || ended.from === running.slot ? null : ended.attempt

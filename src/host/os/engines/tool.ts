@@ -15,7 +15,7 @@ export type FallbackCause = Pick<Fallback, 'reason' | 'evidence'>
 
 /** A slot that is selected for a trial boot. */
 export interface ArmedSlot {
-  /** The ID of the upgrade's disruption lock. */
+  /** The ID of the upgrade's rollout step. */
   readonly attempt: number
   readonly digest: string
   readonly slot: string

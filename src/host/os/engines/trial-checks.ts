@@ -1,7 +1,7 @@
 /** Checks the preconditions for staging, confirming and rolling back an OS image. All three are idempotent. */
 import { SlotError, type SlotStatus } from '../slot-engine.ts'
 
-/** The pending (`armed`) and the last finished (`ended`) upgrade. `attempt` is the ID of its disruption lock. */
+/** The pending (`armed`) and the last finished (`ended`) upgrade. `attempt` is the ID of its rollout step. */
 export interface TrialAttempts<A, E> {
   readonly armed: (A & { readonly attempt: number }) | null
   readonly ended: (E & { readonly attempt: number; readonly how: 'confirmed' | 'rolled-back' }) | null

@@ -1,7 +1,7 @@
 /**
  * Performs the actions of this machine's rollout step, such as stage, drain, reboot and confirm. An action may be
  * interrupted at any point. The state machine in src/core repeats the request until the reported status shows that it
- * is done. An `attempt` is the ID of the disruption lock under which this machine upgrades or rolls back.
+ * is done. An `attempt` is the ID of the rollout step. On a server, that is the ID of its disruption lock.
  */
 
 import { isImageOf, type OsRelease, type OsSpec } from '../../../core/plan/os.ts'

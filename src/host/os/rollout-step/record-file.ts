@@ -163,7 +163,7 @@ function decodeState(completed: CompletedActions, secondTry: SecondTry | null): 
 }
 
 interface WithAttempt {
-  /** The ID of the disruption lock for one OS upgrade or rollback on this machine. It increases across rollouts. */
+  /** The ID of the rollout step in which this machine upgrades or rolls back. It increases across rollouts. */
   readonly attempt: number
 }
 /** A rollout step state that is valid only until the next reboot, which is detected by a changed boot ID. */

@@ -104,8 +104,9 @@ export async function offerImage(request: OfferRequest, options: OfferOptions): 
     throw unsupportedSource(options.kind, request.source)
   }
   // Only a file can have a signature already. Any other source is built into a file, which the user must sign first.
-  if (options.keys.length > 0 && source.kind !== 'file')
+  if (options.keys.length > 0 && source.kind !== 'file') {
     throw await buildImageAndSigningError(request, options)
+  }
   return await offerPrepared(request, source.kind === 'registry' ? source.reference : null, options)
 }
 

@@ -633,7 +633,7 @@ function computeTrial({
 }
 
 /**
- * Returns the disruption lock ID (`attempt`) of the upgrade that installed the running image, if it can be rolled back.
+ * Returns the ID (`attempt`) of the rollout step that installed the running image, if it can be rolled back.
  * Returns null otherwise, for example if the passive slot no longer holds the previous image.
  */
 function findReversibleLockId({ record, booted, bootedUuid: runningUuid, uuids }: SlotState): number | null {
