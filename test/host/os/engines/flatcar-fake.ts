@@ -3,6 +3,7 @@
  * (flatcar-update) and locksmith. It can use a real disk.
  */
 
+import { hash } from 'node:crypto'
 import { dirname } from 'node:path'
 import { FlatcarTool } from '../../../../src/host/os/engines/flatcar.ts'
 import type { SlotTool } from '../../../../src/host/os/engines/tool.ts'
@@ -62,8 +63,11 @@ export class FlatcarFake extends FakeOs implements FlatcarMachine {
       const locksmith = this.rebootsAutomatically ? ['locksmithd.service'] : []
       return isActive(() => [...locksmith, ...(this.#isEngineActive ? ['update-engine.service'] : [])])(args)
     },
-    // Stands in for the hash of a partition's content.
-    sh: ([, , device]) => this.#versions.get(device === this.#device('USR-A') ? 'USR-A' : 'USR-B') ?? '',
+    // Prints what sha256sum prints for a partition, whose content is the version that it holds.
+    sh: ([, , device]) => {
+      const version = this.#versions.get(device === this.#device('USR-A') ? 'USR-A' : 'USR-B')
+      return `${hash('sha256', version ?? '')}  -\n`
+    },
     touch: ([path = '']) => this.#write(path, ''),
     cp: ([, from = '', to = '']) => this.#write(to, this.files.get(from) ?? ''),
     dd: ([output = ''], input = '') => this.#write(output.replace('of=', ''), input),
