@@ -12,7 +12,7 @@ import type { Machine } from '../machine/machine.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 export interface LevelOracle extends Oracle {
-  /** The highest level of a plan that any disk has had, certified or not, if a machine ever ran an earlier release. */
+  /** The highest level of a plan that any disk has had, certified or not. */
   highestLevel(): number
   started(machine: Machine): void
   reads(machine: Machine, message: Message): boolean
@@ -36,7 +36,6 @@ export function createLevelOracle(violate: Violate, world: () => World): LevelOr
   const supportedBy = (id: NodeId): number => supported.get(id) ?? CURRENT_CORE.level
 
   const checkRaised = (plan: Plan, level: number): void => {
-    highest = Math.max(highest, level)
     const old = plan.members.find(({ id }) => supportedBy(id) < level)
     if (old !== undefined) violate(16, `${old.id} is a member at level ${plan.level}, and was never updated`)
     if (/MUSTER_|reader:|etcd-heartbeat:/.test(JSON.stringify([plan.settings, plan.rollout])))
@@ -83,9 +82,11 @@ export function createLevelOracle(violate: Violate, world: () => World): LevelOr
         violate(16, `${keys.id} computes another plan than the leader`)
     },
     persisted: (id, { certified, voting }, before) => {
+      const plans = [voting.accepted?.plan, certified?.plan]
+      // Track the level from the start, because the first fallback to an earlier release can come after the last raise.
+      highest = Math.max(highest, ...plans.map((plan) => plan?.level ?? FIRST_LEVEL))
       if (ranEarlier.size === 0) return
-      for (const plan of [voting.accepted?.plan, certified?.plan])
-        if (plan?.level !== undefined) checkRaised(plan, plan.level)
+      for (const plan of plans) if (plan?.level !== undefined) checkRaised(plan, plan.level)
       const [was, is] = [before?.certified?.plan, certified?.plan]
       if (is === undefined || was?.era !== is.era) return
       if (is.history.length > 0)
