@@ -81,6 +81,13 @@ export const membershipMutants: readonly Mutant[] = [
     to: 'continue\n',
   },
   {
+    name: 'membership: a server is replaced before its grace period has ended',
+    schedule: 'bootstrap-acceptors-check-nothing-and-candidates-ignore-what-was-accepted',
+    file: 'membership/server-replacement.ts',
+    from: '>= replaceAfterMs && !isHealthyInEtcd',
+    to: '>= 6_000 && !isHealthyInEtcd',
+  },
+  {
     name: 'membership: dead servers are never replaced',
     schedule: 'membership-downtime-is-not-reset-when-a-server-returns',
     file: 'membership/server-replacement.ts',

@@ -82,6 +82,7 @@ export function createOracles(
     bootstrap,
     replication,
     generations,
+    commands,
     plans,
     datastores,
     records,

@@ -3,15 +3,16 @@
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { SELF_RESTART_REQUEST } from '../../src/core/guarded-commands/phase.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
-import type { Plan } from '../../src/core/plan/plan.ts'
+import type { DisruptionLock, Plan } from '../../src/core/plan/plan.ts'
 import type { SealedChange } from '../../src/core/plan/sealed-settings.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
-import type { Violate } from './watch.ts'
+import type { Oracle, Violate } from './watch.ts'
 
 type How = 'unsigned' | 'signed'
+type RemovalLock = Extract<DisruptionLock, { kind: 'remove' }>
 
-export interface CommandLog {
+export interface CommandLog extends Oracle {
   readonly approved: Set<NodeId>
   readonly approvedAsServers: Set<NodeId>
   /** The servers whose Node was deleted. Their daemons may request the disruption lock themselves. */
@@ -22,7 +23,7 @@ export interface CommandLog {
   readonly sealedChanges: readonly SealedChange[]
   counts(name: string): void
   /** Called when a server's removal starts, either automatically or by a command. */
-  removalBegan(before: Plan, target: NodeId, by: NodeId, isDead: boolean): void
+  removalBegan(before: Plan, lock: RemovalLock, by: NodeId): void
   /** Records an operator's command, which may be carried out once. */
   recordCommand(command: Command, how: How): void
   /** Whether an operator has agreed to lose the writes since a snapshot. */
@@ -35,8 +36,8 @@ export interface CommandLog {
 export const OPERATOR = 'operator'
 /** The maximum age of the leader's view, given failure detection delays and slow disks. */
 const VIEW_AGE_MS = 15_000
-/** The maximum time from the leader's decision to its commit on slow disks. */
-const CERTIFIED_MS = 4_000
+/** The maximum time from the leader's decision until the entry is on its disk, if the disk is slow. */
+const SLOW_WRITE_MS = 4_000
 /** How long the arrival times of messages are kept. It exceeds every simulated grace period for a dead server. */
 const REMEMBERED_MS = 40_000
 
@@ -72,14 +73,26 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
   let isSnapshotWanted = false
   const heard = new Map<number, Map<NodeId, number[]>>()
 
-  /** Whether `by` heard from the target within the grace period, excluding the moments just before the commit. */
-  const isHeard = (by: number, target: NodeId, graceMs: number): boolean => {
-    const { now } = world()
-    const times = heard.get(by)?.get(target) ?? []
-    return times.some((at) => at > now - graceMs && at < now - CERTIFIED_MS)
+  /** When each node first signed a removal, by `SIGNER TARGET LOCK`. */
+  const removalSignedAt = new Map<string, number>()
+
+  /**
+   * Whether the leader heard from the target within the grace period before it proposed the removal. Later messages do
+   * not count, because a leader cannot withdraw an entry, however long the commit takes.
+   */
+  const isHeard = (leader: Machine, { node, attempt }: RemovalLock, graceMs: number): boolean => {
+    const proposedAt = removalSignedAt.get(`${leader.keys.id} ${node} ${attempt}`) ?? world().now
+    const times = heard.get(leader.index)?.get(node) ?? []
+    return times.some((at) => at > proposedAt - graceMs && at < proposedAt - SLOW_WRITE_MS)
   }
 
   return {
+    persisted: (id, { voting }) => {
+      const lock = voting.accepted?.plan.act
+      if (lock?.kind !== 'remove') return
+      const key = `${id} ${lock.node} ${lock.attempt}`
+      if (!removalSignedAt.has(key)) removalSignedAt.set(key, world().now)
+    },
     recordCommand: (command, how) => {
       const key = `${how} ${command.verb}`
       given.set(key, (given.get(key) ?? 0) + 1)
@@ -134,10 +147,11 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
     attempts,
     sealedChanges,
     counts: (name) => world().counters.add(name),
-    removalBegan: (before, target, by, isDead) => {
+    removalBegan: (before, lock, by) => {
+      const target = lock.node
       const leader = world().machines.find(({ keys }) => keys.id === by)
       const { replaceAfterMs } = before.settings
-      if (isDead && leader !== undefined && isHeard(leader.index, target, replaceAfterMs))
+      if (lock.why === 'dead' && leader !== undefined && isHeard(leader, lock, replaceAfterMs))
         violate(6, `${target} is replaced as dead, although ${by} keeps receiving its messages`)
       world().counters.add('removals begun')
       const recentlyUp = new Set(

@@ -174,8 +174,7 @@ export function createPlanOracle(
       violate(9, `${unapproved.id} joined between ${where}, unapproved`)
     const { act } = higher.plan
     const isNewLock = act !== null && act.attempt !== lower.plan.act?.attempt
-    if (isNewLock && act.kind === 'remove')
-      commands.removalBegan(lower.plan, act.node, by, act.why === 'dead')
+    if (isNewLock && act.kind === 'remove') commands.removalBegan(lower.plan, act, by)
   }
 
   /** Whether the node is an initial member, or was approved or promoted by an operator. */
