@@ -60,7 +60,7 @@ muster:
   operators: []
 
   # The maximum number of nodes, up to 4096. Every node peers with all other nodes, and the largest measured mesh had
-  # ten nodes. If vpn.cidr is small, the default is the number of addresses in that range.
+  # 30 nodes. If vpn.cidr is small, the default is the number of addresses in that range.
   max_nodes: 1000
 
   # A virtual IPv4 or IPv6 address on the LAN, for kubectl, browsers and apps. One healthy server holds the address, and

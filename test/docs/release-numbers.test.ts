@@ -8,12 +8,7 @@ const ROOT = join(import.meta.dirname, '../..')
 /** Matches muster's version numbers, but not IP addresses or the versions of other programs, such as v0.21.5. */
 const RELEASE_NUMBER = /(?<![\d.v])0\.\d+\.\d+(?!\.?\d)/g
 
-const EXEMPT_PAGES = [
-  'docs/earlier-releases.md',
-  // These pages say which release a figure was measured with.
-  'README.md',
-  'docs/performance.md',
-]
+const EXEMPT_PAGES = ['docs/earlier-releases.md']
 
 const read = (path: string): string => readFileSync(join(ROOT, path), 'utf8')
 
