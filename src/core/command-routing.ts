@@ -316,6 +316,9 @@ function executeCommand(step: Step, replyTo: NodeId, ordered: CommandRequest, ba
   if (isTooEarly(step, plan, ordered.command)) return
   // Do not raise the format level while a change is pending, because that change may admit a node that is too old.
   if (ordered.command.verb === 'raise' && isProposed(state, () => true)) return
+  // A pending change may record the new datastore, and the settings must then be checked against its running version.
+  const mayCreateDatastore = plan.act?.kind === 'initialise' && isProposed(state, () => true)
+  if (ordered.command.verb === 'config' && mayCreateDatastore) return
 
   const resolved =
     basisError(plan, basis) ??
