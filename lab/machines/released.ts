@@ -9,8 +9,13 @@ import { bundledProgram, installProgram, type MusterProgram } from './program.ts
 
 const ROOT = join(import.meta.dirname, '../..')
 
-/** 0.8.0, the latest release. It must work in one cluster with this checkout during a rolling update. */
-export const PREVIOUS_RELEASE = 'e9a2c0a38'
+/** 0.9.0, the latest release. It must work in one cluster with this checkout during a rolling update. */
+export const PREVIOUS_RELEASE = 'd6812c60f'
+
+// The tests run the following releases only to write data, which this checkout must open.
+
+/** 0.8.0, the last release with format level 18. */
+export const LAST_LEVEL_18_RELEASE = 'e9a2c0a38'
 /** 0.7.0, the first release with format level 18. */
 export const LEVEL_18_RELEASE = '8139fdac8'
 /** 0.6.0, the only release with format level 17. */
@@ -21,7 +26,7 @@ export const LAST_LEVEL_16_RELEASE = '7902c753'
 export const SETTINGS_BACKUP_RELEASE = '067b2902'
 /** 0.3.0, the first release with format level 16 and volume backups. */
 export const LEVEL_16_RELEASE = 'ff7c959e'
-/** 0.2.0, which runs beside this release until the cluster leaves format level 15. */
+/** 0.2.0, the last release with format level 15. */
 export const LEVEL_15_RELEASE = '741021ba'
 /** 0.1.0, whose installed disks must remain upgradable. */
 export const DEBIAN_12_RELEASE = '3613af61'

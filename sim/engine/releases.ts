@@ -17,14 +17,14 @@ import { durableSchema, type NodeState } from '../../src/core/state.ts'
 import { statusOf } from '../../src/core/status/report.ts'
 
 export const RELEASES = {
-  /** 0.8.0, the latest release. */
-  previous: { commit: 'e9a2c0a38', level: 18 },
+  /** 0.9.0, the latest release. */
+  previous: { commit: 'd6812c60f', level: 19 },
+  // The older cores create clusters at lower format levels, for the tests of those levels.
   '0.7.0': { commit: '8139fdac8', level: 18 },
   '0.6.0': { commit: '30e1d875', level: 17 },
   '0.5.0': { commit: '7902c753', level: 16 },
-  '0.4.0': { commit: '067b2902', level: 16 },
   '0.3.0': { commit: 'ff7c959e', level: 16 },
-  /** 0.2.0, the oldest release that can run in one cluster with this one. */
+  /** 0.2.0, at the oldest supported format level. */
   oldest: { commit: '741021ba', level: 15 },
 } as const
 export type Release = keyof typeof RELEASES
@@ -107,6 +107,8 @@ function load(release: Release): Core {
       createRequire(import.meta.url)(join(directory, `${name}.ts`)),
     )
     const core: Core = Object.assign({}, ...modules)
+    if (release === 'previous') return { ...core, level }
+
     return {
       ...core,
       level,

@@ -26,11 +26,8 @@ export function drawMixed(seed: number): Schedule {
   const { length } = schedule.machines
   if (length > MACHINES_MAX) return { ...drawMixed(seed + 1), seed }
   const random = randomFrom(seed, 'releases')
-  const releases = random.pick<readonly Release[]>([
-    ['previous'],
-    ['oldest'],
-    ['previous', '0.7.0', '0.6.0', '0.5.0', '0.4.0', '0.3.0', 'oldest'],
-  ])
+  // The previous release has the newest format level, so only the oldest release leaves a level to raise.
+  const earlier = random.pick<Release>(['previous', 'oldest'])
   const offMs = random.perMille(250) ? random.pick([5_000, 30_000, 90_000]) : 0
   const raiseAt = offMs + random.between(20_000, Math.max(schedule.calmAt, 60_000))
   const lateAt = raiseAt + 20_000
@@ -44,7 +41,6 @@ export function drawMixed(seed: number): Schedule {
   for (const at of [random.below(raiseAt), raiseAt, lateAt])
     faults.push({ kind: 'raise', at, machine: random.below(length) })
   const machines = schedule.machines.map((plan, machine) => {
-    const earlier = random.pick(releases)
     const install = (release: Install['release'], at: number) =>
       faults.push({ kind: 'install', at, machine, release })
     if (random.perMille(930)) install('present', random.below(raiseAt - 5_000))

@@ -113,7 +113,7 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
     return world
   }
 
-  test.each(['present', 'previous', '0.7.0', '0.6.0', '0.5.0', '0.4.0', '0.3.0'] as const)(
+  test.each(['present', 'previous', '0.7.0'] as const)(
     'the cluster still gets its initial format level and settings while a member that runs the %s release of muster stays powered off',
     async (release) => {
       const world = await cutPower([CURRENT_CORE, CURRENT_CORE, coreOf(release)])
@@ -175,21 +175,16 @@ test.each([
   },
 )
 
-test.each(['0.6.0', '0.5.0', 'oldest'] as const)(
-  'an updated server forms a quorum with a server that still runs the %s release of muster',
-  async (release) => {
-    const world = await formed({ count: 3, core: () => coreOf(release) })
-    install(world, [world.actor(0), world.actor(1)])
-    world.switchOff(world.actor(1))
-    world.pass(30_000)
-    expect(resultOf(world, { verb: 'config', settings: { maxNodes: 9 }, acceptDowntime: false })).toBe('ok')
-    install(world, [world.actor(1), world.actor(2)])
-    expect(resultOf(world, RAISE)).toBe('ok')
-  },
-)
+test('an updated server forms a quorum with a server that still runs the previous release', async () => {
+  const world = await formed({ count: 3, core: () => coreOf('previous') })
+  install(world, [world.actor(0), world.actor(1)])
+  world.switchOff(world.actor(1))
+  world.pass(30_000)
+  expect(resultOf(world, { verb: 'config', settings: { maxNodes: 9 }, acceptDowntime: false })).toBe('ok')
+})
 
-test('a machine with muster 0.5.0 joins an updated cluster that still has format level 16', async () => {
-  const world = await formed({ count: 2, expect: 1, off: (i) => i === 1, core: () => coreOf('0.5.0') })
+test('a machine with the previous release joins an updated cluster', async () => {
+  const world = await formed({ count: 2, expect: 1, off: (i) => i === 1, core: () => coreOf('previous') })
   install(world, [world.actor(0)])
   world.switchOn(world.actor(1))
   world.pass(120_000)

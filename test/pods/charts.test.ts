@@ -4,7 +4,7 @@ import { rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
 import { execa } from 'execa'
-import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { afterAll, beforeAll, expect, it } from 'vitest'
 import { supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
 import { writeImages } from '../../lab/kubernetes/images.ts'
 import { configuration, newToken } from '../../lab/machines/configuration.ts'
@@ -12,7 +12,6 @@ import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
 import { createLab, type Lab, STATE_PATH } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
-import { installRelease, LEVEL_16_RELEASE, release } from '../../lab/machines/released.ts'
 import { eventually, outputOf, TIMEOUT_MS } from '../../lab/recovery/site.ts'
 import { cachedProgram } from '../e2e/cluster.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
@@ -135,37 +134,6 @@ async function setUp(): Promise<void> {
     )
   }
 }
-
-// 0.3.0 must form this cluster, because it cannot run at the format level of a new cluster.
-if (HELM !== '')
-  describeNeeds(['containerd', 'images'], `${NAME} at format level 16,`, () => {
-    beforeAll(createMachines)
-    afterAll(() => lab?.destroy())
-
-    it('a chart stays installed, but cannot be changed, after a downgrade to muster 0.3.0', async () => {
-      const released = await release(LEVEL_16_RELEASE)
-      onTestFinished(() => rmSync(released.directory, { recursive: true }))
-      const current = server.program
-      const previous = installRelease(lab, released)
-      server.install(previous)
-      await start('second.yaml')
-
-      await server.stop()
-      server.install(current)
-      await start('second.yaml')
-      await outputOf(muster(`app apply ${TILL}-1.0.0.tgz --namespace shop --wait`))
-      await expect.poll(page, SOON).toMatch(/^1\.0\.0 \w{20} [\w-]{36}$/)
-      const pageBefore = await page()
-
-      await server.stop()
-      server.install(previous)
-      await start('second.yaml')
-      server.install(current)
-      await expect.poll(() => outputOf(muster('app list')), SOON).toMatch(/till +applied/)
-      expect(await muster(`app apply ${TILL}-1.2.0.tgz --yes`)).toMatchObject(failure(1, /0\.4\.0/))
-      await expect.poll(page, SOON).toBe(pageBefore)
-    })
-  })
 
 if (HELM === '') leaveOut(NAME, 'HELM_BIN')
 else

@@ -31,7 +31,7 @@ import { cachedProgram, statusOf } from '../e2e/cluster.ts'
 import { describeNeeds } from '../k3s/tested-program.ts'
 import { listedOn, SOON } from '../k3s/volume-checks.ts'
 import { leaveOut } from '../left-out.ts'
-import { expectNoneRefused } from '../releases/mixed-scenarios.ts'
+import { expectNoneRefused } from '../releases/refused-messages.ts'
 
 const NAME = 'a cluster of the previous muster release with apps, a volume and off-site backups'
 const BUCKET = 's3://backups/shop-12'

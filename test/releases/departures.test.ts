@@ -8,7 +8,7 @@ import { createK3sCluster, expectOneCluster, machineOf } from '../k3s/clusters.t
 import { TIMEOUT_MS } from '../k3s/machines.ts'
 import { createPod } from '../k3s/objects.ts'
 import { itNeeds } from '../k3s/tested-program.ts'
-import { expectNoneRefused } from './mixed-scenarios.ts'
+import { expectNoneRefused } from './refused-messages.ts'
 
 const PODS = '/api/v1/namespaces/default/pods'
 const KEY = '/run/key.pem'
@@ -65,10 +65,9 @@ itNeeds(
     await expectNoneRefused(lab.hosts)
 
     await addPod('on-old', old.name)
-    const { stdout } = await muster(current, `node remove ${old.name} --yes`)
-    expect(stdout).toContain(`${old.name} was not drained: its muster is too old for that`)
+    await muster(current, `node remove ${old.name} --yes`)
     await expectOneCluster(cluster, [current, agent], 1)
-    expect(await readiness('on-old')).toBe('False')
+    expect((await api.call('GET', `${PODS}/on-old`)).status).toBe(404)
 
     await addPod('on-revoked', name)
     await muster(current, `node revoke ${name} --yes`)

@@ -1,11 +1,11 @@
-/** Takes a site of 0.6.0 through an update, a stolen key and a disaster. Each test builds on those before it. */
+/** Takes a site of the previous release through an update, a stolen key and a disaster. Each test builds on those before it. */
 import { cpSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { stringify } from 'yaml'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
-import { installRelease, LEVEL_17_RELEASE, release } from '../../lab/machines/released.ts'
+import { installRelease, PREVIOUS_RELEASE, release } from '../../lab/machines/released.ts'
 import { type Cluster, cachedProgram, startAll, statusOf, untilSeen } from '../e2e/cluster.ts'
 import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
 import { TIMEOUT_MS } from '../k3s/machines.ts'
@@ -61,7 +61,7 @@ beforeAll(async () => {
   shop = cluster.host(1)
   spare = cluster.host(2)
   laptop = cluster.host(3)
-  const released = await release(LEVEL_17_RELEASE)
+  const released = await release(PREVIOUS_RELEASE)
   shop.install(installRelease(cluster.lab, released))
   rmSync(released.directory, { recursive: true })
   await shop.exec(['mkdir', BACKUPS])
@@ -74,12 +74,11 @@ beforeAll(async () => {
 })
 afterAll(() => cluster?.lab.destroy())
 
-it('a site with 0.6.0 gets its keys and a rate-limited webhook, but no heartbeat and no higher level', async () => {
+it('a site with the previous release gets its keys and its webhook', async () => {
   await writeFolder(keys.stolen)
-  expect(await muster(laptop, APPLY)).toMatch(/^shop: `heartbeat` is left out/m)
+  expect(await muster(laptop, APPLY)).toMatch(/1 passed$/)
   expect(await muster(shop, 'events webhook show')).toContain('127.0.0.1:8070')
   expect(await keysAt(shop)).toMatchObject({ operators: [keys.own, keys.stolen] })
-  expect(await muster(laptop, 'sites raise-level --yes')).toMatch(/too old.*1 refused/s)
 })
 
 it('after the update, the site pings, and an old folder does not bring a revoked key back', async () => {
@@ -87,7 +86,6 @@ it('after the update, the site pings, and an old folder does not bring a revoked
   shop.install(await cachedProgram())
   await shop.startDaemon()
   await serversOf(cluster, [shop])
-  expect(await muster(laptop, 'sites raise-level --yes')).toBe('1 raised')
   await writeFolder(keys.next, { revoked: keys.stolen, labels: { [keys.next]: 'Anna' } })
   expect(await muster(laptop, APPLY)).toMatch(/1 passed$/)
   await writeFolder(keys.stolen)

@@ -1,21 +1,15 @@
-/** `muster shutdown` and `muster node reset` between an earlier release and this one, in both directions. */
+/** `muster shutdown` and `muster node reset` between the previous release and this one, in both directions. */
 import { rmSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { powerButtons } from '../../lab/machines/power-button.ts'
-import {
-  installRelease,
-  LEVEL_15_RELEASE,
-  PREVIOUS_RELEASE,
-  type Released,
-  release,
-} from '../../lab/machines/released.ts'
+import { installRelease, PREVIOUS_RELEASE, type Released, release } from '../../lab/machines/released.ts'
 import { cachedProgram, createCluster, logged, untilReady, untilSeen } from '../e2e/cluster.ts'
 
-describe.each([PREVIOUS_RELEASE, LEVEL_15_RELEASE])('in a cluster of muster release %s,', (commit) => {
+describe('in a cluster of the previous release,', () => {
   let released: Released
 
   beforeAll(async () => {
-    released = await release(commit)
+    released = await release(PREVIOUS_RELEASE)
   })
   afterAll(() => {
     if (released !== undefined) rmSync(released.directory, { recursive: true })
@@ -50,7 +44,7 @@ describe.each([PREVIOUS_RELEASE, LEVEL_15_RELEASE])('in a cluster of muster rele
       await untilReady(hosts)
       const [server, agent] = [hostOf('server'), hostOf('agent')]
 
-      // Occupy all eight RPC streams, which 0.2.0 also needs for the shutdown request.
+      // Occupy all eight RPC streams, which must not block the shutdown request.
       const count = roles.length === 2 ? 8 : 0
       const follows = Promise.allSettled(
         Array.from({ length: count }, () =>

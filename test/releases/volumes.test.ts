@@ -10,7 +10,7 @@ import { callApi, TIMEOUT_MS } from '../k3s/machines.ts'
 import { localClaim } from '../k3s/objects.ts'
 import { testedK3s } from '../k3s/tested-program.ts'
 import { listedOn, SOON, succeeds } from '../k3s/volume-checks.ts'
-import { expectNoneRefused } from './mixed-scenarios.ts'
+import { expectNoneRefused } from './refused-messages.ts'
 
 it('volume backup, restore and move work in both directions between machines that run different muster releases', async ({
   onTestFinished,

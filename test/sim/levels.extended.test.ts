@@ -55,7 +55,7 @@ describe('after an update from muster 0.2.0 and a recovery from the loss of quor
   })
 })
 
-// In seed 3, an older release saves a member's downtime. Seeds 27 and 35 enable failover.
+// Seeds 27 and 35 enable failover.
 test.each([3, 27, 35])(
   'a simulated cluster with mixed muster releases has no safety violation under random faults (seed %i)',
   async (seed) => {

@@ -5,7 +5,7 @@ import type { Actor, TestWorld } from '../harness.ts'
 export const commandOrderOf = (actor: Actor): GuardedCommandSpec | null =>
   actor.effects.findLast((effect) => effect.kind === 'errand-order')?.spec ?? null
 
-/** The core of 0.8.0 has other names for this state. */
+/** The older cores have other names for this state. */
 function hasPendingStart({ state }: Actor): boolean {
   if ('errand' in state) return (state.errand as { asking: unknown }).asking !== null
   return state.guardedCommand.pendingStart !== null

@@ -284,13 +284,13 @@ describe('beside a deferred rollout, the status and `muster rollout`', () => {
   })
 })
 
-test('in a cluster with a server of 0.8.0, refusals name the absent agent and a way out that works', async () => {
+test('below format level 19, refusals name the absent agent and a way out that works', async () => {
   const k3s = { ...defaultKubernetesSettings(), version: 'v1.30.0+k3s1' }
   const world = await slotCluster({
     count: 4,
     cluster: { distribution: 'k3s', k3s },
     claim: (index) => ({ serverPreference: index === 3 ? 'never' : 'neutral' }),
-    core: (index) => coreOf(index === 0 ? 'previous' : 'present'),
+    core: (index) => coreOf(index === 0 ? '0.7.0' : 'present'),
   })
   reconcileAllUntil(world, () => leaderOf(world).state.durable.certified?.plan.datastore.members.length === 3)
   const site = siteOf(world)
