@@ -84,6 +84,10 @@ describe('in a cluster whose settings specify no k3s version,', () => {
     )
     reconcile(world, () => ({ version: SERVERS }))
     world.pass(15_000)
-    expect(skewContext({ state: world.actor(3).state, now: world.now }).serverVersions).toEqual([SERVERS])
+    expect(skewContext({ state: world.actor(3).state, now: world.now }).serverVersions).toEqual([
+      SERVERS,
+      SERVERS,
+      SERVERS,
+    ])
   })
 })

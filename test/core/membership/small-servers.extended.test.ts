@@ -70,11 +70,11 @@ describe('a machine below the minimum for a server', () => {
   })
 
   test.each([0, 1, 2, 3])(
-    'does not keep a cluster from forming if machine %i runs the previous release',
+    'also becomes an agent if machine %i runs the previous release',
     async (old) => {
       const core = (index: number) => (index === old ? coreOf('previous') : CURRENT_CORE)
       const world = await running({ count: 4, claim: firstIs(SMALL), core })
-      expect(isFirstServer(world)).toBe(true)
+      expect(isFirstServer(world)).toBe(false)
     },
   )
 })
