@@ -178,9 +178,9 @@ it('a repository lock left by a killed restic process does not block later volum
   const env = { RESTIC_REPOSITORY: address, RESTIC_PASSWORD: password }
   const dead = execa('restic', ['--no-cache', 'backup', '--stdin'], { env, reject: false })
   await expect.poll(locks, soon).toHaveLength(1)
-  await expect(forgetAndPrune(rig.repository, [], false, PACE)).rejects.toThrow('already locked')
+  await expect(forgetAndPrune(rig.repository, [], 'full', PACE)).rejects.toThrow('already locked')
   dead.kill('SIGKILL')
   await dead
-  await forgetAndPrune(rig.repository, [(await rig.save()).snapshot], false, PACE)
+  await forgetAndPrune(rig.repository, [(await rig.save()).snapshot], 'full', PACE)
   expect([locks(), await listSnapshots(rig.repository, PACE)]).toEqual([[], []])
 })

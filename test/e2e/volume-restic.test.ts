@@ -24,7 +24,7 @@ sleep 600 & [ $! = $holder ]
 "$0" -e "
   const { forgetAndPrune } = await import('./src/features/volumes/restic.ts')
   const { RESTIC_REPOSITORY: address, RESTIC_PASSWORD: password } = process.env
-  await forgetAndPrune({ address, password }, [], false, { signal: new AbortController().signal, isUrgent: true })"
+  await forgetAndPrune({ address, password }, [], 'full', { signal: new AbortController().signal, isUrgent: true })"
 kill $holder; wait $holder || kill -l $?`
 
 it('muster removes the repository lock of a killed restic process without signalling an unrelated process that now has the same PID', async () => {

@@ -14,6 +14,8 @@ export interface Repository {
   /** Extra arguments and environment variables for an S3 repository. */
   readonly args?: readonly string[]
   readonly env?: Readonly<Record<string, string | undefined>>
+  /** A cache that several commands share. By default, no cache outlives its command. */
+  readonly cacheDirectory?: string | undefined
 }
 
 /** The error for a listing in which restic skipped unreadable snapshots. */
@@ -56,15 +58,20 @@ export async function requireRestic(jobOptions: JobOptions): Promise<{ restoresS
   return { restoresSparse: Number(minor) >= 15 }
 }
 
+/** Creates a temporary directory for restic's cache. Returns null if that fails, because restic also works without. */
+const createCache = () => mkdtempDisposable(join(tmpdir(), 'muster-restic-')).catch(() => null)
+
 /**
  * Builds restic's flags and environment. A remote repository gets a temporary cache, because restic would otherwise
  * send one request per backed-up directory.
  */
-async function prepareInvocation({ address, password, args, env }: Repository, { isUrgent }: JobOptions) {
+async function prepareInvocation(repository: Repository, { isUrgent }: JobOptions) {
+  const { address, password, args, env, cacheDirectory } = repository
   const isRemote = args !== undefined || address.startsWith('rest:')
-  const cache = isRemote ? await mkdtempDisposable(join(tmpdir(), 'muster-restic-')).catch(() => null) : null
+  const cache = isRemote && cacheDirectory === undefined ? await createCache() : null
+  const cachePath = cacheDirectory ?? cache?.path
   return {
-    flags: [cache === null ? '--no-cache' : `--cache-dir=${cache.path}`, '--quiet', ...(args ?? [])],
+    flags: [cachePath === undefined ? '--no-cache' : `--cache-dir=${cachePath}`, '--quiet', ...(args ?? [])],
     env: {
       ...env,
       RESTIC_REPOSITORY: address,
@@ -277,15 +284,44 @@ export const copySnapshots = (
           ),
   })
 
-/** Deletes snapshots and prunes their data. If `isLowOnSpace` is set, repacking is skipped, as it needs free space. */
+/**
+ * How much a prune may repack. Repacking frees the unused parts of pack files, for which it reads those files and needs
+ * free space. `metered` is for a repository whose reads are downloads.
+ */
+export type Repacking = 'none' | 'metered' | 'full'
+
+/** A metered prune repacks this share of the repository. The minimum lets it repack one 16 MiB pack of a small one. */
+const METERED_REPACK_SHARE = 0.015
+const METERED_REPACK_MIN_MIB = 20
+const MIB_PER_UNIT: Readonly<Record<string, number>> = { MiB: 1, GiB: 2 ** 10, TiB: 2 ** 20 }
+
+/** Deletes snapshots and prunes their data. */
 export async function forgetAndPrune(
   repository: Repository,
   ids: readonly string[],
-  isLowOnSpace: boolean,
+  repacking: Repacking,
   jobOptions: JobOptions,
 ): Promise<void> {
   if (ids.length > 0) await runRestic(repository, ['forget', ...ids], jobOptions)
-  await runRestic(repository, ['prune', `--max-repack-size=${isLowOnSpace ? '0' : '1G'}`], jobOptions)
+  if (repacking !== 'metered') {
+    await runRestic(
+      repository,
+      ['prune', `--max-repack-size=${repacking === 'full' ? '1G' : '0'}`],
+      jobOptions,
+    )
+    return
+  }
+
+  // Only a dry run reports the repository's size including unused data. Both runs share a cache, so that the index and
+  // the directory listings are downloaded once.
+  await using cache = await createCache()
+  const prune = (...args: string[]): Promise<string> =>
+    runRestic({ ...repository, cacheDirectory: cache?.path }, ['prune', ...args], jobOptions)
+
+  const forecast = await prune('--dry-run', '--max-repack-size=0', '--quiet=false')
+  const [, size = '0', unit = ''] = /^remaining:.* ([\d.]+) (\w+)$/m.exec(forecast) ?? []
+  const shareMib = Math.floor(METERED_REPACK_SHARE * Number(size) * (MIB_PER_UNIT[unit] ?? 0))
+  await prune(`--max-repack-size=${Math.max(shareMib, METERED_REPACK_MIN_MIB)}M`)
 }
 
 /** Checks the repository's structure, and reads a random sample of at least one pack file. */

@@ -11,14 +11,15 @@ import { DAY_MS, type Snapshot } from '../../../src/features/volumes/core/snapsh
 import { NoSpaceError } from '../../../src/features/volumes/free-space.ts'
 import { DamagedRepository, IncompleteListing } from '../../../src/features/volumes/restic.ts'
 
-/** Runs the daily check and pruning of the bucket, in the cluster `first`. */
-function maintainBucket(tools: Partial<BackupServer['tools']>) {
+/** Runs the routine check and pruning of the bucket, in the cluster `first`. */
+function maintainBucket(tools: Partial<BackupServer['tools']>, daysSinceCheck: number | null = null) {
   const { server } = new SimulatedServer(new World(randomFrom(1, '')), new Host('a', true), new Map())
+  const checkedAt = daysSinceCheck === null ? null : server.clock.now() - daysSinceCheck * DAY_MS
   return checkAndPrune(
     { ...server, tools: { ...server.tools, readBack: async () => '', ...tools } },
     server.offSiteStores[0] ?? expect.fail(),
     { address: BUCKET, password: '' },
-    { place: BUCKET, fault: null, checkedAt: null, damage: null },
+    { place: BUCKET, fault: null, checkedAt, damage: null },
     { signal: new AbortController().signal, isUrgent: false, report: () => undefined },
   )
 }
@@ -45,6 +46,20 @@ it('after disaster recovery, the new cluster prunes only its own volume backups 
   const forgetAndPrune = vi.fn<BackupServer['tools']['forgetAndPrune']>()
   await maintainBucket({ listSnapshots: async () => daily, forgetAndPrune })
   expect(new Set(forgetAndPrune.mock.lastCall?.[1])).toEqual(new Set(['first']))
+})
+
+it('an off-site repository is checked and pruned only once a week, with a small sample and limited repacking', async () => {
+  const tools = {
+    readBack: vi.fn<BackupServer['tools']['readBack']>(),
+    forgetAndPrune: vi.fn<BackupServer['tools']['forgetAndPrune']>(),
+  }
+  await maintainBucket(tools, 6.9)
+  expect(tools.readBack).not.toHaveBeenCalled()
+  expect(tools.forgetAndPrune).not.toHaveBeenCalled()
+
+  await maintainBucket(tools, 7)
+  expect(tools.readBack.mock.lastCall?.[1]).toBe(1)
+  expect(tools.forgetAndPrune.mock.lastCall?.[2]).toBe('metered')
 })
 
 it('nothing is pruned from a repository in which some backups cannot be read', async () => {
@@ -76,5 +91,5 @@ it('a server whose disk is full starts no backup, and prunes without repacking',
     () => expect.fail('the backup has started'),
   )
   await expect(saving).rejects.toThrow(NoSpaceError)
-  expect(forgetAndPrune).toHaveBeenCalledExactlyOnceWith(repository, [], true, work)
+  expect(forgetAndPrune).toHaveBeenCalledExactlyOnceWith(repository, [], 'none', work)
 })

@@ -12,9 +12,12 @@ import { withTemplate } from './repository-template.ts'
 import type { BackupStore } from './stores.ts'
 
 /**
- * The percentage of a repository's data that the daily check samples. About 75 % of the data is read within a month.
+ * How often a repository is checked and pruned, and the percentage of its data that a check samples. On a server, about
+ * 75 % of the data is read within a month. Off site, every read is a download that may be metered or billed, and a
+ * month of checks and pruning must stay below a quarter of a 1 GB repository. restic samples at least one 16 MiB pack.
  */
-const READ_BACK_PERCENT = 5
+const SERVER_CHECKS = { intervalMs: DAY_MS, percent: 5 }
+const OFF_SITE_CHECKS = { intervalMs: 7 * DAY_MS, percent: 1 }
 
 /** Returns the snapshots that an incomplete listing could read, and rethrows any other error. */
 export function readableSnapshotsOf(error: unknown): Snapshot[] {
@@ -87,8 +90,11 @@ function withServerName({ localStore }: BackupServer, error: unknown): VolumeErr
   )
 }
 
-export const isCheckDue = ({ clock }: BackupServer, { checkedAt }: BackupCopy): boolean =>
-  checkedAt === null || Math.abs(clock.now() - checkedAt) >= DAY_MS
+export const isCheckDue = (
+  { clock }: BackupServer,
+  { checkedAt }: BackupCopy,
+  intervalMs: number = SERVER_CHECKS.intervalMs,
+): boolean => checkedAt === null || Math.abs(clock.now() - checkedAt) >= intervalMs
 
 /** Runs a job that writes to a repository. If the disk fills up, prunes the repository so that a retry may fit. */
 export async function withPruneOnFullDisk<T>(
@@ -129,7 +135,8 @@ async function prune(
         () => false,
         () => true,
       ))
-    await server.tools.forgetAndPrune(repository, ids, isLowOnSpace, jobContext)
+    const repacking = store.kind === 'server' ? 'full' : 'metered'
+    await server.tools.forgetAndPrune(repository, ids, isLowOnSpace ? 'none' : repacking, jobContext)
   } catch (error) {
     jobContext.signal.throwIfAborted()
     server.log('warn', 'volume.not-pruned', {
@@ -140,7 +147,7 @@ async function prune(
 }
 
 /**
- * Checks and prunes a restic repository once a day. `muster volume save` rechecks a damaged repository at once.
+ * Checks and prunes a restic repository if that is due. `muster volume save` rechecks a damaged repository at once.
  * @param isLastCopy true if the volume is about to be deleted, so that all data must be read back now
  */
 export async function checkAndPrune(
@@ -153,12 +160,13 @@ export async function checkAndPrune(
 ): Promise<BackupCopy> {
   const checkedAt = server.clock.now()
   const isDamaged = copy.damage !== null
-  if (!isLastCopy && !isCheckDue(server, copy) && !(isDamaged && jobContext.isUrgent)) return copy
+  const { intervalMs, percent } = store.kind === 'server' ? SERVER_CHECKS : OFF_SITE_CHECKS
+  if (!isLastCopy && !isCheckDue(server, copy, intervalMs) && !(isDamaged && jobContext.isUrgent)) return copy
 
   jobContext.report(`reading it back from ${store.locationName()}`)
   try {
     // If the repository is known to be damaged, read all its data, because a random sample could miss the damage.
-    await server.tools.readBack(repository, isDamaged || isLastCopy ? 100 : READ_BACK_PERCENT, jobContext)
+    await server.tools.readBack(repository, isDamaged || isLastCopy ? 100 : percent, jobContext)
   } catch (error) {
     jobContext.signal.throwIfAborted()
     const { message, hint } = toErrorReason(error)
