@@ -1,6 +1,8 @@
-/** Formats an event for each kind of receiver. Text cannot inject headers, links or mentions. */
+/** Formats an event for each kind of receiver. Text cannot inject control characters, headers, links or mentions. */
+
 import type { EventFormat } from '../../config/local/events.ts'
 import type { ClusterEvent } from '../../core/status/cluster-events.ts'
+import { sanitizeDeep } from '../../host/base/sanitize.ts'
 
 /** The JSON body of a webhook request. Its fields are a released interface. */
 export interface EventDocument {
@@ -27,7 +29,10 @@ const NTFY_BYTES_MAX = 4_096
 /** The maximum number of characters in a chat message. Discord rejects longer messages. */
 const CHAT_LENGTH_MAX = 2_000
 
-export function buildWebhookPayload(format: EventFormat, event: EventDocument): WebhookPayload {
+export function buildWebhookPayload(format: EventFormat, rawEvent: EventDocument): WebhookPayload {
+  // An event can quote the output of a command or a pod, so it passes the same filter as text for a terminal.
+  const event = sanitizeDeep(rawEvent)
+
   switch (format) {
     case 'json':
       return { headers: { 'content-type': 'application/json' }, body: JSON.stringify(event) }
@@ -103,11 +108,9 @@ const truncateForChat = (text: string): string =>
 const formatBody = ({ message, hint }: EventDocument): string =>
   hint === '' ? message : `${message}\n${hint}`
 
-/** Makes a text safe for an HTTP header. Non-ASCII text is encoded as in RFC 2047. */
-function encodeHeaderValue(text: string): string {
-  const line = text.replace(/\p{Cc}+/gu, ' ')
-  return /^[ -~]*$/.test(line) ? line : `=?UTF-8?B?${Buffer.from(line).toString('base64')}?=`
-}
+/** Encodes non-ASCII text for an HTTP header, as in RFC 2047. */
+const encodeHeaderValue = (line: string): string =>
+  /^[ -~]*$/.test(line) ? line : `=?UTF-8?B?${Buffer.from(line).toString('base64')}?=`
 
 function truncateToBytes(text: string, maxBytes: number): string {
   const bytes = Buffer.from(text)

@@ -186,10 +186,19 @@ describe('untrusted text in an alert', () => {
     expect(headers).toMatchObject({ 'x-priority': '4', 'x-tags': 'rotating_light' })
   })
 
+  it.each(['json', 'ntfy', 'slack'] as const)(
+    'has no control characters, bidirectional overrides or network tokens in the format %s',
+    (format) => {
+      const text = `first\b \x1b[31msecond \u202ethird muster1${'x'.repeat(60)}`
+      const { body } = buildWebhookPayload(format, event({ message: text, hint: text }))
+      expect(body.split('first second third [secret]')).toHaveLength(3)
+    },
+  )
+
   it('cannot create links or mentions in a chat message', () => {
     const { text } = JSON.parse(buildWebhookPayload('slack', event()).body)
     expect(text).toBe(
-      'shop-12: rollout halted\nrack-2 failed: &lt;!channel&gt; a & b @\u200bhere\nX-Priority: 5\nsee `muster rollout status`',
+      'shop-12: rollout halted\nrack-2 failed: &lt;!channel&gt; a & b @\u200bhere X-Priority: 5\nsee `muster rollout status`',
     )
   })
 })
