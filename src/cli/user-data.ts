@@ -66,7 +66,6 @@ function printUserData(file: string, options: UserDataOptions, context: Context)
   if (sha256 === null) throw new ConfigError(errors)
 
   const { text, notes } = makeUserData(file, { url, sha256, retrySeconds })
-  if (options.json) context.printJson({ userData: text })
-  else context.io.stdout.write(text)
+  context.printSecret(options.json ? { userData: text } : text)
   for (const note of notes) context.printNote(note)
 }

@@ -11,6 +11,7 @@ import type { RemoteCluster } from '../sites/remote-cluster.ts'
 import type { Io } from '../terminal/io.ts'
 import { jsonText, sanitizeText } from '../terminal/sanitize.ts'
 import { detectTerminal, type Terminal } from '../terminal/terminal.ts'
+import { writeSecret } from '../terminal/write-secret.ts'
 import { withClusterOption } from './cluster-hints.ts'
 
 export interface Context {
@@ -27,6 +28,11 @@ export interface Context {
   printData(text: string): void
   /** Prints the JSON document for `--json` on stdout. */
   printJson(document: unknown): void
+  /**
+   * Prints output that contains a secret on stdout: text as it is with a final newline, or the document for `--json`.
+   * If stdout is a file, only its owner can read it afterwards.
+   */
+  printSecret(output: string | object): void
   /** Prints a sanitized note or warning on stderr. */
   printNote(text: string): void
   /** Sets the exit code that the process returns after the command has finished. */
@@ -116,6 +122,10 @@ export function createContext(
     print: (text) => printData(withClusterOption(text, cluster())),
     printData,
     printJson: (document) => void io.stdout.write(`${jsonText(document)}\n`),
+    printSecret: (output) => {
+      const text = typeof output === 'string' ? output : jsonText(output)
+      writeSecret(io.stdout, text.endsWith('\n') ? text : `${text}\n`)
+    },
     printNote: (text) => void io.stderr.write(`${withClusterOption(sanitizeText(text), cluster())}\n`),
     useRemoteCluster: (remote) => {
       remoteCluster = remote

@@ -4,6 +4,7 @@ import { EXIT } from '../framework/errors.ts'
 import type { FullScreen, KeyListener } from './full-screen.ts'
 
 export interface Output {
+  readonly fd?: number
   readonly isTTY?: boolean
   readonly columns?: number
   readonly rows?: number

@@ -24,7 +24,7 @@ Exit codes: 0 the token was printed, 2 usage error.
 
 Examples:
   muster token new --expect 3 --network shop-12
-  (umask 077; muster token new --expect 3 --network shop-12 > token)`
+  muster token new --expect 3 --network shop-12 > token`
 
 export function addTokenNew(token: Command, context: Context): void {
   withJson(token.command('new'))
@@ -47,8 +47,7 @@ function printNewToken({ expect, network, json }: NewTokenOptions, context: Cont
   const machineCount = Number(expect)
   const token = makeToken(new Uint8Array(randomBytes(SECRET_BYTES)), machineCount, network, null)
   const encodedToken = encodeToken(token)
-  if (json) context.printJson({ token: encodedToken, expect: machineCount, network })
-  else context.print(encodedToken)
+  context.printSecret(json ? { token: encodedToken, expect: machineCount, network } : encodedToken)
 
   context.printNote('--expect must count every machine that starts together, including agents.')
   if (machineCount === 2) {

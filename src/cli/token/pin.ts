@@ -60,16 +60,8 @@ async function printPinnedToken(options: PinOptions, context: Context): Promise<
   }
 
   const encodedToken = encodeToken(pinnedToken)
-  if (options.json) {
-    context.printJson({
-      token: encodedToken,
-      expect: pinnedToken.expect,
-      network: pinnedToken.network,
-      pin: pinnedToken.pin,
-    })
-  } else {
-    context.print(encodedToken)
-  }
+  const { expect, network, pin } = pinnedToken
+  context.printSecret(options.json ? { token: encodedToken, expect, network, pin } : encodedToken)
   context.printNote(
     `This is a secret. The token can only join cluster ${genesis.slice(0, 12)} of ${token.network}.`,
   )

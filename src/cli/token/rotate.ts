@@ -60,12 +60,12 @@ async function rotateToken(options: RotateOptions, context: Context): Promise<vo
   )
 
   const token = await waitForNewToken(generation, client, context)
-  if (options.json) return context.printJson({ ok: true, message, token })
+  if (options.json) return context.printSecret({ ok: true, message, token })
   context.print(sanitizeText(message))
   context.printNote(
     'This is a secret. Add the new token to the configuration of every machine, including machines that join later.',
   )
-  context.print(token)
+  context.printSecret(token)
 }
 
 const POLL_INTERVAL_MS = 200

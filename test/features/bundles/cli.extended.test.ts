@@ -5,6 +5,7 @@ import {
   mkdirSync,
   readFileSync,
   rmSync,
+  statSync,
   symlinkSync,
   truncateSync,
   writeFileSync,
@@ -22,6 +23,7 @@ import { type Content, startContent } from '../../../src/host/downloads/content.
 import { offerImage } from '../../../src/host/os/sources/image-offer.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { type CommandResult, documentOf, run, VERSION } from '../../cli/run.ts'
+import { TOKEN } from '../../config/config-files.ts'
 import { putFile } from '../../directories.ts'
 import {
   containerOf,
@@ -34,7 +36,6 @@ import {
 import { noConversions } from '../../host/os/sources/no-peers.ts'
 
 const ARCH = hostArchitecture() ?? 'amd64'
-const TOKEN = 'muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK'
 const PROGRAM = Buffer.from('k3s itself'.repeat(9_000))
 const IMAGES = Buffer.from('its images'.repeat(20_000))
 const SYSTEM = Buffer.from('an operating system'.repeat(5_000))
@@ -127,6 +128,7 @@ describe('muster bundle make', () => {
     )
     expect(code, stderr).toBe(0)
     expect(stdout).toContain('k3s v1.33.10+k3s1')
+    expect(statSync(bundlePath()).mode & 0o777).toBe(0o600)
     const entries = execFileSync('tar', ['-tf', bundlePath()], { encoding: 'utf8' }).trim().split('\n')
     expect(entries).toEqual([
       'muster-bundle.json',

@@ -35,7 +35,7 @@ Exit codes: 0 success, 1 this machine has no kubeconfig, 2 usage error, 3 daemon
 Examples:
   muster --cluster shop-12 kubeconfig --exec > shop-12.yaml
   muster kubeconfig > ~/.kube/config
-  ssh rack-1 muster kubeconfig --address api.shop-12.example > shop-12.yaml`
+  (umask 077; ssh rack-1 muster kubeconfig --address api.shop-12.example > shop-12.yaml)`
 
 export function addKubeconfigCommand(program: CliCommand, context: Context): void {
   withSocket(withJson(program.command('kubeconfig')))
@@ -49,11 +49,14 @@ export function addKubeconfigCommand(program: CliCommand, context: Context): voi
 }
 
 async function printKubeconfig(options: KubeconfigOptions, context: Context): Promise<void> {
-  const text = await (options.exec
-    ? buildExecKubeconfig(context, options.address ?? null)
-    : fetchAdminKubeconfig(options, context))
-  if (options.json) context.printJson({ kubeconfig: text })
-  else context.print(text.trimEnd())
+  if (options.exec !== true) {
+    const kubeconfig = await fetchAdminKubeconfig(options, context)
+    return context.printSecret(options.json ? { kubeconfig } : kubeconfig)
+  }
+
+  const kubeconfig = await buildExecKubeconfig(context, options.address ?? null)
+  if (options.json) context.printJson({ kubeconfig })
+  else context.print(kubeconfig.trimEnd())
 }
 
 async function fetchAdminKubeconfig(options: KubeconfigOptions, context: Context): Promise<string> {

@@ -90,7 +90,7 @@ export function addCredentialCommand(program: Command, context: Context): void {
         clientKeyData: key,
         expirationTimestamp: expiry.toISOString(),
       }
-      context.print(JSON.stringify({ apiVersion, kind: 'ExecCredential', status }))
+      context.printSecret(JSON.stringify({ apiVersion, kind: 'ExecCredential', status }))
     })
 }
 

@@ -69,8 +69,7 @@ export function addAppHistory(app: CliCommand, context: Context): void {
         client,
       )
 
-      if (options.json) context.printJson({ name, version: number, manifest: text })
-      else context.io.stdout.write(text)
+      context.printSecret(options.json ? { name, version: number, manifest: text } : text)
     })
 }
 

@@ -257,7 +257,9 @@ async function writeBundle(
 
   const partialPath = `${output}.part`
   try {
-    await pipeline(packTar(sources, { concurrency: 1 }), createWriteStream(partialPath), { signal })
+    // Manifests can contain Secrets, and an OS image can contain the network token.
+    const file = createWriteStream(partialPath, { mode: 0o600 })
+    await pipeline(packTar(sources, { concurrency: 1 }), file, { signal })
     await moveDurably(partialPath, output)
   } finally {
     await rm(partialPath, { force: true })

@@ -16,6 +16,7 @@ import { readContexts } from '../../../cli/sites/contexts-file.ts'
 import { contextsPath } from '../../../cli/sites/contexts-path.ts'
 import { connectRemoteCluster } from '../../../cli/sites/remote-cluster.ts'
 import { summarizeSites } from '../../../cli/sites/sites.ts'
+import { writeSecret } from '../../../cli/terminal/write-secret.ts'
 import { errorCode } from '../../../core/base/error-text.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { closeGracefully, createHttpServer } from '../../../host/api/http.ts'
@@ -58,7 +59,7 @@ async function serveDashboard(
   { cluster }: { readonly cluster?: string },
   context: Context,
 ): Promise<void> {
-  const { io, print, printNote } = context
+  const { io, printSecret, printNote } = context
   const port = parsePort(options)
   const interruptSignal = io.stopSignal()
   const isClusterNamed =
@@ -71,7 +72,7 @@ async function serveDashboard(
   if (!showsList) await context.connect(options).status()
 
   const guard = guardForOneBrowser(() =>
-    printNote(`to sign in from another browser: ${guard.signInUrl(boundPort)}`),
+    writeSecret(io.stderr, `to sign in from another browser: ${guard.signInUrl(boundPort)}\n`),
   )
   if (showsList) {
     addClusterListRoutes(guard, options, interruptSignal, context)
@@ -95,11 +96,14 @@ async function serveDashboard(
   }
 
   const boundPort = (server.address() as AddressInfo).port
-  print(guard.signInUrl(boundPort))
-  printNote('open this URL in a browser on this machine; Ctrl-C stops the dashboard')
+  try {
+    printSecret(guard.signInUrl(boundPort))
+    printNote('open this URL in a browser on this machine; Ctrl-C stops the dashboard')
 
-  if (!interruptSignal.aborted) await once(interruptSignal, 'abort')
-  await closeGracefully(server)
+    if (!interruptSignal.aborted) await once(interruptSignal, 'abort')
+  } finally {
+    await closeGracefully(server)
+  }
 }
 
 function parsePort({ port = '0' }: DashboardCommandOptions): number {

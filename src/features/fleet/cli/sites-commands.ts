@@ -6,6 +6,7 @@ import { type Context, withJson } from '../../../cli/framework/context.ts'
 import { withVolumeBackupOption } from '../../../cli/framework/feature.ts'
 import { withOwnKeyOption } from '../../../cli/operator/allowed-keys.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
+import { restrictToOwner } from '../../../cli/terminal/write-secret.ts'
 import { withTemporaryOption } from '../../backups/cli/bucket.ts'
 import { applyFolder } from './apply.ts'
 import { initFolder } from './init.ts'
@@ -79,7 +80,11 @@ export function addSitesCommands(sites: Command, context: Context): void {
   withDowngradeOption(withOwnKeyOption(withVolumeBackupOption(withTemporaryOption(apply))))
     .addHelpText('after', APPLY_HELP)
     // `muster sites` has --json too, and commander gives the option to that parent.
-    .action((folder: string) => applyFolder(folder, apply.optsWithGlobals(), context))
+    .action((folder: string) => {
+      // The changed lines are part of the result on stdout, and of the preview and the progress on stderr.
+      if (apply.opts().showSecrets) [context.io.stdout, context.io.stderr].forEach(restrictToOwner)
+      return applyFolder(folder, apply.optsWithGlobals(), context)
+    })
 
   const init = withJson(sites.command('init'))
     .summary('write a first folder from the running clusters')
