@@ -420,7 +420,7 @@ it('an offline bundle has an index that lists the distribution and each file’s
   await make(configure())
   const { network, distribution, files: all } = listOf(bundlePath())
   expect({ network, distribution }).toEqual({
-    network: 'example',
+    network: 'shop-12',
     distribution: { kind: 'k3s', version: 'v1.33.10+k3s1' },
   })
   expect(all.map(({ sha256 }) => sha256)).toEqual([PROGRAM, IMAGES].map(digestOf))
