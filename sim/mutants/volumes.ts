@@ -25,7 +25,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     rule: 18,
     faults: ['bucket'],
     file: `${CORE}/jobs.ts`,
-    from: 'elapsed.sinceJob >= COPY_RETRY_DELAY_MS',
+    from: 'lacksCopy && elapsed.sinceJob >= COPY_RETRY_DELAY_MS',
     to: 'false',
   },
   {

@@ -3,7 +3,9 @@ import { AppBackups } from '../../src/features/volumes/backup-server/app-backups
 import type { BackupServer } from '../../src/features/volumes/backup-server/backup-server.ts'
 import { listLocalBackups } from '../../src/features/volumes/backup-server/find-backups.ts'
 import { HeldClaims } from '../../src/features/volumes/backup-server/held-claims.ts'
+import { replicateHandler } from '../../src/features/volumes/backup-server/receive-backups.ts'
 import { IDLE_POLL_INTERVAL_MS, Scheduler } from '../../src/features/volumes/backup-server/scheduler.ts'
+import { storedBackupHandlers } from '../../src/features/volumes/backup-server/stored-backups.ts'
 import type { BackupStore } from '../../src/features/volumes/backup-server/stores.ts'
 import { type CallHandlers, type CallMachine, NoResponseError } from '../../src/features/volumes/calls.ts'
 import type { ClusterView } from '../../src/features/volumes/core/record.ts'
@@ -11,7 +13,7 @@ import { NoSpaceError } from '../../src/features/volumes/free-space.ts'
 import { DamagedRepository } from '../../src/features/volumes/restic.ts'
 import type { Clock } from '../../src/host/base/clock.ts'
 import { KubernetesApiError } from '../../src/host/distribution/kubernetes/api-error.ts'
-import { BUCKET, type Data, type Host, hasData, type StoredSnapshot, type World } from './world.ts'
+import { BUCKET, CLAIM, type Data, type Host, hasData, type StoredSnapshot, type World } from './world.ts'
 
 const EPOCH = Date.UTC(2026, 11, 20)
 const NODE = {
@@ -239,10 +241,44 @@ export class SimulatedServer {
           ? timeout
           : Promise.race([timeout, listLocalBackups(peer.server, asked, signal)]))
       },
+      ...storedBackupHandlers({
+        localStore: this.#store('server', host.name),
+        tools: { ...this.server.tools, copySnapshots: this.#upload(host) },
+        savedKey: this.server.key,
+      }),
+      replicate: async (asked, signal) => {
+        const peer = this.#peers.get(host)
+        if (peer === undefined) throw new NoResponseError(host.name)
+        // The call ends when either side stops responding, as its keepalives ensure.
+        const ended = new AbortController()
+        const watch = async (): Promise<never> => {
+          do await this.#clock.sleep(20_000, ended.signal)
+          while (this.#peers.get(host) === peer && world.reaches(this.#host, host))
+          throw new NoResponseError(host.name)
+        }
+        const handle = replicateHandler(peer.scheduler, (use) => use(peer.server))
+        const work = handle(asked, AbortSignal.any([signal, ended.signal]))
+        return await Promise.race([work, watch()]).finally(() => ended.abort())
+      },
       wake: async () => {
         this.#peers.get(host)?.scheduler.expectRequest()
         return null
       },
+    }
+  }
+
+  /** Uploads backups from a machine to this server. Like restic, it fails on damaged data. */
+  #upload(source: Host): BackupServer['tools']['copySnapshots'] {
+    const world = this.#world
+    return async (from, to, ids, { signal }) => {
+      await this.#clock.sleep(world.random.between(500, 3_000), signal)
+      const wanted = world.repositories.get(from.address)?.filter(({ id }) => ids.includes(id)) ?? []
+      if (!world.reaches(this.#host, source)) throw new NoResponseError(source.name)
+      if (wanted.some((one) => !world.isReadable(from.address, one))) throw new Error('a backup is damaged')
+      world.repositories.set(to.address, [
+        ...new Set([...(world.repositories.get(to.address) ?? []), ...wanted]),
+      ])
+      return ''
     }
   }
 
@@ -264,7 +300,7 @@ export class SimulatedServer {
       kind,
       locationName: () => address,
       find,
-      claims: async () => [],
+      claims: async () => (repositories.has(address) ? [CLAIM] : []),
       async findOrCreate() {
         if ((await find()) === null) repositories.set(address, [])
         return repository
@@ -310,12 +346,14 @@ export class SimulatedServer {
       lend: async (repository, { signal, mayAppend }, job) => {
         world.require(21, !this.#isServing, 'two jobs use one repository')
         this.#isServing = true
+        this.#uploaded = null
         try {
           const given = await job(repository, signal)
-          if (!mayAppend || this.#uploaded === null) return { given, snapshot: null }
+          const uploaded = this.#uploaded as Omit<StoredSnapshot, 'id' | 'storedAt'> | null
+          if (!mayAppend || uploaded === null) return { given, snapshot: null }
           await requireRoom()
           const stored = {
-            ...this.#uploaded,
+            ...uploaded,
             id: String(world.snapshots.length).padStart(64, '0'),
             storedAt: world.now,
           }

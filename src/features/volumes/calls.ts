@@ -12,8 +12,15 @@ import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
 import type { PeerClient } from '../../host/net/rpc/peers.ts'
 import { backupsSchema } from './core/listing.ts'
 import { methodSchema } from './core/policy.ts'
-import { claimSchema, type Machine, reasonSchema, savedSchema } from './core/record.ts'
-import { snapshotIdSchema, snapshotSchema } from './core/snapshots.ts'
+import {
+  claimSchema,
+  copySchema,
+  type Machine,
+  reasonSchema,
+  savedSchema,
+  templateSchema,
+} from './core/record.ts'
+import { locatedSnapshotSchema, snapshotIdSchema, snapshotSchema } from './core/snapshots.ts'
 import { toErrorReason, VolumeError } from './errors.ts'
 
 export const volumePathSchema = z
@@ -30,8 +37,46 @@ const hostSchema = z.union([z.ipv4(), z.ipv6()])
 const listenerSchema = z.object({ port: z.int().min(1).max(65_535), secret: z.hex().max(64) })
 const previousDataPathSchema = z.string().max(4_200).nullable()
 
+/** The RPCs that copy backups between machines. They have their own protocol, which 0.9.0 reports as unsupported. */
+const REPOSITORY_CALLS = {
+  /** Lists the claims that have a repository on the machine's disk. */
+  repositories: { asks: z.null(), gives: z.array(claimSchema) },
+  /** Lists the backups in one of those repositories, and fails unless all of them are readable. */
+  snapshots: { asks: z.object({ claim: claimSchema }), gives: z.array(snapshotSchema) },
+  /** Makes a server fetch the backups that it lacks. It returns all the backups that it has afterwards. */
+  replicate: {
+    asks: z.object({
+      claim: claimSchema,
+      missing: z.array(locatedSnapshotSchema),
+      template: templateSchema.optional(),
+      /** The repository's last known state, if the server is to check and prune it when that is due. */
+      copy: copySchema.nullable(),
+      /** True if a machine with these backups is about to leave. */
+      isHandover: z.boolean(),
+      isUrgent: z.boolean(),
+    }),
+    gives: z.object({
+      snapshots: z.array(snapshotSchema),
+      copy: copySchema.nullable(),
+      /** Why some of the missing backups could not be fetched. */
+      failure: reasonSchema.nullable(),
+    }),
+  },
+  /** Copies backups from the machine's repository to the one that the caller serves. */
+  upload: {
+    asks: z.object({
+      claim: claimSchema,
+      repository: repositorySchema,
+      ids: z.array(snapshotIdSchema).min(1),
+      isUrgent: z.boolean(),
+    }),
+    gives: z.null(),
+  },
+}
+
 /** The RPCs by name. `asks` is the schema of the request, and `gives` is the schema of the response. */
 const CALLS = {
+  ...REPOSITORY_CALLS,
   /**
    * The RPC that checks whether a volume's directory exists. An existing directory is `known` if muster has backed it
    * up or restored it on this disk before, and `unknown` otherwise.
@@ -96,6 +141,8 @@ export type CallHandlers = {
     signal: AbortSignal,
   ) => Promise<VolumeCallResult<N>>
 }
+/** The RPCs that act on a volume's directory. */
+export type DirectoryCallName = Exclude<CallName, keyof typeof REPOSITORY_CALLS | 'backups' | 'wake'>
 export type CallMachine = <N extends CallName>(
   to: Machine,
   name: N,
@@ -120,6 +167,17 @@ const VOLUME_CALL: DedicatedCall<z.infer<typeof requestSchema>, z.infer<typeof r
   isForServers: true,
 }
 
+const REPOSITORY_CALL: typeof VOLUME_CALL = { ...VOLUME_CALL, protocol: '/muster/volume-repositories/1' }
+
+/** The error for a call that the machine's muster release does not have. */
+export class OlderReleaseError extends VolumeError {
+  override readonly name = 'OlderReleaseError'
+
+  constructor(machine: string) {
+    super(`the muster version on ${machine} is too old for this volume job`, `update muster on ${machine}`)
+  }
+}
+
 /** The error for a call that got no response, so the machine may or may not have executed the request. */
 export class NoResponseError extends VolumeError {
   override readonly name = 'NoResponseError'
@@ -129,27 +187,26 @@ export class NoResponseError extends VolumeError {
   }
 }
 
-export const volumeCallHandler = (handlers: CallHandlers): PeerCallHandler =>
-  handleDedicated(VOLUME_CALL, async ({ name, asked: request }, signal) => {
-    try {
-      // The cast is needed because TypeScript cannot infer that `CALLS[name]` parses the input of `handlers[name]`.
-      const result = await handlers[name](CALLS[name].asks.parse(request) as never, signal)
-      return { kind: 'done' as const, given: result }
-    } catch (error) {
-      return { kind: 'failed' as const, ...toErrorReason(error) }
-    }
-  })
+export const volumeCallHandlers = (handlers: CallHandlers): PeerCallHandler[] =>
+  [VOLUME_CALL, REPOSITORY_CALL].map((call) =>
+    handleDedicated(call, async ({ name, asked: request }, signal) => {
+      try {
+        // The cast is needed because TypeScript cannot infer that `CALLS[name]` parses the input of `handlers[name]`.
+        const result = await handlers[name](CALLS[name].asks.parse(request) as never, signal)
+        return { kind: 'done' as const, given: result }
+      } catch (error) {
+        return { kind: 'failed' as const, ...toErrorReason(error) }
+      }
+    }),
+  )
 
 export const volumeCaller =
   (send: PeerClient['send']): CallMachine =>
   async (to, name, request, signal) => {
-    const reply = await send(to.id, VOLUME_CALL, { name, asked: request }, signal).catch((error: unknown) => {
+    const call = name in REPOSITORY_CALLS ? REPOSITORY_CALL : VOLUME_CALL
+    const reply = await send(to.id, call, { name, asked: request }, signal).catch((error: unknown) => {
       signal.throwIfAborted()
-      if (!isUnsupportedCall(error)) throw new NoResponseError(to.name)
-      throw new VolumeError(
-        `the muster version on ${to.name} does not support volume backups`,
-        `update muster on ${to.name}`,
-      )
+      throw isUnsupportedCall(error) ? new OlderReleaseError(to.name) : new NoResponseError(to.name)
     })
     signal.throwIfAborted()
     if (reply.kind === 'failed') throw new VolumeError(`on ${to.name}, ${reply.message}`, reply.hint)

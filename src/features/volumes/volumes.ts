@@ -5,11 +5,12 @@
  * it schedules the jobs, and calls the volume's machine for each step. A backup takes this path:
  *
  *     the volume's machine                            its backup server
- *     volume ──pause──▶ mirror ──restic, over the mesh──▶ repository ──restic copy──▶ folder, bucket
+ *     volume ──pause──▶ mirror ──restic, over the mesh──▶ repository ──restic copy──▶ second server, off site
  *                            ◀────────── calls ──────────  │
  *                                                          ▼ records and requests, in Kubernetes
  */
 
+import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { backOffMs } from '../../core/base/back-off.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
@@ -19,6 +20,7 @@ import type { DepartedMember } from '../../core/plan/plan.ts'
 import type { VolumeAge } from '../../core/status/apps/volumes.ts'
 import { cgroupRoot } from '../../host/base/cgroups.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
+import { nullIfMissing } from '../../host/base/files/read.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
@@ -35,10 +37,12 @@ import type { DatastoreBackups } from './backup-server/app-backups.ts'
 import { AppBackups } from './backup-server/app-backups.ts'
 import { BACKUP_TOOLS, type BackupServer } from './backup-server/backup-server.ts'
 import { findBackups, listLocalBackups } from './backup-server/find-backups.ts'
+import { replicateHandler } from './backup-server/receive-backups.ts'
 import { BUSY_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS, Scheduler } from './backup-server/scheduler.ts'
+import { storedBackupHandlers } from './backup-server/stored-backups.ts'
 import { bucketStore, directoryStore } from './backup-server/stores.ts'
 import { submitVolumeRequest } from './backup-server/submit-request.ts'
-import { volumeCaller, volumeCallHandler } from './calls.ts'
+import { volumeCaller, volumeCallHandlers } from './calls.ts'
 import { removedMachines } from './core/claims.ts'
 import { deletedVolumeProblems } from './core/deleted-volumes.ts'
 import {
@@ -50,7 +54,7 @@ import {
   type VolumeRequest,
 } from './core/listing.ts'
 import { isLate, volumeProblems } from './core/problems.ts'
-import { findOffSiteCopy, findOtherBackupServer } from './core/protection.ts'
+import { existingBackupTime, findOffSiteCopy, findOtherBackupServer } from './core/protection.ts'
 import type { ClusterView } from './core/record.ts'
 import { awaitsRecovery } from './core/record.ts'
 import { diskUsageHandler, diskUsageProblems } from './disk-usage.ts'
@@ -149,15 +153,21 @@ export class Volumes {
       return { localStore, offSiteStores: [...folders, ...buckets] }
     })
 
-    const jobCalls = volumeCallHandler({
+    const jobCalls = volumeCallHandlers({
       ...this.machine.handlers,
+      ...storedBackupHandlers({
+        localStore,
+        tools: BACKUP_TOOLS,
+        savedKey: () => nullIfMissing(readFile(join(stateDirectory, 'volumes', 'key'), 'utf8')),
+      }),
+      replicate: replicateHandler(this.#scheduler, (use) => this.withServer(use)),
       backups: (request, signal) => this.withServer((server) => listLocalBackups(server, request, signal)),
       wake: async () => {
         this.#scheduler.expectRequest()
         return null
       },
     })
-    this.peerCalls = [jobCalls, diskUsageHandler(options.clock, schedulerLoop.stopped)]
+    this.peerCalls = [...jobCalls, diskUsageHandler(options.clock, schedulerLoop.stopped)]
   }
 
   /** Lists the volumes. `isBrief` omits hostPath volumes, because finding them requires reading all pods. */
@@ -192,7 +202,7 @@ export class Volumes {
       .filter(({ policy }) => policy.method !== null)
       .map((volume) => ({
         claim: volume.claim,
-        at: awaitsRecovery(volume, view) ? null : (volume.record?.backup?.at ?? null),
+        at: awaitsRecovery(volume, view) ? null : existingBackupTime(volume.record, view),
         otherServer: findOtherBackupServer(volume, view),
         offSiteAt: findOffSiteCopy(volume, view)?.at ?? null,
         isLate: isLate(volume, view),

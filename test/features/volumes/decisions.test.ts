@@ -64,6 +64,7 @@ const on = (machine: string, record: Partial<VolumeRecord> | null = null, annota
 })
 const savedAgo = (hours: number, misfit: string | null = null): Partial<VolumeRecord> => ({
   keeper: 'b',
+  copies: [{ place: 'b', fault: null, checkedAt: null, damage: null }],
   triedAt: NOW - hours * HOUR,
   backup: {
     at: NOW - hours * HOUR,

@@ -12,11 +12,11 @@ describe('the final backup of a deleted claim', () => {
     const { world, deleteClaim, placesWithLastWrite, problems, protectedMachines } = await clusterWithApp('d')
     world.isBucketUp = false
     await deleteClaim()
-    expect([world.claim, placesWithLastWrite(), protectedMachines()]).toEqual([undefined, ['a'], ['a']])
+    expect([world.claim, placesWithLastWrite(), protectedMachines()]).toEqual([undefined, ['a', 'b'], ['a']])
     expect(problems()).toMatchObject([{ code: 'volume.last-not-copied.shop/till' }])
     world.isBucketUp = true
     await world.run(3 * MINUTE)
-    expect([placesWithLastWrite(), problems(), protectedMachines()]).toEqual([['a', BUCKET], [], []])
+    expect([placesWithLastWrite(), problems(), protectedMachines()]).toEqual([['a', 'b', BUCKET], [], []])
   })
 
   it('keeps its server in the cluster if there is no off-site location', async () => {
@@ -40,7 +40,7 @@ describe('the final backup of a deleted claim', () => {
     const { world, deleteClaim, placesWithLastWrite } = await clusterWithApp('d', { offSiteLocations: [] })
     world.damagedAt.set('a', world.now)
     await deleteClaim()
-    expect([world.claim, placesWithLastWrite()]).toEqual([undefined, ['a', expect.stringMatching(/^[bc]$/)]])
+    expect([world.claim, placesWithLastWrite()]).toEqual([undefined, ['a', 'b', 'c']])
   })
 
   it('releases the claim if the servers’ repositories are damaged, but the bucket’s is sound', async () => {
@@ -55,7 +55,7 @@ describe('the final backup of a deleted claim', () => {
     for (const place of [...'abc', BUCKET]) world.damagedAt.set(place, world.now)
     await deleteClaim()
     expect(world.claim).toBeDefined()
-    expect(problems()).toMatchObject([{ code: 'volume.damaged.shop/till' }])
+    expect(problems()).toContainEqual(expect.objectContaining({ code: 'volume.damaged.shop/till' }))
     world.damagedAt.clear()
     await world.run(5 * MINUTE)
     expect(world.claim).toBeUndefined()

@@ -174,7 +174,7 @@ describe('a restore is undone, and the app continues with its data,', () => {
 
   it('if the chosen backup disappears from the bucket', async () => {
     const cluster = await startCluster()
-    cluster.world.repositories.delete('a')
+    for (const server of 'abc') cluster.world.repositories.delete(server)
     cluster.intercept('clear', (call) => {
       cluster.world.repositories.set(BUCKET, [])
       return call()
@@ -224,7 +224,7 @@ it('a restore runs once if Kubernetes stores its request, but the response is lo
 
 it('a readable backup is restored from the bucket, with a warning, even if other backups are unreadable', async () => {
   const { world, servers, order } = await startCluster()
-  world.repositories.delete('a')
+  for (const server of 'abc') world.repositories.delete(server)
   for (const { tools } of servers) {
     const list = tools.listSnapshots
     tools.listSnapshots = async (...args) => {

@@ -1,4 +1,4 @@
-/** Backs up one volume to this server, and copies the backup to the configured backup directory and S3 bucket. */
+/** Backs up one volume to this server, and copies the backup to a second server, the backup directory and the S3 bucket. */
 
 import { formatMebibytes } from '../../../host/base/files/free-space.ts'
 import { selectBackupServer } from '../core/jobs.ts'
@@ -9,10 +9,12 @@ import {
   findDamage,
   isHealthyCopy,
   type LocalVolume,
+  locationsWithNewestBackup,
   type Machine,
   type RecordedVolume,
   type VolumeRecord,
 } from '../core/record.ts'
+import { needsServerCopy } from '../core/server-copies.ts'
 import type { Snapshot } from '../core/snapshots.ts'
 import { hasShrunk, newestFirst, serialOf } from '../core/snapshots.ts'
 import { toErrorReason, VolumeError } from '../errors.ts'
@@ -29,10 +31,11 @@ import {
   readableSnapshotsOf,
   withPruneOnFullDisk,
 } from './repositories.ts'
+import { copyToSecondServer } from './second-copy.ts'
 import type { BackupStore } from './stores.ts'
 
 /**
- * Backs up a volume. Errors of off-site copies and of integrity checks are saved in the volume's record, not thrown.
+ * Backs up a volume. Errors of further copies and of integrity checks are saved in the volume's record, not thrown.
  * @throws if this server did not get the backup, or if no repository can read a deleted claim's final backup back
  */
 export async function backUpVolume(
@@ -55,7 +58,11 @@ export async function backUpVolume(
   })
 
   const previousCopies = volume.record?.copies ?? []
-  const localCopy = buildCopyState(server.localStore, previousCopies)
+  const secondCopy = volume.record?.secondCopy
+  const localCopy = buildCopyState(server.localStore, [
+    ...previousCopies,
+    ...(secondCopy ? [secondCopy] : []),
+  ])
   // Keep only the off-site locations that have an error, so that their errors stay visible. The other off-site
   // locations are listed again once the new backup has been copied to them. The first copy is the backup server's.
   const failingCopies = previousCopies
@@ -72,15 +79,19 @@ export async function backUpVolume(
     full: {},
     fault: null,
     copies: [localCopy, ...failingCopies],
+    storedOn: { at: backup.at, servers: [server.view().self] },
+    // If the second server has become the backup server, the two swap their roles.
+    secondCopy: secondCopy?.place === localCopy.place ? previousCopies[0] : secondCopy,
     copiedAt: copiedTimes(current),
     ...(current.order?.isFinal && { hasFinalBackup: true }),
   }))
 
   const isFinal = record.order?.isFinal === true
   const checkedCopy = await checkAndPrune(server, server.localStore, repository, localCopy, job, isFinal)
+  const checkedRecord = { ...record, copies: [checkedCopy, ...failingCopies] }
   const updatedRecord = await copyOffSite(
     server,
-    { ...volume, record },
+    { ...volume, record: await copyToSecondServer(server, { ...volume, record: checkedRecord }, job) },
     [checkedCopy, ...previousCopies],
     job,
   )
@@ -97,6 +108,24 @@ const buildCopyState = (store: BackupStore, copies: readonly BackupCopy[]): Back
   ...copies.find(({ place }) => place === store.locationName()),
   fault: null,
 })
+
+/** Makes the copies of a volume's newest backup that are missing, on a second server and off site. */
+export async function makeMissingCopies(
+  server: BackupServer,
+  volume: RecordedVolume,
+  job: JobContext,
+): Promise<void> {
+  const record = needsServerCopy(volume.record, server.view())
+    ? await copyToSecondServer(server, volume, job)
+    : volume.record
+
+  // Do not contact the off-site locations each time that only the second server is retried.
+  const locations = locationsWithNewestBackup(record)
+  const isOffSiteComplete =
+    record?.copies.slice(1).every(isHealthyCopy) &&
+    server.view().offSiteLocations.every((location) => locations.includes(location))
+  if (!isOffSiteComplete) await copyOffSite(server, { ...volume, record }, record?.copies ?? [], job)
+}
 
 /**
  * Copies a volume's backups from this server to the off-site destinations.

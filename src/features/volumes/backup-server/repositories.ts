@@ -1,6 +1,6 @@
 /** Creates, checks and prunes the repositories of a backup server. */
 
-import type { BackupCopy, LocalVolume } from '../core/record.ts'
+import type { BackupCopy, VolumeRecord } from '../core/record.ts'
 import { DAY_MS, expiredSnapshots, type Snapshot } from '../core/snapshots.ts'
 import { toErrorReason, VolumeError } from '../errors.ts'
 import { NoSpaceError } from '../free-space.ts'
@@ -32,7 +32,7 @@ export function readableSnapshotsOf(error: unknown): Snapshot[] {
  */
 export async function ensureLocalRepository(
   server: BackupServer,
-  { claim, record }: Pick<LocalVolume, 'claim' | 'record'>,
+  { claim, record }: { readonly claim: string; readonly record: Pick<VolumeRecord, 'template'> | null },
   jobContext: JobContext,
 ): Promise<Repository> {
   const { localStore, offSiteStores, log } = server

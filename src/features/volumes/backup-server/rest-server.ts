@@ -20,6 +20,8 @@ export interface RepositoryAccessOptions {
   /** This machine's address in the mesh. */
   readonly host: string
   readonly mayAppend: boolean
+  /** How many snapshots the client may add. The default is 1. If it uploads more, the last ones count. */
+  readonly snapshotsMax?: number
   readonly signal: AbortSignal
   onBytes(totalBytes: number): void
 }
@@ -30,8 +32,8 @@ const LIST_CONTENT_TYPE = 'application/vnd.x.restic.rest.v2'
 const CONNECTIONS_MAX = 32
 
 /**
- * Serves the repository while `job` runs. Returns the job's result (`given`) and any uploaded restic snapshot. The
- * snapshot is added to the repository only if the job succeeds.
+ * Serves the repository while `job` runs. Returns the job's result (`given`) and the last uploaded restic
+ * snapshot. Snapshots are added to the repository only if the job succeeds.
  */
 export async function serveRepository<T>(
   repository: Repository,
@@ -77,7 +79,7 @@ class RestSession {
   readonly uploadDirectory: string
   readonly #directory: string
   readonly #options: RepositoryAccessOptions
-  #snapshot: { readonly id: string; readonly part: string } | null = null
+  #snapshots: readonly { readonly id: string; readonly part: string }[] = []
   #bytes = 0
   /** The total size of uploads in progress, which the free space does not reflect yet. */
   #pendingUploadBytes = 0
@@ -120,10 +122,10 @@ class RestSession {
   }
 
   async commit(): Promise<string | null> {
-    if (this.#snapshot === null) return null
-    const { id, part: partialPath } = this.#snapshot
-    await this.#store(partialPath, this.#pathOf('snapshots', id))
-    return id
+    for (const { id, part: partialPath } of this.#snapshots) {
+      await this.#store(partialPath, this.#pathOf('snapshots', id))
+    }
+    return this.#snapshots.at(-1)?.id ?? null
   }
 
   #pathOf(type: string, id: string): string {
@@ -186,8 +188,13 @@ class RestSession {
 
     // Files are named by their checksum, so an upload cannot change an existing file.
     if (hash.digest('hex') !== id) return 400
-    if (type === 'snapshots') this.#snapshot = { id, part: partialPath }
-    else await this.#store(partialPath, this.#pathOf(type, id))
+    if (type === 'snapshots') {
+      // restic repeats an upload whose response was lost.
+      const others = this.#snapshots.filter((snapshot) => snapshot.id !== id)
+      this.#snapshots = [...others, { id, part: partialPath }].slice(-(this.#options.snapshotsMax ?? 1))
+    } else {
+      await this.#store(partialPath, this.#pathOf(type, id))
+    }
     this.#countBytes(bytes)
     return 200
   }

@@ -6,7 +6,7 @@ import { toErrorReason, VolumeError } from '../errors.ts'
 import { NoSpaceError } from '../free-space.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { changeRecord } from '../kubernetes/records.ts'
-import { backUpVolume, copyOffSite, reassignBackupServer } from './back-up.ts'
+import { backUpVolume, makeMissingCopies, reassignBackupServer } from './back-up.ts'
 import { type BackupServer, requireAliveMachine } from './backup-server.ts'
 import { VolumeOperation } from './execute-request.ts'
 import { submitVolumeRequest } from './submit-request.ts'
@@ -32,8 +32,7 @@ export async function runJob(
         }
       })
     case 'copy':
-      await copyOffSite(server, volume, record?.copies ?? [], jobContext)
-      return
+      return await makeMissingCopies(server, volume, jobContext)
     case 'retire':
       return await retireOldCopies(server, volume, signal)
     case 'recover':

@@ -5,10 +5,10 @@ import { type DeletedVolume, mayDropRecord, needsCopy } from '../core/deleted-vo
 import { COPY_RETRY_DELAY_MS, type Job, nextJob } from '../core/jobs.ts'
 import { stalledJobProblems } from '../core/problems.ts'
 import { awaitsRecovery, epochOf, type LocalVolume, type RecordedVolume } from '../core/record.ts'
-import { toErrorReason } from '../errors.ts'
+import { toErrorReason, VolumeError } from '../errors.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { dropRecord } from '../kubernetes/records.ts'
-import { copyOffSite } from './back-up.ts'
+import { makeMissingCopies } from './back-up.ts'
 import type { BackupServer } from './backup-server.ts'
 import { runJob } from './run-job.ts'
 
@@ -17,9 +17,9 @@ export const IDLE_POLL_INTERVAL_MS = 30_000
 export const BUSY_POLL_INTERVAL_MS = 3_000
 
 interface RunningJob {
-  /** `copy deleted` copies the last backup of a deleted claim off site. */
-  readonly job: Job | 'copy deleted'
-  readonly volume: RecordedVolume
+  /** `copy deleted` copies the last backup of a deleted claim, and `receive` stores copies for another server. */
+  readonly job: Job | 'copy deleted' | 'receive'
+  readonly volume: Pick<RecordedVolume, 'record'>
   readonly abortController: AbortController
 }
 
@@ -32,6 +32,8 @@ const CONCURRENCY_LIMITS: Partial<Record<RunningJob['job'], number>> = {
 }
 /** Limits concurrent automatic restores, each of which runs restic on two machines. */
 const RECOVERIES_MAX = 4
+
+const REPOSITORY_POLL_INTERVAL_MS = 500
 
 export interface SchedulerOptions extends Pick<BackupServer, 'log' | 'clock'> {
   withServer<T>(use: (server: BackupServer) => Promise<T>): Promise<T>
@@ -46,7 +48,8 @@ const toProgressKey = ({ record }: LocalVolume): string =>
   `${record?.order?.id} ${record?.order?.step} ${record?.order?.progress}`
 
 /** Whether a background job must give way, because an operator has requested or cancelled a job for its claim. */
-function mustGiveWay(running: RunningJob, { record }: LocalVolume): boolean {
+function mustGiveWay(running: RunningJob, { record }: LocalVolume, self: string): boolean {
+  if (running.job === 'receive') return record?.order?.by === self
   if (running.job === 'copy deleted') return Boolean(record?.order)
   const isScheduled = running.job === 'back up' || running.job === 'copy'
   return isScheduled && epochOf(record) !== epochOf(running.volume.record)
@@ -89,6 +92,36 @@ export class Scheduler {
     for (const { abortController } of this.#running.values()) abortController.abort(new Error(reason))
   }
 
+  /**
+   * Runs a job for another server, with exclusive use of the claim's repository on this server.
+   * @param waitMs how long to wait for a running job. A caller that is using its own repository must set a limit, because
+   * two servers could otherwise wait for each other.
+   */
+  async withRepository<T>(
+    claim: string,
+    waitMs: number,
+    signal: AbortSignal,
+    run: (signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
+    const { clock, wake } = this.#options
+    const deadline = clock.monotonic() + waitMs
+    while (this.#running.has(claim)) {
+      if (clock.monotonic() >= deadline) {
+        throw new VolumeError(`another job is using the repository of ${claim}`, 'wait for that job to end')
+      }
+      await clock.sleep(REPOSITORY_POLL_INTERVAL_MS, signal)
+    }
+
+    const abortController = new AbortController()
+    this.#running.set(claim, { job: 'receive', volume: { record: null }, abortController })
+    try {
+      return await run(AbortSignal.any([signal, abortController.signal]))
+    } finally {
+      this.#running.delete(claim)
+      wake()
+    }
+  }
+
   /** Starts the jobs that are due, and returns the time until the next pass. */
   async reconcile(server: BackupServer, woken: AbortSignal): Promise<number> {
     const { volumes, deleted } = await readInventory(server.api)
@@ -109,7 +142,7 @@ export class Scheduler {
     const requestCount = volumes.filter(({ record }) => record?.order).length
     for (const volume of volumes.toSorted((a, b) => (a.record?.triedAt ?? 0) - (b.record?.triedAt ?? 0))) {
       const running = this.#running.get(volume.claim)
-      if (running !== undefined && mustGiveWay(running, volume)) {
+      if (running !== undefined && mustGiveWay(running, volume, view.self)) {
         running.abortController.abort(new Error('an operator’s command has cancelled the scheduled backup'))
       }
       if (running !== undefined) continue
@@ -150,7 +183,7 @@ export class Scheduler {
         continue
       }
       this.#start('copy deleted', volume, (server, signal) =>
-        copyOffSite(server, volume, volume.record.copies, {
+        makeMissingCopies(server, volume, {
           signal,
           isUrgent: false,
           report: () => undefined,

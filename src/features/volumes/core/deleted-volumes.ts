@@ -13,6 +13,7 @@ import {
   type Reason,
   type VolumeRecord,
 } from './record.ts'
+import { needsServerCopy, serversWithNewestBackup } from './server-copies.ts'
 
 /** The record of a volume that no longer has a claim. */
 export interface DeletedVolume {
@@ -28,12 +29,16 @@ export interface DeletedVolume {
 /** The maximum number of volumes in the status, or in one refusal. */
 const LISTED_VOLUMES_MAX = 16
 
-/** Names the server that stored the last backup. Null if there is none, or if an operator has removed that server. */
-function backupServerName({ cluster, copies: [serverCopy] }: VolumeRecord, view: ClusterView): string | null {
-  if (serverCopy === undefined || cluster !== view.cluster || view.removed.includes(serverCopy.place)) {
-    return null
-  }
-  return serverCopy.place
+/**
+ * Names a server that stores the last backup, or else the former server that stored it. Null if there is none, or if an
+ * operator has removed that machine.
+ */
+function backupServerName(record: VolumeRecord, view: ClusterView): string | null {
+  const [serverCopy] = record.copies
+  if (serverCopy === undefined || record.cluster !== view.cluster) return null
+
+  const name = serversWithNewestBackup(record, view)[0]?.name ?? serverCopy.place
+  return view.removed.includes(name) ? null : name
 }
 
 function backupServer(record: VolumeRecord, view: ClusterView): Machine | null {
@@ -60,13 +65,15 @@ function dependsOnServer(record: VolumeRecord, view: ClusterView): boolean {
   return isOnlyCopy || missingLocations(record, view).length > 0
 }
 
-/** Whether this server should copy the last backup off site. */
+/** Whether this server should copy the last backup to a second server, or off site. */
 export const needsCopy = ({ record }: DeletedVolume, view: ClusterView): boolean =>
-  backupServer(record, view)?.id === view.self && missingLocations(record, view).length > 0
+  needsServerCopy(record, view) ||
+  (backupServer(record, view)?.id === view.self && missingLocations(record, view).length > 0)
 
 /** Whether this server should delete the record of a PersistentVolume that no longer exists. */
 export function mayDropRecord(record: VolumeRecord, view: ClusterView): boolean {
   if (dependsOnServer(record, view)) return false
+  if (record.copies.length === 1 && needsServerCopy(record, view)) return false
   const server = backupServer(record, view)
   return server?.isServer && server.alive ? server.id === view.self : view.isLeader
 }

@@ -3,7 +3,7 @@
  * `order` is the requested backup, restore or move, and `keeper` is the ID of the backup server.
  */
 
-import { isBackupOnSameMachine } from './protection.ts'
+import { isBackupOnSameMachine, isNewestBackupLost } from './protection.ts'
 import {
   awaitsRecovery,
   type ClusterView,
@@ -16,10 +16,11 @@ import {
   type Reason,
   type StoredVolumeRequest,
 } from './record.ts'
+import { isUsableServer, needsServerCopy, serversWithNewestBackup } from './server-copies.ts'
 import { preferring } from './snapshots.ts'
 
 /**
- * `back up` is a scheduled backup, and `copy` copies the newest backup off site. `retire` sets aside the stale
+ * `back up` is a scheduled backup, and `copy` makes its missing copies. `retire` sets aside the stale
  * directories on former machines. `recover` restores a volume after disaster recovery. The last three run, complete or
  * roll back a requested operation.
  */
@@ -61,7 +62,7 @@ export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed
 
   const isResponsible = selectBackupServer(volume, view)?.id === view.self
   const locations = locationsWithNewestBackup(record)
-  const source = machineNamed(view, locations[0] ?? '')
+  const [source] = serversWithNewestBackup(record, view)
   const needsCopy =
     policy.method !== null && view.offSiteLocations.some((location) => !locations.includes(location))
 
@@ -74,13 +75,17 @@ export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed
     ) {
       return 'back up'
     }
+    const needsReplacement = record?.fault === null && isNewestBackupLost(record, view)
+    if (needsReplacement && elapsed.sinceJob >= COPY_RETRY_DELAY_MS) return 'back up'
+
     const isOtherMachine = machineNamed(view, machine)?.id !== view.self
-    if (isBackupOnSameMachine(volume) && isOtherMachine && sinceLastAttemptMs >= RELOCATE_DELAY_MS) {
+    if (isBackupOnSameMachine(volume, view) && isOtherMachine && sinceLastAttemptMs >= RELOCATE_DELAY_MS) {
       return 'back up'
     }
   }
 
-  if (needsCopy && source?.id === view.self && elapsed.sinceJob >= COPY_RETRY_DELAY_MS) return 'copy'
+  const lacksCopy = (needsCopy && source?.id === view.self) || needsServerCopy(record, view)
+  if (lacksCopy && elapsed.sinceJob >= COPY_RETRY_DELAY_MS) return 'copy'
   return isResponsible && record?.left.some((name) => isAlive(view, name)) ? 'retire' : null
 }
 
@@ -101,7 +106,7 @@ function jobForRequest(request: StoredVolumeRequest, view: ClusterView, elapsed:
 
 /**
  * Chooses the server that stores a volume's next backup. In order of priority, it prefers a server that has free disk
- * space, does not host the volume, has no taints, and already stores the volume's backups. A tie goes to the next
+ * space, does not host the volume, has no taints, and is the backup server or the second server already. A tie goes to the next
  * server after the volume's machine in alphabetical order.
  */
 export function selectBackupServer(
@@ -120,11 +125,10 @@ export function selectBackupServer(
     ({ name }) => name !== machine,
     ({ isTainted }) => !isTainted,
     ({ id }) => id === record?.keeper,
+    ({ name }) => name === record?.secondCopy?.place,
     ({ name }) => name > machine,
   ]
-  const servers: readonly Machine[] = machines.filter(
-    ({ isServer, alive, isReady }) => isServer && alive && isReady,
-  )
+  const servers: readonly Machine[] = machines.filter(isUsableServer)
   return preferences.reduce((remaining, test) => preferring(remaining, test), servers)[0] ?? null
 }
 

@@ -7,7 +7,12 @@ import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
 import { type DeletedVolume, deletedVolumeProblems } from './deleted-volumes.ts'
 import { problemsOfVolume } from './problems.ts'
-import { findOffSiteCopy, findOtherBackupServer } from './protection.ts'
+import {
+  findOffSiteCopy,
+  findOtherBackupServer,
+  isNewestBackupLost,
+  placesWithNewestBackup,
+} from './protection.ts'
 import {
   awaitsRecovery,
   type ClusterView,
@@ -15,7 +20,6 @@ import {
   findDamage,
   isAlive,
   type LocalVolume,
-  locationsWithNewestBackup,
   outcomeSchema,
   reasonSchema,
   recordSchema,
@@ -30,7 +34,7 @@ const listedSchema = z.object({
   /** False if an annotation or the cluster setting disables scheduled backups. */
   isScheduled: z.boolean(),
   backup: recordSchema.shape.backup,
-  /** The names of the locations that have the newest backup: the backup server, backup directory and S3 bucket. */
+  /** The names of the locations that have the newest backup: the servers, the backup directory and the S3 bucket. */
   places: z.array(z.string()),
   /** Set if only damaged repositories have the newest backup. Absent up to muster 0.6.0. */
   damage: z.string().nullish(),
@@ -123,8 +127,9 @@ export function toListedVolume(volume: LocalVolume, view: ClusterView): ListedVo
     isAlive: isAlive(view, machine),
     path,
     isScheduled: policy.method !== null && Boolean(view.backupIntervalMs),
-    backup: record?.backup ?? null,
-    places: isAwaitingRestore ? [] : locationsWithNewestBackup(record),
+    backup:
+      record === null || (!isAwaitingRestore && isNewestBackupLost(record, view)) ? null : record.backup,
+    places: isAwaitingRestore ? [] : placesWithNewestBackup(record, view),
     damage: findDamage(record),
     otherServer: findOtherBackupServer(volume, view),
     offSite: findOffSiteCopy(volume, view),

@@ -8,7 +8,7 @@ import {
   DUMP_FILE_ANNOTATION,
   PAUSE_ANNOTATION,
 } from './policy.ts'
-import { findOffSiteCopy, isBackupOnSameMachine } from './protection.ts'
+import { existingBackupTime, findOffSiteCopy, isBackupOnSameMachine } from './protection.ts'
 import {
   awaitsRecovery,
   type ClusterView,
@@ -50,7 +50,9 @@ const isOverdue = (at: number, { backupIntervalMs, now }: ClusterView): boolean 
   Math.abs(now - at) > (backupIntervalMs || Number.POSITIVE_INFINITY) + OVERDUE_GRACE_MS
 
 export const isLate = ({ record, policy }: LocalVolume, view: ClusterView): boolean =>
-  record !== null && policy.method !== null && isOverdue(record.backup?.at ?? record.since, view)
+  record !== null &&
+  policy.method !== null &&
+  isOverdue(existingBackupTime(record, view) ?? record.since, view)
 
 type AddWarning = (code: HostProblem['code'], message: string, hint: string) => void
 
@@ -113,7 +115,7 @@ function checkLastAttempt(
 function checkBackupServer(volume: LocalVolume, view: ClusterView, warn: AddWarning): void {
   const { claim } = volume
   const hasOtherServer = view.machines.some(({ name, isServer }) => isServer && name !== volume.machine)
-  if (isBackupOnSameMachine(volume) && hasOtherServer) {
+  if (isBackupOnSameMachine(volume, view) && hasOtherServer) {
     warn(
       `volume.same-machine.${claim}`,
       `no other server has the newest backup of ${claim}: it is on ${volume.machine}, like the volume`,
@@ -166,7 +168,9 @@ function checkBackupContents(
 /** Warns if a backup location has an outdated copy, no copy or a damaged repository. */
 function checkCopies(volume: LocalVolume, record: VolumeRecord, view: ClusterView, warn: AddWarning): void {
   const { claim } = volume
-  const { copies } = record
+  const { secondCopy } = record
+  const hasSecondServer = secondCopy !== undefined && machineNamed(view, secondCopy.place)?.isServer === true
+  const copies = [...record.copies, ...(hasSecondServer ? [secondCopy] : [])]
 
   const locationsWithApp = view.destinationsWithApp(volume)
   if (
@@ -185,7 +189,7 @@ function checkCopies(volume: LocalVolume, record: VolumeRecord, view: ClusterVie
   if (failedCopy?.fault) {
     warn(
       `volume.not-copied.${claim}`,
-      `${failedCopy.place} lacks the newest backup of ${claim}: ${failedCopy.fault.message}`,
+      `${failedCopy.place} lacks ${failedCopy === secondCopy ? 'a' : 'the newest'} backup of ${claim}: ${failedCopy.fault.message}`,
       `${failedCopy.fault.hint}; muster then copies the backup automatically`,
     )
   }

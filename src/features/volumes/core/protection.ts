@@ -1,12 +1,12 @@
-/** Determines which failures a volume's backups would survive (rule 18 of docs/protocol.md). */
+/** Determines which failures a volume's backups would survive (rules 18 and 33 of docs/protocol.md). */
 import {
   awaitsRecovery,
   type ClusterView,
   type LocalVolume,
   locationsWithNewestBackup,
-  machineNamed,
   type VolumeRecord,
 } from './record.ts'
+import { copyOnServer, serversWithNewestBackup } from './server-copies.ts'
 
 /** Returns the time of the newest usable backup in each off-site location. */
 export function copiedTimes(record: VolumeRecord): Record<string, number> {
@@ -19,19 +19,39 @@ export function copiedTimes(record: VolumeRecord): Record<string, number> {
   return times
 }
 
-/**
- * Returns the server that stores a volume's newest backup. Returns null if that backup is unusable, if it is on the same
- * machine as the volume, or if that server is unreachable.
- */
-export function findOtherBackupServer(volume: LocalVolume, view: ClusterView): string | null {
-  const [copy] = volume.record?.copies ?? []
-  if (copy?.damage !== null || copy.place === volume.machine || awaitsRecovery(volume, view)) return null
-  const server = machineNamed(view, copy.place)
-  return server?.isServer && server.alive ? copy.place : null
+/** Names the current servers and the off-site locations that have a volume's newest backup. */
+export const placesWithNewestBackup = (record: VolumeRecord | null, view: ClusterView): string[] => [
+  ...serversWithNewestBackup(record, view).map(({ name }) => name),
+  ...locationsWithNewestBackup(record).slice(1),
+]
+
+/** Whether a volume has had a backup, but every copy of its newest one has left the cluster with its server. */
+export const isNewestBackupLost = (record: VolumeRecord, view: ClusterView): boolean =>
+  record.backup !== null && placesWithNewestBackup(record, view).length === 0
+
+/** Returns the time of a volume's newest backup that is known to still exist, or null. */
+export function existingBackupTime(record: VolumeRecord | null, view: ClusterView): number | null {
+  if (!record?.backup) return null
+  if (!isNewestBackupLost(record, view)) return record.backup.at
+  const offSiteTimes = Object.values(copiedTimes(record))
+  return offSiteTimes.length === 0 ? null : Math.max(...offSiteTimes)
 }
 
-export const isBackupOnSameMachine = ({ record, machine }: LocalVolume): boolean =>
-  record?.copies[0]?.place === machine
+/** Returns a reachable server, other than the volume's machine, that has an undamaged copy of the newest backup. */
+export function findOtherBackupServer(volume: LocalVolume, view: ClusterView): string | null {
+  const { record, machine } = volume
+  if (awaitsRecovery(volume, view)) return null
+  const server = serversWithNewestBackup(record, view).find(
+    (candidate) => candidate.alive && candidate.name !== machine && !copyOnServer(record, candidate)?.damage,
+  )
+  return server?.name ?? null
+}
+
+/** Whether the volume's own machine is the only server that has the newest backup. */
+export function isBackupOnSameMachine({ record, machine }: LocalVolume, view: ClusterView): boolean {
+  const [server, ...otherServers] = serversWithNewestBackup(record, view)
+  return server?.name === machine && otherServers.length === 0
+}
 
 /**
  * Returns the location and time of a volume's newest off-site backup. A location counts only if it also has a datastore

@@ -57,7 +57,7 @@ export const savedSchema = z.object({
 })
 export type SaveResult = Inferred<typeof savedSchema>
 
-const copySchema = z.object({
+export const copySchema = z.object({
   /** The name of the backup location. */
   place: z.string(),
   /** The error that kept the newest backup from reaching this backup location. */
@@ -106,6 +106,10 @@ export const recordSchema = z.object({
   baseline: z.number().optional(),
   /** The state of the newest backup in each backup location. The backup server comes first. */
   copies: z.array(copySchema).default([]),
+  /** The IDs of the servers that store the backup of the time `at`. */
+  storedOn: z.object({ at: z.number(), servers: z.array(z.string()) }).optional(),
+  /** The state of the repository on the second server. It is not in `copies`, where 0.9.0 would take it as off site. */
+  secondCopy: copySchema.optional(),
   /** The time of the last usable backup that reached each off-site location, by location name. */
   copiedAt: z.record(z.string(), z.number()).optional(),
   /** When a backup or an automatic restore was last attempted. Null makes the next one due at once. */

@@ -18,7 +18,7 @@ import { errorText } from '../../../core/base/error-text.ts'
 import type { Clock } from '../../../host/base/clock.ts'
 import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../host/base/files/durable-file.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
-import type { CallHandlers, VolumeCallRequest } from '../calls.ts'
+import type { CallHandlers, DirectoryCallName, VolumeCallRequest } from '../calls.ts'
 import { SPARSE_HINT } from '../core/problems.ts'
 import type { SaveResult } from '../core/record.ts'
 import { DAY_MS } from '../core/snapshots.ts'
@@ -77,7 +77,7 @@ export class VolumeMachine {
   /**
    * The steps that a backup server can request, as declared in calls.ts. The steps for one volume run one at a time.
    */
-  readonly handlers: Omit<CallHandlers, 'backups' | 'wake'> = {
+  readonly handlers: Pick<CallHandlers, DirectoryCallName> = {
     look: this.#queued(async ({ path }) => {
       this.#lastCheckedAt.set(path, this.#clock.now())
       if (!existsSync(path)) return 'missing'
