@@ -56,6 +56,8 @@ export interface Cgroups {
   limit(limits: Limits): void
   /** Lists the machine's processes, including containers, by their PIDs on the test host. */
   processes(): number[]
+  /** Resumes paused pods. With cgroup v1, not even SIGKILL ends a frozen process. */
+  thaw(): void
 }
 
 export function createCgroups(): Cgroups {
@@ -74,6 +76,7 @@ export function createCgroups(): Cgroups {
     },
     enter,
     processes: () => groups.slice(0, 1).flatMap(processesIn),
+    thaw: () => groups.filter((group) => existsSync(join(group, 'freezer.state'))).forEach(thawAll),
     limit: ({ cores, memoryBytes }) => {
       const set = (file: string, value: number | string): void => {
         const path = groups.map((group) => join(group, file)).find(existsSync)
@@ -106,6 +109,16 @@ function processesIn(group: string): number[] {
   } catch {
     // The cgroup's container has just exited.
     return []
+  }
+}
+
+function thawAll(group: string): void {
+  try {
+    writeFileSync(join(group, 'freezer.state'), 'THAWED')
+    for (const entry of readdirSync(group, { withFileTypes: true }))
+      if (entry.isDirectory()) thawAll(join(group, entry.name))
+  } catch {
+    // The cgroup's container has just exited.
   }
 }
 

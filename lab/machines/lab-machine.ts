@@ -160,6 +160,7 @@ export async function bootMachine(options: MachineOptions): Promise<LabMachine> 
   const killNow = (): void => {
     // When init dies, the kernel kills all other processes in its PID namespace.
     if (parent.exitCode === null && parent.signalCode === null) signal(pid, 'SIGKILL')
+    groups.thaw()
   }
   return {
     pid,
