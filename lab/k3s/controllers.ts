@@ -11,6 +11,7 @@ import type { GatewayMember } from '../kubernetes/etcd-gateway.ts'
 import { goErrorText, log } from '../kubernetes/log.ts'
 import { ignoreMissing, NodeWatch, setCondition } from '../kubernetes/node-watch.ts'
 import { type Kube, NODES, SECRETS } from '../kubernetes/objects.ts'
+import { reconcileWorkloads } from '../kubernetes/workloads/controllers.ts'
 import { syncNodeAddresses } from './cloud-provider.ts'
 import type { K3sServerState } from './cluster-state.ts'
 import { DeployController } from './deploy-controller.ts'
@@ -41,6 +42,7 @@ export class K3sControllers {
     this.#every(5_000, () => this.#announce())
     if (member !== null) this.#every(15_000, () => this.#reconcileMembers())
     this.#every(5_000, () => this.#reconcileNodes())
+    this.#every(10_000, () => this.#reconcileWorkloads())
     this.#every(15_000, () => makeCoreDns(this.#state.objects, 'k3s'))
     const deploy = new DeployController(
       this.#state.objects,
@@ -56,6 +58,10 @@ export class K3sControllers {
 
   async #syncNodeAddresses(): Promise<void> {
     if (await this.#leads()) await syncNodeAddresses(this.#state.objects)
+  }
+
+  async #reconcileWorkloads(): Promise<void> {
+    if (this.#state.isApiUp && (await this.#leads())) await reconcileWorkloads(this.#state.objects)
   }
 
   #every(ms: number, task: () => Promise<void>): void {

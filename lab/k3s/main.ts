@@ -1,6 +1,6 @@
 /**
  * A fake k3s for tests. It behaves like k3s in all that muster relies on. Its etcd and its TLS are real,
- * but it runs no containers.
+ * but its only containers are the plain processes of ../kubernetes/workloads.
  */
 import { writeFileSync } from 'node:fs'
 import { basename } from 'node:path'

@@ -1,12 +1,13 @@
 /**
  * Implements pod eviction with PodDisruptionBudgets, and the restrictions on kubelets. See
- * pkg/registry/core/pod/storage/eviction.go and plugin/pkg/admission/noderestriction in Kubernetes. There is no
- * scheduler, so tests assign pods to Nodes themselves.
+ * pkg/registry/core/pod/storage/eviction.go and plugin/pkg/admission/noderestriction in Kubernetes. Only the pods
+ * of workloads/ are scheduled, so tests assign other pods to Nodes themselves.
  */
 import * as z from 'zod'
 import { type Caller, isOneOf, NODE } from './access.ts'
 import { isBefore } from './build-info.ts'
 import { BUDGETS, type Kube, KubeError, type Objects, PODS } from './objects.ts'
+import { ShellPod } from './workloads/schemas.ts'
 
 const Pod = z.looseObject({
   metadata: z.looseObject({
@@ -104,9 +105,11 @@ export async function terminatePod(objects: Objects, namespace: string, name: st
     return
   }
   const deletionTimestamp = new Date().toISOString()
+  // Only a pod with a process needs time to stop.
+  const grace = ShellPod.safeParse(pod).success ? { deletionGracePeriodSeconds: 30 } : {}
   await objects.change(PODS, namespace, name, (old) => ({
     ...old,
-    metadata: { deletionTimestamp, ...old.metadata },
+    metadata: { deletionTimestamp, ...grace, ...old.metadata },
   }))
 }
 

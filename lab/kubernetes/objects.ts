@@ -12,6 +12,8 @@ export const Kube = z.looseObject({
     resourceVersion: z.string().optional(),
     creationTimestamp: z.string().optional(),
     deletionTimestamp: z.string().optional(),
+    /** A terminating pod with a grace period remains until its kubelet deletes it. */
+    deletionGracePeriodSeconds: z.number().optional(),
     /** A deleted object remains until its last finalizer is removed. */
     finalizers: z.array(z.string()).optional(),
     labels: z.record(z.string(), z.string()).optional(),
@@ -86,6 +88,9 @@ export const ADDONS = namespaced('Addon', 'addons', '/apis/k3s.cattle.io/v1')
 const APPS = '/apis/apps/v1'
 const RBAC = '/apis/rbac.authorization.k8s.io/v1'
 export const CLUSTER_ROLE_BINDINGS = clusterWide('ClusterRoleBinding', 'clusterrolebindings', RBAC)
+export const CLAIMS = namespaced('PersistentVolumeClaim', 'persistentvolumeclaims')
+export const VOLUMES = clusterWide('PersistentVolume', 'persistentvolumes')
+export const DEPLOYMENTS = namespaced('Deployment', 'deployments', APPS)
 export const KINDS: readonly ResourceKind[] = [
   DEFINITIONS,
   NODES,
@@ -97,14 +102,14 @@ export const KINDS: readonly ResourceKind[] = [
   NAMESPACES,
   EVENTS,
   ADDONS,
+  CLAIMS,
+  VOLUMES,
+  DEPLOYMENTS,
   // No controller of the fakes acts on the kinds below. They are only stored.
   namespaced('Service', 'services'),
   namespaced('EndpointSlice', 'endpointslices', '/apis/discovery.k8s.io/v1'),
   namespaced('Lease', 'leases', '/apis/coordination.k8s.io/v1'),
-  namespaced('PersistentVolumeClaim', 'persistentvolumeclaims'),
-  clusterWide('PersistentVolume', 'persistentvolumes'),
   namespaced('DaemonSet', 'daemonsets', APPS),
-  namespaced('Deployment', 'deployments', APPS),
   namespaced('StatefulSet', 'statefulsets', APPS),
   namespaced('Job', 'jobs', '/apis/batch/v1'),
   namespaced('CronJob', 'cronjobs', '/apis/batch/v1'),
@@ -215,8 +220,9 @@ export class Objects {
         KEPT.flatMap((key) => (key in old.metadata ? [[key, old.metadata[key]]] : [])),
       )
       const metadata = { ...next.metadata, ...kept }
-      if (metadata.deletionTimestamp !== undefined && (metadata.finalizers ?? []).length === 0)
-        return this.delete(kind, namespace, name)
+      const isHeld =
+        (metadata.finalizers ?? []).length > 0 || metadata.deletionGracePeriodSeconds !== undefined
+      if (metadata.deletionTimestamp !== undefined && !isHeld) return this.delete(kind, namespace, name)
       const made = stored({ ...next, metadata })
       const revision = await this.#etcd.putIf(key, made, old.metadata.resourceVersion ?? '0')
       if (revision !== null) return withRevision(made, revision)

@@ -8,6 +8,7 @@ import { manifestsIn } from './deploy.ts'
 import { type Call, call, type HttpsReply } from './https-client.ts'
 import { Fatal, goErrorText, log } from './log.ts'
 import type { CertKeyPair } from './pki.ts'
+import { syncContainers } from './workloads/containers.ts'
 
 export interface NodeIdentity {
   readonly name: string
@@ -139,7 +140,10 @@ export class Registration {
     const round = async (): Promise<void> => {
       const own = encodeURIComponent(`spec.nodeName=${name}`)
       const { text } = await this.#api('GET', `/api/v1/pods?fieldSelector=${own}`)
-      for (const { metadata, spec, status } of Pods.parse(JSON.parse(text)).items) {
+      const list = JSON.parse(text)
+      const { items } = Pods.parse(list)
+      await syncContainers(name, list.items, (method, path, body) => this.#api(method, path, body))
+      for (const { metadata, spec, status } of items) {
         const path = `/api/v1/namespaces/${metadata.namespace}/pods/${metadata.name}`
         if (metadata.deletionTimestamp !== undefined) {
           this.#expect(await this.#api('DELETE', `${path}?gracePeriodSeconds=0`))
