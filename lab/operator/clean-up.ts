@@ -1,6 +1,6 @@
 /** The documented commands that resolve whatever still needs an operator at the end of a run. */
 import type { StatusRollout } from '../../src/core/status/status.ts'
-import { type LabView, leaderHost } from '../machines/view.ts'
+import { isDistributed, isReady, type LabView, leaderHost } from '../machines/view.ts'
 
 export interface Fix {
   readonly machine: number
@@ -9,6 +9,9 @@ export interface Fix {
 
 const isOpen = (rollout: StatusRollout | null): rollout is StatusRollout =>
   rollout !== null && rollout.state !== 'done' && rollout.state !== 'aborted'
+
+export const isHealthy = (view: LabView, machines: number): boolean =>
+  isReady(view, machines) && isDistributed(view, machines)
 
 export const isIdle = (view: LabView): boolean =>
   [...view.values()].every(({ act, rollout, beside }) => act === null && !isOpen(rollout) && !isOpen(beside))

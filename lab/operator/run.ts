@@ -6,12 +6,14 @@ import { errorText } from '../../src/core/base/error-text.ts'
 import { getText } from '../machines/api.ts'
 import type { ExecResult, LabHost } from '../machines/host.ts'
 import { until } from '../machines/until.ts'
-import { isDistributed, isReady, type LabView } from '../machines/view.ts'
+import type { LabView } from '../machines/view.ts'
 import { describeView } from '../machines/watch.ts'
-import { hintsFor, isIdle } from './clean-up.ts'
+import { BUG, loggedFailures } from './bugs.ts'
+import { hintsFor, isHealthy, isIdle } from './clean-up.ts'
 import { BACKUP, CONTEXT, HOME, OPERATOR_KEY, OWN_FILE } from './samples.ts'
 import type { OperatorSite } from './site.ts'
 import { INITIAL_MACHINES, type Step, stepText } from './steps.ts'
+import { Transcript } from './transcript.ts'
 
 /**
  * These timeouts are multiples of the duration of `muster status`, so that they scale with the host's load. After
@@ -36,37 +38,31 @@ const TIMEOUT_MS = 600_000
 /** This flag selects the local daemon, even if a random `context use` has selected a remote cluster. */
 const LOCAL = `--socket=${CONFIG_DEFAULTS.socket}`
 
-/** Matches signs of a bug, including a daemon's internal error response and a line of a stack trace. */
-const BUG = /bug in muster|the daemon failed to answer|^\s+at .*muster[\w-]*\.[cm]js:\d+/m
-const FAILED = /bug in muster|"event":"(core\.failed|daemon\.rejection)"|"how":"failed"/
-
 export class RandomOperator {
   /** A log of all steps and commands, with the first line of each command's output. */
-  readonly transcript: string[] = []
+  readonly transcript: Transcript
   /** Commands that ended with exit code 0. */
   readonly succeeded: (readonly string[])[] = []
   readonly #site: OperatorSite
-  readonly #onLine: (line: string) => void
   /** The machines whose daemons must be running. */
   readonly #started = new Set<LabHost>()
   readonly #terminals = new Set<Promise<unknown>>()
   readonly #violations: string[] = []
-  readonly #beganAt = performance.now()
   #paceMs = PACE_LEAST_MS
 
   /** @param onLine is called with each new transcript line */
   constructor(site: OperatorSite, onLine: (line: string) => void) {
     this.#site = site
-    this.#onLine = onLine
+    this.transcript = new Transcript(onLine)
   }
 
   /** @throws at the first violation */
   async runSteps(steps: readonly Step[]): Promise<void> {
-    this.#note('founding')
+    this.transcript.note('founding')
     await this.#bootstrap()
     for (const [index, step] of steps.entries()) {
       if (index % CHECK_EVERY === 0) await this.#checkStatus()
-      this.#note(`${index + 1}. ${stepText(step)}`)
+      this.transcript.note(`${index + 1}. ${stepText(step)}`)
       await this.#runStep(step, `${index + 1}.`)
       this.#assertNoViolations(await this.#view())
     }
@@ -139,7 +135,7 @@ export class RandomOperator {
     const result = await this.#site.muster(host, words, timeoutMs)
     const { exitCode, stdout, stderr } = result
     const [output = ''] = (exitCode === 0 ? stdout : stderr).split('\n')
-    this.#note(`    ${label} → ${exitCode} ${output.replace(/muster1\w+/g, 'TOKEN').slice(0, 200)}`)
+    this.transcript.note(`    ${label} → ${exitCode} ${output.replace(/muster1\w+/g, 'TOKEN').slice(0, 200)}`)
     if (exitCode === 0) this.succeeded.push(words)
     if (BUG.test(`${stdout}\n${stderr}`))
       this.#violations.push(`${label} printed a bug:\n${stdout}\n${stderr}`)
@@ -147,7 +143,7 @@ export class RandomOperator {
   }
 
   #announce(host: LabHost, words: readonly string[]): Promise<ExecResult> {
-    this.#note(stepText({ kind: 'type', machine: host.index, words }))
+    this.transcript.note(stepText({ kind: 'type', machine: host.index, words }))
     return this.#type(host, words, '')
   }
 
@@ -167,7 +163,7 @@ export class RandomOperator {
       for (const key of keys) document.setIn(['muster', ...key.split('.')], document.createNode(edits[key]))
       await this.#site.write(host, OWN_FILE, String(document))
       const { exitCode, stderr } = await this.#type(host, ['config', 'check'], `${label} config check`)
-      if (exitCode === 0) return this.#note(`    ${label} kept ${keys.join(' ')}`)
+      if (exitCode === 0) return this.transcript.note(`    ${label} kept ${keys.join(' ')}`)
       keys = withoutRefused(keys, stderr)
     }
     await this.#site.write(host, OWN_FILE, before)
@@ -181,7 +177,7 @@ export class RandomOperator {
 
   async #cleanUp(): Promise<void> {
     const { hosts } = this.#site
-    this.#note('tidying up')
+    this.transcript.note('tidying up')
     // A token rotation locks out machines that were still pending, so give them the new token, as the status advises.
     const members = (await this.#until('the first machine answers', (view) => view.get(1) ?? false)).nodes
     for (const host of hosts.slice(INITIAL_MACHINES))
@@ -205,7 +201,7 @@ export class RandomOperator {
       }
       return false
     })
-    this.#note('ready')
+    this.transcript.note('ready')
   }
 
   /** Times `muster status` and loads the dashboard on the first machine, whose dashboard port is never randomised. */
@@ -264,11 +260,7 @@ export class RandomOperator {
     const ended = [...this.#started]
       .filter((host) => !host.running)
       .map((host) => `the daemon of ${host.name} has ended:\n${host.log().slice(-2_000)}`)
-    const logged = this.#site.hosts.flatMap((host) => {
-      const lines = host.log().split('\n')
-      const line = lines.find((each) => FAILED.test(each))
-      return line === undefined ? [] : [`${host.name} logged ${line}`]
-    })
+    const logged = loggedFailures(this.#site.hosts)
     const shown = [...view.values()].flatMap(({ self, problems }) =>
       problems
         .filter(({ message, hint }) => BUG.test(`${message} ${hint}`))
@@ -276,16 +268,7 @@ export class RandomOperator {
     )
     return [...this.#violations, ...logged, ...shown, ...ended]
   }
-
-  #note(text: string): void {
-    const line = `${((performance.now() - this.#beganAt) / 1_000).toFixed(0).padStart(4)} s  ${text}`
-    this.transcript.push(line)
-    this.#onLine(line)
-  }
 }
-
-const isHealthy = (view: LabView, machines: number): boolean =>
-  isReady(view, machines) && isDistributed(view, machines)
 
 /** Drops the keys that the `config check` errors name, or else those in the named section, or else all keys. */
 function withoutRefused(keys: readonly string[], output: string): string[] {

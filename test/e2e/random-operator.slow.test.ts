@@ -23,7 +23,7 @@ it('a random sequence of operator commands causes no daemon crash or internal er
   })
   await operator.runSteps(steps).catch((error: unknown) => {
     const again = `TEST_SEED=${TEST_SEED} TEST_LONG=${Number(TEST_LONG)} npm run test:all -- test/e2e/random-operator.slow.test.ts`
-    throw new Error(`${operator.transcript.join('\n')}\n\n${errorText(error)}\n\nplay it again: ${again}`)
+    throw new Error(`${operator.transcript}\n\n${errorText(error)}\n\nplay it again: ${again}`)
   })
   // A run in which everything is refused proves nothing.
   expect(operator.succeeded.length).toBeGreaterThan(steps.length / 5)

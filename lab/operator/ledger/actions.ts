@@ -1,0 +1,180 @@
+/** What the operator types for each action. No command gets a flag that accepts a loss or skips a check. */
+import * as z from 'zod'
+import type { Random } from '../../../sim/engine/random.ts'
+import type { StatusDocument } from '../../../src/core/status/status.ts'
+import type { ExecResult, LabHost } from '../../machines/host.ts'
+import type { LabView } from '../../machines/view.ts'
+import { APP, CLAIM } from './app.ts'
+import type { Audit } from './audit.ts'
+import { retained, timeText } from './oracle.ts'
+import type { Session } from './session.ts'
+import type { Action } from './steps.ts'
+
+export interface Scene {
+  readonly session: Session
+  readonly audit: Audit
+  readonly random: Random
+  /** The status of all machines before the step. */
+  readonly view: LabView
+  /** The server on which the operator types. It is neither the target nor the machine that loses its power. */
+  readonly terminal: LabHost
+  readonly target: LabHost
+  readonly isInstalled: boolean
+  /** The names of the datastore backups that the operator has saved. */
+  readonly snapshots: string[]
+  /** After this time, the operator interrupts the command. */
+  readonly timeoutMs: number
+}
+
+/** Types the action's command, and returns whether it has succeeded. */
+export async function perform(action: Action, scene: Scene): Promise<boolean> {
+  const { session, audit, random, target, snapshots } = scene
+  const succeeds = async (...words: string[]): Promise<boolean> =>
+    (await type(scene, ...words)).exitCode === 0
+  const { name } = selfOf(scene, target)
+  const others = session.site.hosts.filter((host) => host !== target)
+  const agents = others.filter((host) => selfOf(scene, host).role === 'agent')
+
+  switch (action) {
+    case 'node-remove':
+    case 'node-demote':
+      return succeeds(...action.split('-'), name, '--yes')
+    case 'node-reset':
+      if (await succeeds('node', 'reset', name, '--yes')) return true
+      return (await discardSetAside(scene)) && succeeds('node', 'reset', name, '--yes')
+    case 'node-replace':
+      return succeeds('node', 'replace', name, selfOf(scene, agents[0] ?? random.pick(others)).name, '--yes')
+    case 'node-promote':
+      return succeeds('node', 'promote', selfOf(scene, agents[0] ?? target).name, '--yes')
+    case 'reset':
+      return (await type({ ...scene, terminal: target }, 'reset', '--yes')).exitCode === 0
+    case 'destroy-and-remove':
+    case 'destroy-and-replace':
+      return destroy(scene, action === 'destroy-and-replace')
+
+    case 'volume-save':
+      return saveVolume(scene)
+    case 'volume-move':
+      return succeeds('volume', 'move', CLAIM, '--to', selfOf(scene, random.pick(others)).name, '--yes')
+    case 'volume-restore':
+      if (scene.isInstalled) session.record({ kind: 'rewind-allowed', keeps: session.ledger.saved })
+      return succeeds('volume', 'restore', CLAIM, '--yes')
+    case 'volume-restore-older': {
+      const at = random.pick(retained(audit.backups))
+      if (scene.isInstalled) session.record({ kind: 'rewind-allowed', keeps: audit.savedRows.get(at) ?? [] })
+      return succeeds('volume', 'restore', CLAIM, '--at', timeText(at), '--yes')
+    }
+    case 'volume-get':
+      return audit.download(scene.terminal, random.pick(retained(audit.backups)), scene.timeoutMs)
+    case 'volume-list':
+      return (await succeeds('volume', 'list', '--set-aside')) && succeeds('volume', 'list', '--deleted')
+
+    case 'snapshot-save': {
+      const snapshot = `ledger-${snapshots.length}`
+      const isSaved = await succeeds('snapshot', 'save', snapshot)
+      if (isSaved) snapshots.push(snapshot)
+      return isSaved
+    }
+    case 'snapshot-restore':
+      return succeeds('snapshot', 'restore', random.pick(snapshots.slice(-2)), '--yes')
+
+    case 'app-remove': {
+      const isRemoved = await succeeds('app', 'remove', APP, '--yes')
+      if (isRemoved && scene.isInstalled) session.record({ kind: 'saved', rows: session.ledger.rows })
+      return isRemoved
+    }
+    case 'app-rollback':
+      return succeeds('app', 'rollback', APP, '--yes')
+
+    case 'token-rotate':
+      return succeeds('token', 'rotate', '--yes')
+    case 'k3s-upgrade':
+      return succeeds('k3s', 'upgrade', await session.site.nextK3s(), '--yes')
+    case 'os-upgrade':
+      return succeeds('upgrade', ...(await session.site.nextImage()), '--yes')
+  }
+}
+
+const type = ({ session, terminal, timeoutMs }: Scene, ...words: string[]): Promise<ExecResult> =>
+  session.type(terminal, words, timeoutMs)
+
+export function selfOf({ view }: Pick<Scene, 'view'>, host: LabHost): StatusDocument['self'] {
+  const status = view.get(host.index)
+  if (status === undefined) throw new Error(`${host.name} did not answer before the step`)
+  return status.self
+}
+
+export const pinnedToken = async (session: Session): Promise<string> =>
+  (await session.ask(['token', 'pin'])).trim()
+
+const SavedVolume = z.object({ volume: z.object({ backup: z.object({ at: z.number() }) }) })
+
+async function saveVolume(scene: Scene): Promise<boolean> {
+  const { session, audit } = scene
+  const { rows } = session.ledger
+  const { exitCode, stdout } = await type(scene, 'volume', 'save', CLAIM, '--json')
+  if (exitCode !== 0) return false
+
+  const { at } = SavedVolume.parse(JSON.parse(stdout)).volume.backup
+  session.record({ kind: 'saved', rows })
+  audit.savedRows.set(at, rows)
+  audit.backups = [...audit.backups, at]
+  return true
+}
+
+const SetAside = z.object({ copies: z.array(z.object({ machine: z.string(), path: z.string() })) })
+
+/**
+ * Discards the target's set-aside copies, because they block a factory reset. While the app is installed, the last audit
+ * has shown that its own volume has all rows. Returns whether there were any copies.
+ */
+async function discardSetAside(scene: Scene): Promise<boolean> {
+  const { exitCode, stdout } = await type(scene, 'volume', 'list', '--set-aside', '--json')
+  if (exitCode !== 0 || !scene.isInstalled) return false
+
+  const { name } = selfOf(scene, scene.target)
+  const copies = SetAside.parse(JSON.parse(stdout)).copies.filter(({ machine }) => machine === name)
+  for (const { path } of copies) await type(scene, 'volume', 'discard', name, path, '--yes')
+  return copies.length > 0
+}
+
+/** Tells the oracle that a machine's disk is lost. If it had the volume, only the rows in backups must survive. */
+export function recordLoss({ session, target }: Scene): void {
+  const { saved } = session.ledger
+  session.transcript.note(`the disk of ${target.name} is lost`)
+  if (session.writer === target) session.record({ kind: 'rewind-allowed', keeps: saved })
+}
+
+/** Follows "Remove or replace a machine" in docs/machines.md. The command is repeated until the loss has been noticed. */
+async function destroy(scene: Scene, isReplaced: boolean): Promise<boolean> {
+  const { session, target } = scene
+  const { id } = selfOf(scene, target)
+  const token = await pinnedToken(session)
+  await session.site.powerOff(target)
+  recordLoss(scene)
+  await untilUnreachable(scene, target)
+
+  const words = ['node', isReplaced ? 'replace' : 'remove', id]
+  if (isReplaced) {
+    await session.site.reinstall(target, token)
+    const hasJoined = (view: LabView) =>
+      view.get(target.index)?.self.role === 'agent' && view.get(target.index)
+    words.push((await session.until(`${target.name} has joined`, hasJoined)).self.id)
+  }
+
+  await session.until(`muster ${words.join(' ')}`, async (view) => {
+    const isMember = view.get(scene.terminal.index)?.nodes.some((node) => node.id === id)
+    return isMember === false || (await type(scene, ...words, '--yes')).exitCode === 0
+  })
+  return true
+}
+
+/** Waits until the operator's server has a leader, and shows the machine as unreachable. */
+export async function untilUnreachable(scene: Scene, host: LabHost): Promise<void> {
+  const { id } = selfOf(scene, host)
+  await scene.session.until(`${host.name} is unreachable`, (view) => {
+    const status = view.get(scene.terminal.index)
+    const leader = status?.cluster.leader ?? id
+    return leader !== id && !status?.nodes.some((node) => node.id === id && node.alive)
+  })
+}

@@ -1,0 +1,145 @@
+/** Reads the volume, its backups and the status after each step, and gives them to the oracle. */
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import * as z from 'zod'
+import { readTextOrNull } from '../../../src/host/base/files/read.ts'
+import { getText } from '../../machines/api.ts'
+import { type LabHost, pathOn } from '../../machines/host.ts'
+import { WaitTimeoutError } from '../../machines/until.ts'
+import { APP, CLAIM, parseRows, ROWS_FILE } from './app.ts'
+import { falseStatus, missingHistory, missingRows, type Row, retained, timeText } from './oracle.ts'
+import type { Session } from './session.ts'
+
+/** How long the status may lag behind the backups. Servers read the volumes' records in intervals. */
+const STATUS_LAG_MS = 90_000
+
+// These schemas have only the documented fields that every release since 0.9.0 prints.
+const Apps = z.object({ apps: z.array(z.object({ name: z.string() })) })
+const Backups = z.object({
+  backups: z.array(z.object({ at: z.number(), place: z.string() })),
+  silent: z.array(z.object({ name: z.string(), why: z.string() })),
+})
+const Listed = z.object({
+  claim: z.string(),
+  machine: z.string(),
+  path: z.string(),
+  order: z.unknown().nullable(),
+})
+const Volumes = z.object({ volumes: z.array(Listed) })
+const Saved = z.object({ oldest: z.array(z.object({ claim: z.string(), at: z.number() })) })
+const Health = z.object({ remarks: z.object({ saved: Saved.optional() }).optional() })
+
+export interface VolumeState {
+  readonly isBusy: boolean
+  /** The directory where Kubernetes says the volume is, as a path on the test host. Null if it does not exist. */
+  readonly directory: string | null
+}
+
+export class Audit {
+  /** The rows that each backup of a `volume save` must contain, by the backup's time. */
+  readonly savedRows = new Map<number, readonly Row[]>()
+  /** The times of the backups that the last audit has found. */
+  backups: readonly number[] = []
+  /** The names of the machines that had the newest backup then. */
+  backupPlaces: readonly string[] = []
+  readonly #session: Session
+  #downloads = 0
+
+  constructor(session: Session) {
+    this.#session = session
+  }
+
+  async isInstalled(): Promise<boolean> {
+    return (await this.#ask(Apps, 'app', 'list')).apps.some(({ name }) => name === APP)
+  }
+
+  /** Returns null if the claim has no volume. */
+  async volume(): Promise<VolumeState | null> {
+    const session = this.#session
+    const listed = (await this.#ask(Volumes, 'volume', 'list')).volumes.find(({ claim }) => claim === CLAIM)
+    if (listed === undefined) return null
+
+    const [host] = session.hostsWhere(await session.site.view(), ({ self }) => self.name === listed.machine)
+    const directory = host === undefined ? null : pathOn(host, listed.path)
+    return {
+      isBusy: listed.order !== null,
+      directory: directory !== null && existsSync(directory) ? directory : null,
+    }
+  }
+
+  /** Checks the directory itself, because an app that has not restarted may be writing to another copy. */
+  checkDirectory(directory: string): void {
+    const session = this.#session
+    // Reads the app's logs first, so that the file is newer than every acknowledged row.
+    session.check()
+    const rows = parseRows(readTextOrNull(join(directory, ROWS_FILE)) ?? '')
+    session.record({ kind: 'read', where: 'the volume’s directory', rows })
+    session.record({ kind: 'settled' })
+    session.check()
+  }
+
+  /** All machines must be running. */
+  async checkBackups(): Promise<void> {
+    const session = this.#session
+    const savedAt = await this.#savedAt()
+    const before = this.backups
+    await this.listBackups()
+    const violations = missingHistory(before, this.backups)
+
+    if (falseStatus(savedAt, this.backups).length > 0) violations.push(...(await this.#lastingFalseStatus()))
+    session.check(violations)
+  }
+
+  async listBackups(): Promise<void> {
+    const { backups } = await this.#session.until('all machines list their backups', async () => {
+      const found = await this.#ask(Backups, 'volume', 'list', CLAIM)
+      if (found.silent.length > 0) throw new Error(JSON.stringify(found.silent))
+      return found
+    })
+    this.backups = [...new Set(backups.map(({ at }) => at))]
+    const [newest] = retained(this.backups)
+    this.backupPlaces = backups.filter(({ at }) => at === newest).map(({ place }) => place)
+  }
+
+  /** Downloads a backup with `volume get`, and checks its rows. Returns whether the command has succeeded. */
+  async download(host: LabHost, at: number, timeoutMs?: number): Promise<boolean> {
+    const output = `/tmp/rows-${++this.#downloads}`
+    const words = ['volume', 'get', CLAIM, '.', '--at', timeText(at), '--output', output]
+    if ((await this.#session.type(host, words, timeoutMs)).exitCode !== 0) return false
+
+    const required = this.savedRows.get(at) ?? []
+    const rows =
+      required.length === 0 ? [] : parseRows(readFileSync(pathOn(host, join(output, ROWS_FILE)), 'utf8'))
+    this.#session.check(missingRows(`the backup of ${timeText(at)}`, required, rows))
+    return true
+  }
+
+  async #lastingFalseStatus(): Promise<string[]> {
+    let violations: string[] = []
+    const isTrue = async (): Promise<boolean> => {
+      const savedAt = await this.#savedAt()
+      await this.listBackups()
+      violations = falseStatus(savedAt, this.backups)
+      return violations.length === 0
+    }
+    await this.#session.until('the status is true', isTrue, STATUS_LAG_MS).catch((error: unknown) => {
+      if (!(error instanceof WaitTimeoutError) || violations.length === 0) throw error
+    })
+    return violations
+  }
+
+  /** Returns the time that `muster status` shows as "volumes saved". */
+  async #savedAt(): Promise<number | null> {
+    const session = this.#session
+    const text = await session.until('a server reports the health', async () =>
+      getText((await session.server()).access.socket(), '/v1/health'),
+    )
+    return (
+      Health.parse(JSON.parse(text)).remarks?.saved?.oldest.find(({ claim }) => claim === CLAIM)?.at ?? null
+    )
+  }
+
+  async #ask<T>(schema: z.ZodType<T>, ...words: string[]): Promise<T> {
+    return schema.parse(JSON.parse(await this.#session.ask([...words, '--json'])))
+  }
+}
