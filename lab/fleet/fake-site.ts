@@ -20,7 +20,7 @@ import {
 } from '../../src/core/plan/commands.ts'
 import { labelsOfKeys } from '../../src/core/plan/key-labels.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
-import type { StatusDocument, StatusRollout } from '../../src/core/status/status.ts'
+import type { HistoryEntry, StatusDocument, StatusRollout } from '../../src/core/status/status.ts'
 import { APP_ROUTES, HISTORY_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../src/features/apps/api.ts'
 import type { AppReport } from '../../src/features/apps/app-report.ts'
 import { toAppObject } from '../../src/features/apps/cli/manifest-source.ts'
@@ -36,12 +36,14 @@ export class FakeSite {
   readonly key = generateKeyPairSync('ed25519').privateKey
   readonly id = peerIdFromKey(this.key) as NodeId
   readonly commands: Command[] = []
+  /** Has an entry for each change of the settings, whose text is the command’s reason. */
+  readonly history: HistoryEntry[] = []
   readonly failedImages: FailedImage[] = []
   readonly unblocked: { name: string; keepCurrent: boolean | undefined }[] = []
   readonly #apps = new Map<string, AppReport>()
   readonly #texts = new Map<string, string>()
   readonly #record: ReleaseRecord = {}
-  #keys: Pick<Plan, 'labels' | 'revokedKeys'> = {}
+  keys: Pick<Plan, 'labels' | 'revokedKeys'> = {}
   level: number = MAX_FORMAT_LEVEL
   /** The highest format level of the site's muster. */
   supportedLevel: number = MAX_FORMAT_LEVEL
@@ -89,20 +91,29 @@ export class FakeSite {
   }
 
   /** Returns a refusal, or null after it has applied the command. */
-  #order(command: Command): CommandAnswer | null {
+  #order(command: Command, why: string | null): CommandAnswer | null {
     if (levelOfCommand(command) > this.level) return refusedAnswer('the format level is too low', 'raise it')
     if (command.verb === 'raise' && command.level > this.supportedLevel)
       return refusedAnswer('muster on till is too old', 'update it')
     if ('dryRun' in command) return null
     if (command.verb === 'config') {
       const settings = applySettingsChange(this.settings, fromOldSettingsChange(command.settings))
-      const revoked = changeRevokedKeys(this.#keys, settings, command)
+      const revoked = changeRevokedKeys(this.keys, settings, command)
       if (isRefusal(revoked)) return refusedAnswer(revoked.refused, revoked.hint)
-      this.#keys = {
+      this.keys = {
         ...revoked,
-        labels: labelsOfKeys(settings, [...(this.#keys.labels ?? []), ...(command.labels ?? [])]),
+        labels: labelsOfKeys(settings, [...(this.keys.labels ?? []), ...(command.labels ?? [])]),
       }
       this.settings = settings
+      this.history.push({
+        index: this.commands.length,
+        term: 1,
+        at: null,
+        cause: 'configured',
+        node: null,
+        by: null,
+        text: why ?? '',
+      })
     }
     this.#apply(command)
     return null
@@ -158,9 +169,9 @@ export class FakeSite {
       settings: () => ({ index: this.commands.length, settings: this.settings }),
       redactedSettings: async () => {
         const { operators, readers = [] } = this.settings
-        return { operators, readers, labels: this.#keys.labels, revoked: this.#keys.revokedKeys, text: '' }
+        return { operators, readers, labels: this.keys.labels, revoked: this.keys.revokedKeys, text: '' }
       },
-      history: () => [],
+      history: () => this.history,
       health: async () => ({ apiVersion, machines: [], apps: [], backup: null }),
       imageWarnings: async () => [],
       pastUpgrades: () => ({ underWay: null, failed: this.failedImages }),
@@ -169,8 +180,8 @@ export class FakeSite {
         this.#texts.set(sha256Hex(text), text)
         return { ok: true, sha256: sha256Hex(text) }
       },
-      order: async (command, { basis }) =>
-        settingsBasisError(this.settings, basis ?? {}) ?? this.#order(command) ?? acceptedAnswer('done'),
+      order: async (command, { basis, why }) =>
+        settingsBasisError(this.settings, basis ?? {}) ?? this.#order(command, why) ?? acceptedAnswer('done'),
       featureRoutes: () => [
         ...(this.extension?.routes ?? []),
         ...bindRoutes(

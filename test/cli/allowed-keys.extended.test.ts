@@ -79,7 +79,7 @@ describe('managing a cluster with operator keys', () => {
     expect((await order('add', guest.id, '--read-only', '--why', 'holidays')).code).toBe(0)
     expect(member.daemon.orders.at(-1)).toMatchObject({
       command: { verb: 'config', settings: { operators: [admin.id, `reader:${guest.id}`] } },
-      by: { why: `…${guest.id.slice(-8)} added: holidays`, operator: { operator: admin.id } },
+      by: { why: `read-only key …${guest.id.slice(-8)} added: holidays`, operator: { operator: admin.id } },
     })
     expect((await order('remove', guest.id)).code).toBe(0)
     expect((await type(['--cluster', 'guest', 'status'])).stderr).toMatch(/was removed/)

@@ -285,14 +285,14 @@ describe('muster config apply', () => {
       settings: { admission: 'approve' },
       acceptDowntime: false,
     })
-    expect(lab().daemon.orders[0]?.by.why).toBe('changed: admission')
+    expect(lab().daemon.orders[0]?.by.why).toBe('changed: admission; admission set to approve')
   })
 
-  it('labels a setting "reset to the default" in a dry run if the configuration file omits that setting', async () => {
-    lab().daemon.planSettings = { index: 4, settings: { ...settings, admission: 'approve', maxNodes: 9 } }
-    const { stdout } = await run(at('config', 'apply', '--dry-run', file('  max_nodes: 1000\n')))
+  it('labels a setting "reset to the default" in a dry run with --prune if the configuration file omits that setting', async () => {
+    lab().daemon.planSettings = { index: 4, settings: { ...settings, servers: 3, maxNodes: 9 } }
+    const { stdout } = await run(at('config', 'apply', '--dry-run', '--prune', file('  max_nodes: 1000\n')))
     expect(stdout).toBe(
-      '  admission: approve → open (reset to the default: no file sets it)\n  max_nodes: 9 → 1000\n',
+      '  servers: 3 → auto (reset to the default: no file sets it)\n  max_nodes: 9 → 1000\n',
     )
   })
 

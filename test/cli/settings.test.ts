@@ -306,56 +306,56 @@ describe('muster config apply', () => {
     })
     return path
   }
-  const asked = (answer: string): Promise<CommandResult> =>
-    config(['apply', file(', registry: true')], { isInteractive: true, stdin: `${answer}\n` })
 
-  it('lists the settings that the configuration file omits, and asks the user whether to reset or keep those settings', async () => {
-    const { stderr } = await asked('n')
-    expect(stderr).toContain(
-      'For all machines:\n  distribution.registry: false → true\nThe file does not set these keys',
-    )
-    expect(stderr).toContain('  distribution.args: without --disable=traefik\n')
-    expect(ordered()).toBeUndefined()
-    await asked('k')
-    expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, registry: true } } })
-    await asked('y')
-    expect(ordered()).toMatchObject({ settings: { k3s: { ...BINARY_ONLY, registry: true } } })
+  it.each([[[]], [['--keep']]])(
+    'keeps and lists the settings that the configuration file omits, with the flags %j',
+    async (flags) => {
+      const planned = { ...settings, address: '192.0.2.10' }
+      const { stderr } = await config(['apply', '--yes', ...flags, file(', registry: true')], {}, planned)
+      expect(stderr).toContain(
+        'Kept, because no file sets them: address, distribution.version, distribution.download, distribution.args, distribution.env.DB_PASSWORD, distribution.env.UMASK\n',
+      )
+      expect(ordered()).toEqual({
+        verb: 'config',
+        settings: { k3s: { ...k3s, registry: true } },
+        acceptDowntime: false,
+      })
+    },
+  )
+
+  it('refuses --keep together with --prune', async () => {
+    expect((await config(['apply', '--yes', '--keep', '--prune', file('')])).code).toBe(2)
   })
 
   it('exits with 2 before showing any prompt if the reason in --why is blank', async () => {
-    const { code, stderr } = await config(['apply', file(''), '--why', ' '], {
+    const { code, stderr } = await config(['apply', file(', registry: true'), '--why', ' '], {
       isInteractive: true,
       stdin: 'y\n',
     })
     expect([code, stderr]).toEqual([2, expect.stringContaining('--why is blank')])
-    expect(stderr).not.toContain('The file does not set these keys')
+    expect(stderr).not.toContain('Continue?')
     expect(ordered()).toBeUndefined()
   })
 
-  it('keeps the k3s environment variables that the configuration file omits if the user chooses "keep" at the prompt', async () => {
+  it('keeps the k3s environment variables that the configuration file omits, while it replaces the arguments', async () => {
     const words = ['apply', file(', args: [--disable=servicelb]')]
-    await config(words, { isInteractive: true, stdin: 'k\n' })
+    await config(words, { isInteractive: true, stdin: 'y\n' })
     const server = { ...k3s.server, args: ['--disable=servicelb'] }
     expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, server } } })
   })
 
-  it('resets the settings that the configuration file omits, except the k3s version, if --yes is given', async () => {
-    const { code, stderr } = await config(['apply', '--yes', file('')])
+  it('resets the settings that the configuration file omits, except the k3s version, if --prune is given', async () => {
+    const { code, stderr } = await config(['apply', '--yes', '--prune', '--allow-downgrade', file('')])
     expect([code, stderr]).toEqual([
       0,
       expect.stringContaining('distribution.args: without --disable=traefik'),
     ])
-    expect(stderr).toContain('No file sets distribution.version: it stays v1.35.1+k3s1')
+    expect(stderr).toContain('no file sets them: distribution.version')
     expect(ordered()).toMatchObject({ settings: { k3s: BINARY_ONLY } })
   })
 
-  it('clears `distribution.version` if --allow-downgrade is given and the configuration file names no version', async () => {
-    await config(['apply', '--yes', '--allow-downgrade', file('')])
-    expect(ordered()).toMatchObject({ settings: { k3s: defaultKubernetesSettings() } })
-  })
-
   it('keeps the download source of the k3s binary if the configuration file names the k3s version that the cluster already runs', async () => {
-    await config(['apply', '--yes', file(', version: v1.35.1+k3s1')])
+    await config(['apply', '--yes', '--prune', file(', version: v1.35.1+k3s1')])
     expect(ordered()).toMatchObject({ settings: { k3s: BINARY_ONLY } })
   })
 
@@ -366,7 +366,7 @@ describe('muster config apply', () => {
 
   it('keeps the cluster’s Kubernetes manifests if the configuration file lists none', async () => {
     const manifests = [{ name: 'shop-1-4', url: null, sha256: SUM }]
-    await config(['apply', '--yes', file('')], {}, { ...settings, k3s: { ...k3s, manifests } })
+    await config(['apply', '--yes', '--prune', file('')], {}, { ...settings, k3s: { ...k3s, manifests } })
     expect(ordered()).toMatchObject({ settings: { k3s: { manifests } } })
     const k0s = {
       ...settings,
@@ -374,36 +374,40 @@ describe('muster config apply', () => {
       k3s: { ...defaultKubernetesSettings(), manifests },
     } as const
     const renamed = file(`, kind: k0s, manifests: [{name: shop-1-5, checksum: ${OTHER}}]`)
-    const { stderr } = await config(['apply', renamed], { isInteractive: true, stdin: 'n\n' }, k0s)
+    const { stderr } = await config(['apply', '--prune', renamed], { isInteractive: true, stdin: 'n\n' }, k0s)
     expect(stderr).toContain('The manifest shop-1-4 is removed, and k0s deletes its objects')
     expect(stderr).toContain('set `name: shop-1-4` in its entry')
     expect(stderr).not.toContain('restarts')
   })
 
-  it('changes only the settings in the configuration file if --keep is given', async () => {
-    await config(
-      ['apply', '--yes', '--keep', file(', registry: true')],
+  it('keeps and lists the apps that were added since the configuration file was written', async () => {
+    const app = (name: string, sha256: string) => ({ name, url: null, sha256 })
+    const { stderr } = await config(
+      ['apply', '--yes', file(`, manifests: [{name: shop, checksum: ${OTHER}}]`)],
       {},
-      { ...settings, address: '192.0.2.10' },
+      { ...settings, k3s: { ...k3s, manifests: [app('shop', SUM), app('till', SUM)] } },
     )
-    expect(ordered()).toEqual({
-      verb: 'config',
-      settings: { k3s: { ...k3s, registry: true } },
-      acceptDowntime: false,
+    expect(stderr).toContain('Apps that stay, although distribution.manifests omits them: till\n')
+    expect(ordered()).toMatchObject({
+      settings: { k3s: { manifests: [app('shop', OTHER), app('till', SUM)] } },
     })
   })
 
   it('warns of a k3s restart if k3s settings would be reset because the configuration file omits them', async () => {
     const images = `, images: [{name: shop.tar, checksum: ${OTHER}}]`
-    const kept = await config(['apply', '--keep', file(images)], { isInteractive: true, stdin: 'n\n' })
+    const kept = await config(['apply', file(images)], { isInteractive: true, stdin: 'n\n' })
     expect(kept.stderr).toContain('distribution.images')
     expect(kept.stderr).not.toContain('restarts')
-    const { stderr } = await config(['apply', file(images)], { isInteractive: true, stdin: 'n\n' })
-    expect(stderr).toContain('If they are reset: k3s restarts on the servers')
+    const { stderr } = await config(['apply', '--prune', file(images)], { isInteractive: true, stdin: 'n\n' })
+    expect(stderr).toContain('k3s restarts on the servers')
   })
 
   it('keeps the cluster’s custom mesh CIDR if the configuration file omits `vpn.cidr`', async () => {
-    await config(['apply', '--yes', file('')], {}, { ...settings, vpnCidr: '10.99.0.0/24', maxNodes: 250 })
+    await config(
+      ['apply', '--yes', '--prune', file('')],
+      {},
+      { ...settings, vpnCidr: '10.99.0.0/24', maxNodes: 250 },
+    )
     expect(ordered()).toMatchObject({ settings: { k3s: BINARY_ONLY } })
     expect(ordered()).not.toHaveProperty('settings.vpnCidr')
   })

@@ -144,16 +144,17 @@ it('an app that was broken before the release holds up neither a new app version
 it('a dry run shows a replaced hot fix, resets, a refused site’s differences, ignored keys, other apps and contexts in no wave', async () => {
   const hotFix = lab.share('hot-fix.yaml', configMap('till', '0'))
   await muster(`--cluster shop-1 app apply ${hotFix} --name pos --why giveaway --yes`)
-  await muster('--cluster shop-3 config set admission approve --yes')
+  await muster('--cluster shop-3 config set admission approve max_nodes 20 --yes')
   const printed = await outputOf(office.muster(['--cluster', 'shop-1', 'config', 'print']))
   const sites = {
     'shop-1': { settings: [lab.share('printed.yaml', printed), { backups: { keep: 3 } }] },
     'shop-3': { settings: { distribution: { env: { GOGC: '90' } } } },
   }
   writeFolder('3', { waves: [{ name: 'all', sites: Object.keys(sites) }], sites })
-  const preview = await muster(`sites apply ${SHARED_PATH} --dry-run --diff`, 1)
+  const preview = await muster(`sites apply ${SHARED_PATH} --dry-run --diff --prune`, 1)
   expect(preview).toMatch(/shop-1: it replaces version .*giveaway.*- data.price: 0.*\+ data.price: 3/s)
-  expect(preview).toContain('shop-3: admission: approve → open (reset to the default')
+  expect(preview).toContain('shop-3: max_nodes: 20 → 1000 (reset to the default')
+  expect(preview).toContain('shop-3: settings that the folder does not set, and that stay: admission')
   expect(preview).toMatch(/shop-3: [^\n]*GOGC.*--accept-downtime/s)
   expect(preview).toContain('backups.keep is ignored')
   expect(preview).toContain('shop-1: apps that the folder does not name: kiosk')
@@ -191,7 +192,7 @@ it('a site that goes offline during the soak of the second wave halts every run,
   expect(await priceAt(2)).toBe('3')
   await muster(`${apply} --skip shop-3`)
   writeFolder('6', { waves })
-  expect(await muster(apply)).toContain('Run the command again later for shop-3')
+  expect(await muster(apply, 7)).toContain('Run the command again later for shop-3')
   expect(await priceAt(2)).toBe('6')
 })
 
@@ -215,10 +216,12 @@ it('a run neither resets a setting at a site that returns after the preview, nor
     const status = { conditions: [{ type: 'Complete', status: 'True', reason: '', message: '' }] }
     await callAs(machine(1), ADMINS.k3s, 'PATCH', JOB_PATH, { status })
   }
-  const [output] = await Promise.all([muster(APPLY), interfere()])
+  const [output] = await Promise.all([muster(`${APPLY} --prune`, 8), interfere()])
   expect(output).toMatch(/shop-3: replace_after: .* 2700s/)
-  expect(output).toContain('shop-3: not changed, because the preview did not show the reset of admission')
-  expect(output).toContain(`shop-2: not changed, because the preview did not show the new key ${keys.leaver}`)
+  expect(output).toContain('shop-3: not changed, because the preview did not show the reset of max_nodes')
+  expect(output).toContain(
+    `shop-2: no keys are changed, because the folder lists the revoked key ${keys.leaver}`,
+  )
   expect(await muster('--cluster shop-3 config print')).toContain('admission: approve')
   expect(await muster('--cluster shop-2 operator list')).not.toContain(keys.leaver)
 })
@@ -229,7 +232,7 @@ it('an app reaches the last wave while the image waits for a window, and the sit
     cluster.leader !== null && nodes.some(({ alive }) => !alive)
   for (const number of [2, 3]) await machine(number).untilStatus('a server is down', isDown, TIMEOUT_MS)
   writeFolder('8', { image: 'v2.img', sites: { 'shop-1': { window: closedWindow() } } })
-  expect(await muster(`${APPLY} --exit-if-scheduled`, 5)).toMatch(/shop-2: blocked/)
+  expect(await muster(`${APPLY} --exit-if-scheduled`, 8)).toMatch(/shop-2: blocked/)
   expect([await priceAt(1), await priceAt(2), await priceAt(5), reboots]).toEqual(['8', '8', '8', []])
 })
 

@@ -154,7 +154,7 @@ it('two concurrent runs of `sites apply` finish an OS upgrade that a killed run 
   )
   expect(await Promise.race([killed, halfway])).toBe(true)
   await outputOf(office.office.exec(['sh', '-c', 'kill -KILL $(cat /run/apply.pid)']))
-  for (const { stdout } of await Promise.all([muster(APPLY), muster(APPLY)]))
+  for (const { stdout } of await Promise.all([muster(APPLY, 7), muster(APPLY, 7)]))
     expect(stdout).toContain('shop-8: offline')
   expect(reboots.splice(0).sort()).toEqual(NAMES.slice(0, 7))
 })

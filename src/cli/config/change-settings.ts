@@ -9,6 +9,7 @@ import type { ClusterSettings } from '../../core/base/settings.ts'
 import { needsRollout } from '../../core/kubernetes/settings.ts'
 import { DOWNGRADE_FLAG } from '../../core/kubernetes/version-change.ts'
 import { toOldSettings } from '../../core/old-formats/settings.ts'
+import { POLICY_NAMES, removedKeys } from '../../core/plan/access.ts'
 import { buildSettingsChange, type Command } from '../../core/plan/commands.ts'
 import { isMinorDowngrade } from '../../core/plan/revisions.ts'
 import {
@@ -25,7 +26,9 @@ import {
 import type { Context, SettingsEffects, VolumeBackupOption } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import { settingsEffects } from '../framework/feature.ts'
+import { describeAccessChanges } from '../operator/access-history.ts'
 import { type OwnKeyOptions, refuseLockout } from '../operator/allowed-keys.ts'
+import { fetchKeyRecords, keysToRevoke } from '../operator/key-records.ts'
 import { type WaitOptions, waitUntilRolledOut } from '../rollout/wait.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { sanitizeText } from '../terminal/sanitize.ts'
@@ -41,7 +44,7 @@ export interface ChangeOptions extends OwnKeyOptions, VolumeBackupOption {
   readonly isRollback?: true
   /** The values that were decrypted from the settings files. */
   readonly secrets?: readonly string[]
-  /** The labels and revocations to send with the settings. */
+  /** The labels to send with the settings, and keys to revoke besides those that the settings remove. */
   readonly keyChanges?: Pick<Extract<Command, { verb: 'config' }>, 'labels' | 'revoke'>
 }
 
@@ -69,6 +72,8 @@ interface ChangeTexts {
   /** A hook that runs after the user confirms the new settings, and before they are sent to the cluster. */
   readonly prepare?: () => Promise<void>
 }
+
+const ACCESS_KEYS: readonly string[] = ['operators', ...POLICY_NAMES]
 
 const UNCHANGED_MESSAGE = 'the cluster has these settings already: nothing to change'
 
@@ -139,7 +144,12 @@ export async function changeSettings(
     )
     await raiseLevelIfNeeded(command, options, context)
   } else {
-    for (const line of deletionWarnings) context.printNote(line)
+    // Without a prompt, the output still names every reset and every change of access.
+    const notable = changes.filter(
+      (change) => ACCESS_KEYS.includes(change.key) || annotateChange(change) !== '',
+    )
+    const notableLines = diffLines(notable, annotateChange).map((line) => line.trimStart())
+    for (const line of [...notableLines, ...deletionWarnings]) context.printNote(line)
   }
 
   await uploadManifests(manifests, options, context)
@@ -206,7 +216,7 @@ export function printConfigWarnings(advice: readonly HostProblem[], context: Con
   for (const { message, hint } of advice) context.printNote(`warning: ${message}; ${hint}`)
 }
 
-export async function uploadManifests(
+async function uploadManifests(
   manifests: readonly LocalManifest[],
   options: ChangeOptions,
   context: Context,
@@ -219,7 +229,7 @@ export async function uploadManifests(
 }
 
 /** Sends the new settings and prints the result. `current` must be the settings that the user reviewed. */
-export async function sendAndPrintSettings(
+async function sendAndPrintSettings(
   current: ClusterSettings,
   desired: ClusterSettings,
   protect: SettingsEffects['protect'],
@@ -262,7 +272,7 @@ export async function sendSettings(
   // The basis holds the values that the user reviewed, and the leader refuses the command if they have changed since.
   // The reverse change, from `desired` to `current`, adds the settings that were absent.
   const basis = { settings: { ...current, ...buildSettingsChange(desired, current) } }
-  const reason = buildHistoryReason(diffSettings(current, desired, options.secrets), options)
+  const reason = buildHistoryReason(current, desired, options)
   return await confirmAndSend(
     await buildSettingsCommand(current, desired, options, context),
     null, // No question, because the caller has already asked for confirmation.
@@ -271,11 +281,16 @@ export async function sendSettings(
   )
 }
 
-/** Builds the history entry's text from the changed keys and --why. If both do not fit, only --why is used. */
+/**
+ * Builds the history entry's text from the changed keys, the changes of access and --why. If they do not all fit, the
+ * changes of access come first, and then --why.
+ */
 function buildHistoryReason(
-  changes: readonly SettingChange[],
-  { why, keyChanges }: ChangeOptions,
+  current: ClusterSettings,
+  desired: ClusterSettings,
+  { why, keyChanges, secrets }: ChangeOptions,
 ): { why: string; listsSettings: boolean } {
+  const changes = diffSettings(current, desired, secrets)
   const keys = new Set(
     changes.map(({ key, to }) =>
       key === 'distribution.version' && typeof to === 'string'
@@ -286,12 +301,13 @@ function buildHistoryReason(
   if (keyChanges !== undefined) keys.add('operators')
 
   const changeSummary = `changed: ${[...keys].join(', ')}`
-  if (why === undefined) return { why: changeSummary.slice(0, REASON_LENGTH_MAX), listsSettings: true }
+  const access = describeAccessChanges(current, desired)
+  const join = (...parts: (string | null | undefined)[]): string => parts.filter(Boolean).join('; ')
 
-  const combinedReason = `${changeSummary}; ${why}`
-  return combinedReason.length > REASON_LENGTH_MAX
-    ? { why, listsSettings: false }
-    : { why: combinedReason, listsSettings: true }
+  const fullReason = join(changeSummary, access, why)
+  if (fullReason.length <= REASON_LENGTH_MAX) return { why: fullReason, listsSettings: true }
+  if (access === null && why !== undefined) return { why, listsSettings: false }
+  return { why: join(access, why, changeSummary).slice(0, REASON_LENGTH_MAX), listsSettings: true }
 }
 
 /** Throws if a change affects a setting that is fixed when the cluster forms. */
@@ -315,14 +331,22 @@ export async function buildSettingsCommand(
   options: ChangeOptions,
   context: Context,
 ): Promise<Extract<Command, { verb: 'config' }>> {
-  const isFirstFormatLevel = levelOf((await context.connect(options).status()).cluster) === FIRST_LEVEL
+  const client = context.connect(options)
+  const status = await client.status()
+  const isFirstFormatLevel = levelOf(status.cluster) === FIRST_LEVEL
   const settings = isFirstFormatLevel
     ? buildSettingsChange(toOldSettings(current), toOldSettings(desired))
     : buildSettingsChange(current, desired)
+
+  const { revoke: otherKeys = [], labels } = options.keyChanges ?? {}
+  const invalidKeys = [...removedKeys(current, desired), ...otherKeys]
+  const revoke =
+    invalidKeys.length === 0 ? [] : keysToRevoke(invalidKeys, await fetchKeyRecords(client, status))
   return {
     verb: 'config',
     settings,
-    ...options.keyChanges,
+    ...(labels && { labels }),
+    ...(revoke.length > 0 && { revoke }),
     acceptDowntime: options.acceptDowntime === true,
     ...(options.allowDowngrade === true && { allowDowngrade: true }),
   }

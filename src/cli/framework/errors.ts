@@ -11,6 +11,8 @@ export const EXIT = {
   drift: 4,
   scheduled: 5,
   sitesDenied: 6,
+  sitesOffline: 7,
+  sitesIncomplete: 8,
   notRun: 125,
 } as const
 
@@ -28,6 +30,8 @@ export type CliErrorCode =
   | 'MUSTER_E_PINNED'
   | 'MUSTER_E_REFUSED'
   | 'MUSTER_E_SITES_DENIED'
+  | 'MUSTER_E_SITES_OFFLINE'
+  | 'MUSTER_E_SITES_INCOMPLETE'
   | 'MUSTER_E_DECLINED'
   | 'MUSTER_E_OPERATOR_KEY'
   | 'MUSTER_E_NOT_RUN'
@@ -35,6 +39,16 @@ export type CliErrorCode =
   | 'MUSTER_E_FILE'
   | 'MUSTER_E_OLDER'
   | 'MUSTER_E_CONTEXTS'
+
+/** Call this in a command that handles Ctrl-C itself, before it reports a result that may be incomplete. */
+export function throwIfInterrupted(stopSignal: AbortSignal): void {
+  if (!stopSignal.aborted) return
+  throw new CliError(
+    'MUSTER_E_DECLINED',
+    'interrupted before the command had finished',
+    'run the command again',
+  )
+}
 
 export class CliError extends HintedError<CliErrorCode> {
   override readonly name = 'CliError'

@@ -19,6 +19,8 @@ export interface Failure {
 const SPECIAL_EXIT_CODES: Partial<Record<CliErrorCode, number>> = {
   MUSTER_E_NOT_RUN: EXIT.notRun,
   MUSTER_E_SITES_DENIED: EXIT.sitesDenied,
+  MUSTER_E_SITES_OFFLINE: EXIT.sitesOffline,
+  MUSTER_E_SITES_INCOMPLETE: EXIT.sitesIncomplete,
 }
 
 /** Converts an expected error to a failure. Returns null for an unexpected error, which indicates a bug. */

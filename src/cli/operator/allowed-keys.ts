@@ -14,8 +14,6 @@ import {
 import { labelsInHistory } from '../../core/old-formats/key-labels.ts'
 import type { Basis } from '../../core/plan/basis.ts'
 import { type KeyLabels, labelsOfKeys } from '../../core/plan/key-labels.ts'
-import type { StatusDocument } from '../../core/status/status.ts'
-import type { DaemonClient } from '../../host/api/client.ts'
 import { fetchReadableSettings } from '../config/readable-settings.ts'
 import {
   COMMAND_HELP,
@@ -37,6 +35,8 @@ import { CliError, UsageError } from '../framework/errors.ts'
 import { retryIfOutdated } from '../framework/outdated.ts'
 import { sanitizeText } from '../terminal/sanitize.ts'
 import { tableText } from '../terminal/table.ts'
+import { abbreviateKey } from './access-history.ts'
+import { fetchKeyRecords, keysToRevoke } from './key-records.ts'
 
 export interface OwnKeyOptions extends CommandOptions {
   readonly removeOwnKey?: true
@@ -56,10 +56,9 @@ const HELP = `
 An operator can manage the cluster from any member with --key FILE, or remotely with \`muster --cluster NAME\`. A key
 added with --read-only can only view the status, history, logs and events remotely, and gets the Kubernetes role view.
 The --why of \`muster operator add\` becomes the key's label. To change a label, add the key again.
-Adding a key also lifts its revocation by a fleet folder.
 
-If a file contains \`operators\`, \`muster config apply\` replaces the authorized keys with that list. Therefore, also
-remove a lost key from your configuration files.
+A removed key is revoked: no configuration file or fleet folder authorizes it again, only \`muster operator add\`.
+You can also revoke a key that the cluster does not authorize now.
 ${COMMAND_HELP}
 
 Examples:
@@ -118,7 +117,8 @@ async function addKey(key: NodeId, options: AddOptions, context: Context): Promi
   const isAlreadyAuthorized = readOnly ? readers.includes(key) : operators.includes(key)
   const labels = await newLabels(key, options, context)
   if (isAlreadyAuthorized && labels !== undefined) {
-    return await sendKeyChange({ before, after: before, labels }, null, 'labelled', key, options, context)
+    const summary = `${abbreviateKey(key)} labelled`
+    return await sendKeyChange({ before, after: before, labels }, null, summary, options, context)
   }
   if (isAlreadyAuthorized) {
     return await printUnchanged(
@@ -147,7 +147,8 @@ async function addKey(key: NodeId, options: AddOptions, context: Context): Promi
   const { revoked } = await fetchKeyRecords(context.connect(options))
   const keyToReinstate = revoked.find((revokedKey) => revokedKey === key)
   if (keyToReinstate) context.printNote('warning: this key was revoked, and adding it lifts the revocation')
-  await sendKeyChange({ before, after, labels, keyToReinstate }, question, 'added', key, options, context)
+  const summary = `${readOnly ? 'read-only key ' : ''}${abbreviateKey(key)} added`
+  await sendKeyChange({ before, after, labels, keyToReinstate }, question, summary, options, context)
 
   if (options.why !== undefined && labels === undefined && !(await planStoresLabels(options, context))) {
     context.printNote(
@@ -158,18 +159,6 @@ async function addKey(key: NodeId, options: AddOptions, context: Context): Promi
 
 const planStoresLabels = async (options: SocketOption, context: Context): Promise<boolean> =>
   supportsField((await context.connect(options).status()).cluster, 'plan.labels')
-
-/** Returns the labels and the revocations in a cluster's plan. Lower format levels have none. */
-export async function fetchKeyRecords(
-  client: DaemonClient,
-  status?: StatusDocument,
-): Promise<{ labels: KeyLabels; revoked: readonly NodeId[] }> {
-  const { cluster } = status ?? (await client.status())
-  const { labels = [], revoked = [] } = supportsField(cluster, 'plan.labels')
-    ? await client.redactedSettings()
-    : {}
-  return { labels, revoked }
-}
 
 /** Returns the label that --why gives to a key, or undefined if there is no new label for the plan. */
 async function newLabels(key: NodeId, options: AddOptions, context: Context): Promise<KeyLabels | undefined> {
@@ -185,11 +174,19 @@ async function removeKey(key: NodeId, options: OwnKeyOptions, context: Context):
   const before = await fetchAuthorizedKeys(options, context)
   const { operators, readers } = before
   const allKeys = [...operators, ...readers]
+  const revoke = keysToRevoke([key], await fetchKeyRecords(context.connect(options)))
+  const summary = `${abbreviateKey(key)} removed`
+
   if (!allKeys.includes(key)) {
     const notFoundMessage = `the cluster has no key ${key} among its operator and read-only keys`
     const similarKey = allKeys.find((authorizedKey) => distance(authorizedKey, key) <= TYPO_DISTANCE_MAX)
     if (similarKey !== undefined) throw new UsageError(notFoundMessage, `did you mean ${similarKey}?`)
-    return await printUnchanged(before, `${notFoundMessage}: nothing to remove`, options, context)
+    if (revoke.length === 0) {
+      return await printUnchanged(before, `${notFoundMessage}: nothing to remove`, options, context)
+    }
+
+    context.printNote(`${notFoundMessage}; revoking it keeps a file from adding it`)
+    return await sendKeyChange({ before, after: before, revoke }, null, summary, options, context)
   }
 
   const withoutKey = (keys: readonly NodeId[]): NodeId[] => keys.filter((other) => other !== key)
@@ -197,10 +194,7 @@ async function removeKey(key: NodeId, options: OwnKeyOptions, context: Context):
   refuseLockout(operators, after.operators, options, context)
 
   const question = `The key ${key} becomes invalid on all machines, and its connections are closed.`
-  await sendKeyChange({ before, after }, question, 'removed', key, options, context)
-  context.printNote(
-    'If a configuration file lists this key under `operators`, remove it there too. Otherwise `muster config apply` authorizes the key again.',
-  )
+  await sendKeyChange({ before, after, revoke }, question, summary, options, context)
 }
 
 /**
@@ -237,17 +231,17 @@ interface KeyChange {
   readonly after: AuthorizedKeys
   readonly labels?: KeyLabels | undefined
   readonly keyToReinstate?: NodeId | undefined
+  readonly revoke?: readonly NodeId[]
 }
 
 async function sendKeyChange(
-  { before, after, labels, keyToReinstate }: KeyChange,
+  { before, after, labels, keyToReinstate, revoke = [] }: KeyChange,
   question: string | null,
-  action: string,
-  key: NodeId,
+  summary: string,
   options: CommandOptions,
   context: Context,
 ): Promise<void> {
-  const reason = `…${key.slice(-8)} ${action}${reasonSuffix(options)}`
+  const reason = `${summary}${reasonSuffix(options)}`
   const settings = { operators: formatAuthorizedKeys(after) }
   await confirmSendAndPrint(
     {
@@ -256,6 +250,7 @@ async function sendKeyChange(
       acceptDowntime: false,
       ...(labels && { labels }),
       ...(keyToReinstate && { reinstate: keyToReinstate }),
+      ...(revoke.length > 0 && { revoke }),
     },
     question,
     { ...options, why: reason, basis: toBasis(before) },
@@ -313,7 +308,7 @@ async function listKeys(options: JsonOption & SocketOption, context: Context): P
     ...operators.map((key) => [key, 'read-write', describeKey(key)]),
     ...readers.map((key) => [key, 'read-only', describeKey(key)]),
     // Scripts search this table for a key to learn whether it is authorized.
-    ...revoked.map((key) => [`…${key.slice(-8)}`, 'revoked', '']),
+    ...revoked.map((key) => [abbreviateKey(key), 'revoked', '']),
   ]
   context.print(tableText(['key', 'access', ''], rows, context.terminal))
 }

@@ -1,4 +1,4 @@
-/** Lists the settings that no file sets. `muster config apply` resets these settings. */
+/** Lists the settings that no file sets. `muster config apply` keeps their values. */
 import { type SettingName, settingsWhere } from '../../core/base/setting-keys.ts'
 import { KAIROS_TABLE } from '../kairos/kairos.ts'
 import type { ParsedKairosConfig } from '../kairos/kairos-blocks.ts'

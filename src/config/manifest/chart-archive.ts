@@ -16,7 +16,7 @@ const EXTRA_VALUES_FILE =
 const TAR_BLOCK_BYTES = 512
 
 /** Returns the archive's files with their paths below the chart's folder, or nothing if it is not an archive. */
-function listArchiveFiles(archive: Uint8Array): { path: string; body: Buffer }[] {
+export function listArchiveFiles(archive: Uint8Array): { path: string; body: Buffer }[] {
   const files: { path: string; body: Buffer }[] = []
   try {
     const tar = gunzipSync(archive, { maxOutputLength: UNPACKED_BYTES_MAX })

@@ -1,6 +1,6 @@
 /**
  * Maps each cluster setting to its configuration keys under `muster:`. The compiler requires a row for every field of
- * `ClusterSettings`. The rows determine what a command may change, what `config apply` resets, what is printed, and
+ * `ClusterSettings`. The rows determine what a command may change, what `--prune` resets, what is printed, and
  * what a machine compares with its local configuration.
  */
 import type { K3sArguments, KubernetesSettings } from '../kubernetes/settings.ts'
@@ -25,11 +25,8 @@ interface SettingRow {
   readonly keys: readonly [string, ...string[]]
   /** The setting cannot be changed after the cluster has formed. */
   readonly isFixed?: true
-  /**
-   * `muster config apply` normally resets a setting that the file omits. With `stays`, the setting keeps its value.
-   * With `program`, the reset needs the operator's consent, because it would change the k3s or k0s binary.
-   */
-  readonly whenOmitted?: 'stays' | 'program'
+  /** The setting keeps its value if a file omits it, even with `muster config apply --prune`. */
+  readonly isNeverPruned?: true
   /** Marks a setting that is configured on each machine. The plan records only whether it is set, not its value. */
   readonly isPerMachine?: true
   /** Marks a setting whose value is copied unchanged from the parsed configuration file to the cluster settings. */
@@ -50,43 +47,43 @@ const roleRow = (keyPrefix: string): SettingRow => ({
 
 const PLAIN_SETTING_ROWS: Readonly<Record<PlainSetting, SettingRow>> = {
   servers: { keys: ['servers'] },
-  admission: { keys: ['admission'] },
+  admission: { keys: ['admission'], isNeverPruned: true },
   promote: { keys: ['promote'] },
   replaceAfterMs: {
     keys: ['replace_after'],
     toConfigValue: (cluster) => durationOrNever(cluster.replaceAfterMs),
   },
-  operators: { keys: ['operators'], whenOmitted: 'stays', toConfigValue: formatAuthorizedKeys },
-  readers: { keys: ['operators'], whenOmitted: 'stays', toConfigValue: formatAuthorizedKeys },
+  operators: { keys: ['operators'], isNeverPruned: true, toConfigValue: formatAuthorizedKeys },
+  readers: { keys: ['operators'], isNeverPruned: true, toConfigValue: formatAuthorizedKeys },
   maxNodes: { keys: ['max_nodes'] },
   address: { keys: ['address'] },
   failoverAfterMs: {
     keys: ['failover_after'],
     isCopiedUnchanged: true,
-    whenOmitted: 'stays',
+    isNeverPruned: true,
     toConfigValue: ({ failoverAfterMs: ms }) => (ms === undefined ? ms : durationOrNever(ms)),
     newClusterDefault: ({ k3s }) => (k3s === null ? undefined : DEFAULT_FAILOVER_AFTER_MS),
   },
   volumeBackupsMs: {
     keys: ['volume_backups'],
     isCopiedUnchanged: true,
-    whenOmitted: 'stays',
+    isNeverPruned: true,
     toConfigValue: ({ volumeBackupsMs: ms }) => (ms === undefined ? ms : durationOrNever(ms)),
     newClusterDefault: ({ k3s }) => (k3s === null ? undefined : DEFAULT_VOLUME_BACKUP_INTERVAL_MS),
   },
   // The VPN mode cannot change in a running cluster, because the machines' addresses depend on it. The same holds for
   // the VPN range. The distribution cannot change either, because its datastore would be unusable.
-  vpnMode: { keys: ['vpn.mode'], isFixed: true, whenOmitted: 'stays' },
-  vpnCidr: { keys: ['vpn.cidr'], isFixed: true, whenOmitted: 'stays' },
+  vpnMode: { keys: ['vpn.mode'], isFixed: true, isNeverPruned: true },
+  vpnCidr: { keys: ['vpn.cidr'], isFixed: true, isNeverPruned: true },
   distribution: { keys: ['distribution.kind'], isFixed: true },
 }
 
 export const SETTINGS: Readonly<Record<SettingName, SettingRow>> = {
   ...PLAIN_SETTING_ROWS,
-  'k3s.version': { keys: ['distribution.version'], whenOmitted: 'program' },
-  'k3s.artefacts': { keys: ['distribution.download'], whenOmitted: 'program' },
+  'k3s.version': { keys: ['distribution.version'], isNeverPruned: true },
+  'k3s.artefacts': { keys: ['distribution.download'], isNeverPruned: true },
   'k3s.images': { keys: ['distribution.images'] },
-  'k3s.manifests': { keys: ['distribution.manifests'], whenOmitted: 'stays' },
+  'k3s.manifests': { keys: ['distribution.manifests'], isNeverPruned: true },
   'k3s.server': roleRow('distribution'),
   'k3s.agent': roleRow('distribution.agent'),
   'k3s.server.args': { keys: ['distribution.args'] },

@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { levelOf, supportsField } from '../../core/base/levels.ts'
 import type { Command } from '../../core/plan/commands.ts'
 import type { Plan } from '../../core/plan/plan.ts'
+import { REVOKED_KEYS_MAX } from '../../core/plan/revoked-keys.ts'
 import { levelOfSealed } from '../../core/plan/sealed-settings.ts'
 import type { HeartbeatSetting, WebhookSetting } from '../alerts/api.ts'
 import type { OtherSettings } from '../backups/saved-settings.ts'
@@ -58,7 +59,10 @@ function restoreRevocations(
   { revokedKeys = [] }: OtherSettings,
   { plan }: NewCluster,
 ): Command | UnrestoredItem | null {
-  const revoke = revokedKeys.filter((key) => !plan.revokedKeys?.includes(key))
+  // A full list keeps files from adding any key, so the revocations that do not fit still hold.
+  const { revokedKeys: recorded = [] } = plan
+  const room = Math.max(0, REVOKED_KEYS_MAX - recorded.length)
+  const revoke = revokedKeys.filter((key) => !recorded.includes(key)).slice(0, room)
   if (revoke.length === 0) return null
   if (supportsField(plan, 'plan.revokedKeys')) {
     return { verb: 'config', settings: {}, acceptDowntime: false, revoke }

@@ -4,7 +4,8 @@ import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import { formatAuthorizedKeys, isKubernetes } from '../../core/base/settings.ts'
-import { parseToken } from '../../core/base/token.ts'
+import { parseToken, type Token } from '../../core/base/token.ts'
+import { removedKeys } from '../../core/plan/access.ts'
 import { withoutKeys } from '../../core/plan/revoked-keys.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { peerCall } from '../../host/net/rpc/call.ts'
@@ -15,11 +16,17 @@ import { toBackupDocument } from '../backups/backup-routes.ts'
 import type { Backups } from '../backups/backups.ts'
 import { type ClusterSetup, differingSettings } from '../backups/core/setup.ts'
 import { unreadableText } from '../backups/core/unreadable.ts'
+import type { ListedBackup } from '../backups/list-backups.ts'
 import { buildClusterSetup } from '../backups/saved-settings.ts'
 import type { BackupOptions, RecoverableBackup } from '../backups/types.ts'
 import type { VolumePreviewer } from '../volumes/recovery-preview.ts'
 import type { RecoveryPreview, RecoveryRequest } from './api.ts'
-import { type MergeInputs, mergeSettings, type UnrestoredItem } from './core/merge-settings.ts'
+import {
+  type MergeInputs,
+  mergeSettings,
+  type UnrestoredItem,
+  withLaterProtections,
+} from './core/merge-settings.ts'
 import { hasRestored, newestOfLostCluster } from './lost-cluster.ts'
 import type { NotRecovered } from './not-recovered.ts'
 import { type NewCluster, restoreOtherSettings } from './other-settings.ts'
@@ -33,6 +40,9 @@ const NO_SETUP: UnrestoredItem = {
   what: 'the settings, the shared address, operator keys and uploaded images',
   why: 'this backup does not record them; use `muster config set`, `muster operator add` and `muster app apply --image`',
 }
+
+const UNKNOWN_LATER_ACCESS =
+  'the newer backup cannot be read, so muster cannot tell which keys were removed since; check `muster operator list`'
 
 export async function prepareRecovery(
   context: FeatureContext,
@@ -75,13 +85,21 @@ export async function prepareRecovery(
   missing.push(...lostImages.map(describeLostImage))
 
   const plan: NewCluster['plan'] = context.driver.plan() ?? {}
-  // The cluster that made the backup may have lifted a revocation since.
-  const revokedKeys = about.cluster === cluster.id ? [] : (opened.otherSettings.revokedKeys ?? [])
-  const desired = withoutKeys(merged, [...revokedKeys, ...(plan.revokedKeys ?? [])])
+  // The cluster that made the backup knows its own later decisions, and may have lifted a revocation since.
+  const isInPlace = about.cluster === cluster.id
+  const later = isInPlace || newerBackup === undefined ? null : await openLater(backups, newerBackup, token)
+  const revokedKeys = isInPlace ? [] : ((later ?? opened).otherSettings.revokedKeys ?? [])
+  const desired = withoutKeys(
+    later?.setup ? withLaterProtections(merged, savedSetup?.settings, later.setup) : merged,
+    [...revokedKeys, ...(plan.revokedKeys ?? [])],
+  )
+  const isLaterUnknown = !isInPlace && newerBackup !== undefined && !later?.setup
 
+  // The change of the settings comes first, and revokes the keys that it removes.
+  const revokedBefore = [...(plan.revokedKeys ?? []), ...removedKeys(current.settings, desired)]
   const savedOther = { ...opened.otherSettings, revokedKeys }
   const otherSettings = restoreOtherSettings(savedOther, {
-    plan,
+    plan: { ...plan, revokedKeys: revokedBefore },
     webhook: backups.webhook,
     heartbeat: backups.heartbeat,
     hasBucket: backups.bucket() !== null,
@@ -110,11 +128,21 @@ export async function prepareRecovery(
     warnings: [
       ...volumeWarnings(volumes, lacksVolumeIndex),
       ...(newerBackup ? [`a newer backup of the same cluster exists: ${newerBackup.about.name}`] : []),
+      ...(isLaterUnknown ? [UNKNOWN_LATER_ACCESS] : []),
       ...(request.from === null ? listing.unreadable.map(unreadableText) : []),
       ...extraKeyWarnings(desired, savedSetup),
     ],
   }
   return { preview, missing }
+}
+
+/** Returns null if the backup is unusable, which is a common reason to restore an older one. */
+async function openLater(
+  backups: RecoveryBackups,
+  { id }: ListedBackup,
+  token: Token | null,
+): Promise<RecoverableBackup | null> {
+  return await backups.openWithImages(id.slice(0, 12), token).catch(() => null)
 }
 
 function requireServer(role: string): void {

@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest'
 import { documentOf, Screen } from '../../cli/run.ts'
 import { eventually } from '../../eventually.ts'
-import { APP, commandsOf, exits, FLEET, setUp, V1, V2 } from './fake-fleet.ts'
+import { APP, commandsOf, exits, FLEET, prints, setUp, V1, V2 } from './fake-fleet.ts'
 
 it('`sites apply` previews how each site differs from the fleet file, applies the changes in order, and changes nothing when run again', async () => {
   const { a, b, write, apply } = await setUp()
@@ -23,7 +23,8 @@ it('`sites apply` previews how each site differs from the fleet file, applies th
   expect(documentOf(await apply('--json'))).toMatchObject({ changed: false })
   expect([commandsOf(a), commandsOf(b)]).toEqual(['upgrade,manifest', 'config,upgrade,manifest'])
   write('fleet.yaml', FLEET.replace(V1, V2))
-  expect(await Promise.all([apply(), apply()])).toEqual([exits(0), exits(0)])
+  expect(await apply()).toEqual(prints(0, 'that stay: replace_after, operators'))
+  expect(await Promise.all([apply('--yes --prune'), apply('--yes --prune')])).toEqual([exits(0), exits(0)])
   expect([b.settings.replaceAfterMs, b.commands.length]).toEqual([a.settings.replaceAfterMs, 4])
 })
 
@@ -114,7 +115,7 @@ it('`sites apply` skips an offline site and updates it in a later run, but halts
   const { a, b, write, apply } = await setUp()
   write('till.yaml', `${APP}data: {}\n`)
   await b.api.close()
-  expect(await apply()).toMatchObject({ code: 0, stdout: expect.stringContaining('again later for b') })
+  expect(await apply()).toMatchObject({ code: 7, stdout: expect.stringContaining('again later for b') })
   b.listen()
   await a.api.close()
   expect([await apply('--yes --timeout 1ms'), commandsOf(b)]).toEqual([

@@ -40,7 +40,7 @@ it('`sites apply` halts the later waves while a pilot that was seen in the last 
   const contexts = readFileSync(join(folder, 'contexts.yaml'), 'utf8')
   write('contexts.yaml', contexts.replace(/20\d\d-\d\d-\d\dT/g, '2001-01-01T'))
   write('till.yaml', APP)
-  expect([await apply(), commandsOf(b)]).toEqual([exits(0), 'manifest,manifest'])
+  expect([await apply(), commandsOf(b)]).toEqual([exits(7), 'manifest,manifest'])
 })
 
 it('a site of the second wave that the release has cut off halts every run, until one run skips it', async () => {
@@ -57,7 +57,7 @@ it('a site of the second wave that the release has cut off halts every run, unti
   expect([await apply('--yes --timeout 1s'), commandsOf(c)]).toEqual([exits(1, 'add --skip b'), ''])
   expect([await apply('--yes --skip b'), commandsOf(c)]).toEqual([exits(0), 'manifest'])
   write('till.yaml', APP)
-  expect([await apply('--yes --timeout 1s'), commandsOf(c)]).toEqual([exits(0), 'manifest,manifest'])
+  expect([await apply('--yes --timeout 1s'), commandsOf(c)]).toEqual([exits(7), 'manifest,manifest'])
 })
 
 it('`sites apply` warns that it cannot guard against cut-off sites only if no pilot can write or read its release record', async () => {
@@ -70,7 +70,7 @@ it('`sites apply` warns that it cannot guard against cut-off sites only if no pi
     exits(0, 'warning: a later run will not halt for sites that this wave cuts off'),
   )
   await b.api.close()
-  expect(await apply()).toEqual(exits(0, 'warning: cannot tell whether an earlier run has cut off b,'))
+  expect(await apply()).toEqual(exits(7, 'warning: cannot tell whether an earlier run has cut off b,'))
   a.canAccessRecord = true
   expect((await apply()).stderr).not.toContain('release record')
 })
@@ -81,7 +81,7 @@ it('a site of the second wave that goes offline after it has passed its soak doe
   write('till.yaml', NEW_APP)
   expect(await apply('--yes --only a,b')).toEqual(exits(0))
   await b.api.close()
-  expect([await apply('--yes --timeout 1s'), commandsOf(c)]).toEqual([exits(0), 'manifest'])
+  expect([await apply('--yes --timeout 1s'), commandsOf(c)]).toEqual([exits(7), 'manifest'])
 })
 
 it('`sites apply` prints the changes of a site that comes online during the run, and makes no reset or key addition that the preview did not show', async () => {
@@ -102,11 +102,11 @@ it('`sites apply` prints the changes of a site that comes online during the run,
     c.settings = { ...c.settings, operators: [key.id] }
     return {}
   }
-  const { code, stdout, stderr } = await apply()
+  const { code, stdout, stderr } = await apply('--yes --prune')
   expect(stderr).toContain('b: address: 192.168.3.50 → not set (reset to the default')
   expect(stdout).toContain('b: not changed, because the preview did not show the reset of address')
   expect(stdout).toContain(`c: not changed, because the preview did not show the new key ${leaver}`)
-  expect([code, ...[a, b, c].map(commandsOf)]).toEqual([0, 'config', '', ''])
+  expect([code, ...[a, b, c].map(commandsOf)]).toEqual([8, 'config', '', ''])
 })
 
 it('`sites apply` gives an app to a site with a paused rollout and to its neighbour, and reports the rollout', async () => {
@@ -171,7 +171,7 @@ it('a site that refuses the folder halts `sites apply` without a hint to revert,
   write('fleet.yaml', TWO_PILOTS.replace('[a, c]', '[a, c], max_failed: 50%'))
   write('till.yaml', APP)
   expect([await apply(), commandsOf(b), commandsOf(c)]).toEqual([
-    exits(0),
+    exits(8),
     'manifest,manifest',
     'manifest,manifest',
   ])
@@ -196,7 +196,7 @@ it('`sites apply --yes` revokes a key at a site whose apps cannot be listed, and
   b.settings = { ...b.settings, operators: [key.id, leaver] }
   b.canListApps = false
   write('fleet.yaml', `${FLEET.replace('[b]', '[b], max_failed: 1')}revoked: [${leaver}]`)
-  expect(await apply()).toEqual(exits(0, 'no key is revoked at contexts in no wave: c'))
+  expect(await apply()).toEqual(exits(8, 'no key is revoked at contexts in no wave: c'))
   expect(b.settings.operators).toEqual([key.id])
   expect((await apply()).stdout).toMatch(/1 passed, 1 failed\n$/)
 })

@@ -136,7 +136,7 @@ it('`sites init` writes a folder whose dry run shows no change, and the output o
   b.setApp('kiosk', configMap('kiosk'))
   c.network = 'depot'
   const first = join(folder, 'first')
-  expect(await type(['sites', 'init', first])).toEqual(exits(0, 'SOPS'))
+  expect(await type(['sites', 'init', first])).toEqual(exits(0))
   const { settings, sites } = parse(readFileSync(join(first, 'fleet.yaml'), 'utf8'))
   expect(settings).toEqual({ operators: [key.id], max_nodes: 20, volume_backups: 'never' })
   expect(sites).toEqual({

@@ -29,7 +29,7 @@ it('an old folder reverts the apps, but neither authorizes a revoked key nor rem
   for (const listed of [`'reader:${stolen}'`, stolen]) {
     write('fleet.yaml', listing(listed))
     expect(await apply()).toEqual(
-      prints(0, `\nb: no keys are changed, because the folder lists the revoked key ${stolen}`),
+      prints(8, `\nb: no keys are changed, because the folder lists the revoked key ${stolen}`),
     )
     expect([b.settings.operators, b.settings.readers, b.manifestOf('till')]).toEqual([
       [key.id, replacement],
@@ -41,7 +41,7 @@ it('an old folder reverts the apps, but neither authorizes a revoked key nor rem
   expect(await type(['--cluster', 'a', 'operator', 'add', stolen, '--yes'])).toEqual(
     exits(0, 'lifts the revocation'),
   )
-  expect(await apply()).toEqual(prints(0, '1 passed, 1 blocked'))
+  expect(await apply()).toEqual(prints(8, '1 passed, 1 blocked'))
   expect(a.settings.operators).toEqual([key.id, stolen])
 })
 
@@ -84,7 +84,7 @@ it('a site at format level 17 removes a revoked key with a note, and records it 
   b.level = 17
   write('fleet.yaml', `${FLEET}revoked: [${stolen}]`)
   expect([await apply(), b.settings.operators]).toEqual([
-    prints(0, 'b: an older folder can authorize'),
+    prints(0, 'b: the site cannot remember revoked keys'),
     [key.id],
   ])
   await type(['sites', 'raise-level', '--yes'])

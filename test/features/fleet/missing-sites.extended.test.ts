@@ -49,7 +49,7 @@ it('sites without a context are reported, and the others get the release and the
   )
   write('till.yaml', NEW_APP)
   expect(await apply()).toEqual({
-    code: 0,
+    code: 8,
     stdout: expect.stringMatching(
       /^012: no context is called 012 .*\nshop-201: no context .*\n2 passed, 2 skipped$/m,
     ),
@@ -106,7 +106,7 @@ it('a site whose format level is too low for the bucket and a setting still gets
     AWS_SECRET_ACCESS_KEY: 'x',
   })
   expect(stdout).toMatch(/^b: `bucket` is left out.* 17; `volume_backups` is left out.*sites raise-level/m)
-  expect([code, commandsOf(b)]).toEqual([0, 'config,upgrade,manifest'])
+  expect([code, commandsOf(b)]).toEqual([8, 'config,upgrade,manifest'])
 })
 
 it('`sites raise-level` raises each site as far as its machines allow, and `sites` shows the levels', async () => {
@@ -116,7 +116,7 @@ it('`sites raise-level` raises each site as far as its machines allow, and `site
   expect(await type(['sites', 'raise-level'])).toEqual(exits(2, '--yes'))
   expect(await type(['sites', 'raise-level', 'aa', '--yes'])).toEqual(exits(2, 'did you mean a?'))
   expect(await type(['sites', 'raise-level', '--yes'])).toEqual(
-    prints(0, 'c: muster on till is too old (update it)\n2 raised, 1 refused'),
+    prints(8, 'c: muster on till is too old (update it)\n2 raised, 1 refused'),
   )
   expect(documentOf(await type(['sites', '--json']))).toMatchObject({
     sites: [{ level: 18 }, { level: 17 }, { level: 16 }],

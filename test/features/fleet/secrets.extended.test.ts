@@ -110,7 +110,7 @@ it('a webhook that answers with 429 delays no app, is retried after the waves, a
   write('till.yaml', NEW_APP)
   expect(await applyWith('hook')).toEqual(prints(0, '2 passed'))
   expect([a, b].map(commandsOf)).toEqual(['manifest,sealed-setting', 'manifest,sealed-setting'])
-  expect(await applyWith('busy')).toEqual(prints(0, '429 (the receiver is busy: try again later)\n2 blocked'))
+  expect(await applyWith('busy')).toEqual(prints(8, '429 (the receiver is busy: try again later)\n2 blocked'))
 })
 
 it('each site pings its own heartbeat URL, and two sites cannot share one', async () => {

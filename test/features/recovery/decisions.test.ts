@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
-import { nodeId } from '../../../src/core/base/ids.ts'
+import { type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { lastRestore } from '../../../src/features/backups/core/last-restore.ts'
@@ -9,7 +9,11 @@ import {
   isNamedMuchNewer,
   recoveryCandidates,
 } from '../../../src/features/recovery/core/earlier-clusters.ts'
-import { type MergeInputs, mergeSettings } from '../../../src/features/recovery/core/merge-settings.ts'
+import {
+  type MergeInputs,
+  mergeSettings,
+  withLaterProtections,
+} from '../../../src/features/recovery/core/merge-settings.ts'
 
 type Some = Partial<ClusterSettings>
 const setup = (configured: Some, settings: Some) => ({
@@ -52,6 +56,56 @@ describe('in a disaster recovery, the cluster settings', () => {
     const { wanted, missing } = merge({ k3s }, { k3s: { ...k3s, server, version: 'v1.36.3+k3s1' } }, { k3s })
     expect(wanted.k3s).toEqual({ ...k3s, server })
     expect(missing).toMatchObject([{ what: 'the setting distribution.version (v1.36.3+k3s1)' }])
+  })
+})
+
+describe('a disaster recovery', () => {
+  const [strict, relaxed] = [
+    { admission: 'approve', promote: 'founders' },
+    { admission: 'open', promote: 'any' },
+  ] as const
+
+  it.each([false, true])(
+    'does not relax admission or promotion, and names the commands (in place: %s)',
+    (isInPlace) => {
+      const { wanted, missing } = merge(strict, relaxed, strict, { isInPlace })
+      expect(wanted).toMatchObject(strict)
+      expect(missing.map(({ why }) => why).join()).toMatch(
+        /config set admission open.*config set promote any/,
+      )
+    },
+  )
+
+  it('closes admission as in the backup, even if the new cluster’s file opens it', () => {
+    expect(merge(strict, strict, relaxed).wanted).toMatchObject(strict)
+  })
+
+  it('reduces a key to read-only as in the backup, even if only the new cluster’s file lists it', () => {
+    const anna = [nodeId('anna')]
+    expect(merge({}, { readers: anna }, { operators: anna })).toEqual({
+      wanted: { ...CLUSTER, readers: anna },
+      missing: [],
+    })
+  })
+
+  it('from an older backup keeps the protections of the newest backup, and gains none of its keys', () => {
+    const [anna, ben, stolen, added, fresh] = ['anna', 'ben', 'stolen', 'added', 'fresh'].map(nodeId) as [
+      NodeId,
+      NodeId,
+      NodeId,
+      NodeId,
+      NodeId,
+    ]
+    const older = { ...CLUSTER, operators: [anna, ben, stolen] }
+    const newest = setup({}, { ...strict, operators: [anna, added], readers: [ben] })
+    expect(withLaterProtections({ ...older, operators: [...older.operators, fresh] }, older, newest)).toEqual(
+      {
+        ...CLUSTER,
+        ...strict,
+        operators: [anna, fresh],
+        readers: [ben],
+      },
+    )
   })
 })
 

@@ -25,7 +25,7 @@ interface FieldChange {
 }
 
 /** Precedes each key in a path. A dot would be ambiguous, because keys contain dots. */
-const PATH_SEPARATOR = '\0'
+export const PATH_SEPARATOR = '\0'
 /** The key of an extra field, which lists the names of a list's items in their order. */
 const ORDER_KEY = '(order)'
 /** A text with more changed lines is shown as replaced, because the comparison takes quadratic time. */
@@ -97,7 +97,7 @@ function isReordered({ from, to }: FieldChange): boolean {
 }
 
 /** Lists the scalars and empty maps in a value. A list's items go by their names, if each has a different one. */
-function flattenFields(value: unknown, path: string): [string, string][] {
+export function flattenFields(value: unknown, path: string): [string, string][] {
   const childFields = (key: unknown, child: unknown) => flattenFields(child, `${path}${PATH_SEPARATOR}${key}`)
   if (isRecord(value) && Object.keys(value).length > 0) {
     return Object.entries(value).flatMap(([key, child]) => childFields(key, child))
@@ -135,7 +135,8 @@ function fieldLines({ path, from, to }: FieldChange, hidden: HiddenValues): stri
 }
 
 /** Also recognises secrets by their form, such as a password in a URL. */
-const mentionsSecret = (text: string): boolean => SECRET_WORD.test(text) || redactSecrets(text) !== text
+export const mentionsSecret = (text: string): boolean =>
+  SECRET_WORD.test(text) || redactSecrets(text) !== text
 
 function formatValueLines(value: unknown, needsQuotes: boolean): string[] {
   if (value === undefined) return []

@@ -24,6 +24,8 @@ import { Progress } from './progress.ts'
 import {
   groupedLines,
   haltError,
+  inaccessibleSites,
+  offlineError,
   previewLines,
   refusalError,
   resultLines,
@@ -277,25 +279,49 @@ class FleetRun {
     }
   }
 
-  /** Denied access overrides `exitCode`, because CI jobs accept the codes for differences and for waiting reboots. */
   #report(sites: readonly SiteReport[], changed: boolean, exitCode: number): void {
-    const { denied } = this.#runner
-    const result = { ok: denied.length === 0, changed, sites, unplaced: this.#contextsWithoutWave }
+    const result = { changed, sites, unplaced: this.#contextsWithoutWave }
     if (!this.#options.json) {
       this.#context.print(resultLines(sites, changed).map(sanitizeIndentedLine).join('\n'))
     }
 
-    if (denied.length > 0) {
-      throw new CliError(
-        'MUSTER_E_SITES_DENIED',
-        `the folder cannot reach every site, because your key gives no access to ${denied.join(', ')}`,
-        `use a key that these sites authorize, or leave them out with --skip ${denied.join()}`,
-        result,
-      )
-    }
+    // CI jobs accept the codes for differences, waiting reboots and offline sites, so those must not hide the others.
+    const failure = { ok: false, ...result }
+    this.#requireAccess(failure)
+    if (!this.#options.dryRun) this.#requireComplete(sites, failure)
+    const unreached = [...sitesInState(sites, 'offline'), ...inaccessibleSites(sites)].map(({ name }) => name)
+    if (exitCode === EXIT.fine && unreached.length > 0) throw offlineError(unreached, failure)
 
-    if (this.#options.json) this.#context.printJson(result)
+    if (this.#options.json) this.#context.printJson({ ok: true, ...result })
     this.#context.setExitCode(exitCode)
+  }
+
+  #requireAccess(data: CliError['data']): void {
+    const { denied } = this.#runner
+    if (denied.length === 0) return
+    throw new CliError(
+      'MUSTER_E_SITES_DENIED',
+      `the folder cannot reach every site, because your key gives no access to ${denied.join(', ')}`,
+      `use a key that these sites authorize, or leave them out with --skip ${denied.join()}`,
+      data,
+    )
+  }
+
+  /** Throws if a revocation is missing, or if a site lacks a part of the folder that waiting will not bring. */
+  #requireComplete(sites: readonly SiteReport[], data: CliError['data']): void {
+    // A site that waits for its window is reported as `scheduled`, even if it lacks another part too.
+    const names = new Set([
+      ...sitesInState(sites, 'blocked', 'failed').map(({ name }) => name),
+      ...this.#sites.filter(({ omittedParts }) => omittedParts.size > 0).map(({ name }) => name),
+    ])
+    const problems = [
+      this.#urgentChanges.unrevoked()?.text ?? [],
+      names.size === 0 ? [] : `these sites are blocked or have failed: ${[...names].join(', ')}`,
+    ].flat()
+    if (problems.length === 0) return
+
+    const hint = 'fix the cause at each site, and run the command again'
+    throw new CliError('MUSTER_E_SITES_INCOMPLETE', problems.join('; '), hint, data)
   }
 
   #reports(): SiteReport[] {

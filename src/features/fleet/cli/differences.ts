@@ -2,8 +2,7 @@
  * Compares a site's settings, sealed settings and image with the folder, using the code and the guards of the
  * single-site commands.
  */
-import { isDeepStrictEqual } from 'node:util'
-import { RESET_NOTE, refuseForeignToken, settingsFromFiles } from '../../../cli/config/apply.ts'
+import { refuseForeignToken } from '../../../cli/config/apply.ts'
 import {
   buildSettingsCommand,
   type ChangeOptions,
@@ -11,11 +10,13 @@ import {
   refuseFixedKeys,
   sendSettings,
 } from '../../../cli/config/change-settings.ts'
+import { type PruneOption, RESET_NOTE, settingsFromFiles } from '../../../cli/config/from-files.ts'
 import { diffSettings, settingChangeLines } from '../../../cli/config/settings-diff.ts'
 import { requireAccepted } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { fetchKeyRecords, refuseLockout } from '../../../cli/operator/allowed-keys.ts'
+import { refuseLockout } from '../../../cli/operator/allowed-keys.ts'
+import { findRestoredAccess } from '../../../cli/operator/restored-access.ts'
 import type { PlannedUpgrade } from '../../../cli/rollout/plan-upgrade.ts'
 import { resolveTarget } from '../../../cli/rollout/resolve-target.ts'
 import { dryRunUpgrade, startUpgrade } from '../../../cli/rollout/start-upgrade.ts'
@@ -24,7 +25,7 @@ import { PLAIN_SETTINGS, SETTINGS } from '../../../core/base/setting-keys.ts'
 import { type ClusterSettings, formatAuthorizedKeys } from '../../../core/base/settings.ts'
 import { applySettingsChange } from '../../../core/plan/commands.ts'
 import { DEFAULT_ROLLOUT_POLICY } from '../../../core/plan/os.ts'
-import { authorizedAmong, withoutKeys } from '../../../core/plan/revoked-keys.ts'
+import { withoutKeys } from '../../../core/plan/revoked-keys.ts'
 import { levelOfSealed, type SealedName } from '../../../core/plan/sealed-settings.ts'
 import { rolloutOutcome } from '../../../core/status/rollout-outcome.ts'
 import { osRolloutOf, type StatusDocument } from '../../../core/status/status.ts'
@@ -37,7 +38,7 @@ import type { Part } from '../core/parts.ts'
 import type { SiteProblem } from '../core/site-state.ts'
 import type { DesiredSite } from './folder.ts'
 
-export interface FleetOptions extends ChangeOptions, TemporaryOption {
+export interface FleetOptions extends ChangeOptions, PruneOption, TemporaryOption {
   readonly timeout?: number
   readonly retry?: true
   readonly deleteVolumes?: true
@@ -92,7 +93,8 @@ export const formatLevelProblem = (key: string, level: number): SiteProblem => (
 
 /**
  * Returns the settings that stay as they are, although the folder sets them: those above the site's format level, and
- * all keys if the folder lists a revoked one. Such a folder would also remove the key's replacement.
+ * those that would restore access. One such key holds back all keys, because the folder would also remove its
+ * replacement.
  */
 async function omittedSettings(
   site: Site,
@@ -112,16 +114,20 @@ async function omittedSettings(
     omitted.push(name)
   }
 
-  const [revoked] = authorizedAmong(
+  for (const { setting, message, hint } of await findRestoredAccess(
+    current,
     desired,
-    (await fetchKeyRecords(context.connect(options), status)).revoked,
-  )
-  if (revoked === undefined) return omitted
-  site.omit('keys', {
-    reason: `no keys are changed, because the folder lists the revoked key ${revoked}`,
-    hint: 'remove the key from `operators`. If it is safe, `muster operator add KEY` lifts the revocation',
-  })
-  return [...omitted, 'operators', 'readers']
+    context.connect(options),
+  )) {
+    if (setting === 'operators') {
+      site.omit('keys', { reason: `no keys are changed, because the folder ${message}`, hint })
+      omitted.push('operators', 'readers')
+    } else {
+      site.omit('settings', { reason: `a setting is left out, because the folder ${message}`, hint })
+      omitted.push(setting)
+    }
+  }
+  return omitted
 }
 
 export const compareSettings: ComparePart = async (site, status) => {
@@ -132,10 +138,13 @@ export const compareSettings: ComparePart = async (site, status) => {
   if (settingsFiles.token !== null) await refuseForeignToken(settingsFiles.token, options, context)
   const { settings: current } = await context.connect(options).settings()
 
-  // --allow-downgrade only permits a version that the folder names. It does not reset an omitted one.
-  const fromFiles = settingsFromFiles(current, settingsFiles, {})
+  const fromFiles = settingsFromFiles(current, settingsFiles, options)
+  if (fromFiles.keptKeys.length > 0) {
+    site.note(`settings that the folder does not set, and that stay: ${fromFiles.keptKeys.join(', ')}`)
+  }
+
   const currentWithoutRevoked = withoutKeys(current, revoked)
-  const listedWithoutRevoked = withoutKeys(fromFiles.wanted, revoked)
+  const listedWithoutRevoked = withoutKeys(fromFiles.desired, revoked)
   const omitted = await omittedSettings(site, status, currentWithoutRevoked, listedWithoutRevoked)
   const desired = applySettingsChange(
     listedWithoutRevoked,
@@ -145,11 +154,7 @@ export const compareSettings: ComparePart = async (site, status) => {
   const changes = diffSettings(currentWithoutRevoked, desired, secrets)
   if (changes.length === 0) return null
 
-  const requestedChanges = diffSettings(currentWithoutRevoked, withoutKeys(fromFiles.kept, revoked), secrets)
-  // A reset is a change that results only from a key that the folder omits.
-  const resets = changes.filter(
-    (change) => !requestedChanges.some((other) => isDeepStrictEqual(other, change)),
-  )
+  const resets = changes.filter(({ key }) => fromFiles.resetKeys.includes(key))
   const newKeys = formatAuthorizedKeys(desired).filter(
     (key) => !formatAuthorizedKeys(currentWithoutRevoked).includes(key),
   )

@@ -1,7 +1,7 @@
-/** Implements `muster sites init`, which writes a folder that describes the sites as they are. */
+/** Implements `muster sites init`, which writes a folder that describes the sites as they are, without secrets. */
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { Document, isCollection, stringify, visit } from 'yaml'
+import { Document, isCollection, visit } from 'yaml'
 import type { Context, JsonOption } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { toFailure } from '../../../cli/framework/failure.ts'
@@ -10,7 +10,7 @@ import { readContexts } from '../../../cli/sites/contexts-file.ts'
 import { existingContextsPath } from '../../../cli/sites/contexts-path.ts'
 import { clusterKeys } from '../../../config/cluster/cluster-keys.ts'
 import { chartOfManifest } from '../../../config/manifest/chart-manifest.ts'
-import { containsSecrets } from '../../../config/reading/secrecy.ts'
+import { hasValues } from '../../../config/manifest/helm-values.ts'
 import { readClusterFiles } from '../../../config.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { withDefaults } from '../../../core/base/setting-keys.ts'
@@ -19,6 +19,8 @@ import { NoDaemonError } from '../../../host/api/errors.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import { HISTORY_ROUTES } from '../../apps/api.ts'
+import { isSiteUnreachable } from './problems.ts'
+import { findSecretInChart, findSecretInManifest, isSecretSetting } from './secret-scan.ts'
 import {
   sharedApps,
   sharedSettings,
@@ -32,8 +34,6 @@ interface SiteSnapshot {
   readonly name: string
   readonly network: string
   readonly settings: YamlMap
-  /** A file with the `distribution` settings, if they contain secrets. */
-  readonly secretSettings: string | null
   readonly apps: Readonly<Record<string, YamlMap>>
 }
 
@@ -68,6 +68,7 @@ export async function initFolder(folder: string, options: JsonOption, context: C
   const files = new FolderFiles()
 
   const warnings = [...invalidContexts].map(([name, { message }]) => `${name} is left out: ${message}`)
+  const offlineNames: string[] = []
   const limit = limitConcurrency(CONCURRENT_READS_MAX)
   const reads = [...validContexts].map(async ([name, saved]) => {
     const warn = (text: string): void => void warnings.push(`${name}: ${text}`)
@@ -76,15 +77,13 @@ export async function initFolder(folder: string, options: JsonOption, context: C
     } catch (error) {
       if (toFailure(error) === null) throw error
       warnings.push(`${name} is left out: ${errorText(error)}`)
+      if (isSiteUnreachable(error)) offlineNames.push(name)
       return []
     }
   })
   const sites = (await Promise.all(reads)).flat()
   await connections.save(contextsPath)
 
-  if (files.contents.size > 0) {
-    warnings.push('encrypt the files that contain secrets with SOPS before you commit them')
-  }
   for (const warning of warnings) context.printNote(`warning: ${warning}`)
   if (sites.length === 0) throw new NoDaemonError('no site is reachable', 'see `muster sites`')
 
@@ -94,10 +93,25 @@ export async function initFolder(folder: string, options: JsonOption, context: C
     withWriteError(path, () => writeFileSync(path, content, { mode: 0o600 }))
   }
 
-  if (options.json) return context.printJson({ ok: true, sites: sites.map(({ name }) => name), warnings })
-  context.print(
-    `Wrote ${join(folder, 'fleet.yaml')}. Review its waves, and run \`muster sites apply ${folder} --dry-run\`.`,
+  if (!options.json) {
+    context.print(
+      `Wrote ${join(folder, 'fleet.yaml')}. Review its waves, and run \`muster sites apply ${folder} --dry-run\`.`,
+    )
+  }
+
+  const result = { sites: sites.map(({ name }) => name), warnings }
+  const missingNames = [...invalidContexts.keys(), ...validContexts.keys()].filter(
+    (name) => !result.sites.includes(name),
   )
+  if (missingNames.length > 0) {
+    throw new CliError(
+      missingNames.length === offlineNames.length ? 'MUSTER_E_SITES_OFFLINE' : 'MUSTER_E_SITES_INCOMPLETE',
+      `the folder lacks ${missingNames.join(', ')}`,
+      'add these sites to fleet.yaml, or write a new folder when `muster sites` reaches them',
+      { ok: false, ...result },
+    )
+  }
+  if (options.json) context.printJson({ ok: true, ...result })
 }
 
 function withWriteError<T>(path: string, use: () => T): T {
@@ -120,47 +134,49 @@ async function snapshotSite(name: string, files: FolderFiles, context: Context):
       (keptVersion) => keptVersion.sha256 === sha256,
     )
     const text = version && (await routes.appManifest({ app, number: version.number })).text
-    const entry = text ? appEntry(app, text, name, files) : null
-    if (entry !== null) {
-      apps[app] = entry
-    } else {
-      context.printNote(`the app ${app} is left out, because a folder cannot reproduce its present version`)
-    }
+    const entry = text ? appEntry(app, text, name, files) : NOT_REPRODUCIBLE
+    if (typeof entry === 'string') context.printNote(`the app ${app} is left out, because ${entry}`)
+    else apps[app] = entry
   }
 
   const { distribution, ...otherSettings } = clusterKeys(settings, (value) => value)
   const { manifests: _, ...distributionSettings }: YamlMap = Object(distribution)
-  const hasSecrets = settings.k3s !== null && [settings.k3s.server, settings.k3s.agent].some(containsSecrets)
-  if (!hasSecrets) {
-    return {
-      name,
-      network,
-      apps,
-      settings: { ...otherSettings, distribution: distributionSettings },
-      secretSettings: null,
-    }
-  }
-
-  const text = stringify({ muster: { distribution: distributionSettings } })
-  const secretSettings = files.add('settings/secret', name, '.yaml', text)
-  return { name, network, apps, settings: otherSettings, secretSettings }
+  const publicSettings = withoutSecretSettings(distributionSettings, 'distribution', context)
+  return { name, network, apps, settings: { ...otherSettings, distribution: publicSettings } }
 }
 
-/** Returns null if reading the files back would give another manifest. A folder's files always get Unix line endings. */
-function appEntry(app: string, text: string, site: string, files: FolderFiles): YamlMap | null {
+/** A site keeps the settings that the folder omits. */
+function withoutSecretSettings(settings: YamlMap, section: string, context: Context): YamlMap {
+  const entries = Object.entries(settings).flatMap(([key, value]) => {
+    if (key === 'agent') return [[key, withoutSecretSettings(Object(value), `${section}.${key}`, context)]]
+    if (!isSecretSetting(key, value)) return [[key, value]]
+
+    context.printNote(`the setting ${section}.${key} is left out, because it may contain a secret`)
+    return []
+  })
+  return Object.fromEntries(entries)
+}
+
+const NOT_REPRODUCIBLE = 'a folder cannot reproduce its present version'
+const ENCRYPTION_HINT = 'encrypt its files with SOPS, and add it to the folder'
+
+/** Returns the app's entry, or the reason why it is left out. A folder's files always get Unix line endings. */
+function appEntry(app: string, text: string, site: string, files: FolderFiles): YamlMap | string {
   const chart = chartOfManifest(app, text)
   if (chart === null) {
-    return text.includes('\r\n') ? null : { source: files.add(`apps/${app}`, site, '.yaml', text) }
+    const secret = findSecretInManifest(text)
+    if (secret !== null) return `${secret}: ${ENCRYPTION_HINT}`
+    return text.includes('\r\n')
+      ? NOT_REPRODUCIBLE
+      : { source: files.add(`apps/${app}`, site, '.yaml', text) }
   }
+
   const { source, namespace, timeout, values } = chart
-  if ('chart' in source || timeout !== undefined || values.join().includes('\r\n')) return null
-  return {
-    source: files.add(`charts/${app}`, site, '.tgz', source),
-    namespace,
-    values: values.map((valuesText, index) =>
-      files.add(`values/${app}-${index + 1}`, site, '.yaml', valuesText),
-    ),
-  }
+  if ('chart' in source || timeout !== undefined) return NOT_REPRODUCIBLE
+  // The cluster keeps all values in a Secret, and nothing tells which of them are confidential.
+  if (hasValues(values))
+    return 'its Helm values may be secret: add it to the folder, and encrypt secret values with SOPS'
+  return findSecretInChart(source) ?? { source: files.add(`charts/${app}`, site, '.tgz', source), namespace }
 }
 
 function defaultSettings(): YamlMap {
@@ -173,11 +189,10 @@ function formatFleetFile(sites: readonly SiteSnapshot[]): string {
   const settings = sharedSettings(sites.map((site) => site.settings)) ?? {}
   const apps = sharedApps(sites.map((site) => site.apps)) ?? {}
 
-  const entries = sites.flatMap(({ name, network, secretSettings, ...site }) => {
-    const inline = siteSpecificSettings(site.settings, settings, defaults)
+  const entries = sites.flatMap(({ name, network, ...site }) => {
     const entry = {
       network: network === name ? undefined : network,
-      settings: secretSettings === null ? inline : [inline ?? [], secretSettings].flat(),
+      settings: siteSpecificSettings(site.settings, settings, defaults),
       apps: siteSpecificApps(site.apps, apps),
     }
     return Object.values(entry).some(Boolean) ? [[name, entry] as const] : []

@@ -2,9 +2,11 @@
  * Compares a site's revocations and key labels with the folder. A site remembers revoked keys, and authorizes them
  * again only if a command reinstates them (rule 29 of docs/protocol.md).
  */
-import { settingsFromFiles } from '../../../cli/config/apply.ts'
 import { sendSettings } from '../../../cli/config/change-settings.ts'
-import { fetchKeyRecords, refuseLockout } from '../../../cli/operator/allowed-keys.ts'
+import { settingsFromFiles } from '../../../cli/config/from-files.ts'
+import { refuseLockout } from '../../../cli/operator/allowed-keys.ts'
+import { fetchKeyRecords, keysToRevoke } from '../../../cli/operator/key-records.ts'
+import { findRestoredAccess } from '../../../cli/operator/restored-access.ts'
 import { FIELD_LEVELS, supportsField } from '../../../core/base/levels.ts'
 import { labelsOfKeys } from '../../../core/plan/key-labels.ts'
 import { authorizedAmong, REVOKED_KEYS_MAX, withoutKeys } from '../../../core/plan/revoked-keys.ts'
@@ -21,20 +23,17 @@ export const compareRevoked: ComparePart = async (
   const client = context.connect(options)
   const { settings: current } = await client.settings()
   const stillAuthorized = authorizedAmong(current, revoked)
-  const { revoked: recorded } = await fetchKeyRecords(client, status)
-  const unrecorded = [...new Set([...stillAuthorized, ...revoked])].filter((key) => !recorded.includes(key))
-
-  const canRecord = supportsField(status.cluster, 'plan.revokedKeys')
-  const keysToRecord = canRecord ? unrecorded.slice(0, REVOKED_KEYS_MAX - recorded.length) : []
-  if (!canRecord) {
-    note('an older folder can authorize revoked keys again, until you run `muster sites raise-level`')
-  } else if (keysToRecord.length < unrecorded.length) {
+  const records = await fetchKeyRecords(client, status)
+  const keysToRecord = keysToRevoke([...stillAuthorized, ...revoked], records)
+  if (!records.canRevoke) {
+    note('the site cannot remember revoked keys until you run `muster sites raise-level`')
+  } else if (revoked.some((key) => !records.revoked.includes(key) && !keysToRecord.includes(key))) {
     note(`the site cannot remember more than ${REVOKED_KEYS_MAX} revoked keys`)
   }
   if (stillAuthorized.length + keysToRecord.length === 0) return null
 
   const desired = withoutKeys(current, revoked)
-  const keyChanges = keysToRecord.length === 0 ? {} : { revoke: keysToRecord }
+  const keyChanges = { revoke: keysToRecord }
   return {
     lines: [...new Set([...stillAuthorized, ...keysToRecord])].map(
       (key) => `the key ${key} would be revoked`,
@@ -59,10 +58,11 @@ export const compareLabels: ComparePart = async (site, status) => {
   const { settings: current } = await client.settings()
   const records = await fetchKeyRecords(client, status)
   const desired = withoutKeys(
-    files === null ? current : settingsFromFiles(current, files, {}).wanted,
+    files === null ? current : settingsFromFiles(current, files, {}).desired,
     site.revoked,
   )
-  if (authorizedAmong(desired, records.revoked).length > 0) return null
+  const restoredAccess = await findRestoredAccess(current, desired, client)
+  if (restoredAccess.some(({ setting }) => setting === 'operators')) return null
 
   const labels = labelsOfKeys(desired, site.labels).filter(
     ({ key, label }) => !records.labels.some((recorded) => recorded.key === key && recorded.label === label),

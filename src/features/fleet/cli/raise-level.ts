@@ -8,7 +8,7 @@ import {
 import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { didYouMeanHint } from '../../../cli/framework/did-you-mean.ts'
-import { UsageError } from '../../../cli/framework/errors.ts'
+import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { SiteConnections } from '../../../cli/sites/connections.ts'
 import { readContexts } from '../../../cli/sites/contexts-file.ts'
 import { existingContextsPath } from '../../../cli/sites/contexts-path.ts'
@@ -19,7 +19,7 @@ import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import { matchesPattern } from '../core/selection.ts'
 import { isSiteUnreachable, toSiteProblem } from './problems.ts'
 import { formatStateCounts } from './progress.ts'
-import { groupedLines } from './report.ts'
+import { groupedLines, offlineError } from './report.ts'
 import { CONCURRENT_READS_MAX } from './waves.ts'
 
 interface SiteLevel {
@@ -64,9 +64,30 @@ export async function raiseLevels(
   }
 
   const sites = await Promise.all(checkedSites.map((site) => ('send' in site ? limit(site.send) : site)))
-  if (options.json) return context.printJson({ ok: true, sites })
-  for (const { name, reason } of sites) if (reason !== null) context.print(sanitizeText(`${name}: ${reason}`))
-  context.print(formatStateCounts(sites.map(({ state }) => state)))
+  report(sites, options, context)
+}
+
+function report(sites: readonly SiteLevel[], { json }: CommandOptions, context: Context): void {
+  if (!json) {
+    for (const { name, reason } of sites)
+      if (reason !== null) context.print(sanitizeText(`${name}: ${reason}`))
+    context.print(formatStateCounts(sites.map(({ state }) => state)))
+  }
+
+  const namesIn = (state: SiteLevel['state']): string[] =>
+    sites.filter((site) => site.state === state).map(({ name }) => name)
+
+  const [refused, offline] = [namesIn('refused'), namesIn('offline')]
+  if (refused.length > 0) {
+    throw new CliError(
+      'MUSTER_E_SITES_INCOMPLETE',
+      `the format level was not raised at ${[...refused, ...offline].join(', ')}`,
+      'fix the cause at each site, and run the command again',
+      { ok: false, sites },
+    )
+  }
+  if (offline.length > 0) throw offlineError(offline, { ok: false, sites })
+  if (json) context.printJson({ ok: true, sites })
 }
 
 function selectSites(names: readonly string[], patterns: readonly string[]): string[] {

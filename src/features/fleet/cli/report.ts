@@ -26,7 +26,7 @@ export const sitesInState = (sites: readonly SiteReport[], ...states: SiteReport
   sites.filter(({ state }) => states.includes(state))
 
 /** The sites that a run has skipped, although they were selected. */
-const inaccessibleSites = (sites: readonly SiteReport[]): SiteReport[] =>
+export const inaccessibleSites = (sites: readonly SiteReport[]): SiteReport[] =>
   sitesInState(sites, 'skipped').filter(({ reason }) => reason !== null)
 
 const formatStates = (sites: readonly SiteReport[]): string =>
@@ -85,6 +85,14 @@ export const refusalError = (sites: readonly SiteReport[]): CliError =>
     { sites },
   )
 
+export const offlineError = (names: readonly string[], data: CliError['data']): CliError =>
+  new CliError(
+    'MUSTER_E_SITES_OFFLINE',
+    `these sites were not reached: ${names.join(', ')}`,
+    'run the command again when `muster sites` shows that they are online',
+    data,
+  )
+
 const CONTINUE_HINT = 'leave it out with --skip NAME, or allow failures with `max_failed`'
 const OFFLINE_REASONS = {
   lost: 'may have been online in the last 24 hours',
@@ -126,7 +134,7 @@ export function haltError(halt: Halt & { wave: string }, sites: readonly SiteRep
       return haltedError(
         sitesInState(members, 'failed').map(problemLine),
         halt.canRevert
-          ? `to go back, revert the folder, list any app that the release added under \`retire\`, and run the command again. If the site is the cause, ${CONTINUE_HINT}`
+          ? `to go back, revert the folder, list any app that the release added under \`retire\`, and run the command again, with --prune if the release added a setting. If the site is the cause, ${CONTINUE_HINT}`
           : `fix the cause at each site, ${CONTINUE_HINT}`,
       )
   }

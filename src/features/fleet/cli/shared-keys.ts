@@ -38,16 +38,8 @@ export const siteSpecificSettings = (
     return isDeepStrictEqual(value, shared[key] ?? defaults[key]) ? undefined : value
   })
 
-/** A site's entry can leave an app out or replace its source, but its Helm values would add to the shared ones. */
 export const sharedApps = (sites: readonly YamlMap[]): YamlMap | undefined =>
-  mapKeys(sites, (name) => {
-    const entries = sites.map((site) => site[name])
-    const majorityEntry = majorityValue(entries)
-    const hasVariants = entries.some(
-      (entry) => entry !== undefined && !isDeepStrictEqual(entry, majorityEntry),
-    )
-    return hasVariants && isRecord(majorityEntry) && 'values' in majorityEntry ? undefined : majorityEntry
-  })
+  mapKeys(sites, (name) => majorityValue(sites.map((site) => site[name])))
 
 export const siteSpecificApps = (apps: YamlMap, shared: YamlMap): YamlMap | undefined =>
   mapKeys([apps, shared], (name) =>

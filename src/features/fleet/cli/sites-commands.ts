@@ -22,9 +22,10 @@ The command keeps no local state. After an interruption, run it again from any c
 JSON output: {"ok", "changed", "sites": [{"name", "wave", "state", "differences", "notes", "changed", "reason",
 "hint"}], "unplaced"}. The error of a failed wave also has "sites".
 
-Exit codes: 0 success, even if sites are offline, 1 a wave failed, 2 usage error or a mistake in the folder, 3 the
+Exit codes: 0 every selected site has the release, 1 a wave failed, 2 usage error or a mistake in the folder, 3 the
 first wave is offline, 4 --dry-run found differences, 5 --exit-if-scheduled left reboots waiting, 6 the key gives no
-access to some sites (instead of 0, 4 or 5).
+access to some sites, 7 some sites are offline or have no context, 8 a revoked key may still work at a site, or a site
+is blocked or has failed. If several apply, the order is 6, 8, then 4 or 5, then 7.
 
 Examples:
   muster sites apply fleet/ --dry-run --diff
@@ -32,11 +33,13 @@ Examples:
 
 const INIT_HELP = `
 The folder describes the settings and apps that each reachable site has now, so its dry run shows no change. It names no
-system image, bucket, webhook or heartbeat. The files of apps may contain Secrets: encrypt them with SOPS before you commit them.
+system image, bucket, webhook or heartbeat. Apps and settings that may contain a secret are left out, and named in a
+warning. They stay unchanged at the sites. Add them to the folder as files that are encrypted with SOPS.
 
 JSON output: {"ok", "sites": […], "warnings": […]}.
 
-Exit codes: 0 success, 1 failure, 2 usage error, 3 no site is reachable.`
+Exit codes: 0 the folder has every site, 1 failure, 2 usage error, 3 no site is reachable, 7 the folder lacks sites
+that are offline, 8 it lacks a site for another reason.`
 
 const RAISE_HELP = `
 Each site gets the highest level that all its machines support, after the checks of \`muster level raise\`. The other
@@ -44,7 +47,8 @@ sites are listed with the reason. Raising a level cannot be undone.
 
 JSON output: {"ok", "sites": [{"name", "state", "reason"}]}. "state" is raised, current, refused or offline.
 
-Exit codes: 0 success, even if some sites were not raised, 1 cancelled, 2 usage error.`
+Exit codes: 0 every site was raised or is current, 1 cancelled, 2 usage error, 7 some sites are offline, 8 a site
+refused (instead of 7).`
 
 const collectNames = (value: string, names: readonly string[] = []): string[] => [
   ...names,
@@ -75,6 +79,7 @@ export function addSitesCommands(sites: Command, context: Context): void {
     )
     .option('--exit-if-scheduled', 'exit with 5 instead of waiting for a maintenance window')
     .option('--accept-downtime', 'allow reboots and restarts at sites with fewer than three servers')
+    .option('--prune', 'reset the cluster settings that the folder omits')
     .option('--retry', 'roll out the image even where it has already failed')
     .option('--delete-volumes', 'allow changes to an app that may delete its volumes')
   withDowngradeOption(withOwnKeyOption(withVolumeBackupOption(withTemporaryOption(apply))))

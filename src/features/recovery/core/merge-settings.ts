@@ -2,12 +2,15 @@
  * Merges a backup's cluster settings into a new cluster during disaster recovery. The backup's value wins, unless the
  * user has changed that setting compared with the original cluster's configuration file.
  */
+import { nodeId } from '../../../core/base/ids.ts'
 import { SETTINGS, type SettingName } from '../../../core/base/setting-keys.ts'
 import {
   type ClusterSettings,
   formatAuthorizedKeys,
   parseAuthorizedKeys,
 } from '../../../core/base/settings.ts'
+import { POLICY_NAMES, relaxedPolicies, removedKeys, STRICT_POLICIES } from '../../../core/plan/access.ts'
+import { withoutKeys } from '../../../core/plan/revoked-keys.ts'
 import { agreeOnSetting, type ClusterSetup, differingSettings, settingOf } from '../../backups/core/setup.ts'
 
 /** A setting, key, image, volume or app that disaster recovery has not restored, with the reason. */
@@ -43,10 +46,17 @@ export function mergeSettings(inputs: MergeInputs): { wanted: ClusterSettings; m
   const { savedSetup, current } = inputs
   const { keys, missing } = mergeKeys(inputs)
   const { readers: _, ...otherFields } = current.settings
-  let desired: ClusterSettings = { ...otherFields, ...parseAuthorizedKeys(keys) }
+  let desired = withStricterPolicies({ ...otherFields, ...parseAuthorizedKeys(keys) }, savedSetup.settings)
+  for (const name of relaxedPolicies(current.settings, savedSetup.settings)) {
+    const value = savedSetup.settings[name]
+    missing.push({
+      what: `the setting ${name} (${value})`,
+      why: `a recovery does not relax it; if that is intended, run \`muster config set ${name} ${value}\``,
+    })
+  }
 
   for (const name of differingSettings(savedSetup.settings, current.settings)) {
-    if (name === 'operators' || name === 'readers') continue
+    if (name === 'operators' || name === 'readers' || name in STRICT_POLICIES) continue
     const value = settingOf(savedSetup.settings, name)
     // If the backup lacks a setting that was introduced in a later release, keep the new cluster's value.
     if (value === undefined && SETTINGS[name].newClusterDefault) continue
@@ -57,6 +67,36 @@ export function mergeSettings(inputs: MergeInputs): { wanted: ClusterSettings; m
     else missing.push({ what, why: obstacle })
   }
   return { wanted: desired, missing }
+}
+
+/**
+ * Takes away the access that the lost cluster no longer gave when it made a later backup. This adds no access, because
+ * the user has chosen not to restore that backup.
+ */
+export function withLaterProtections(
+  settings: ClusterSettings,
+  restored: ClusterSettings | undefined,
+  later: ClusterSetup,
+): ClusterSettings {
+  const earlierSettings = [restored ?? [], later.configured].flat()
+  const removed = earlierSettings.flatMap((earlier) => removedKeys(earlier, later.settings))
+  const { operators, readers = [], ...otherFields } = withoutKeys(settings, removed)
+  const demoted = operators.filter((key) => later.settings.readers?.includes(key))
+
+  const keys = {
+    operators: operators.filter((key) => !demoted.includes(key)),
+    readers: [...readers, ...demoted],
+  }
+  return withStricterPolicies(
+    { ...otherFields, ...parseAuthorizedKeys(formatAuthorizedKeys(keys)) },
+    later.settings,
+  )
+}
+
+/** Closes admission and limits promotion if `other` does. */
+function withStricterPolicies(settings: ClusterSettings, other: ClusterSettings): ClusterSettings {
+  const names = POLICY_NAMES.filter((name) => other[name] === STRICT_POLICIES[name])
+  return { ...settings, ...Object.fromEntries(names.map((name) => [name, other[name]])) }
 }
 
 function obstacleTo(name: SettingName, inputs: MergeInputs): string | null {
@@ -86,10 +126,15 @@ function mergeKeys(inputs: MergeInputs) {
 
   // Drop operator keys that are in the lost cluster's configuration file but not in its backup. Those keys were
   // revoked, and must not become valid again just because the new cluster reuses that file.
-  const keys = currentKeys.filter((key) => isInPlace || backupKeys.includes(key) || !inOldFile.includes(key))
+  // A key that the backup has as a read-only key is reduced to that, whichever file lists it as an operator.
+  const keys = isInPlace
+    ? [...currentKeys]
+    : currentKeys
+        .map((key) => (savedSetup.settings.readers?.includes(key) ? nodeId(`reader:${key}`) : key))
+        .filter((key) => backupKeys.includes(key) || !inOldFile.includes(key))
 
   const missing: UnrestoredItem[] = []
-  for (const key of backupKeys.filter((candidate) => !currentKeys.includes(candidate))) {
+  for (const key of backupKeys.filter((candidate) => !keys.includes(candidate))) {
     const id = key.replace('reader:', '')
     const wasRemoved =
       (inAnyFile.includes(key) && isExplicit('operators', inputs)) ||
