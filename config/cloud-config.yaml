@@ -2,7 +2,7 @@
 # cloud-init user data for an image that includes the muster package. Use the same file for all machines. For an image
 # without the package, see `muster user-data`. For Kairos, use kairos/cloud-config.yaml.
 #
-# This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
+# Replace the placeholder `muster1…` with a new token, and use the same token on all machines:
 #     muster token new --expect 3 --network shop-12
 users:
   - name: admin
@@ -13,7 +13,7 @@ write_files:
     permissions: "0600"
     content: |
       muster:
-        token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
+        token: muster1…
 # With this command, an error in the configuration also fails `cloud-init status`.
 runcmd:
   - systemctl enable --now muster

@@ -1,9 +1,9 @@
 # Runs only etcd on the mesh, for programs that need a datastore without Kubernetes.
 #
-# This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
+# Replace the placeholder `muster1…` with a new token, and use the same token on all machines:
 #     muster token new --expect 3 --network shop-12
 muster:
-  token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
+  token: muster1…
   distribution:
     kind: etcd
     # Servers run /usr/bin/etcd (Debian: etcd-server), unless `download` specifies a release archive. One machine

@@ -1,9 +1,9 @@
 # Runs k0s instead of k3s. Servers become controllers, and agents become workers. muster handles the join tokens.
 #
-# This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
+# Replace the placeholder `muster1…` with a new token, and use the same token on all machines:
 #     muster token new --expect 3 --network shop-12
 muster:
-  token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
+  token: muster1…
   distribution:
     kind: k0s
     # Before v1.35.5, the first controller loses quorum if the second fails while joining. If you have ARMv7 machines,

@@ -1,9 +1,9 @@
 # Runs one k3s release on all machines, downloads it only once, and shows commonly used settings.
 #
-# This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
+# Replace the placeholder `muster1…` with a new token, and use the same token on all machines:
 #     muster token new --expect 3 --network shop-12
 muster:
-  token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
+  token: muster1…
   # An operator must admit each new machine with `muster node approve NAME`.
   admission: approve
   # Any agent may replace a lost server.

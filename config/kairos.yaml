@@ -7,7 +7,8 @@
 # `muster token new --expect 1 --network NAME`. Installation by QR code is not supported. Neither is SSH access through
 # `agent.recovery`.
 #
-# This token from `kairosctl generate-token` is a public example. Do not use it.
+# Replace the placeholder `muster1…` with a token from `kairosctl generate-token`, or with a new token of muster:
+#     muster token new --expect 3 --network shop-12
 hostname: node-{{ trunc 4 .MachineID }}
 users:
   - {name: kairos, groups: [admin]}
@@ -26,4 +27,4 @@ p2p:
   minimum_nodes: 3
   # The number of servers in addition to the first server, so three in total.
   auto: {ha: {enable: true, master_nodes: 2}}
-  network_token: "b3RwOgogIGRodDoKICAgIGludGVydmFsOiA5MjIzMzcyMDM2ODU0Nzc1ODA3CiAgICBrZXk6IGFuRXhhbXBsZVRoYXRFdmVyeW9uZUtub3dzRGh0eHh4eHh4eHh4eHh4eHgKICAgIGxlbmd0aDogNDMKICBjcnlwdG86CiAgICBpbnRlcnZhbDogOTIyMzM3MjAzNjg1NDc3NTgwNwogICAga2V5OiBhbkV4YW1wbGVUaGF0RXZlcnlvbmVLbm93c0NyeXB0b3h4eHh4eHh4eHh4CiAgICBsZW5ndGg6IDQzCnJvb206IGFuRXhhbXBsZVRoYXRFdmVyeW9uZUtub3dzUm9vbXh4eHh4eHh4eHh4eHgKcmVuZGV6dm91czogYW5FeGFtcGxlVGhhdEV2ZXJ5b25lS25vd3NSZW5kZXp2b3VzeHh4eHh4eAptZG5zOiBhbkV4YW1wbGVUaGF0RXZlcnlvbmVLbm93c01kbnN4eHh4eHh4eHh4eHh4Cm1heF9tZXNzYWdlX3NpemU6IDIwOTcxNTIwCg=="
+  network_token: muster1…

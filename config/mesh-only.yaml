@@ -1,7 +1,7 @@
 # Runs only the mesh, which gives every machine a fixed IP address and encrypted connections to all other machines.
 #
-# This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
+# Replace the placeholder `muster1…` with a new token, and use the same token on all machines:
 #     muster token new --expect 3 --network shop-12
 muster:
-  token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
+  token: muster1…
   distribution: {kind: none}

@@ -2,10 +2,10 @@
 # computer, `muster bundle make offline.yaml` packs the downloads into one file. At the site, run `muster bundle load`
 # on one machine, which shares the files with the others. See docs/restricted-networks.md.
 #
-# This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
+# Replace the placeholder `muster1…` with a new token, and use the same token on all machines:
 #     muster token new --expect 3 --network shop-12
 muster:
-  token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
+  token: muster1…
   distribution:
     version: v1.33.10+k3s1
     download:

@@ -2,7 +2,7 @@
 # them the token that `muster token pin` prints there. With the unpinned token, a machine that cannot reach the first
 # machine forms its own cluster.
 #
-# This token is a public example, and muster warns about it. Create your own token:
+# Replace the placeholder `muster1…` with a new token:
 #     muster token new --expect 1 --network home
 muster:
-  token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecP61ouHDsLcj49nTf3
+  token: muster1…

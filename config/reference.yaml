@@ -13,12 +13,12 @@
 # vpn.cidr and distribution.kind can never change. All other keys apply to one machine, and take effect when muster
 # restarts there.
 #
-# This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
+# Replace the placeholder `muster1…` with a new token, and use the same token on all machines:
 #     muster token new --expect 3 --network shop-12
 muster:
   # The network token, which is the secret that all machines share. It contains the initial number of machines and the
-  # network name. EdgeVPN tokens from Kairos also work.
-  token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
+  # network name. Create it with `muster token new --expect 3 --network shop-12`. EdgeVPN tokens from Kairos also work.
+  token: muster1…
   # A file (mode 0600) that contains the token, as an alternative to `token`. The path is relative to the configuration
   # file.
   # token_file: token

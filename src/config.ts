@@ -39,6 +39,7 @@ import { deriveKeys } from './core/base/token.ts'
 import { readMachineEnvironment } from './host/base/environment/machine-environment.ts'
 import { KAIROS_CLOUD_CONFIG } from './host/os/kairos/cloud-config.ts'
 
+export { refuseWeakToken } from './config/cluster/network-token.ts'
 export { ConfigError, type ConfigIssue } from './config/config-error.ts'
 export { configuredHosts } from './config/local/configured-hosts.ts'
 export { buildOriginOptions } from './config/local/host-settings.ts'
@@ -201,6 +202,7 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
   return {
     token: token.token,
     truncatedTokens: token.truncatedTokens,
+    weakTokenIssue: token.weakTokenIssue,
     settings,
     ...host,
     optionalFiles,

@@ -5,7 +5,14 @@ import { hostname } from 'node:os'
 import { join } from 'node:path'
 import type { Command } from 'commander'
 import { formatLocation } from '../config/config-error.ts'
-import { buildOriginOptions, ConfigError, configuredHosts, type NodeConfig, readConfig } from '../config.ts'
+import {
+  buildOriginOptions,
+  ConfigError,
+  configuredHosts,
+  type NodeConfig,
+  readConfig,
+  refuseWeakToken,
+} from '../config.ts'
 import type { HostProblem, ReportedProblem } from '../core/base/problem.ts'
 import { namesInOldProblem } from '../core/old-formats/legacy-text.ts'
 import { fillingDiskProblems } from '../core/status/filling-disks.ts'
@@ -108,6 +115,7 @@ function checkConfiguration(
   const name = 'configuration'
   try {
     const config = readConfig({ files, env, flags: {}, mayBeMember })
+    if (!mayBeMember) refuseWeakToken(config)
     const problems = config.warnings.filter(({ code }) => !isTokenProblem(code))
     if (mayBeMember) problems.push(...config.optionalFiles.problems())
     return { config, checked: [{ name, about: config.sources.join(', '), problems }] }

@@ -15,6 +15,8 @@ export interface NodeConfig extends HostSettings {
    * existing cluster may use one of these forms.
    */
   readonly truncatedTokens: readonly Token[]
+  /** Set if the token is public or guessable. `refuseWeakToken` throws this issue for a new machine. */
+  readonly weakTokenIssue: ConfigIssue | null
   readonly settings: Settings
   readonly warnings: readonly HostProblem[]
   /** Warnings about cluster-wide settings. The CLI shows them, but the daemon does not. */

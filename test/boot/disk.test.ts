@@ -6,10 +6,10 @@ import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { recordSchema } from '../../src/host/os/engines/kairos/record.ts'
 import { uuidOfDigest } from '../../src/host/os/engines/kairos/superblock.ts'
 import { type CommandResult, documentOf, run } from '../cli/run.ts'
+import { TOKEN } from '../config/config-files.ts'
 import { useSharedDirectory } from '../directories.ts'
 import { machineTree } from '../host/os/images/containers.ts'
 
-const TOKEN = 'muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK'
 const CONFIG = `#cloud-config\nmuster:\n  token: ${TOKEN}\n  distribution: {kind: none}\n`
 
 const DEBIAN_13 = `[defaults]

@@ -14,9 +14,9 @@ import { makeSmallSystem } from '../../lab/boot/small-system.ts'
 import { makeWindowsDisk } from '../../lab/boot/windows-disk.ts'
 import { until } from '../../lab/machines/until.ts'
 import { type CommandResult, run } from '../cli/run.ts'
+import { TOKEN } from '../config/config-files.ts'
 
 const PARENT = '/var/tmp'
-const TOKEN = 'muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK'
 const IS_UP = 'the system of the disk is up'
 const NIC = '52:54:00:00:00:07'
 const MIB = 1024 * 1024

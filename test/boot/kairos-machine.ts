@@ -2,7 +2,7 @@
  * Sets up one QEMU machine with the real immucore, kairos-agent and stages of Kairos, on an isolated LAN. It starts with
  * the image `v1`. The image `v2` is a working upgrade, and the kernel of `v3` panics.
  */
-import { mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { mkdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, beforeEach } from 'vitest'
@@ -13,9 +13,9 @@ import { buildMuster } from '../../lab/boot/muster-build.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { addSerialShell, SerialShell } from '../../lab/boot/serial-shell.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
+import { EDGEVPN } from '../config/config-files.ts'
 import { useSharedDirectory } from '../directories.ts'
 
-const EXAMPLE = join(import.meta.dirname, '../../config/kairos.yaml')
 /** The disk is this much larger than its image, whose size depends on KAIROS_ROOT. */
 export const SPARE_GIB = 8
 export const SLOW_MS = 3 * 3_600_000
@@ -24,14 +24,14 @@ const INSTRUCTION_CLOCK = ['-icount', 'shift=2']
 /** The mount point of the second disk, which contains the images. */
 const STICK = '/run/stick'
 
-/** The token comes from `kairosctl generate-token`. k3s is disabled, because it is too slow under emulation. */
+/** The token has the format of `kairosctl generate-token`. k3s is disabled, because it is too slow under emulation. */
 const cloudConfig = (): string => `#cloud-config
 hostname: shop-{{ trunc 4 .MachineID }}
 users: [{name: kairos, groups: [admin]}]
 p2p:
   network_id: lab
   minimum_nodes: 1
-  ${/network_token: .*/.exec(readFileSync(EXAMPLE, 'utf8'))?.[0]}
+  network_token: ${EDGEVPN}
 muster: {distribution: {kind: none}}
 stages:
   boot:

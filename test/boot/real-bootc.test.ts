@@ -16,6 +16,7 @@ import { membersIn } from '../../lab/boot/rack.ts'
 import { addSerialShell, SerialShell } from '../../lab/boot/serial-shell.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
+import { tokenFor } from '../config/config-files.ts'
 import { putFile, useSharedDirectory } from '../directories.ts'
 import {
   type BuiltContainer,
@@ -51,7 +52,12 @@ async function musterLayer(tree: string, { caFile }: Registry): Promise<Buffer> 
   const { tarball } = await buildMuster()
   put(tree, CA_FILE, readFileSync(caFile, 'utf8'))
   const own = `  distribution: {kind: none}\n  os: {registries: [{host: ${REGISTRY}, ca_file: ${CA_FILE}}]}\n`
-  put(tree, 'etc/muster/muster.yaml', readFileSync(EXAMPLE, 'utf8') + own, 0o600)
+  put(
+    tree,
+    'etc/muster/muster.yaml',
+    readFileSync(EXAMPLE, 'utf8').replaceAll('muster1…', tokenFor(1)) + own,
+    0o600,
+  )
   put(tree, 'usr/lib/systemd/journald.conf.d/serial.conf', '[Journal]\nForwardToConsole=yes\n')
   await execa('tar', ['-xzf', tarball, '-C', join(tree, 'usr'), '--strip-components=1'])
   addSerialShell(tree)

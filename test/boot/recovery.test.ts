@@ -10,6 +10,7 @@ import { afterAll, beforeAll, expect, it, onTestFailed, vi } from 'vitest'
 import { SerialLogin } from '../../lab/boot/login.ts'
 import { buildMuster } from '../../lab/boot/muster-build.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
+import { TOKEN } from '../config/config-files.ts'
 
 vi.setConfig({ testTimeout: 3_600_000, hookTimeout: 3_600_000 })
 
@@ -19,7 +20,7 @@ users:
   - {name: anna, sudo: "ALL=(ALL) NOPASSWD:ALL", plain_text_passwd: ${PASSWORD}, lock_passwd: false}
 image: {files: files}
 muster:
-  token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
+  token: ${TOKEN}
   distribution: {kind: none}
 `
 /** The machine has a watchdog, no network interface, and a clock that resets to 2010 after each power cut. */

@@ -7,10 +7,10 @@ import type { Board } from '../../lab/boot/board.ts'
 import { InstallLan } from '../../lab/boot/install-lan.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { IS_SECURE, IS_UP, makeSignedSystem } from '../../lab/boot/signed-system.ts'
+import { TOKEN } from '../config/config-files.ts'
 import { useSharedDirectory } from '../directories.ts'
 
 const MAIN = join(import.meta.dirname, '../../src/main.ts')
-const TOKEN = 'muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK'
 const SECURE_BOOT_PC: Board = { firmware: 'Secure Boot', nvmeSerial: 'S5GXNF0R' }
 
 const directory = useSharedDirectory('/var/tmp')

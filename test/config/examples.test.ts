@@ -1,11 +1,11 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { describe, expect, it } from 'vitest'
+import { afterAll, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { musterKeys } from '../../src/config/merging/schema.ts'
 import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
-import { read } from './config-files.ts'
+import { makeFiles, read, tokenFor } from './config-files.ts'
 
 const DIRECTORY = join(dirname(fileURLToPath(import.meta.url)), '../../config')
 /** This example is user data for cloud-init, so test/e2e/cloud-init.slow.test.ts covers it instead. */
@@ -18,6 +18,17 @@ const EXAMPLES = ['', 'kairos/']
   )
   .filter((name) => name !== USER_DATA)
 const path = (name: string): string => join(DIRECTORY, name)
+
+const files = makeFiles()
+afterAll(() => files.remove())
+
+/** Reads a copy of an example, with the token that the example's comment tells the user to create. */
+function readWithToken(name: string): ReturnType<typeof read> {
+  const text = readFileSync(path(name), 'utf8')
+  const [, machines, network] =
+    /token new --expect (\d+) --network ([\w-]+)/.exec(text.slice(text.lastIndexOf('muster token new'))) ?? []
+  return read([files.write(name, text.replaceAll('muster1…', tokenFor(Number(machines), network)))])
+}
 
 const EXPECTED: Readonly<Record<string, unknown>> = {
   'etcd.yaml': { settings: { cluster: { distribution: 'etcd', k3s: null } } },
@@ -86,16 +97,27 @@ describe('the example configurations', () => {
     expect(EXAMPLES.sort()).toEqual(Object.keys(EXPECTED).sort())
   })
 
-  it.each(EXAMPLES)('include %s, which is valid but causes a weak-token warning', (name) => {
-    const config = read([path(name)])
-    expect(config).toMatchObject(EXPECTED[name] ?? {})
-    expect(config.warnings.map(({ code }) => code)).toContain('config.weak-token')
+  it.each(EXAMPLES)('include %s, which is valid once it has a token', (name) => {
+    expect(readWithToken(name)).toMatchObject(EXPECTED[name] ?? {})
   })
+
+  it.each(EXAMPLES)(
+    'include %s, whose placeholder is refused with the command that makes a token',
+    (name) => {
+      const placeholderError = {
+        message: expect.stringContaining('placeholder'),
+        hint: expect.stringContaining('muster token new --expect N --network NAME'),
+      }
+      expect(() => read([path(name)])).toThrow(
+        expect.objectContaining({ faults: [expect.objectContaining(placeholderError)] }),
+      )
+    },
+  )
 })
 
 describe('the example configuration reference.yaml', () => {
   const settingsOf = (name: string): unknown => {
-    const { warnings: _warnings, sources: _sources, omittedKeys: _omitted, ...config } = read([path(name)])
+    const { warnings: _warnings, sources: _sources, omittedKeys: _omitted, ...config } = readWithToken(name)
     return config
   }
 

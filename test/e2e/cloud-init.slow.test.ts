@@ -4,7 +4,7 @@ import { chmodSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeAll, expect, it } from 'vitest'
 import { parse } from 'yaml'
-import { read } from '../config/config-files.ts'
+import { read, TOKEN } from '../config/config-files.ts'
 import { putFile, useSharedDirectory } from '../directories.ts'
 
 const EXAMPLE = join(import.meta.dirname, '../../config/cloud-config.yaml')
@@ -50,11 +50,12 @@ for each in files:
 write_files("write_files", files, "root:root")
 `,
   )
-  python(script, EXAMPLE, directory)
+  const withToken = readFileSync(EXAMPLE, 'utf8').replaceAll('muster1…', TOKEN)
+  python(script, putFile(join(directory, 'user-data'), withToken), directory)
   const written = join(directory, 'etc/muster/muster.yaml')
   expect(statSync(written).mode & 0o777).toBe(0o600)
   const config = read([], { root: directory })
   expect(config.sources).toEqual([written])
   expect(config.settings).toMatchObject({ expect: 3 })
-  expect(config.warnings.map(({ code }) => code)).toEqual(['config.weak-token'])
+  expect(config.warnings).toEqual([])
 })

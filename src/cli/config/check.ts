@@ -12,7 +12,7 @@ import { validateWithImageTools } from '../../config/machine/image-validators.ts
 import { readMachineFile, reviewMachineConfig } from '../../config/machine/machine-config.ts'
 import { withDecryption } from '../../config/reading/decrypting.ts'
 import { ConfigDocument } from '../../config/reading/document.ts'
-import { ConfigError, readClusterFiles, readConfig } from '../../config.ts'
+import { ConfigError, readClusterFiles, readConfig, refuseWeakToken } from '../../config.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { sanitizeDeep, sanitizeText } from '../terminal/sanitize.ts'
 
@@ -86,7 +86,9 @@ const NO_TOKEN_WARNING = {
 /** Reads a machine's configuration, or cluster settings without a token. A cloud-config always needs a token. */
 function readAnyConfig(files: readonly string[], env: Context['io']['env']) {
   try {
-    return readConfig({ files, env, flags: {} })
+    const config = readConfig({ files, env, flags: {} })
+    refuseWeakToken(config)
+    return config
   } catch (error) {
     const { token, advice } = withDecryption(env, () => {
       // Retry as cluster settings only if every file is a regular file, and none is a cloud-config.

@@ -1,9 +1,9 @@
-/** Reads the network token in muster's or EdgeVPN's format, and warns about weak or exposed tokens. */
+/** Reads the network token in muster's or EdgeVPN's format, and detects public, weak or exposed tokens. */
 import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
 import { parseToken, type Token, TokenError, tokenFromEdgeVpn } from '../../core/base/token.ts'
-import { type ConfigIssue, type ConfigLocation, formatLocation } from '../config-error.ts'
+import { ConfigError, type ConfigIssue, type ConfigLocation, formatLocation } from '../config-error.ts'
 import type { ParsedKairosConfig } from '../kairos/kairos-blocks.ts'
 import type { MusterBlock } from '../merging/muster-block.ts'
 import { readConfigFile, resolveRelativeToFile, TOKEN_BYTES_MAX } from '../reading/config-files.ts'
@@ -35,9 +35,11 @@ export interface ConfiguredToken {
    * Release 0536c11 read only the first line, and 3613af61 dropped the end of a quoted-printable token.
    */
   readonly truncatedTokens: readonly Token[]
+  /** Set if anyone can know the token, because it is published or short. Such a token must not form a cluster. */
+  readonly weakTokenIssue: ConfigIssue | null
 }
 
-/** The example tokens in the documentation use the SHA-256 hash of this text as their secret. */
+/** Every token that the examples and the manual had up to 0.9.0 uses the SHA-256 hash of this text as its secret. */
 const EXAMPLE_SEED = 'muster: an example, not a secret'
 
 const isExample = (token: Token): boolean =>
@@ -47,6 +49,17 @@ const isExample = (token: Token): boolean =>
 const LONG_BASE64 = /^[A-Za-z0-9+/=\s]{100,}$/
 
 const NEW_TOKEN_HINT = 'generate a token with `muster token new --expect N --network NAME`'
+
+/**
+ * Refuses a public or guessable token in the configuration of a new machine. A pinned token passes, because it can only
+ * join an existing cluster. Never call this for a member, which must start so that its cluster can rotate the token.
+ */
+export function refuseWeakToken({
+  token,
+  weakTokenIssue,
+}: Pick<ConfiguredToken, 'token' | 'weakTokenIssue'>): void {
+  if (weakTokenIssue !== null && token.pin === null) throw new ConfigError([weakTokenIssue])
+}
 
 export function readTokenFile(
   configuredPath: string,
@@ -121,28 +134,33 @@ export function readToken(
 
   const text = extractToken(rawText)
   const edgevpnToken = readEdgevpnToken(text)
-  if (edgevpnToken === null) return readMusterToken(text, location, errors, warn)
+  if (edgevpnToken !== null) warnAboutEdgevpnToken(edgevpnToken, warn)
+  const parsed =
+    edgevpnToken === null
+      ? readMusterToken(text, location, errors)
+      : convertEdgevpnToken(edgevpnToken, rawText, kairos, warn)
+  if (parsed === null) return null
+  if (!(edgevpnToken?.isWeak ?? isExample(parsed.token))) return { ...parsed, weakTokenIssue: null }
 
-  warnAboutEdgevpnToken(edgevpnToken, warn)
-  return convertEdgevpnToken(edgevpnToken, rawText, kairos, warn)
+  const weakness = `this token ${edgevpnToken === null ? '' : 'is too short or '}comes from a public example`
+  warn(
+    'config.weak-token',
+    `${weakness}, so anyone can use it to join a cluster and to decrypt its backups`,
+    `in a running cluster, run \`muster token rotate\`, and put the new token here; for a new cluster, ${NEW_TOKEN_HINT}`,
+  )
+  const weakTokenIssue = {
+    ...location,
+    message: `${weakness}, so it cannot form a cluster`,
+    hint: `${NEW_TOKEN_HINT}; \`muster snapshot recover --token-file FILE\` still opens backups of the old token. For an existing cluster, use the token that \`muster token rotate\` prints`,
+  }
+  return { ...parsed, weakTokenIssue }
 }
 
-function readMusterToken(
-  text: string,
-  location: ConfigLocation,
-  errors: ConfigIssue[],
-  warn: TokenWarn,
-): ConfiguredToken | null {
+type ParsedToken = Omit<ConfiguredToken, 'weakTokenIssue'>
+
+function readMusterToken(text: string, location: ConfigLocation, errors: ConfigIssue[]): ParsedToken | null {
   try {
-    const token = parseToken(text)
-    if (isExample(token)) {
-      warn(
-        'config.weak-token',
-        'this token is copied from the examples, so it is publicly known',
-        NEW_TOKEN_HINT,
-      )
-    }
-    return { token, isForeign: false, truncatedTokens: [] }
+    return { token: parseToken(text), isForeign: false, truncatedTokens: [] }
   } catch (error) {
     if (!(error instanceof TokenError)) throw error
     if (LONG_BASE64.test(text)) {
@@ -174,14 +192,6 @@ function warnAboutEdgevpnToken(edgevpnToken: EdgevpnToken, warn: TokenWarn): voi
       'copy the whole token: this machine cannot join machines that have the complete token',
     )
   }
-
-  if (edgevpnToken.isWeak) {
-    warn(
-      'config.weak-token',
-      'this token is not secret: it is too short, or comes from an example',
-      NEW_TOKEN_HINT,
-    )
-  }
 }
 
 /** Derives a muster token from an EdgeVPN token and the Kairos network ID. */
@@ -190,7 +200,7 @@ function convertEdgevpnToken(
   rawText: string,
   kairos: ParsedKairosConfig | null,
   warn: TokenWarn,
-): ConfiguredToken {
+): ParsedToken {
   const networkId = kairos?.draft.networkId ?? null
   const network = networkLabel(networkId ?? DEFAULT_NETWORK_NAME)
   if (networkId !== null && network !== networkId) {

@@ -1,6 +1,6 @@
 /** Reads the configuration for a disk image (`muster image build` and `muster image make`). */
 import { isAbsolute } from 'node:path'
-import { type NodeConfig, readConfig } from '../../config.ts'
+import { type NodeConfig, readConfig, refuseWeakToken } from '../../config.ts'
 import { outboundVariables } from '../../host/base/outbound/settings.ts'
 import { CLUSTER_BLOCKS, type CloudConfig } from '../../host/os/kairos/other-provider.ts'
 import { expandManifestEntry } from '../cluster/distribution.ts'
@@ -61,6 +61,7 @@ export function readDiskConfig(
     })
 
   const config = readConfigWithFiles(new Map())
+  refuseWeakToken(config)
   if (source === null || document === null) throw new ConfigError(errors)
 
   if (!document.isCloudConfig) errors.push(missingHeaderError(document.file))

@@ -7,7 +7,7 @@ const TOKEN_LENGTH_MAX = 8_192
 /** An EdgeVPN token with fewer secret characters than this counts as guessable. Generated tokens have 215. */
 const SECRET_LENGTH_MIN = 22
 
-/** Secrets that are published in config/kairos.yaml and in the Kairos documentation. */
+/** The secrets of muster's Kairos example up to 0.9.0, and of the Kairos documentation. */
 const PUBLISHED_SECRETS = ['anExampleThatEveryoneKnows', 'kdtkhcml0uI3hsUAT1zTcPvh8AnY346Tlrw6IUFe1aJ']
 
 const otpSchema = z.looseObject({ key: z.coerce.string().optional() }).nullish()

@@ -1,6 +1,6 @@
 /** Checks the `muster:` block of a cloud-config, which may contain placeholders. */
 import { isAbsolute } from 'node:path'
-import { readConfig } from '../../config.ts'
+import { readConfig, refuseWeakToken } from '../../config.ts'
 import { ConfigError, type ConfigIssue } from '../config-error.ts'
 import { findFileReferences } from '../image/disk-config.ts'
 import type { ConfigFile } from '../reading/config-files.ts'
@@ -23,7 +23,7 @@ export function checkMusterBlock(source: ConfigFile): string[] {
 
   try {
     const texts = new Map([[file, text]])
-    const { warnings, settings, token } = readConfig({
+    const { warnings, settings, token, weakTokenIssue } = readConfig({
       files: [file],
       texts,
       env: {},
@@ -31,6 +31,7 @@ export function checkMusterBlock(source: ConfigFile): string[] {
       isForOthers: true,
       inImage: new Map(),
     })
+    refuseWeakToken({ token, weakTokenIssue })
 
     const notes = warnings.map(({ severity, message, hint }) => `${severity}: ${message}; ${hint}`)
     if (settings.expect === 1 && token.pin === null) {

@@ -117,7 +117,8 @@ export const PROBLEMS = {
   'config.unmatched-rule': 'A rule in `distribution.rules` matches no machine.',
   'config.unread': 'A configuration file has changed since the daemon started.',
   'config.vpn': 'Kairos would run a VPN alongside Kubernetes with this setting, but muster runs none.',
-  'config.weak-token': 'The token is insecure, because it is too short or comes from an example.',
+  'config.weak-token':
+    'The token is too short or comes from a public example, so the cluster must rotate it.',
 
   'content.checksum': 'A download does not have the expected checksum or size.',
   'content.file': 'A download is too large, or its file cannot be read or written.',

@@ -112,7 +112,7 @@ export function parseToken(text: string): Token {
     throw new TokenError(
       'truncated',
       'the token is an abbreviated placeholder, as in examples',
-      'use the token of the other machines; for a new network, create one with `muster token new`',
+      'use the token of the other machines; for a new network, create one with `muster token new --expect N --network NAME`',
     )
   }
 

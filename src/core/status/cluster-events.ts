@@ -97,7 +97,7 @@ const CODES_WITH_DEDICATED_EVENT: ReadonlySet<string> = new Set([
 
 /** Matches the codes of cluster-wide problems, which every member sees. */
 const CLUSTER_WIDE_PATTERN =
-  /^(?:datastore-lost|backup\.too-old|cluster\.limit\..+|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|disk\.locked-out\..+|volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\..+)$/
+  /^(?:datastore-lost|backup\.too-old|config\.weak-token|cluster\.limit\..+|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|disk\.locked-out\..+|volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\..+)$/
 
 /** Matches backup problems. They raise events even at warning severity, because they put data at risk. */
 export const DATA_AT_RISK_PATTERN =
@@ -465,6 +465,7 @@ const raisesEvent = ({ code, severity }: StatusProblem): boolean =>
   (severity === 'error' && !CODES_WITH_DEDICATED_EVENT.has(code)) ||
   DATA_AT_RISK_PATTERN.test(code) ||
   code === 'config.file-unusable' ||
+  code === 'config.weak-token' ||
   code === 'disk.filling' ||
   code.startsWith('volume.set-aside.')
 

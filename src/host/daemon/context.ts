@@ -1,6 +1,6 @@
 /** Loads the node's state and identity, and builds the context that all daemon components share. */
 
-import { asBootstrapped, ConfigError, isKairos, type NodeConfig } from '../../config.ts'
+import { asBootstrapped, ConfigError, isKairos, type NodeConfig, refuseWeakToken } from '../../config.ts'
 import type { Crypto } from '../../core/base/crypto.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
@@ -121,6 +121,8 @@ export async function openDaemonContext(options: DaemonOptions): Promise<DaemonC
     // A machine has a genesis record once it belongs to a cluster. `certified` is its latest committed plan.
     const isNew = (durable?.genesis ?? null) === null
     if (isNew && config.newMachineErrors.length > 0) throw new ConfigError(config.newMachineErrors)
+    // A machine with a corrupt state file forms no cluster, and must start to report that file.
+    if (isNew && loaded.kind !== 'damaged') refuseWeakToken(config)
 
     const identity = await loadOrCreateIdentity(store)
     const cluster = durable?.certified?.plan.settings ?? config.settings.cluster

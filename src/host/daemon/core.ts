@@ -190,7 +190,10 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
       void REACHED_MEMBERS_FILE.save(stateDirectory, reachedMembers).catch(() => undefined),
     saveDowntime: (downtime) => void DOWNTIME_FILE.save(stateDirectory, downtime).catch(() => undefined),
     problems: () => [
-      ...config.warnings,
+      // After a rotation, a weak token in the configuration admits nobody, and `token.problems` asks to replace it.
+      ...config.warnings.filter(
+        ({ code }) => code !== 'config.weak-token' || token.newest() === config.token,
+      ),
       ...redactor.problems(context.problemSources.flatMap(readProblemsSafely)),
       ...readProblemsSafely(() => token.problems()),
     ],

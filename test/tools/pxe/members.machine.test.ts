@@ -2,8 +2,8 @@ import { expect, it, vi } from 'vitest'
 import { parseToken } from '../../../src/core/base/token.ts'
 import { decodeMessage, encodeMessage, messageSchema } from '../../../src/core/protocol.ts'
 import { followMembers } from '../../../src/tools/pxe/members.ts'
+import { TOKEN } from '../../config/config-files.ts'
 
-const TOKEN = 'muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK'
 const startNetwork = vi.hoisted(() => vi.fn())
 vi.mock('../../../src/host/net/p2p/network.ts', () => ({ startNetwork }))
 
