@@ -14,6 +14,8 @@ export const PREVIOUS_RELEASE = 'd6812c60f'
 
 // The tests run the following releases only to write data, which this checkout must open.
 
+/** 0.9.0, the last release that forms a cluster from the token of the examples. */
+export const LAST_PUBLIC_TOKEN_RELEASE = 'd6812c60f'
 /** 0.8.0, the last release with format level 18. */
 export const LAST_LEVEL_18_RELEASE = 'e9a2c0a38'
 /** 0.7.0, the first release with format level 18. */
