@@ -17,6 +17,8 @@ import { SYSTEM_CLOCK } from '../../host/base/clock.ts'
 import type { Listener } from '../../host/base/host-port.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import { KeyedRateLimits } from '../../host/base/rate-limit.ts'
+import { refuseOutsider } from '../../host/net/mesh/outsiders.ts'
+import type { IsClusterInternal } from '../../host/net/p2p/addresses/cluster-internal.ts'
 import { SCRIPT, STYLE } from './assets.ts'
 import { contentSecurityPolicy } from './content-security-policy.ts'
 import { publicHealth, publicHistory, publicStatus } from './core/public-view.ts'
@@ -26,6 +28,7 @@ export interface DashboardOptions extends RouteOptions, Listener {
   readonly log: WriteLog
   readonly onBug?: OnBug
   readonly clock?: Clock
+  readonly isClusterInternal?: IsClusterInternal
 }
 
 export interface DashboardServer {
@@ -128,11 +131,14 @@ class DashboardListeners {
   }
 
   #listen(address: string): void {
-    const { port } = this.#options
+    const { port, isClusterInternal } = this.#options
     const server = createHttpServer(this.#routes)
     server.setTimeout(IDLE_TIMEOUT_MS)
     this.#servers.set(address, server)
 
+    server.on('connection', (socket) => {
+      if (address === this.#meshAddress) refuseOutsider(socket, isClusterInternal)
+    })
     server.once('listening', () => {
       this.#listenErrors.delete(address)
       this.#options.log('info', 'page.opened', { address, port })

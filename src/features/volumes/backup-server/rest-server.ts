@@ -11,6 +11,7 @@ import type { AddressInfo } from 'node:net'
 import { dirname, join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { makeDirectoryDurably, moveDurably } from '../../../host/base/files/durable-file.ts'
+import { refuseOutsider } from '../../../host/net/mesh/outsiders.ts'
 import { NoSpaceError, requireFreeSpace } from '../free-space.ts'
 import type { Repository } from '../restic.ts'
 import { removeTree } from '../tools.ts'
@@ -55,6 +56,7 @@ export async function serveRepository<T>(
     )
   })
   server.maxConnections = CONNECTIONS_MAX
+  server.on('connection', (socket) => refuseOutsider(socket))
 
   if (options.mayAppend) await makeDirectoryDurably(session.uploadDirectory)
   try {

@@ -10,6 +10,7 @@ import { join } from 'node:path'
 import type { Clock } from '../../../host/base/clock.ts'
 import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
 import { startProgram } from '../../../host/base/start-program.ts'
+import { refuseOutsider } from '../../../host/net/mesh/outsiders.ts'
 import type { VolumeCallRequest, VolumeCallResult } from '../calls.ts'
 import { withFreeSpaceGuard } from '../free-space.ts'
 import { runTool, ToolError } from '../tools.ts'
@@ -90,6 +91,7 @@ export class Transfers {
 
     // Start an rsync daemon for each connection. Its errors are ignored, because the sending machine reports them.
     const listener = createServer({ pauseOnConnect: true }, (socket) => {
+      if (refuseOutsider(socket)) return
       daemonRuns.push(Promise.allSettled([serve(socket)]).then(() => socket.destroy()))
     })
     listener.maxConnections = CONNECTIONS_MAX

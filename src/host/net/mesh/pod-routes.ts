@@ -35,6 +35,22 @@ export const parseKernelRoutes = (table: string): KernelRoute[] =>
 /** Whether a hex field of /proc/net/route is zero, which means no gateway or a default route. */
 export const isZeroHex = (hex: string): boolean => /^0*$/.test(hex)
 
+/** Returns the route with the longest prefix that matches an IPv4 address, or null if there is no such route. */
+export function findKernelRoute(table: string, address: string): KernelRoute | null {
+  if (!ipaddr.IPv4.isValid(address)) return null
+  const ip = ipaddr.IPv4.parse(address)
+
+  const matches = parseKernelRoutes(table).flatMap((route) => {
+    const network = parseHexAddress(route.destination)
+    const prefixLength = parseHexAddress(route.mask)?.prefixLengthFromSubnetMask() ?? null
+    return network !== null && prefixLength !== null && ip.match(network, prefixLength)
+      ? { route, prefixLength }
+      : []
+  })
+  // The sort is stable, and the kernel lists equal prefixes in its order of preference.
+  return matches.sort((a, b) => b.prefixLength - a.prefixLength)[0]?.route ?? null
+}
+
 /** Finds the ranges routed via each peer. Ranges that overlap the mesh range `cidr` are ignored. */
 export function parsePodRoutes(table: string, interfaceName: string, cidr: string): PodRoutes {
   const meshRange = ipaddr.IPv4.parseCIDR(cidr)
