@@ -68,14 +68,11 @@ it('a volume backup reports an error if the database dump is empty, or if a rest
   const first = await rig.save(method)
   expect(first).toMatchObject({ kind: 'unfit', misfit: 'the dump command wrote nothing to the volume' })
   await rig.sh('echo rows >dump.sql', path)
-  const second = await rig.save({ ...method, file: 'dump.sql', printedBytes: 1e6 })
+  const second = await rig.save({ ...method, file: 'dump.sql' })
   expect(second.kind).toBe('dump')
   for (const file of ['empty.sql', 'missing.sql', '../../disk.img'])
     expect(await missingDumpReason(path, { ...method, file }, 1e6, PACE)).toContain(`nothing to ${file}`)
   expect(await missingDumpReason(path, method, Date.now() + 2_000, PACE)).toContain('wrote nothing')
-  expect(await missingDumpReason(path, { ...method, printedBytes: 1e6 }, 1e6, PACE)).toContain(
-    'print the dump',
-  )
 
   const other = { ...repository, address: `${rig.scratch}/other` }
   await expect(checkRepository(other, 5, PACE)).rejects.toMatchObject({ name: 'ToolError' })

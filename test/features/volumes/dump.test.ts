@@ -1,39 +1,59 @@
 import { expect, it, vi } from 'vitest'
 import { runDumpCommand } from '../../../src/features/volumes/backup-server/dump.ts'
 import {
+  BACKUP_ANNOTATION,
   COMMAND_ANNOTATION,
   CONTAINER_ANNOTATION,
+  DUMP_FILE_ANNOTATION,
+  PAUSE_ANNOTATION,
   parseBackupPolicy,
 } from '../../../src/features/volumes/core/policy.ts'
 
+const POD = {
+  metadata: { name: 'till-1', namespace: 'shop' },
+  spec: {
+    volumes: [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }],
+    containers: ['web', 'postgres'].map((name) => ({ name, volumeMounts: [{ name: 'data' }] })),
+  },
+  status: { phase: 'Running' },
+}
+
+function dumpWith(annotations: Record<string, string>, exec = vi.fn()) {
+  const server = { api: { request: async () => JSON.stringify({ items: [POD] }) }, exec }
+  const { method } = parseBackupPolicy({ [COMMAND_ANNOTATION]: 'pg_dump', ...annotations })
+  return runDumpCommand(
+    server as never,
+    'shop/till',
+    method?.kind === 'dump' ? method : expect.fail(),
+    new AbortController().signal,
+  )
+}
+
 it('a volume backup runs the user’s database dump command in the container that an annotation on the PVC names', async () => {
-  const containers = ['web', 'postgres'].map((name) => ({ name, volumeMounts: [{ name: 'data' }] }))
-  const volumes = [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }]
-  const pod = {
-    metadata: { name: 'till-1', namespace: 'shop' },
-    spec: { volumes, containers },
-    status: { phase: 'Running' },
-  }
-  const server = {
-    api: { request: async () => JSON.stringify({ items: [pod] }) },
-    exec: vi.fn(async (_target: object) => 7),
-  }
-  const dumpIn = (container: string) => {
-    const { method } = parseBackupPolicy({
-      [COMMAND_ANNOTATION]: 'pg_dump',
-      [CONTAINER_ANNOTATION]: container,
-    })
-    return runDumpCommand(
-      server as never,
-      'shop/till',
-      method?.kind === 'dump' ? method : expect.fail(),
-      new AbortController().signal,
-    )
-  }
-  for (const container of ['', 'postgres']) expect(await dumpIn(container)).toMatchObject({ printedBytes: 7 })
-  await expect(dumpIn('db')).rejects.toThrow('no running container named db')
-  expect(server.exec.mock.calls.map(([target]) => target)).toMatchObject([
+  const exec = vi.fn()
+  for (const container of ['', 'postgres']) await dumpWith({ [CONTAINER_ANNOTATION]: container }, exec)
+  await expect(dumpWith({ [CONTAINER_ANNOTATION]: 'db' }, exec)).rejects.toThrow(
+    'no running container named db',
+  )
+  expect(exec.mock.calls.map(([target]) => target)).toMatchObject([
     { container: 'web' },
     { container: 'postgres' },
   ])
+})
+
+it.each([
+  [
+    'relies on a dump whose file is named',
+    { [DUMP_FILE_ANNOTATION]: 'a.sql' },
+    { kind: 'dump', file: 'a.sql' },
+  ],
+  ['still pauses the app if no file is named', {}, { kind: 'paused', pauseMs: 2_000 }],
+  [
+    'keeps the configured limit of that pause',
+    { [PAUSE_ANNOTATION]: '9s' },
+    { kind: 'paused', pauseMs: 9_000 },
+  ],
+  ['does not pause an app that asks for live backups', { [BACKUP_ANNOTATION]: 'live' }, { kind: 'live' }],
+])('after the dump command, a volume backup %s', async (_, annotations, method) => {
+  expect(await dumpWith(annotations)).toMatchObject(method)
 })

@@ -40,9 +40,9 @@ async function exec(
 const result = (status: string, message = ''): Buffer =>
   Buffer.from(`\x03${JSON.stringify({ status, message })}`)
 
-it('muster’s pod exec client runs a shell command with pipefail, and returns the number of bytes written to stdout', async () => {
+it('muster’s pod exec client runs a shell command with pipefail, and ignores its output', async () => {
   let request: string[] = []
-  const printed = await exec((socket, url) => {
+  await exec((socket, url) => {
     request = [socket.protocol, ...new URLSearchParams(url.split('?')[1]).getAll('command')]
     socket.send(Buffer.from([3]))
     socket.send(Buffer.alloc(11, 1))
@@ -53,7 +53,7 @@ it('muster’s pod exec client runs a shell command with pipefail, and returns t
   })
   expect(request).toEqual(['v4.channel.k8s.io', 'sh', '-c', expect.any(String), 'false | true'])
   const run = (command: string) => spawnSync('sh', [...request.slice(2, -1), command]).status
-  expect([printed, run('false | true'), run('true | true')]).toEqual([10, 1, 0])
+  expect([run('false | true'), run('true | true')]).toEqual([1, 0])
 })
 
 it('muster’s pod exec client reports a failed command’s exit code without revealing the command line', async () => {

@@ -38,7 +38,7 @@ export interface BackupServer {
   host(): string
   /** Returns the cluster's key, from which all repository passwords are derived. */
   key(): Promise<string>
-  exec(container: Container, command: string, signal: AbortSignal): Promise<number>
+  exec(container: Container, command: string, signal: AbortSignal): Promise<void>
 }
 
 export interface JobContext extends JobOptions {

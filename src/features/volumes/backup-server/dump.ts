@@ -5,7 +5,8 @@ import { podsUsing } from '../kubernetes/pods.ts'
 import type { BackupServer } from './backup-server.ts'
 
 /**
- * Runs the app's dump command. Returns the details that the volume's machine needs to check that a dump was written.
+ * Runs the app's dump command, and returns the method with which the volume's files are then backed up. A dump replaces
+ * the pause only if its file is named, because muster cannot otherwise check that the dump was written.
  */
 export async function runDumpCommand(
   { api, exec }: BackupServer,
@@ -20,5 +21,8 @@ export async function runDumpCommand(
       `start the app, or ${method.container ? `correct the annotation ${CONTAINER_ANNOTATION}` : `remove the annotation ${COMMAND_ANNOTATION}`}`,
     )
   }
-  return { ...method, printedBytes: await exec(container, method.command, signal) }
+  await exec(container, method.command, signal)
+
+  if (method.file !== undefined) return method
+  return method.pauseMs === undefined ? { kind: 'live' } : { kind: 'paused', pauseMs: method.pauseMs }
 }

@@ -20,8 +20,8 @@ export const methodSchema = z.discriminatedUnion('kind', [
     command: z.string(),
     container: z.string().optional(),
     file: z.string().optional(),
-    /** The number of bytes that the dump command wrote to stdout. It is absent until the command has run. */
-    printedBytes: z.number().optional(),
+    /** The limit of the pause that follows the command if no `file` is named. It is absent for live backups. */
+    pauseMs: z.number().optional(),
   }),
   z.object({ kind: z.literal('live') }),
   /**
@@ -39,18 +39,22 @@ export interface BackupPolicy {
 }
 
 export function parseBackupPolicy(annotations: Readonly<Record<string, string>>): BackupPolicy {
-  const mode = annotations[BACKUP_ANNOTATION]?.trim().toLowerCase() ?? 'paused'
-  const command = annotations[COMMAND_ANNOTATION]?.trim() ?? ''
-  if (mode === 'none') return { method: null, annotationError: null }
-
-  const annotationError =
-    mode === 'paused' || mode === 'live' ? null : `${BACKUP_ANNOTATION} must be paused, live or none`
-  const [container, file] = [CONTAINER_ANNOTATION, DUMP_FILE_ANNOTATION].map(
+  const policy = parseCopyPolicy(annotations)
+  const [command, container, file] = [COMMAND_ANNOTATION, CONTAINER_ANNOTATION, DUMP_FILE_ANNOTATION].map(
     (key) => annotations[key]?.trim() || undefined,
   )
-  if (command !== '') return { method: { kind: 'dump', command, container, file }, annotationError }
-  if (mode === 'live') return { method: { kind: 'live' }, annotationError }
+  if (policy.method === null || command === undefined) return policy
 
+  return { ...policy, method: { ...policy.method, kind: 'dump', command, container, file } }
+}
+
+/** Reads how the volume's files are copied if no dump command is set. */
+function parseCopyPolicy(annotations: Readonly<Record<string, string>>): BackupPolicy {
+  const mode = annotations[BACKUP_ANNOTATION]?.trim().toLowerCase() ?? 'paused'
+  if (mode === 'none') return { method: null, annotationError: null }
+  if (mode === 'live') return { method: { kind: 'live' }, annotationError: null }
+
+  const annotationError = mode === 'paused' ? null : `${BACKUP_ANNOTATION} must be paused, live or none`
   const pauseText = annotations[PAUSE_ANNOTATION]
   const pauseMs =
     pauseText === undefined ? DEFAULT_PAUSE_DURATION_MS : (parseDurationMs(pauseText.trim()) ?? 0)

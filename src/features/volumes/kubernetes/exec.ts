@@ -18,7 +18,6 @@ export interface Container {
 const COMMAND_TIMEOUT_MS = 3_600_000
 /** The first byte of each message is its channel. This channel carries the command's result. */
 const STATUS_CHANNEL = 3
-const STDOUT_CHANNEL = 1
 /**
  * A shell script that runs the command in $0 with pipefail, so that `pg_dump | gzip` fails if pg_dump does. Debian 12's
  * sh lacks pipefail, so the script also tries bash, and as a last resort runs without pipefail.
@@ -29,13 +28,13 @@ const WITH_PIPEFAIL =
 const MESSAGE_BYTES_MAX = 1024 ** 2
 const statusSchema = z.object({ status: z.string(), message: z.string().default('') })
 
-/** Returns the size of the standard output. The output is discarded, because it may contain app data or passwords. */
+/** Runs a shell command in a container. Its output is discarded, because it may contain app data or passwords. */
 export async function execInContainer(
   kubeconfig: string,
   target: Container,
   command: string,
   cancelSignal: AbortSignal,
-): Promise<number> {
+): Promise<void> {
   const { server, credentials } = parseKubeconfig(kubeconfig)
   const signal = AbortSignal.any([cancelSignal, AbortSignal.timeout(COMMAND_TIMEOUT_MS)])
   const query = new URLSearchParams({ container: target.container, stdout: 'true', stderr: 'true' })
@@ -53,13 +52,11 @@ export async function execInContainer(
     socket.emit('error', dumpError(`Kubernetes answers with status ${statusCode}`)),
   )
 
-  let printedBytes = 0
   try {
     for await (const [data] of on(socket, 'message', { signal, close: ['close'] })) {
-      if (Buffer.isBuffer(data) && data[0] === STDOUT_CHANNEL) printedBytes += data.length - 1
       if (!Buffer.isBuffer(data) || data[0] !== STATUS_CHANNEL) continue
       const result = statusSchema.safeParse(jsonOrNull(data.toString('utf8', 1))).data
-      if (result?.status === 'Success') return printedBytes
+      if (result?.status === 'Success') return
       // Report only the exit code. Kubernetes' error message quotes the command, which may contain a password.
       if (result !== undefined) {
         throw dumpError(/exit code:? \d+/.exec(result.message)?.[0] ?? 'it could not be started with sh')

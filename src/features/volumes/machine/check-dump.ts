@@ -3,8 +3,6 @@ import { join } from 'node:path'
 import type { BackupMethod } from '../core/policy.ts'
 import { type JobOptions, runTool } from '../tools.ts'
 
-/** If a dump command prints more bytes than this, muster assumes that it wrote the dump to stdout by mistake. */
-const PRINTED_BYTES_MAX = 64 * 1024
 /** Some file systems round timestamps down to whole seconds. */
 const TIMESTAMP_RESOLUTION_MS = 1_000
 
@@ -14,14 +12,10 @@ const TIMESTAMP_RESOLUTION_MS = 1_000
  */
 export async function missingDumpReason(
   volume: string,
-  { file, printedBytes = 0 }: Extract<BackupMethod, { kind: 'dump' }>,
+  { file }: Extract<BackupMethod, { kind: 'dump' }>,
   startedAt: number,
   jobOptions: JobOptions,
 ): Promise<string | null> {
-  if (file === undefined && printedBytes > PRINTED_BYTES_MAX) {
-    return 'the dump command seems to print the dump instead of writing it to a file'
-  }
-
   const newFileFilter = [
     '-type',
     'f',
