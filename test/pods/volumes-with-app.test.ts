@@ -251,6 +251,7 @@ function scenario(): void {
     await annotate('=seq 100000 >&2; exit 7')
     expect((await tryMuster('volume save till')).stderr).toMatch(/exit code:? 7/)
     await annotate(`=sqlite3 /data/till.db '.dump sales' > /data/dump.sql`)
+    await kubectl('annotate', 'pvc', 'till', 'muster.dev/backup-file=dump.sql')
     expect(await muster('volume save till')).toContain('with a dump')
     await annotate('-')
     await inPod(TILL, 'rm dump.sql')

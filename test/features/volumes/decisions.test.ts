@@ -218,7 +218,12 @@ it.each([
     true,
   ],
   ['do not pause the app for', { [BACKUP_ANNOTATION]: 'Live\n' }, { kind: 'live' }, false],
-  ['run the dump command for', { [COMMAND_ANNOTATION]: 'dump' }, { kind: 'dump', command: 'dump' }, false],
+  [
+    'run the dump command for',
+    { [COMMAND_ANNOTATION]: 'dump' },
+    { kind: 'dump', command: 'dump', pauseMs: 2_000 },
+    false,
+  ],
   ['skip', { [COMMAND_ANNOTATION]: 'dump', [BACKUP_ANNOTATION]: 'none' }, null, false],
 ])('volume backups %s a PVC with the annotations %j', (_, annotations, method, isMistake) => {
   expect(parseBackupPolicy(annotations)).toEqual({
