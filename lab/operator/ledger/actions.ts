@@ -145,29 +145,45 @@ export function recordLoss({ session, target }: Scene): void {
   if (session.writer === target) session.record({ kind: 'rewind-allowed', keeps: saved })
 }
 
-/** Follows "Remove or replace a machine" in docs/machines.md. The command is repeated until the loss has been noticed. */
+/** Follows "Remove or replace a machine" in docs/machines.md. */
 async function destroy(scene: Scene, isReplaced: boolean): Promise<boolean> {
   const { session, target } = scene
-  const { id } = selfOf(scene, target)
   const token = await pinnedToken(session)
   await session.site.powerOff(target)
   recordLoss(scene)
   await untilUnreachable(scene, target)
 
-  const words = ['node', isReplaced ? 'replace' : 'remove', id]
   if (isReplaced) {
     await session.site.reinstall(target, token)
-    const hasJoined = (view: LabView) =>
-      view.get(target.index)?.self.role === 'agent' && view.get(target.index)
-    words.push((await session.until(`${target.name} has joined`, hasJoined)).self.id)
+    await replaceFormerSelf(scene)
+  } else {
+    await endMembership(scene, 'remove')
   }
-
-  await session.until(`muster ${words.join(' ')}`, async (view) => {
-    const isMember = view.get(scene.terminal.index)?.nodes.some((node) => node.id === id)
-    return isMember === false || (await type(scene, ...words, '--yes')).exitCode === 0
-  })
   return true
 }
+
+/** Waits until the target has joined as a new machine, and gives it its former name. */
+export async function replaceFormerSelf(scene: Scene): Promise<void> {
+  const { session, target } = scene
+  const { id } = await session.until(`${target.name} has joined`, (view) => {
+    const self = view.get(target.index)?.self
+    return self?.stage === 'ready' && self.id !== selfOf(scene, target).id && self
+  })
+  await endMembership(scene, 'replace', id)
+}
+
+/** Repeats the command while the target's former ID is a member, because the leader may not have noticed its loss yet. */
+async function endMembership(scene: Scene, verb: 'remove' | 'replace', ...more: string[]): Promise<void> {
+  const { id, name } = selfOf(scene, scene.target)
+  await scene.session.until(`muster node ${verb} ${name}`, async (view) => {
+    if (isMember(scene, view) === false) return true
+    return (await type(scene, 'node', verb, id, ...more, '--yes')).exitCode === 0
+  })
+}
+
+/** Whether the target is still a member with the ID that it had before the step. Undefined if the terminal is down. */
+export const isMember = (scene: Scene, view: LabView): boolean | undefined =>
+  view.get(scene.terminal.index)?.nodes.some(({ id }) => id === selfOf(scene, scene.target).id)
 
 /** Waits until the operator's server has a leader, and shows the machine as unreachable. */
 export async function untilUnreachable(scene: Scene, host: LabHost): Promise<void> {

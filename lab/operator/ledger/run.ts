@@ -8,7 +8,7 @@ import type { LabHost } from '../../machines/host.ts'
 import { WaitTimeoutError } from '../../machines/until.ts'
 import type { LabView } from '../../machines/view.ts'
 import { hintsFor, isHealthy, isIdle } from '../clean-up.ts'
-import { perform, pinnedToken, recordLoss, type Scene, selfOf, untilUnreachable } from './actions.ts'
+import { isMember, perform, pinnedToken, recordLoss, replaceFormerSelf, type Scene, selfOf, untilUnreachable } from './actions.ts'
 import { APP, CLAIM, MANIFEST } from './app.ts'
 import { Audit } from './audit.ts'
 import { retained, timeText } from './oracle.ts'
@@ -160,27 +160,29 @@ export class LedgerOperator {
   async #restoreMachines({ action }: LedgerStep, scene: Scene, hasSucceeded: boolean): Promise<void> {
     const { session } = this
     const { site } = session
-    const { target, terminal } = scene
+    const { target } = scene
     const { id } = selfOf(scene, target)
     const isErasedAfterwards = ['node-remove', 'node-replace', 'destroy-and-remove'].includes(action)
-    const isMember = (view: LabView) => view.get(terminal.index)?.nodes.some((node) => node.id === id)
 
     for (const host of site.hosts.filter((each) => each !== target || !isErasedAfterwards))
       await site.powerOn(host)
 
     if (isErasedAfterwards) {
       // An interrupted command may have removed the machine too.
-      const hasLeft = hasSucceeded || isMember(await site.view()) === false
+      const hasLeft = hasSucceeded || isMember(scene, await site.view()) === false
       if (!hasLeft) return site.powerOn(target)
 
-      await session.until(`${target.name} has left`, (view) => isMember(view) === false)
+      await session.until(`${target.name} has left`, (view) => isMember(scene, view) === false)
       if (!site.isOn(target) && action !== 'destroy-and-remove') recordLoss(scene)
       session.transcript.note(`${target.name} is erased, and joins again`)
       await site.reinstall(target, await pinnedToken(session))
-    } else if (action === 'reset' && (hasSucceeded || !target.running)) {
+    } else if (action === 'reset') {
+      // A power cut may have interrupted the command after the reset itself.
       await site.configure(target, await pinnedToken(session))
       await site.powerOff(target)
       await site.powerOn(target)
+      const { self } = await session.until(`${target.name} answers`, (view) => view.get(target.index))
+      if (self.id !== id) await replaceFormerSelf(scene)
     } else if (action === 'node-reset' && hasSucceeded) {
       await session.until(
         `${target.name} is a new machine`,

@@ -18,8 +18,8 @@ import { makeSystem } from '../../slots/system-image.ts'
 import { MACHINES, OWN_FILE } from '../samples.ts'
 
 /**
- * Switches to a root that can have /oem, and adds the marks of muster's image. /usr/local only has to be on the same
- * file system as the state directory. $1 is the checkout, which contains Node.
+ * Switches to a root that can have /oem, and adds the marks of muster's image. The daemon then keeps its state in
+ * /usr/local. $1 is the checkout, which contains Node.
  */
 const BOOT = `
 mount -t tmpfs tmpfs /mnt
@@ -45,7 +45,7 @@ echo 'nameserver 127.0.0.1' >/etc/resolv.conf`
 
 /** Erases what the data partition holds, as the initrd of muster's image does for a factory reset. */
 const ERASE = `
-find /var/lib /var/log -mindepth 1 -delete
+find /usr/local /var/lib /var/log -mindepth 1 -delete
 rm -rf /etc/rancher /etc/muster/.muster-state-disk /oem/factory-reset
 sync -f /var/lib`
 
