@@ -118,7 +118,7 @@ step('another disk from the same system counts as the image that the machine run
   expect(await site.retry(dryRun)).toContain('nothing to change')
 })
 
-step('the upgrade to v2 brings another kernel, a kernel argument and a persistent directory', async () => {
+step('the upgrade to v2 brings another kernel and a kernel argument', async () => {
   expect(await upgradeToV2()).toContain('the machines run v2')
   await site.logIn()
   expect(await site.login.run('uname -r')).toMatch(/\d-amd64$/)
@@ -132,8 +132,8 @@ step('repeating the upgrade does not reboot the machine', async () => {
   expect(machine.boots).toBe(boots)
 })
 
-step('an upgrade back to v1 warns that it would drop the persistent directory', async () => {
-  expect.soft(await upgradeTo('other.img', '--dry-run')).toContain('/var/lib/vnstat is not persistent')
+step('an upgrade back to v1 warns that it would drop the kernel argument', async () => {
+  expect.soft(await upgradeTo('other.img', '--dry-run')).toContain('drops these kernel arguments: iommu=pt')
 })
 
 step('a v3 with a bad kernel argument falls back to v2, which still has its data', async () => {

@@ -28,6 +28,7 @@ mount --bind "$disk/persistent" usr/local
 
 slots_scripts=$rootmnt/etc/initramfs-tools/scripts
 . "$slots_scripts/slots"
+slots_state=$rootmnt$slots_state
 panic() { echo "$*" >&2 && exit 1; }
 # The real program would wait for all of this computer's disks.
 sync() { :; }

@@ -46,14 +46,15 @@ cp --remove-destination /etc/resolv.conf /etc/hosts etc/
 chroot . env -i PATH=/usr/sbin:/usr/bin DEBIAN_FRONTEND=noninteractive http_proxy="$http_proxy" sh -ec "$4"
 rm etc/resolv.conf etc/hosts; cd /; umount --recursive "$2.root"`
 
-async function derive(base: string, image: string, files: string, script: string): Promise<void> {
+export async function derive(base: string, image: string, files: string, script: string): Promise<void> {
   const namespaces = ['--mount', '--pid', '--fork', '--kill-child']
   await execa('unshare', [...namespaces, 'sh', '-ec', DERIVE, 'sh', base, image, files, script])
 }
 
-const releasedBase = (): Promise<string> =>
-  cached('released-system.img', UNRECORDED_RELEASE, async (path, scratch) => {
-    const released = await release(UNRECORDED_RELEASE)
+/** Returns the path of the cached default system of a release. */
+export const releasedBase = (commit: string): Promise<string> =>
+  cached(`released-system-${commit}.img`, commit, async (path, scratch) => {
+    const released = await release(commit)
     try {
       const operator = new RemoteOperator(SOURCES, scratch)
       const disk = join(scratch, 'disk.img')
@@ -70,7 +71,7 @@ export function releasedImage(version: Version): Promise<string> {
   return cached(`parity-${version}.img`, UNRECORDED_RELEASE + script, async (path, scratch) => {
     const files = join(scratch, 'files')
     addSerialShell(files)
-    await derive(await releasedBase(), path, files, script)
+    await derive(await releasedBase(UNRECORDED_RELEASE), path, files, script)
   })
 }
 

@@ -19,7 +19,7 @@ keeps the persistent directories and kernel arguments of its base. See docs/dock
 Exit codes: 0 success, 1 the image would not work or this is not a container build, 2 usage error.
 
 Example:
-  muster image finish --named v2 --persistent /var/lib/vnstat --kernel-args iommu=pt`
+  muster image finish --named v2 --persistent /data --kernel-args iommu=pt`
 
 export function addImageFinish(image: Command, context: Context): void {
   image

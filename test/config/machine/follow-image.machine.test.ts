@@ -7,6 +7,7 @@ import { afterEach, beforeEach, expect, it } from 'vitest'
 import { Disk, unmountDisksIn } from '../../../lab/machines/disk.ts'
 import { shellQuotedIfNeeded } from '../../../src/core/base/shell-quoted.ts'
 import { useEmptyDirectory } from '../../directories.ts'
+import { INTERRUPT } from './interrupt.ts'
 
 const DEBIAN = join(import.meta.dirname, '../../../config/debian')
 const RECORD_OF_0_8 = join(import.meta.dirname, '../../fixtures/0.8.0/owners.json')
@@ -23,22 +24,10 @@ const MAKE_IMAGES = `image() {
 }
 image v1 1000 1001; image v2 1001 1000; mkdir root`
 
-/** Runs a script, and ends it before its Nth change to a file. */
-const INTERRUPT = `import os, runpy, sys
-left = int(os.environ['STEPS'])
-def count(event, _):
-    global left
-    left -= event in ('os.chown', 'os.chmod', 'os.rename', 'subprocess.Popen')
-    if left == 0: os._exit(9)
-sys.addaudithook(count)
-sys.argv.pop(0)
-sys.path[0] = os.path.dirname(sys.argv[0])
-runpy.run_path(sys.argv[0])`
-
 const LAY_OUT = `rootmnt=$PWD/root slots_scripts=$DEBIAN/initramfs-tools/scripts
 mount --bind $IMAGE root; mount --bind disk root/usr/local
 . "$slots_scripts/slots"; sync() { :; }
-slots_change "$rootmnt/usr/local/.state" home srv; slots_keep data; slots_keep var/log; cd root`
+slots_change "$rootmnt/usr/local/.state" home srv; for each in data var/log; do slots_initialise $each; slots_keep $each; done; cd root`
 const FOLLOW = 'python3 -c "$INTERRUPT" "$DEBIAN/files/usr/lib/muster/follow-image" . "$OLDPWD/$IMAGE"'
 
 async function shell(script: string, env: Readonly<Record<string, string>> = {}): Promise<string> {

@@ -84,14 +84,27 @@ it('muster and its boot script agree on the directories that are always persiste
   expect(ALWAYS_PERSISTENT.toSorted()).toEqual([...paths, '/oem', '/usr/local'].sort())
 })
 
-it('an upgrade warns about hidden programs, and about dropping a directory, a kernel argument or k3s', async () => {
+it('an upgrade warns if the new image’s boot script is too old to keep /var/lib and unlisted directories', async () => {
+  const [running, next] = [rootWith('running'), rootWith('next')]
+  await persist(running, '/var/spool/till')
+  putFile(join(next, SLOTS_SCRIPT), SLOTS.replaceAll('slots_keep_var_lib', ':'))
+  expect(await upgradeWarnings(filesInRoot(running), filesInRoot(next))).toEqual([
+    expect.stringMatching(/^\/var\/lib is not persistent/),
+    expect.stringMatching(/^\/var\/spool\/till is not persistent/),
+  ])
+})
+
+it('an upgrade warns about hidden programs, a lost mount point, and a dropped kernel argument or k3s', async () => {
   const [running, next] = [rootWith('running', 'usr/bin/k3s'), rootWith('next', 'usr/local/bin/till')]
-  await addBootSettings(running, { persistent: ['/data/a', '/var/lib/till'], kernelArguments: ['quiet'] })
+  await addBootSettings(running, {
+    persistent: ['/data/a', '/till', '/var/lib/till'],
+    kernelArguments: ['quiet'],
+  })
   await persist(next, '/data')
   expect(await upgradeWarnings(filesInRoot(running), filesInRoot(running))).toEqual([])
   expect(await upgradeWarnings(filesInRoot(running), filesInRoot(next))).toEqual([
     expect.stringContaining('would not see /usr/local/bin/till'),
-    expect.stringContaining('its data stays in /usr/local/.state/var/lib/till'),
+    expect.stringContaining('its data stays in /usr/local/.state/till'),
     expect.stringContaining('kernel arguments: quiet'),
     expect.stringContaining('contains k3s, but the new image does not'),
   ])

@@ -18,7 +18,10 @@ export const BOOT_ARGS = '/etc/cos/bootargs.cfg'
 /** Begins a file that muster has created. Unlike Kairos' file, it does not tell GRUB where the kernel is. */
 export const BOOT_ARGS_HEADER = '# Additional kernel arguments for the GRUB configuration of muster.\n'
 
-/** The directories that the slots script always keeps. A test compares the two lists. */
+/**
+ * The directories that the slots script of every release keeps. A test compares the two lists. An image still lists
+ * other directories in /var/lib, because they then get the image's files only once.
+ */
 export const ALWAYS_PERSISTENT: readonly string[] = [
   ...['/usr/local', '/oem', '/home', '/opt', '/root', '/srv', '/var/cache/muster', '/var/log'],
   ...['cni', 'iscsi', 'k0s', 'kubernetes', 'rancher', 'ssh'].map((name) => `/etc/${name}`),
@@ -37,6 +40,10 @@ const NEVER_PERSISTENT = [
 
 export const isPersistent = (path: string, addedDirectories: readonly string[]): boolean =>
   [...ALWAYS_PERSISTENT, ...addedDirectories].some((directory) => isWithin(path, directory))
+
+/** Whether an image keeps all of /var/lib, and the directories of earlier images. Those of 0.9.0 and older do not. */
+export const keepsUnlistedDirectories = async (files: ImageFiles): Promise<boolean> =>
+  (await files.text(SLOTS_SCRIPT)).includes('slots_keep_var_lib')
 
 /** Whether the path is persistent anyway, or else overlaps no directory of either list. */
 function mayPersist(path: string): boolean {

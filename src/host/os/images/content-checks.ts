@@ -1,7 +1,7 @@
 /** The checks of an OS image's files that `muster image finish`, disk builds and upgrades share. */
 import type { Explanation } from '../../../core/base/problem.ts'
 import { findMissingBinaries, SYSTEM_BINARIES } from './base-binaries.ts'
-import { missingSettings, readBootSettings, SLOTS_SCRIPT } from './boot-settings.ts'
+import { keepsUnlistedDirectories, missingSettings, readBootSettings, SLOTS_SCRIPT } from './boot-settings.ts'
 import { filesUnder, findBinaryInImage, hasFile, type ImageFiles } from './image-files.ts'
 import { accountWarnings, fileWarnings, LOCAL_DATA_DIRECTORIES } from './unused-content.ts'
 
@@ -120,11 +120,7 @@ export async function upgradeWarnings(runningImage: ImageFiles, newImage: ImageF
     await readBootSettings(runningImage),
     await readBootSettings(newImage),
   )
-  for (const path of droppedSettings.persistent) {
-    warnings.push(
-      `${path} is not persistent in the new image: its data stays in /usr/local/.state${path}, and returns with an image that lists the directory`,
-    )
-  }
+  warnings.push(...(await unmountedDirectoryWarnings(runningImage, newImage, droppedSettings.persistent)))
   if (droppedSettings.kernelArguments.length > 0) {
     warnings.push(`the new image drops these kernel arguments: ${droppedSettings.kernelArguments.join(' ')}`)
   }
@@ -133,6 +129,35 @@ export async function upgradeWarnings(runningImage: ImageFiles, newImage: ImageF
     if ((await findBinaryInImage(newImage, name)) !== null) continue
     warnings.push(
       `the running image contains ${name}, but the new image does not: to add ${name}, name the new image in \`image.from\`, and run \`muster image build\``,
+    )
+  }
+  return warnings
+}
+
+/** Names the persistent directories that the new image would not mount. It does not list those in `dropped`. */
+async function unmountedDirectoryWarnings(
+  runningImage: ImageFiles,
+  newImage: ImageFiles,
+  dropped: readonly string[],
+): Promise<string[]> {
+  const staysIn = (path: string): string => `its data stays in /usr/local/.state${path}`
+
+  if (!(await keepsUnlistedDirectories(newImage))) {
+    const losesVarLib =
+      (await keepsUnlistedDirectories(runningImage)) && (await hasFile(newImage, SLOTS_SCRIPT))
+    const paths = losesVarLib ? ['/var/lib', ...dropped] : dropped
+    return paths.map(
+      (path) =>
+        `${path} is not persistent in the new image, and ${staysIn(path)}: install this release of muster in the image, and ${FINISH_HINT}`,
+    )
+  }
+
+  const warnings: string[] = []
+  for (const path of dropped) {
+    // A boot can create mount points only in these two directories, because the others are read-only.
+    if (/^\/(etc|var)\//.test(path) || (await newImage.isDirectory(path))) continue
+    warnings.push(
+      `the new image has no directory ${path}: ${staysIn(path)}, and returns with an image that lists the directory`,
     )
   }
   return warnings

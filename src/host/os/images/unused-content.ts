@@ -1,5 +1,11 @@
 /** Names the parts of an OS image that do not reach the machines. Such an image still works, so these are warnings. */
-import { ALWAYS_PERSISTENT, isPersistent, readBootSettings, SLOTS_SCRIPT } from './boot-settings.ts'
+import {
+  ALWAYS_PERSISTENT,
+  isPersistent,
+  keepsUnlistedDirectories,
+  readBootSettings,
+  SLOTS_SCRIPT,
+} from './boot-settings.ts'
 import { filesUnder, hasFile, type ImageFiles } from './image-files.ts'
 import type { ImageConfig } from './oci.ts'
 
@@ -66,7 +72,8 @@ export async function instructionWarnings({ config }: ImageConfig, files: ImageF
   const warnings = variableWarnings((config?.Env ?? []).map((variable) => variable.replace(/=.*/s, '')))
 
   const { persistent } = await readBootSettings(files)
-  const volumes = Object.keys(config?.Volumes ?? {}).filter((path) => !isPersistent(path, persistent))
+  const keptDirectories = (await keepsUnlistedDirectories(files)) ? [...persistent, '/var/lib'] : persistent
+  const volumes = Object.keys(config?.Volumes ?? {}).filter((path) => !isPersistent(path, keptDirectories))
   if (volumes.length > 0) {
     warnings.push(
       `VOLUME does not make ${formatNames(volumes)} persistent: use \`muster image finish --persistent\``,

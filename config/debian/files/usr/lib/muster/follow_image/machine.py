@@ -7,8 +7,10 @@ STATE = f'{MACHINE}/usr/local/.state'
 RECORD = Path(STATE, 'owners.json')
 
 SLOTS = Path(f'{MACHINE}/etc/initramfs-tools/scripts/slots').read_text()
-OVERLAYS = ['/' + path for path in re.search(r"slots_settings='([^']+)", SLOTS)[1].split()]
-DATA = ['/' + path for path in re.search(r"slots_data='([^']+)", SLOTS)[1].split()]
+OVERLAYS, DATA, EPHEMERAL = (
+    ['/' + path for path in re.search(f"slots_{name}='([^']+)", SLOTS)[1].split()]
+    for name in ('settings', 'data', 'ephemeral')
+)
 
 # The fields of a file's status.
 USER, GROUP, MODE = range(3)

@@ -2,7 +2,7 @@
 import itertools, os
 from dataclasses import dataclass
 from pathlib import Path
-from .machine import DATA, GROUP, KINDS, MACHINE, OVERLAYS, USER, status_of
+from .machine import DATA, EPHEMERAL, GROUP, KINDS, MACHINE, OVERLAYS, USER, is_within, status_of
 
 FIRST_DYNAMIC_ID = 100
 FIRST_USER_ID = 1_000
@@ -38,12 +38,18 @@ def read_homes(root):
     return {os.path.normpath(row[5]): [row[0], groups.get(int(row[3]))] for row in accounts if row[5].count('/') > 1}
 
 
-def read_image(root):
+def read_added_directories(root):
     added = Path(root, 'etc/cos/persistent')
+    return added.read_text().split() if added.exists() else []
+
+
+def read_image(root):
     system = System(read_ids(root), {}, read_homes(root))
     names = names_by_id(system.ids)
-    for top in OVERLAYS + DATA + (added.read_text().split() if added.exists() else []):
+    for top in OVERLAYS + DATA + ['/var/lib'] + read_added_directories(root):
         for directory, _, files in os.walk(root + top):
+            if is_within(directory[len(root):], EPHEMERAL):
+                continue
             for file in [directory, *(f'{directory}/{name}' for name in files if top not in OVERLAYS)]:
                 if entry := status_of(file):
                     system.entries[file[len(root):]] = entry
