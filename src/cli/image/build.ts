@@ -11,7 +11,7 @@ import { readReleaseSource } from '../../config/local/k3s-release.ts'
 import { hasValidator, validateWithImageTools } from '../../config/machine/image-validators.ts'
 import { DiskError } from '../../tools/disk-images/errors.ts'
 import { requireDiskTools } from '../../tools/disk-images/make.ts'
-import { makeSiblingWorkDirectory, refuseUnlessDiskImage } from '../../tools/disk-images/output.ts'
+import { makeSiblingWorkDirectory, refuseUnlessUnusedDisk } from '../../tools/disk-images/output.ts'
 import type { UnpackedSystem } from '../../tools/disk-images/system-source.ts'
 import { CPU_ARCHITECTURES, hostDebianArchitecture } from '../../tools/system/architectures.ts'
 import { buildTools, missingEmulator, missingKeyring, withBuiltSystem } from '../../tools/system/build.ts'
@@ -49,7 +49,7 @@ the image. Later builds reuse that key. Under sudo, the key and the disk image a
 With \`disk_encryption: true\`, the first build shows a recovery key and asks you to retype it. See docs/encryption.md.
 
 The disk image contains the token and the manifests, including their Secrets. It overwrites an existing disk image with
-the same name, but no other kind of file. Temporary files go to TMPDIR, or to /var/tmp by default. To use
+the same name, unless that image has been enlarged or booted, and no other kind of file. Temporary files go to TMPDIR, or to /var/tmp by default. To use
 MUSTER_K3S_MIRROR, http_proxy or HTTPS_PROXY, set them after \`sudo\` on the command line.
 
 Exit codes: 0 success, 1 a required file or program is missing or the disk is full, 2 usage or configuration error. JSON output: {"file",
@@ -183,7 +183,7 @@ async function checkPrerequisites(
   }
 
   refuseWithoutRoot(context)
-  await refuseUnlessDiskImage(output)
+  await refuseUnlessUnusedDisk(output)
   // Create and remove a directory next to the output, to test that the location is writable.
   await rm(await makeSiblingWorkDirectory(output), { recursive: true })
 }

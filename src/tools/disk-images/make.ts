@@ -20,7 +20,7 @@ import {
   OUTPUT_LOCATION_HINT,
   outputWriteError,
   refuseExisting,
-  refuseUnlessDiskImage,
+  refuseUnlessUnusedDisk,
 } from './output.ts'
 import {
   diskBytes,
@@ -82,7 +82,7 @@ export interface BuiltDisk {
  */
 export async function makeDisk(system: string, options: MakeDiskOptions): Promise<BuiltDisk> {
   const { output, signal, onStep } = options
-  const checkOutputIsFree = options.overwrite ? refuseUnlessDiskImage : refuseExisting
+  const checkOutputIsFree = options.overwrite ? refuseUnlessUnusedDisk : refuseExisting
   await checkOutputIsFree(output)
   refuseWithoutRoot()
 
