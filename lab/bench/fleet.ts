@@ -117,7 +117,8 @@ async function measure(count: number, { program, runs }: Bench): Promise<Figure[
       const { stdout, stderr, durationMs } = await execa(
         node,
         [PRINT_USAGE, ...main, 'sites', ...words, '--json'],
-        { env, extendEnv: false },
+        // The offline sites make `sites apply` exit with 7.
+        { env, extendEnv: false, reject: false },
       )
       const others = JSON.parse(stdout).sites.filter((site: { state: string }) => site.state !== state)
       if (others.length !== count - online.length)

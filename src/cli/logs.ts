@@ -10,7 +10,7 @@ import {
   withJson,
   withSocket,
 } from './framework/context.ts'
-import { UsageError } from './framework/errors.ts'
+import { throwIfInterrupted, UsageError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { parseDuration } from './terminal/duration.ts'
 import { jsonText, sanitizeText } from './terminal/sanitize.ts'
@@ -59,11 +59,13 @@ export function addLogs(program: Command, context: Context): void {
 async function printLogs(node: string | undefined, options: LogsOptions, context: Context): Promise<void> {
   const { io, terminal, printData, printJson } = context
   const query = buildLogQuery(node, options)
-  const lines = context.connect(options).logs(query, io.stopSignal())
+  const stopSignal = io.stopSignal()
+  const lines = context.connect(options).logs(query, stopSignal)
 
   if (options.json && !options.follow) {
     const allLines: LogLine[] = []
     for await (const line of lines) allLines.push(line)
+    throwIfInterrupted(stopSignal)
     return printJson({ apiVersion: 'muster/v1', lines: allLines })
   }
 
@@ -71,6 +73,7 @@ async function printLogs(node: string | undefined, options: LogsOptions, context
     if (options.json) printData(jsonText(line, 0))
     else printData(formatLogLine(line, options.all === true, terminal))
   }
+  if (!options.follow) throwIfInterrupted(stopSignal)
 }
 
 function buildLogQuery(

@@ -19,7 +19,7 @@ import {
   withConfig,
   withSocket,
 } from './framework/context.ts'
-import { CliError } from './framework/errors.ts'
+import { CliError, throwIfInterrupted } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 
 const HELP = `
@@ -103,7 +103,7 @@ async function createSupportArchive(
     await Promise.all(members.map((node) => runLimited(() => collectFromNode(node))))
   }
 
-  if (stopSignal.aborted) return
+  throwIfInterrupted(stopSignal)
   await writeArchive(file, await packArchive(archiveName, filesByMachine, missingMachines))
 
   const { size } = filesByMachine

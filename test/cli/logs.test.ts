@@ -93,3 +93,12 @@ it('`muster logs` exits with 1 if the named machine is unreachable, with 2 if an
   ])
     expect((await run(logs(...wrong))).code, wrong.join(' ')).toBe(2)
 })
+
+it.each([[[]], [['--json']]])(
+  '`muster logs` without --follow fails if it is interrupted, with the flags %j',
+  async (flags) => {
+    await lab().start()
+    const { code, stderr } = await run(logs(...flags), { leaving: AbortSignal.abort() })
+    expect([code, stderr]).toEqual([1, expect.stringContaining('interrupted')])
+  },
+)

@@ -137,3 +137,12 @@ it('`muster support` without a daemon archives the local files with all secrets 
     expect(all).not.toContain(Buffer.from(secret).toString('base64').replace(/=+$/, ''))
   }
 })
+
+it('`muster support` fails if it is interrupted before it has written the archive', async () => {
+  await lab().start()
+  const file = join(lab().directory, 'archive.tar.gz')
+  const { code, stderr } = await run(['support', file, '--socket', lab().socket], {
+    leaving: AbortSignal.abort(),
+  })
+  expect([code, stderr]).toEqual([1, expect.stringContaining('interrupted')])
+})

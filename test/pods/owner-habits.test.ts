@@ -124,9 +124,9 @@ describeNeeds(['containerd', 'images'], 'muster names the cause, and its remedy 
   const shell = (script: string, input = ''): Promise<string> => outputOf(runOnServer(script, input))
 
   /** Returns all output on one line, because muster wraps long lines. */
-  async function muster(line: string, input = '', host = server): Promise<string> {
+  async function muster(line: string, input = '', host = server, code = 0): Promise<string> {
     const { exitCode, stdout, stderr } = await host.muster(line.split(' '), { input, timeoutMs: TIMEOUT_MS })
-    expect(exitCode, `${stdout}${stderr}`).toBe(0)
+    expect(exitCode, `${stdout}${stderr}`).toBe(code)
     return `${stderr} ${stdout}`.replaceAll(/\s+/g, ' ')
   }
   const applyApp = (name: string, manifest: string) => muster(`app apply - --name ${name} --yes`, manifest)
@@ -270,7 +270,7 @@ describeNeeds(['containerd', 'images'], 'muster names the cause, and its remedy 
     await shell('kubectl apply -f -', UNAVAILABLE_API)
     await expect.poll(() => shell('kubectl get apiservices'), SOON).toMatch(/absent\S+ +\S+ +False/)
 
-    const output = await muster('app remove notes --yes')
+    const output = await muster('app remove notes --yes', '', server, 1)
     expect(output).toMatch(/NamespaceDeletionDiscoveryFailure: .*absent\.example\.com\/v1/)
     expect(output).toContain('notes is removed, except for the namespace notes')
 

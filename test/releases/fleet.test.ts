@@ -89,7 +89,10 @@ it('after the update, the site pings, and an old folder does not bring a revoked
   await writeFolder(keys.next, { revoked: keys.stolen, labels: { [keys.next]: 'Anna' } })
   expect(await muster(laptop, APPLY)).toMatch(/1 passed$/)
   await writeFolder(keys.stolen)
-  expect(await muster(laptop, APPLY)).toMatch(/^shop: no keys are changed/m)
+  expect(await tryMuster(laptop, APPLY)).toMatchObject({
+    exitCode: 8,
+    stdout: expect.stringMatching(/^shop: no keys are changed/m),
+  })
   expect(await keysAt(shop)).toMatchObject({ operators: [keys.own, keys.next], labels: [{ label: 'Anna' }] })
   await untilPings(shop, 2)
 })

@@ -6,6 +6,7 @@ import { ConfigError, readConfig } from '../../config.ts'
 import type { Machine } from '../../tools/pxe/machines.ts'
 import { serveImage } from '../../tools/pxe/serve.ts'
 import type { Context } from '../framework/context.ts'
+import { EXIT } from '../framework/errors.ts'
 import { findInvokingUser } from '../sites/invoking-user.ts'
 import { QuestionLine } from '../terminal/question-line.ts'
 import { jsonText, sanitizeDeep, sanitizeText } from '../terminal/sanitize.ts'
@@ -38,7 +39,8 @@ computer as next-server and bios.0 or uefi.efi as the boot file.
 
 While the command runs, anyone on the network can read the image, including the token and any Secrets in its manifests.
 
-Exit codes: 0 stopped by you, 1 failure, 2 usage error. JSON output has one line for each state change of a machine:
+Exit codes: 0 stopped by you, 1 failed or stopped during an installation, 2 usage error.
+JSON output has one line for each state change of a machine:
 {"card", "address", "state", "text", "percent"}. "card" is the MAC address.
 
 Examples:
@@ -126,6 +128,7 @@ async function serve(path: string, options: ServeOptions, context: Context): Pro
     printNote(
       `these machines are not installed yet: ${[...installingNics].join(', ')}. Run the command again to restart their installation`,
     )
+    context.setExitCode(EXIT.failed)
   }
   await printAdvice()
 }

@@ -14,7 +14,7 @@ import { RelayError } from '../../host/api/remote/relay-client.ts'
 import { ageText, durationText } from '../../host/api/status-text.ts'
 import type { Variables } from '../../host/base/outbound/settings.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
-import { CliError, UsageError } from '../framework/errors.ts'
+import { CliError, throwIfInterrupted, UsageError } from '../framework/errors.ts'
 import { toFailure } from '../framework/failure.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { createScreenRedrawer } from '../status/watch.ts'
@@ -121,7 +121,8 @@ async function printSites({ json, watch, maxOffline }: SitesOptions, context: Co
       context.printNote,
       context.io.env,
     )
-    if (stopSignal.aborted) return
+    if (watch && stopSignal.aborted) return
+    throwIfInterrupted(stopSignal)
     if (!json) show(sitesTable(summaries, io.now(), terminal))
     if (maxOffline !== undefined) requireSeenWithin(maxOffline, summaries, io.now())
     if (json) printJson({ apiVersion: 'muster/v1', sites: summaries })

@@ -63,11 +63,9 @@ export function answerRepeatedUpgrade(
   if (underWay !== null && target.images.every(({ digest }) => isImageOf(underWay.target, digest))) {
     const summary = `the upgrade to ${underWay.target.version ?? 'this image'} is already under way`
     if (sameBytes(encode([target.images, policy]), encode([underWay.target.images, underWay.policy]))) {
-      return acceptedAnswer(
-        underWay.isPaused
-          ? `${summary}, but paused: \`muster rollout resume --os\` continues it`
-          : `${summary}: see \`muster rollout status\``,
-      )
+      return underWay.isPaused
+        ? refusedAnswer(`${summary}, but paused`, '`muster rollout resume --os` continues it')
+        : acceptedAnswer(`${summary}: see \`muster rollout status\``)
     }
 
     // Between two machines, a corrected URL or other options replace the rollout.

@@ -58,13 +58,13 @@ it('`muster events test` sends a test alert and prints the receiver’s response
   expect(stderr).toContain('check `muster.events`')
 })
 
-it('`muster events --all` deduplicates events across machines, and names unreachable machines', async () => {
+it('`muster events --all` deduplicates events across machines, and fails with the names of unreachable machines', async () => {
   await lab().start()
   const [one, two] = lab().daemon.current.nodes
   lab().daemon.answers.set(one?.id ?? '', withEvents(later, event('a')))
   lab().daemon.answers.set(two?.id ?? '', withEvents(event('a')))
   const { code, stdout, stderr } = await run(events('--all', '--json'))
-  expect(code).toBe(0)
+  expect(code).toBe(1)
   expect(documentOf({ code, stdout, stderr })).toEqual({
     apiVersion: 'muster/v1',
     events: [event('a'), later],

@@ -82,7 +82,7 @@ it('`app remove` quotes the condition at once if an unavailable API keeps the na
     [terminating('notes', 'NamespaceDeletionDiscoveryFailure', condition)],
     [],
   ])
-  expect([code, stdout]).toEqual([0, 'notes is removed, except for the namespace notes\n'])
+  expect([code, stdout]).toEqual([1, 'notes is removed, except for the namespace notes\n'])
   expect(stderr).toContain(`NamespaceDeletionDiscoveryFailure: ${condition}`)
   expect(stderr).toContain('`kubectl get apiservices`')
   expect(stderr).not.toContain('successfully deleted')
@@ -90,12 +90,12 @@ it('`app remove` quotes the condition at once if an unavailable API keeps the na
 
 it('`app remove --json` lists a namespace that still has objects after the timeout', async () => {
   const { stdout, stderr } = await removeNotes([[WITH_PODS]], '--json')
-  expect(JSON.parse(stdout)).toMatchObject({ ok: true, remainingNamespaces: ['notes'] })
+  expect(JSON.parse(stdout)).toMatchObject({ ok: false, remainingNamespaces: ['notes'] })
   expect(stderr).toMatch(/pods. has 1 resource instances.*kubectl describe namespace notes/s)
 })
 
 it('`app remove` says that it cannot tell whether the namespace is gone if no server answers', async () => {
   const { stdout, stderr } = await removeNotes([], '--json')
-  expect(JSON.parse(stdout)).toMatchObject({ ok: true, remainingNamespaces: null })
+  expect(JSON.parse(stdout)).toMatchObject({ ok: false, remainingNamespaces: null })
   expect(stderr).toContain('cannot tell whether Kubernetes has finished deleting notes')
 })

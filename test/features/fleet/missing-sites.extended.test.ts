@@ -121,12 +121,16 @@ it('`sites raise-level` raises each site as far as its machines allow, and `site
   expect(documentOf(await type(['sites', '--json']))).toMatchObject({
     sites: [{ level: 18 }, { level: 17 }, { level: 16 }],
   })
+
+  await b.api.close()
+  expect(await type(['sites', 'raise-level', 'b', '--yes'])).toEqual(exits(7, 'not reached: b'))
 })
 
 it('`sites --max-offline` fails for a site that was not seen within that time, or never', async () => {
   const { b, c, folder, type, write } = await setUp()
   await c.api.close()
   expect(await type(['sites'])).toEqual(exits(0))
+  expect(await type(['sites'], { leaving: AbortSignal.abort() })).toEqual(exits(1, 'interrupted'))
   expect(await type(['sites', '--max-offline', '1h'])).toEqual(exits(1, 'c (unreachable)'))
   c.listen()
   await b.api.close()

@@ -51,7 +51,7 @@ describe('muster shutdown', () => {
     expect((await type(['--yes', '--timeout', timeout])).code).toBe(2)
   })
 
-  it('exits with code 1 if a machine cannot be powered off, but with code 0 if a machine is merely unreachable', async () => {
+  it('exits with code 1 if a machine cannot be powered off, or is unreachable and may stay on', async () => {
     lab().daemon.shutdownProgress = [progress('off', 'older')]
     expect(await type(['--yes'])).toMatchObject({
       code: 1,
@@ -60,7 +60,7 @@ describe('muster shutdown', () => {
     expect(documentOf(await type(['--yes', '--json']))).toMatchObject({ ok: false, stage: 'off' })
     lab().daemon.shutdownProgress = [progress('off', 'silent')]
     expect(await type(['--yes'])).toMatchObject({
-      code: 0,
+      code: 1,
       stdout: expect.stringContaining('rack-4 did not answer'),
     })
   })

@@ -8,7 +8,7 @@ import {
   withJson,
   withSocket,
 } from '../../../cli/framework/context.ts'
-import { CliError, UsageError } from '../../../cli/framework/errors.ts'
+import { CliError, EXIT, throwIfInterrupted, UsageError } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { jsonText, sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { type Terminal, wrapText } from '../../../cli/terminal/terminal.ts'
@@ -107,6 +107,7 @@ async function showEvents(options: EventsOptions, context: Context): Promise<voi
     }
   }
   if (follow) return
+  throwIfInterrupted(interruptSignal)
 
   const sortedEvents = [...eventsById.values()].sort((a, b) => (a.at < b.at ? -1 : 1))
   if (json) printJson({ apiVersion: 'muster/v1', events: sortedEvents })
@@ -131,7 +132,7 @@ async function collectEventsOfAllMachines(
   follow: boolean,
   interruptSignal: AbortSignal,
   onEvent: (event: ClusterEvent) => void,
-  { printNote, cluster }: Context,
+  { printNote, cluster, setExitCode }: Context,
 ): Promise<void> {
   // With remote access, each machine's events are requested over a separate connection. If one connection fails, the
   // command can therefore print a warning and continue with the other machines.
@@ -147,6 +148,7 @@ async function collectEventsOfAllMachines(
         } catch (error) {
           if (!(error instanceof DaemonApiError || (isRemote && error instanceof NoDaemonError))) throw error
           printNote(`${error.message}; ${error.hint}`)
+          setExitCode(EXIT.failed)
         }
       }),
   )

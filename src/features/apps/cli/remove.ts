@@ -7,7 +7,7 @@ import type { Command as CliCommand } from 'commander'
 import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { didYouMeanHint } from '../../../cli/framework/did-you-mean.ts'
-import { CliError } from '../../../cli/framework/errors.ts'
+import { CliError, EXIT } from '../../../cli/framework/errors.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import {
@@ -25,14 +25,14 @@ import { fetchRelease, isChartApp } from './charts/release.ts'
 import { predictDeletions } from './deletions.ts'
 import { fetchInstalledApps, requireManifestAccepted, sendManifest, withStrays } from './manifest-requests.ts'
 import { waitUntilAppliedOrRefused } from './wait-applied.ts'
-import { waitForNamespaces } from './wait-namespaces.ts'
+import { namespacesAmong, waitForNamespaces } from './wait-namespaces.ts'
 
 const HELP = `
 All objects of the app are deleted together with their volumes, on both k3s and k0s. The command lists them, asks for
 confirmation, and backs up the volumes first. \`muster app rollback\` brings the app back.
 
 If the command is interrupted, \`muster app list\` shows the app as "removing"; run the command again to finish. It
-waits up to a minute for the app's namespaces to be deleted, and says why if one remains.
+waits up to a minute for the app's namespaces to be deleted, and fails with the reason if one remains.
 ${COMMAND_HELP} The output also contains "name" and "deleted". "deleted" is a list of {"group", "kind", "namespace",
 "name"}, or null if unknown. After a removal, "remainingNamespaces" lists the namespaces that are still terminating, or
 is null if unknown.`
@@ -87,8 +87,10 @@ async function removeApp(name: string, options: AppOptions, context: Context): P
   await warnAndConfirm(removal.warnings, options, context)
   const remainingNamespaces = await executeRemoval(removal, options, context)
   const message = removedText(name, remainingNamespaces ?? [])
+  const ok = remainingNamespaces?.length === 0 || namespacesAmong(removal.deleted ?? []).length === 0
+  if (!ok) context.setExitCode(EXIT.failed)
   if (options.json) {
-    context.printJson({ ok: true, message, name, deleted: removal.deleted, remainingNamespaces })
+    context.printJson({ ok, message, name, deleted: removal.deleted, remainingNamespaces })
   } else {
     context.print(sanitizeIndentedLine(message))
   }

@@ -17,15 +17,16 @@ const DISCOVERY_FAILURE = 'NamespaceDeletionDiscoveryFailure'
 const isBlocked = ({ conditions }: TerminatingNamespace): boolean =>
   conditions.some(({ type }) => type === DISCOVERY_FAILURE)
 
+export const namespacesAmong = (objects: readonly AppObject[]): string[] =>
+  objects.filter(({ group, kind }) => group === '' && kind === 'Namespace').map(({ name }) => name)
+
 /** Warns about the namespaces that remain, and returns their names. Returns null if the daemon cannot tell. */
 export async function waitForNamespaces(
   deleted: readonly AppObject[],
   options: AppOptions,
   context: Context,
 ): Promise<string[] | null> {
-  const names = deleted
-    .filter(({ group, kind }) => group === '' && kind === 'Namespace')
-    .map(({ name }) => name)
+  const names = namespacesAmong(deleted)
   if (names.length === 0) return []
 
   const routes = context.connect(options).routes(WORKLOAD_ROUTES)

@@ -35,7 +35,7 @@ neither a leader nor quorum. Run it on a server, or with --cluster and an operat
 A shutdown cannot be cancelled once it has started, even with Ctrl-C. Afterwards, power on the machines in any order.
 The apps start automatically.
 
-Exit codes: 0 all running machines are powering off, 1 rejected, cancelled or some machines stay on, 2 usage error,
+Exit codes: 0 all machines are powering off, 1 rejected, cancelled or some machines may stay on, 2 usage error,
 3 daemon unreachable. JSON output: {"ok", "stage", "remarks", "machines"}.
 
 Examples:
@@ -101,11 +101,11 @@ async function shutDown(options: Options, context: Context): Promise<void> {
     )
   }
 
-  const staying = stayingLines(lastProgress)
+  const staying = [...stayingLines(lastProgress), ...unreachableLines(lastProgress)]
   if (options.json) {
     context.printJson({ ok: staying.length === 0, ...lastProgress })
   } else {
-    context.print([...staying, ...unreachableLines(lastProgress), POWER_ON_HINT].map(sanitizeText).join('\n'))
+    context.print([...staying, POWER_ON_HINT].map(sanitizeText).join('\n'))
   }
   if (staying.length > 0) context.setExitCode(1)
 }
