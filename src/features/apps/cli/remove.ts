@@ -32,7 +32,7 @@ All objects of the app are deleted together with their volumes, on both k3s and 
 confirmation, and backs up the volumes first. \`muster app rollback\` brings the app back.
 
 If the command is interrupted, \`muster app list\` shows the app as "removing"; run the command again to finish. It
-waits up to a minute for the app's namespaces to be deleted, and fails with the reason if one remains.
+waits up to --timeout for the app's namespaces to be deleted, and fails with the reason if one remains.
 ${COMMAND_HELP} The output also contains "name" and "deleted". "deleted" is a list of {"group", "kind", "namespace",
 "name"}, or null if unknown. After a removal, "remainingNamespaces" lists the namespaces that are still terminating, or
 is null if unknown.`

@@ -9,8 +9,6 @@ import type { AppObject } from '../app-report.ts'
 import { type AppOptions, sanitizeIndentedLine } from './app-options.ts'
 
 const POLL_INTERVAL_MS = 1_500
-/** Twice the default grace period of a pod. A namespace that takes longer is reported as remaining. */
-const DELETION_TIMEOUT_MS = 60_000
 /** Kubernetes deletes no namespace while an aggregated API, such as metrics-server, is unavailable. */
 const DISCOVERY_FAILURE = 'NamespaceDeletionDiscoveryFailure'
 
@@ -30,7 +28,7 @@ export async function waitForNamespaces(
   if (names.length === 0) return []
 
   const routes = context.connect(options).routes(WORKLOAD_ROUTES)
-  const deadline = context.io.timeout(Math.min(DELETION_TIMEOUT_MS, parseDuration(options.timeout)))
+  const deadline = context.io.timeout(parseDuration(options.timeout))
   const request = () => routes.terminatingNamespaces({ names: names.join() }, deadline)
   let remaining: TerminatingNamespace[] | null = null
   for await (const reply of pollDaemon(request, { intervalMs: POLL_INTERVAL_MS, stopSignal: deadline })) {
