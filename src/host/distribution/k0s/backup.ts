@@ -124,10 +124,13 @@ export async function restoreBackup(
   const binary = await install()
   loop.throwIfSuperseded(spec)
 
+  // A rollback replaces partly restored data with the old directories, so even a server without data needs them.
+  for (const directory of [paths.etcd, paths.pki]) await makeDirectoryDurably(directory)
   const quarantinePath = await quarantineK0sData(paths, marker?.epoch ?? 0, (directory) =>
     writeDurably(recordPath, directory),
   )
   const temporaryDirectory = join(paths.state, 'restoring')
+  await rm(temporaryDirectory, { recursive: true, force: true })
   await mkdir(temporaryDirectory, { recursive: true, mode: 0o700 })
 
   const args = [
@@ -147,9 +150,6 @@ export async function restoreBackup(
   await rm(temporaryDirectory, { recursive: true, force: true })
 
   if (!result.ok || !readData(paths).hasLog) {
-    // These directories now have only the restore's partial data. On a server that had lost its own data, nothing would
-    // replace them, and they would block the next attempt as the data of an unknown cluster.
-    for (const partial of [paths.etcd, paths.pki]) await rm(partial, { recursive: true, force: true })
     await rollBack(paths, recordPath)
     throw restoreFailed(result.why || result.stderr || result.stdout)
   }

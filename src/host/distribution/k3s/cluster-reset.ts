@@ -39,7 +39,8 @@ export async function resetDatastore(
   const { server } = paths
   const backup = spec.backup === undefined ? null : await readOpenedBackup(paths.state, spec.backup)
 
-  // Roll back any interrupted restore, which may have left partial data.
+  // Roll back any interrupted restore, which may have left partial data. Its k3s may outlive the daemon that ran it.
+  await checkPorts(spec)
   await undoRestore(server, readData(paths).marker, spec)
   const copyName = copyNameBeforeRestore(spec)
 
@@ -57,10 +58,9 @@ export async function resetDatastore(
 
   const savedSnapshot = spec.source === null ? null : await findSnapshot(spec.source, paths)
   const snapshot = backup?.path ?? savedSnapshot
-  await checkPorts(spec)
   loop.throwIfSuperseded(spec)
 
-  const copyPath = await makeSafetyCopy(server, backup === null ? `${marker.epoch}-${copyName}` : copyName)
+  const copyPath = await makeSafetyCopy(server, snapshot === null ? `${marker.epoch}-${copyName}` : copyName)
   if (copyPath !== null) logEvent('datastore.kept', { path: copyPath })
   if (snapshot !== null) await recordRestore(paths, spec, backup && (backup.secrets[SERVER_PASSWORD] ?? ''))
 
@@ -83,7 +83,7 @@ export async function resetDatastore(
 
   const output = result.stderr || result.stdout || result.why
   if (!wasReset(output)) {
-    if (backup !== null) await restoreSafetyCopy(server, copyName)
+    if (snapshot !== null) await restoreSafetyCopy(server, copyName)
     throw resetFailed('k3s', k3sExitReason(output).text)
   }
 
