@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import { withoutKubelet } from '../../lab/k3s/without-kubelet.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { DistributionNode, MANAGED_K3S, type ManagedProgram, settings } from './distribution-node.ts'
 import { createMachines, K3S, type K3sMachines } from './machines.ts'
 import { type LabServiceManager, openrcManager, systemdManager } from './service-managers.ts'
@@ -79,6 +80,21 @@ describe.each([
     a.start(K3S, { serviceManager: null, within: manager.within() }).apply('run', { clusterId })
     await a.untilReady()
     expect(await manager.isEnabled(a.machine)).toBe(true)
+  })
+
+  itNeeds(['night'], `${name} restarts a replaced binary only after muster has checked it`, async () => {
+    const clusterId = a.facts?.clusterId ?? null
+    await a.killDaemon()
+    await succeeded(a.machine.host.exec(['sh', '-ec', 'cp "$0" "$0.new"; mv "$0.new" "$0"', K3S]))
+    await a.machine.kill()
+    await a.machine.until(
+      'the service withdraws its permit',
+      async () => (await a.machine.host.exec(['test', '-e', `${RUN}/may-run`])).exitCode === 1,
+    )
+    expect(await a.machine.isRunning()).toBe(false)
+
+    a.start(K3S, { serviceManager: null, within: manager.within() }).apply('run', { clusterId })
+    await a.untilReady()
   })
 
   itNeeds(['night'], `muster also disables the ${name} service for k3s when stopping k3s`, async () => {

@@ -28,6 +28,6 @@ checkpath() { mkdir -p -m "$3" "$4"; }
 . "/etc/init.d/$1"
 ! type start_pre >/dev/null || start_pre
 export command command_args output_log respawn_delay
-setsid sh -c 'while :; do $command $command_args; sleep "$respawn_delay"; done' >>"$output_log" 2>&1 </dev/null &
+setsid sh -c 'while :; do eval "$command $command_args"; sleep "$respawn_delay"; done' >>"$output_log" 2>&1 </dev/null &
 mkdir -p /run/openrc
 echo $! >"$running"

@@ -5,12 +5,14 @@ import type { HostProblem } from '../base/problem.ts'
 import type { StateAt } from '../base/step.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { planOf } from '../consensus/voters.ts'
+import { minorsAhead } from '../kubernetes/data-version.ts'
 import { parseK3sVersion } from '../kubernetes/settings.ts'
 import { DOWNGRADE_FLAG, sortedVersions } from '../kubernetes/version-change.ts'
-import { minorsAhead, type SkewContext } from '../kubernetes/version-skew.ts'
-import { osRolloutRemainingNodes } from '../plan/os.ts'
+import type { SkewContext } from '../kubernetes/version-skew.ts'
+import { isImageOf, osRolloutRemainingNodes, osRolloutStepOf } from '../plan/os.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { restartError, settingsUnderWay } from '../plan/revisions.ts'
+import { snapshotBeingRestored } from '../plan/rollback-restore.ts'
 import type { NodeState } from '../state.ts'
 
 /** Returns the k3s or k0s version that a member runs, or null if it is unknown. */
@@ -42,7 +44,8 @@ export function skewContext(view: StateAt): SkewContext {
   const { state } = view
   const plan = planOf(state)
   if (plan === null || plan.datastore.members.length === 0) {
-    return { membership: 'member', serverVersions: [] }
+    const snapshotVersion = plan !== null && snapshotBeingRestored(plan) !== null ? plan.os?.before : null
+    return { membership: 'member', serverVersions: [], ...(snapshotVersion != null && { snapshotVersion }) }
   }
 
   const { nodes, datastore } = state.heartbeats.view
@@ -50,7 +53,13 @@ export function skewContext(view: StateAt): SkewContext {
   if (plan.datastore.members.includes(state.id)) {
     // Only ready servers count, so that the servers never keep each other from starting after a power cut.
     const readyServers = otherServers.filter((id) => nodes.get(id)?.stage === 'ready')
-    return { membership: 'member', serverVersions: listVersions(state, plan, readyServers) }
+    // Until this server has heard from another one, it cannot tell whether its own older binary is still in use.
+    const isUninformed = plan.datastore.members.length > 1 && otherServers.length === 0
+    return {
+      membership: 'member',
+      serverVersions: listVersions(state, plan, readyServers),
+      ...((isUninformed || mayBeOnTrial(state, plan)) && { forbidsSubstitute: true }),
+    }
   }
 
   const role = isServer(plan, state.id) ? 'joining-server' : 'agent'
@@ -58,6 +67,12 @@ export function skewContext(view: StateAt): SkewContext {
   // @until 18: an older leader passes on only the version of one server.
   if (versions.length === 0 && datastore?.version != null) versions.push(datastore.version)
   return { membership: role, serverVersions: versions }
+}
+
+/** Whether this machine may have booted a new OS image on trial. That trial must fail if the image's k3s is unusable. */
+function mayBeOnTrial({ id, os: { observed } }: NodeState, plan: Plan): boolean {
+  if (plan.os === null || plan.os.isBack || osRolloutStepOf(plan, id) === null) return false
+  return observed === null || isImageOf(plan.os.target, observed.booted.digest)
 }
 
 /** Returns the command that brings all reachable members to the servers' minor version, or null if that is unknown. */

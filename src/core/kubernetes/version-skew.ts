@@ -2,6 +2,7 @@
  * Applies Kubernetes' version skew policy to a machine's own k3s or k0s binary. This matters only if the settings
  * specify no version, because a settings rollout upgrades the servers first, and by one minor version at a time.
  */
+import { type DataVersion, findVersionConflict, minorsAhead } from './data-version.ts'
 import { etcdUpgradeError } from './releases.ts'
 import { parseK3sVersion } from './settings.ts'
 import { sortedVersions } from './version-change.ts'
@@ -15,6 +16,10 @@ export interface SkewContext {
   readonly membership: 'agent' | 'joining-server' | 'member'
   /** The versions that the other servers run. The list is empty if they are unknown. */
   readonly serverVersions: readonly string[]
+  /** Set if a server whose own binary is too old for its data must not run a newer one in its place. */
+  readonly forbidsSubstitute?: true
+  /** The version that made the snapshot that an OS rollback is restoring. */
+  readonly snapshotVersion?: string
 }
 
 /** What this machine started last. */
@@ -34,22 +39,27 @@ export type VersionChoice =
   | { readonly kind: 'substitute'; readonly version: string }
   | { readonly kind: 'refuse'; readonly serverVersion: string }
 
-/** Decides whether a machine may start its preinstalled binary, which has the version `localVersion`. */
+/**
+ * Decides whether a machine may start its preinstalled binary, which has the version `localVersion`.
+ * @param data the version that last ran on a server's data, or null if it has none
+ */
 export function chooseVersion(
   localVersion: string,
   lastStart: LastVersion | null,
   context: SkewContext,
+  data: DataVersion | null = null,
 ): VersionChoice {
   const { membership, serverVersions } = context
   const [oldestServerVersion] = sortedVersions(serverVersions)
   const conflictingVersion = conflictingServer(localVersion, context)
 
   if (lastStart?.isSubstitute === true) {
-    // A member's datastore was written by the substitute, so its own binary must be a valid upgrade from that.
+    const memberData = data ?? { version: lastStart.version, isBackup: false }
     const mayLeaveSubstitute =
       membership === 'member'
-        ? mayUseDatastore(localVersion, lastStart.version)
-        : oldestServerVersion !== undefined && minorsAhead(localVersion, lastStart.version) >= 0
+        ? findVersionConflict(localVersion, memberData, serverVersions) === null
+        : oldestServerVersion !== undefined &&
+          (membership === 'joining-server' || minorsAhead(localVersion, lastStart.version) >= 0)
     if (mayLeaveSubstitute && conflictingVersion === undefined) return { kind: 'own' }
 
     const keepsLastVersion =
@@ -59,6 +69,13 @@ export function chooseVersion(
       version: keepsLastVersion ? lastStart.version : (oldestServerVersion ?? lastStart.version),
     }
   }
+
+  // A server that has returned to an older OS image or binary keeps running the version that last ran on its data.
+  const isTooOld =
+    data?.isBackup === false &&
+    minorsAhead(localVersion, data.version) < 0 &&
+    findVersionConflict(localVersion, data, serverVersions) !== null
+  if (isTooOld && context.forbidsSubstitute !== true) return { kind: 'substitute', version: data.version }
 
   const role = membership === 'agent' ? 'agent' : 'server'
   const hasRun = lastStart?.role === role && minorsAhead(localVersion, lastStart.version) === 0
@@ -100,12 +117,4 @@ function mayUseDatastore(version: string, datastoreVersion: string): boolean {
   return (
     minorDifference === 0 || (minorDifference === 1 && etcdUpgradeError(datastoreVersion, version) === null)
   )
-}
-
-/** Returns by how many minor versions `version` is newer than `other`, or 0 if one of them is not a release. */
-export function minorsAhead(version: string, other: string): number {
-  const a = parseK3sVersion(version)
-  const b = parseK3sVersion(other)
-  if (a === null || b === null) return 0
-  return a.major === b.major ? a.minor - b.minor : (a.major - b.major) * Number.POSITIVE_INFINITY
 }

@@ -6,7 +6,8 @@
  */
 import type { NodeId } from '../base/ids.ts'
 import type { Explanation } from '../base/problem.ts'
-import { kubeletLagMax, minorsAhead } from '../kubernetes/version-skew.ts'
+import { minorsAhead } from '../kubernetes/data-version.ts'
+import { kubeletLagMax } from '../kubernetes/version-skew.ts'
 import { absentAgentsHint, formatAgentNames } from './deferral.ts'
 import type { Plan } from './plan.ts'
 import { isSettingsDeferred, laggingLayers, revisionsOfServers } from './revisions.ts'

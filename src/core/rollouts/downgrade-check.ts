@@ -14,11 +14,13 @@ export function downgradeError(
   desired: KubernetesSettings,
 ): Explanation | null {
   const current = plan.settings.k3s
-  if (current === null || plan.datastore.clusterId === null) return null
+  if (current === null) return null
 
   const reportedVersions = plan.members.flatMap(({ id }) =>
     isAlive(state, id, now) ? (reportedStatusOf(state, id)?.distribution?.version ?? []) : [],
   )
+  // Any version will do for a new cluster until its first server has started.
+  if (plan.datastore.clusterId === null && reportedVersions.length === 0) return null
 
   // Collect the configured Kubernetes versions that machines may be running. Skip the newest if no machine has started
   // it, so that correcting a mistyped version does not count as a downgrade.

@@ -34,7 +34,7 @@ export function osRollbackError(view: StateAt, plan: Plan): Explanation | null {
 
   return {
     message: `the previous image may not be able to read the datastore: ${error}`,
-    hint: `run \`muster upgrade\` with a working image that has the same or a newer Kubernetes version. If you know that the previous image can read the datastore, roll back with --keep-datastore${restoreHint(plan, os)}`,
+    hint: `run \`muster upgrade\` with a working image that has the same or a newer Kubernetes version. To roll back only the OS, and keep running the newer Kubernetes, add --keep-datastore${restoreHint(plan, os)}`,
   }
 }
 

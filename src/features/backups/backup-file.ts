@@ -31,6 +31,7 @@ import {
   backupSecretsSchema,
   type DatastoreSnapshot,
   type OpenedBackup,
+  writeOpenedVersion,
 } from '../../host/distribution/opened-backup.ts'
 import { damagedBackupError, unknownTokenError, unpackError, unreadableBackupError } from './backup-errors.ts'
 import { type SavedSettings, savedSettingsSchema } from './saved-settings.ts'
@@ -283,6 +284,7 @@ export async function openBackup(
       .parse(JSON.parse(String(Buffer.concat(settingsChunks)) || 'null'))
     const parsedSecrets = backupSecretsSchema.parse(JSON.parse(Buffer.concat(secretsChunks).toString('utf8')))
     await writeDurably(join(directory, 'secrets.json'), JSON.stringify(parsedSecrets))
+    await writeOpenedVersion(directory, header.version)
     // Rename the snapshot last, because its presence marks the directory as complete.
     await moveDurably(partialPath, join(directory, 'snapshot'))
     return { path: join(directory, 'snapshot'), secrets: parsedSecrets, settings }

@@ -167,7 +167,6 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
         setStatusNote: (note) => core.report({ kind: 'serving.drain', note }),
       },
       clusterName: config.settings.network,
-      isFallbackBoot: context.fallbackBoot !== null,
       requestBinary: async (request, signal) =>
         peerClient.ask &&
         requestBinaryFromServers({ status: core.driver.status(), ask: peerClient.ask }, request, signal),

@@ -55,6 +55,10 @@ describe('a joining server', () => {
     expect(choose('joining-server', own, [36], ran(own, 'agent'))).toEqual(substitute(36))
   })
 
+  it('returns from a newer substitute to its own binary if the restored datastore runs that version', () => {
+    expect(choose('joining-server', 36, [36], ran(37, 'server', true))).toEqual(OWN)
+  })
+
   it('may be one minor version ahead, unless its etcd cannot work with the servers’ etcd', () => {
     expect(choose('joining-server', 37, [36])).toEqual(OWN)
     const context = { membership: 'joining-server', serverVersions: ['v1.36.1+k3s1'] } as const
@@ -90,6 +94,18 @@ describe('a server in the datastore', () => {
       kind: 'refuse',
       serverVersion: release(36),
     })
+  })
+
+  it('runs the version of its data if its own binary is older, unless another server runs that older version', () => {
+    const data = { version: release(37), isBackup: false }
+    const chooseWith = (context: Omit<SkewContext, 'membership'>) =>
+      chooseVersion(release(36), ran(37, 'server'), { membership: 'member', ...context }, data)
+
+    expect(chooseWith({ serverVersions: [] })).toEqual(substitute(37))
+    expect(chooseWith({ serverVersions: [release(37)] })).toEqual(substitute(37))
+    expect(chooseWith({ serverVersions: [release(37), release(36)] })).toEqual(OWN)
+    // The data guard then refuses the binary.
+    expect(chooseWith({ serverVersions: [], forbidsSubstitute: true })).toEqual(OWN)
   })
 
   it('always starts the minor version that it ran before', () => {

@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest'
-import type { KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
+import { defaultKubernetesSettings, type KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { findDowngrade } from '../../../src/core/kubernetes/version-change.ts'
 import { buildHistory } from '../../../src/core/status/report.ts'
-import { leaderOf, planIn, sendCommand, type TestWorld } from '../harness.ts'
+import { formed, leaderOf, planIn, sendCommand, type TestWorld } from '../harness.ts'
 import { reconcile, reconcileUntil, running, serversOf } from '../k3s-harness.ts'
 
 const [OLD, NEW, NEXT_MINOR] = ['v1.30.0+k3s1', 'v1.30.4+k3s1', 'v1.31.0+k3s1']
@@ -56,6 +56,15 @@ describe('the k3s downgrade check', () => {
   test('requires --allow-downgrade for a version that is older than the k3s binary preinstalled on the machines', async () => {
     const world = await cluster(UNNAMED)
     reconcile(world, () => ({ version: NEW }))
+    world.pass(2_000)
+    expect(requestChange(world, { version: OLD })).toMatchObject(NEEDS_FLAG)
+  })
+
+  test('requires --allow-downgrade as soon as the first server of a new cluster runs', async () => {
+    const k3s = { ...defaultKubernetesSettings(), version: NEXT_MINOR }
+    const world = await formed({ count: 3, cluster: { distribution: 'k3s', k3s } })
+    const starting = () => ({ healthy: false, ready: false, clusterId: null })
+    reconcileUntil(world, () => world.actors.some(({ state }) => state.distribution.running), starting)
     world.pass(2_000)
     expect(requestChange(world, { version: OLD })).toMatchObject(NEEDS_FLAG)
   })

@@ -3,7 +3,6 @@ import { existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import { shortenConntrackTimeout } from '../../../src/host/distribution/failover/unanswered-connections.ts'
-import { FallbackGuard } from '../../../src/host/distribution/kubernetes/binary/older-minor.ts'
 import { ReadyMarker } from '../../../src/host/distribution/kubernetes/ready-marker.ts'
 import { adjustMemoryProtection } from '../../../src/host/distribution/service/memory-protection.ts'
 import { limitPodMemory } from '../../../src/host/distribution/service/pod-memory-limit.ts'
@@ -55,15 +54,4 @@ it('a memory limit for the pods that cannot be written fails no poll', async () 
   putFile(join(slice, 'memory.current'), '9000')
   mkdirSync(join(slice, 'memory.max'))
   await expect(limitPodMemory(root, 4_096, Number.POSITIVE_INFINITY)).resolves.toBeUndefined()
-})
-
-it('an older k3s from a fallback boot is refused although the refusal cannot be recorded', () => {
-  const guard = new FallbackGuard('k3s', join(root, 'missing'), true)
-  const own = { installedBinary: { path: 'k3s', version: 'v1.35.1+k3s1', fileIdentity: null }, problem: null }
-  const started = { role: 'server', name: 'ada', revision: 1, digest: '', target: null } as const
-  const last = { ...started, k3s: 'v1.36.4+k3s1', artefacts: [], before: [] }
-  expect(guard.replacementFor(own, undefined, last)).toMatchObject({
-    installedBinary: null,
-    problem: { code: 'k3s.wrong-version' },
-  })
 })

@@ -87,8 +87,7 @@ async function restore(from: string, options: Options, context: Context): Promis
   const { backup, takeover } = answer
   const status = await client.status()
   const { self, distribution } = status
-  const versionWarning = backupVersionWarning(backup.version, distribution.version)
-  if (versionWarning !== null) context.printNote(`warning: ${versionWarning}`)
+  requireReadable(backup.version, distribution.version, 'nothing was changed')
 
   const keepsManifests = options.keepManifests === true
   const warnings = takeover ? [...manifestsText(takeover, keepsManifests), ...takeover.remarks] : []
@@ -133,23 +132,28 @@ export function restoreCommand(
 const FOLLOW_HINT =
   'Follow the restore with `muster status --watch`, or wait for it with `muster status --wait ready --timeout 15m`.'
 
-/** Returns a warning if the running Kubernetes version cannot read the backup, and otherwise null. */
-export function backupVersionWarning(
+/** Throws if the running Kubernetes version cannot read the backup. `result` says what has happened so far. */
+export function requireReadable(
   backupVersion: string | null,
   runningVersion: string | null,
-): string | null {
+  result: string,
+): void {
   if (
     backupVersion === null ||
     runningVersion === null ||
     minorVersionStepError(backupVersion, runningVersion) === null
   ) {
-    return null
+    return
   }
   const isNewer = (parseK3sVersion(backupVersion)?.minor ?? 0) > (parseK3sVersion(runningVersion)?.minor ?? 0)
   const fix = isNewer
     ? 'upgrade this cluster to that version first'
     : 'restore it in a cluster with that version, then upgrade one minor version at a time'
-  return `${backupVersion} made this backup, and ${runningVersion} runs here. Kubernetes can only read data from the same or the previous minor version: ${fix}`
+  throw new CliError(
+    'MUSTER_E_REFUSED',
+    `${backupVersion} made this backup, and ${runningVersion} runs here. Kubernetes can only read data from the same or the previous minor version: ${fix}`,
+    `${result}; see \`muster help k3s upgrade\``,
+  )
 }
 
 export const restoreQuestion = (backup: BackupDocument, now: Date): string =>

@@ -22,8 +22,8 @@ import { durationText } from '../../../host/api/status-text.ts'
 import { manifestsText } from '../../backups/cli/manifests-text.ts'
 import {
   backupArgument,
-  backupVersionWarning,
   keptVolumeLines,
+  requireReadable,
   restoreCommand,
   restoreQuestion,
 } from '../../backups/cli/restore.ts'
@@ -175,13 +175,6 @@ async function previewAndConfirm(
 
   if (options.yes || options.dryRun) context.io.stderr.write(`${text}\n`)
   else await confirm(text, context.io)
-}
-
-function requireReadable(backupVersion: string | null, runningVersion: string | null, result: string): void {
-  const versionWarning = backupVersionWarning(backupVersion, runningVersion)
-  if (versionWarning !== null) {
-    throw new CliError('MUSTER_E_REFUSED', versionWarning, `${result}; see \`muster help k3s upgrade\``)
-  }
 }
 
 function volumeLines(volumes: RecoveryPreview['volumes'], lostCluster: string, now: Date): string[] {

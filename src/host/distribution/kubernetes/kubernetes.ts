@@ -4,8 +4,9 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
-import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
+import { type DataVersion, minorsAhead } from '../../../core/kubernetes/data-version.ts'
 import type { SkewContext } from '../../../core/kubernetes/version-skew.ts'
+import type { Revision } from '../../../core/plan/settings-rollout.ts'
 import type { KubernetesSpec, ObservedDistributionState } from '../../../core/plan/specs.ts'
 import { sha256Hex } from '../../base/files/checksum.ts'
 import { makeDirectoryDurably } from '../../base/files/durable-file.ts'
@@ -26,12 +27,18 @@ import { type Launch, type Service, type ServiceManager, serviceManager } from '
 import { REPORT_AFTER_EXITS } from '../timing.ts'
 import { connectKubernetes } from './api.ts'
 import { artefactsToRecord, keptArtefacts } from './binary/artefacts.ts'
-import { activateBinary, fileIdentity, type InstalledBinary } from './binary/binary.ts'
+import {
+  activateBinary,
+  type BinarySources,
+  fileIdentity,
+  type InstalledBinary,
+  keepCopy,
+} from './binary/binary.ts'
+import { guardData, readDataVersion, recordReset, recordRunningVersion } from './binary/data-guard.ts'
 import { hostArchitecture } from './binary/elf.ts'
 import { type ArtefactStore, ChecksumCache } from './binary/fetch.ts'
 import type { BinaryOffer, BinaryRequest, RequestBinary } from './binary/from-servers.ts'
 import { K3sSupply, type SupplyOptions } from './binary/k3s-supply.ts'
-import { FallbackGuard, unlessOlderMinor } from './binary/older-minor.ts'
 import { Preparations, type PreparedBinary } from './binary/preparation.ts'
 import { SharedFiles } from './binary/shared-files.ts'
 import { findReplacement, type Replacement } from './binary/skew-guard.ts'
@@ -83,8 +90,6 @@ export interface KubernetesOptions {
   readonly drainTimeoutMs: number
   readonly drainGuard?: DrainGuard
   readonly clusterName: string
-  /** Whether the machine has unexpectedly fallen back to an earlier OS image. */
-  readonly isFallbackBoot?: boolean
   readonly requestBinary?: RequestBinary | undefined
   /** Enables downloads of official k3s releases. Otherwise, muster downloads only files listed in the settings. */
   readonly releases?: SupplyOptions
@@ -117,6 +122,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   readonly #distro: Distro
   readonly #reconciler: ReconcilerHandle
   readonly #paths: KubernetesPaths
+  readonly #sources: BinarySources
   readonly #preparations: Preparations
   /**
    * Downloads k3s if it is not installed. This field is null if the cluster runs k0s or has disabled such downloads.
@@ -152,7 +158,6 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   #offeredSha256: string | null = null
   /** Records whether the node has been ready since k3s or k0s last started. */
   readonly #wasReady: ReadyMarker
-  readonly #fallback: FallbackGuard
   readonly #stalePods: StalePods
   readonly #restoredNodes: RestoredNodes
   readonly #heartbeat: RestartHeartbeat
@@ -170,7 +175,6 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
     this.#certificates = new InvalidCertificateWatch(paths.data)
     this.#wasReady = new ReadyMarker(paths.run)
-    this.#fallback = new FallbackGuard(this.kind, paths.state, options.isFallbackBoot === true)
     this.#stalePods = new StalePods(paths.state)
     this.#restoredNodes = new RestoredNodes(distro.hasNode)
     this.#heartbeat = new RestartHeartbeat({
@@ -186,7 +190,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
       options,
     )
 
-    const sources = {
+    this.#sources = {
       paths,
       configuredBinary: binary,
       store: content,
@@ -196,10 +200,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     }
     this.#supply =
       this.kind === 'k3s' && releases !== undefined && content !== null
-        ? new K3sSupply(releases, { ...sources, store: content }, () => this.#currentSpec())
+        ? new K3sSupply(releases, { ...this.#sources, store: content }, () => this.#currentSpec())
         : null
     this.#preparations = new Preparations(
-      { ...sources, supplyBinary: this.#supply?.find.bind(this.#supply) },
+      { ...this.#sources, supplyBinary: this.#supply?.find.bind(this.#supply) },
       () => reconciler.loop.wake(),
       () => count('content.not-offered'),
     )
@@ -246,7 +250,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   isBootstrapBroken(spec: KubernetesSpec): boolean {
-    return isBootstrapBroken(spec, this.service.failure)
+    if (isBootstrapBroken(spec, this.service.failure)) return true
+    // A datastore that has never been healthy holds nothing yet, so a version that cannot use it starts a new one.
+    const isUnused = spec.action === 'initialise' && isBootstrapUnfinished(this.#paths)
+    return isUnused && this.#preparationsFor(spec)[0]?.isRefused === true
   }
 
   isUnfinished({ action }: KubernetesSpec): boolean {
@@ -281,10 +288,11 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
   async reset(spec: KubernetesSpec): Promise<void> {
     const installedBinary = this.#binaryFor(spec)
-    if (installedBinary === null) return
+    if (installedBinary === null || (await this.#forgetIfReplaced(installedBinary))) return
 
     await this.#reconciler.stopService('the datastore is reset to this one member')
     await this.#clearManifests()
+    await recordReset(spec, this.readData(), this.#paths.state, installedBinary.version)
 
     const resetContext = { ...this.#reconciler, install: () => this.#repairAndInstall(spec, installedBinary) }
     const machine = readMachineNetwork(spec.self.address, this.#options.memberAddresses?.())
@@ -308,7 +316,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     await this.#stalePods.adopt(spec)
 
     const installedBinary = this.#binaryFor(spec)
-    const isSubstitute = this.#replacementFor(spec.settings)?.substitute != null
+    const isSubstitute = this.#replacementFor(spec, spec)?.substitute != null
     const machine = readMachineNetwork(
       self.address,
       this.#options.memberAddresses?.(),
@@ -378,12 +386,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     const { machine, target, version, started, installedBinary } = desired
     const { state } = this.#paths
     const { loop } = this.#reconciler
-    if (installedBinary === null) return null
-
-    if ((await fileIdentity(installedBinary.path)) !== installedBinary.fileIdentity) {
-      this.#preparations.reset()
-      return null
-    }
+    if (installedBinary === null || (await this.#forgetIfReplaced(installedBinary))) return null
 
     await this.#distro.check(spec, machine)
     if (machine.interface === null) throw addressMissing(this.kind, spec.self.address)
@@ -403,6 +406,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     if (isJoiningWithoutData && (await this.#distro.removeStaleLearner?.(spec, target)) === true) {
       this.#reconciler.logEvent('datastore.evicted', { name: spec.self.name })
     }
+
+    // A hook may have replaced the binary.
+    if (await this.#forgetIfReplaced(installedBinary)) return null
+    await this.#keepForFallback(spec, installedBinary)
 
     const isNewCluster = spec.action === 'initialise' && !hasLog && !spec.settings.external
     loop.throwIfSuperseded(spec)
@@ -436,6 +443,23 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     return { ...launch, environment, binary }
   }
 
+  /** Returns whether the file was replaced after its version was checked. The next pass then checks it again. */
+  async #forgetIfReplaced(binary: InstalledBinary): Promise<boolean> {
+    const isReplaced = (await fileIdentity(binary.path)) !== binary.fileIdentity
+    if (isReplaced) this.#preparations.reset()
+    return isReplaced
+  }
+
+  /**
+   * Keeps a copy of a newer minor version before it first runs on the data. If the machine then falls back to its
+   * previous OS image, whose binary can no longer use that data, it runs the copy.
+   */
+  async #keepForFallback(spec: KubernetesSpec, binary: InstalledBinary): Promise<void> {
+    const data = this.#dataVersion(spec)
+    if (spec.version !== null || data === null || minorsAhead(binary.version, data.version) <= 0) return
+    await keepCopy(binary, this.#sources, new Set(this.#checksumsToKeep(spec)))
+  }
+
   /** Forgets everything that was learned about the previous process, because a new process is about to start. */
   #resetProcessState(): void {
     this.#readyAt = Number.NEGATIVE_INFINITY
@@ -454,6 +478,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     if (restartedPods > 0) this.#reconciler.logEvent('pods.readdressed', { pods: restartedPods })
 
     const observed = await this.#withUnreadyPart(spec, await this.#distro.observe(spec))
+    if (spec.role === 'server' && observed.version !== null) {
+      await recordRunningVersion(this.#paths.state, observed.version)
+    }
+
     // Flush keys and certificates before first reporting this member as healthy, because the cluster then relies on it.
     if (!this.#areKeysFlushed && isHealthy(spec, observed)) {
       if (spec.action !== 'run') await this.#distro.sync()
@@ -717,44 +745,51 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
   /** Starts the downloads, and returns the binaries for the current and the upcoming settings, in that order. */
   #preparationsFor(spec: KubernetesSpec): PreparedBinary[] {
-    const { kind, settings, prepare } = spec
-    const previousStart = readLastStart(this.#paths.state)
     if (this.#supply?.mustChooseAgain(spec) === true) this.#preparations.reset()
 
-    const previousSettings =
-      this.#fallback.hasRefused && previousStart !== null ? [{ ...settings, version: previousStart.k3s }] : []
-    const replacements = [settings, prepare.settings].map((revisionSettings) =>
-      this.#replacementFor(revisionSettings),
-    )
+    const revisions = [spec, spec.prepare]
+    const replacements = revisions.map((revision) => this.#replacementFor(spec, revision))
     const substitutes = replacements.flatMap((replacement) => replacement?.substitute ?? [])
-    const preparations = this.#preparations.reconcile(
-      [settings, prepare.settings, ...previousSettings, ...substitutes],
-      performance.now(),
-    )
+    this.#preparations.reconcile([spec.settings, spec.prepare.settings, ...substitutes], performance.now())
 
-    // The results have the order of the list above: current, upcoming, and after a refused fallback the last version.
-    return preparations.slice(0, 2).map((prepared, index) => {
-      const revision = index === 0 ? spec : prepare
-      const usesOsBinary = previousStart !== null && revision.settings.version === null
-      const fallback = usesOsBinary
-        ? this.#fallback.replacementFor(prepared, preparations[2], previousStart)
-        : null
-      return (
-        fallback ?? replacements[index]?.prepared ?? unlessOlderMinor(kind, prepared, revision, previousStart)
-      )
+    const data = this.#dataVersion(spec)
+    const context = this.#skewContext()
+    return revisions.map(({ settings }, index) => {
+      const own = guardData(spec, this.#preparations.result(settings), data, context)
+      const replacement = replacements[index]?.prepared
+      if (replacement === undefined) return own
+
+      // If no substitute can be obtained, report why the machine needs one.
+      const isUnavailable = replacement.problem !== null && own.isRefused === true && data !== null
+      return isUnavailable ? own : guardData(spec, replacement, data, context)
     })
   }
 
-  #replacementFor(settings: KubernetesSettings): Replacement | null {
-    const { skewContext } = this.#options
-    if (skewContext === undefined) return null
+  #replacementFor(spec: KubernetesSpec, { revision, settings }: Revision): Replacement | null {
+    if (this.#options.skewContext === undefined) return null
+
+    // If new settings select a binary that is too old, their rollout must halt instead of seeming to succeed.
+    const lastStart = readLastStart(this.#paths.state)
+    const context = {
+      ...this.#skewContext(),
+      ...(lastStart?.revision !== revision && { forbidsSubstitute: true as const }),
+    }
     return findReplacement(
       this.kind,
       settings,
       this.#preparations,
-      readLastStart(this.#paths.state),
-      skewContext,
+      lastStart,
+      context,
+      this.#dataVersion(spec),
     )
+  }
+
+  #skewContext(): SkewContext {
+    return this.#options.skewContext?.() ?? { membership: 'member', serverVersions: [] }
+  }
+
+  #dataVersion(spec: KubernetesSpec): DataVersion | null {
+    return readDataVersion(spec, this.readData(), this.#paths.state, this.#skewContext())
   }
 
   #binaryFor(spec: KubernetesSpec): InstalledBinary | null {

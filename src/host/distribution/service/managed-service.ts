@@ -1,6 +1,6 @@
 /** Runs k3s or k0s under systemd or OpenRC, so that it survives muster. muster writes, starts and monitors the unit. */
 import { existsSync } from 'node:fs'
-import { mkdir, rm } from 'node:fs/promises'
+import { mkdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
@@ -9,7 +9,7 @@ import { backUpUnmanagedFile, readIfExists, writeIfChanged } from '../kubernetes
 import { existingInstallation } from '../kubernetes/problems/kubernetes-problems.ts'
 import { type ExitReason, reasonWhileRunning } from './exit-reason.ts'
 import type { Launch, Service, ServiceOwner } from './service.ts'
-import { environmentText, permitPath, startPath, startVariable } from './unit.ts'
+import { environmentText, permitPath, permitText, startPath, startVariable } from './unit.ts'
 
 export interface ServiceStatus {
   readonly pid: number | null
@@ -110,6 +110,14 @@ class ManagedService implements Service {
 
     const previousStatus = this.#lastStatus
     this.#lastStatus = await this.#manager.status(this.#role)
+
+    // The unit withdraws its permit if the binary was replaced. Stop it, so that muster checks the binary and starts anew.
+    if (this.#lastStatus.pid === null && !existsSync(permitPath(this.#runDirectory))) {
+      await this.#manager.stop(this.#role)
+      this.#lastStatus = null
+      return true
+    }
+
     const wasRestarted = this.#lastStatus.restarts > previousStatus.restarts
     const hasStopped = !this.#lastStatus.isActive && previousStatus.isActive
     const endedRun = wasRestarted || hasStopped ? await this.#manager.endedRun(this.#role) : null
@@ -176,6 +184,8 @@ class ManagedService implements Service {
 
   async enable(launch: Launch): Promise<void> {
     await rm(startPath(this.#runDirectory), { force: true })
+    // The permit of muster 0.9.0 is empty, and so allows any binary.
+    if ((await readIfExists(permitPath(this.#runDirectory))) === '') await this.#writePermit(launch)
     await this.#writeUnit(launch)
     await this.#manager.enable(launch.role)
   }
@@ -213,12 +223,17 @@ class ManagedService implements Service {
   }
 
   /** Writes the arguments for this start only, and then the `may-run` file that the unit waits for. */
-  async #permitStart({ oneTimeArgs }: Launch): Promise<void> {
+  async #permitStart(launch: Launch): Promise<void> {
     await mkdir(this.#runDirectory, { recursive: true, mode: 0o700 })
 
-    const startVariables = { [startVariable(this.#binaryInfo)]: oneTimeArgs.join(' ') }
+    const startVariables = { [startVariable(this.#binaryInfo)]: launch.oneTimeArgs.join(' ') }
     await writeDurably(startPath(this.#runDirectory), environmentText(this.#binaryInfo, startVariables))
-    await writeDurably(permitPath(this.#runDirectory), '')
+    await this.#writePermit(launch)
+  }
+
+  async #writePermit({ binary }: Launch): Promise<void> {
+    const text = permitText(this.#runDirectory, await stat(binary, { bigint: true }))
+    await writeDurably(permitPath(this.#runDirectory), text)
   }
 
   /** Writes the unit and its drop-ins, and reloads the init system if any of them has changed. */

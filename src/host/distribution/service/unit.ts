@@ -1,7 +1,11 @@
 /**
  * Generates the systemd and OpenRC units. Both wait for muster to create a file in /run, so that a removed, cloned or
  * restored machine does not start its datastore. A reboot clears that file, and any one-time arguments.
+ *
+ * That file is a shell script, which both units run before every start. It withdraws the permission if the binary has
+ * been replaced, so that they never restart a version that muster has not checked (rule 36 of docs/protocol.md).
  */
+import type { BigIntStats } from 'node:fs'
 import { join } from 'node:path'
 import { shellQuotedIfNeeded } from '../../../core/base/shell-quoted.ts'
 import { type BinaryInfo, fileHeader, type NodeRole } from '../kubernetes/binary/binary-info.ts'
@@ -28,6 +32,15 @@ export const unitSettings = (
 
 /** Returns the path of the flag file with which muster permits the systemd or OpenRC service to start k3s or k0s. */
 export const permitPath = (runDirectory: string): string => join(runDirectory, 'may-run')
+
+/** Generates the permit for the file with these attributes. The units pass the binary's path as `$0`. */
+export const permitText = (runDirectory: string, { ino, size, mtimeMs }: BigIntStats): string =>
+  `if [ "$(stat -Lc '%i %s %Y' "$0")" != '${ino} ${size} ${mtimeMs / 1_000n}' ]; then
+  rm -f ${shellQuotedIfNeeded(permitPath(runDirectory))}
+  exit 1
+fi
+`
+
 /** Returns the path of the file that passes one-time arguments in `MUSTER_K3S_START` or `MUSTER_K0S_START`. */
 export const startPath = (runDirectory: string): string => join(runDirectory, 'start.env')
 export const startVariable = ({ kind }: BinaryInfo): string => `MUSTER_${kind.toUpperCase()}_START`
@@ -69,7 +82,7 @@ export function systemdSlice({ binaryInfo, role }: UnitSettings, machineBytes: n
 
 /** The kubelet lowers only its own OOM score. `OOMScoreAdjust` also covers containerd; pods get their own scores. */
 export function systemdUnit(settings: UnitSettings): string {
-  const { binaryInfo, role, environmentFile, run: runDirectory } = settings
+  const { binaryInfo, role, binary, environmentFile, run: runDirectory } = settings
   const otherRole = role === 'server' ? 'agent' : 'server'
   return `${fileHeader(binaryInfo)}
 [Unit]
@@ -97,6 +110,7 @@ RestartSec=5s
 ExecStartPre=/bin/sh -c 'until [ -e ${permitPath(runDirectory)} ]; do sleep 1; done'
 ExecStartPre=-/sbin/modprobe br_netfilter
 ExecStartPre=-/sbin/modprobe overlay
+ExecStartPre=/bin/sh -c '. ${permitPath(runDirectory)}' ${quoteSystemdArg(binary)}
 ${execStart(settings)}
 
 [Install]
@@ -106,11 +120,13 @@ WantedBy=multi-user.target
 
 export function openrcScript(settings: UnitSettings): string {
   const { binaryInfo, role, binary, args, environmentFile, run: runDirectory, log } = settings
+  // supervise-daemon runs no hook before a restart, so the command itself checks the permit.
+  const shellArgs = ['-c', `. ${permitPath(runDirectory)} && exec "$0" "$@"`, binary, ...args]
   return `#!/sbin/openrc-run
 ${fileHeader(binaryInfo)}
 description="${binaryInfo.description} (${role}), managed by muster"
 supervisor=supervise-daemon
-command=${shellQuotedIfNeeded(binary)}
+command=/bin/sh
 output_log=${shellQuotedIfNeeded(log)}
 error_log=${shellQuotedIfNeeded(log)}
 pidfile="/run/${binaryInfo.services[role]}.pid"
@@ -122,7 +138,7 @@ set -o allexport
 [ -r ${shellQuotedIfNeeded(startPath(runDirectory))} ] && . ${shellQuotedIfNeeded(startPath(runDirectory))}
 set +o allexport
 export PATH="$openrc_path:$PATH"
-command_args="${[...args].map(shellQuotedIfNeeded).map(escapeForDoubleQuotes).join(' ')} \${${startVariable(binaryInfo)}}"
+command_args="${shellArgs.map(shellQuotedIfNeeded).map(escapeForDoubleQuotes).join(' ')} \${${startVariable(binaryInfo)}}"
 
 depend() {
     need net

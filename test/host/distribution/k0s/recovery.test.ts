@@ -38,7 +38,6 @@ it.each([
       serviceManager: 'own' as const,
       drainTimeoutMs: 0,
       clusterName: 'shop',
-      isFallbackBoot: false,
       log: () => undefined,
       count: () => undefined,
     }

@@ -3,12 +3,10 @@ import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { until } from '../../../../lab/machines/until.ts'
-import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
 import type { Distro } from '../../../../src/host/distribution/kubernetes/distro.ts'
 import { KubernetesBackend } from '../../../../src/host/distribution/kubernetes/kubernetes.ts'
-import { writeLastStart } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { NOTHING_OBSERVED } from '../../../../src/host/distribution/reconciler/observation.ts'
 import {
   DatastoreReconciler,
@@ -36,7 +34,6 @@ const root = useSharedDirectory()
 /** Sets up a machine whose first k3s start was interrupted just after etcd started. */
 function interruptedMachine(
   name: string,
-  isStandIn = false,
   more: Partial<Distro> = {},
 ): { distribution: Distribution; starts: () => string[]; data: string } {
   const directory = join(root, name)
@@ -63,7 +60,6 @@ function interruptedMachine(
     serviceManager: 'own' as const,
     drainTimeoutMs: 0,
     clusterName: name,
-    isFallbackBoot: isStandIn,
     onObservedState: () => undefined,
     log: () => undefined,
     count: () => undefined,
@@ -117,7 +113,7 @@ it('a k3s bootstrap that never became healthy starts over after a reboot, even i
 
 it('muster restarts the first server’s k3s without --cluster-init once the new cluster has been healthy', async () => {
   const seen = { memberState: 'voter', hasQuorum: true, apiReady: true, clusterId: 'c4' } as const
-  const first = interruptedMachine('finished', false, {
+  const first = interruptedMachine('finished', {
     observe: async () => ({ ...NOTHING_OBSERVED, ...seen }),
     renewToken: async () => true,
   })
@@ -178,55 +174,5 @@ it('the data of an established cluster is never moved aside because of a k3s err
   await until('it was started again', () => starts().length > 2)
   expect(starts().join()).not.toContain('--cluster-init')
   expect(existsSync(join(data, 'server/db/etcd/member/wal'))).toBe(true)
-  await distribution.stop()
-})
-
-it('muster refuses to start a preinstalled k3s of an older minor version after `distribution.version` is unset', async () => {
-  const { distribution, starts } = interruptedMachine('older')
-  const last = { role: 'server', name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null } as const
-  mkdirSync(join(root, 'older/state'), { recursive: true })
-  await writeLastStart(join(root, 'older/state'), { ...last, k3s: 'v1.36.4+k3s1', artefacts: [], before: [] })
-  const settings = defaultKubernetesSettings()
-  const unnamed = { action: 'run', clusterId: 'c4'.repeat(32), version: null, settings } as const
-  distribution.apply(order({ ...unnamed, revision: 2, prepare: { revision: 2, settings } }))
-  await until('a problem is reported', () =>
-    distribution
-      .observedState()
-      .problems.some(({ message }) => message.includes('older minor version than v1.36.4')),
-  )
-  expect([starts(), distribution.observedState().prepared]).toEqual([[], null])
-  // The settings equal those of the last start, so the older binary must have come from an OS rollback.
-  distribution.apply(order({ ...unnamed, revision: 1, prepare: { revision: 1, settings } }))
-  await until('it is started', () => starts().length > 0)
-  await distribution.stop()
-})
-
-it('muster refuses to start an older k3s minor version after the machine falls back to its previous OS image', async () => {
-  const state = join(root, 'stand-in/state')
-  const last = { role: 'server', name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null } as const
-  mkdirSync(join(state, 'bin'), { recursive: true })
-  await writeLastStart(state, { ...last, k3s: 'v1.36.4+k3s1', artefacts: [], before: [] })
-  const settings = defaultKubernetesSettings()
-  const same = { revision: 1, settings, prepare: { revision: 1, settings } }
-  const refusing = async (isStandIn: boolean) => {
-    const machine = interruptedMachine('stand-in', isStandIn)
-    machine.distribution.apply(order({ action: 'run', clusterId: 'c4'.repeat(32), version: null, ...same }))
-    await until('a problem is reported', () =>
-      machine.distribution
-        .observedState()
-        .problems.some(({ message }) => message.includes('fell back to an OS image')),
-    )
-    return machine
-  }
-  const first = await refusing(true)
-  await until('the version is recorded', () => existsSync(join(state, 'refused-v1.35.1+k3s1')))
-  await first.distribution.stop()
-  // An upgrade has failed and rolled back to the same system.
-  const { distribution, starts } = await refusing(false)
-  const ran = join(root, 'stand-in/newer-starts')
-  const newer = K3S(join(root, 'stand-in/log'), ran).replaceAll('v1.35.1', 'v1.36.4')
-  writeFileSync(join(state, 'bin/k3s-0123456789abcdef'), newer, { mode: 0o755 })
-  await until('the newer one is started', () => existsSync(ran))
-  expect(starts()).toEqual([])
   await distribution.stop()
 })

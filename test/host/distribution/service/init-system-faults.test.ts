@@ -13,7 +13,7 @@ const root = useEmptyDirectory()
 const paths = pathsIn(root)
 const LAUNCH: Launch = {
   role: 'server',
-  binary: '/opt/k3s',
+  binary: '/bin/sh',
   args: ['server'],
   oneTimeArgs: [],
   environment: {},

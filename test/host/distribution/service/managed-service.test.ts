@@ -22,7 +22,7 @@ const IDLE: ServiceStatus = { pid: null, isActive: false, restarts: 0 }
 const RUNNING: ServiceStatus = { pid: 42, isActive: true, restarts: 0 }
 const LAUNCH: Launch = {
   role: 'server',
-  binary: '/opt/k3s',
+  binary: '/bin/sh',
   args: ['server', '--config', '/etc/rancher/k3s/config.yaml'],
   oneTimeArgs: ['--cluster-init'],
   environment: { HTTP_PROXY: 'http://proxy' },
@@ -129,6 +129,23 @@ describe('the k3s system service', () => {
     await service.start(LAUNCH)
     expect(existsSync(permitPath(run))).toBe(true)
     expect(await service.adopt()).toBe(true)
+  })
+
+  it('is stopped without counting a failure if its unit has withdrawn the permit', async () => {
+    await service.start(LAUNCH)
+    rmSync(permitPath(run))
+    statuses.set('server', { pid: null, isActive: true, restarts: 1 })
+    expect(await service.checkExit(0)).toBe(true)
+    expect([calls.at(-1), service.isRunning, service.failure]).toEqual(['stop server', false, null])
+  })
+
+  it('gets a permit for its binary in place of the empty permit of muster 0.9.0', async () => {
+    await service.start(LAUNCH)
+    const permit = readFileSync(permitPath(run), 'utf8')
+    writeFileSync(permitPath(run), '')
+    await service.enable(LAUNCH)
+    expect(readFileSync(permitPath(run), 'utf8')).toBe(permit)
+    expect(permit).toContain('stat')
   })
 
   it('has its log file rotated even while k3s is unhealthy', async () => {

@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process'
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { beforeEach, describe, expect, it } from 'vitest'
@@ -8,6 +8,7 @@ import {
   environmentText,
   openrcScript,
   permitPath,
+  permitText,
   startPath,
   systemdCommand,
   systemdUnit,
@@ -114,6 +115,19 @@ describe('the OpenRC script of k3s', () => {
       '--cluster-init',
       `one "token" $and \`all\``,
       '',
+    ])
+  })
+
+  it('withdraws its permit instead of restarting a binary that has been replaced', async () => {
+    const { run: runDirectory, binary } = settings
+    writeFileSync(permitPath(runDirectory), permitText(runDirectory, statSync(binary, { bigint: true })))
+    const restart = () => asOpenrc('eval "$command $command_args"')
+    await restart()
+
+    writeFileSync(binary, `#!/bin/sh\n: >${root}/replacement-ran\n`)
+    await expect(restart()).rejects.toThrow()
+    expect([argumentsFile, permitPath(runDirectory), `${root}/replacement-ran`].filter(existsSync)).toEqual([
+      argumentsFile,
     ])
   })
 

@@ -7,6 +7,7 @@ import { chmod, copyFile, lstat, mkdir, readdir, readlink, rename, rm, stat, sym
 import { basename, dirname, join } from 'node:path'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
+import { computeFileSha256 } from '../../../base/files/checksum.ts'
 import { moveDurably, syncDirectory } from '../../../base/files/durable-file.ts'
 import { isExecutable } from '../../../base/files/read.ts'
 import { runProgram } from '../../../base/run-program.ts'
@@ -347,12 +348,32 @@ export async function activateBinary(
     await syncDirectory(directory)
   }
 
+  await removeDownloads(target, paths, checksumsToKeep)
+  return paths.binary
+}
+
+/** Copies a preinstalled binary to the downloads, where it is still available after a boot of another OS image. */
+export async function keepCopy(
+  { path, version }: InstalledBinary,
+  sources: BinarySources,
+  checksumsToKeep: ReadonlySet<string>,
+): Promise<void> {
+  const sha256 = await computeFileSha256(path)
+  const copy = await installBinaryByChecksum(sha256, async () => path, version, sources)
+  await removeDownloads(basename(copy.path), sources.paths, checksumsToKeep)
+}
+
+async function removeDownloads(
+  keptName: string,
+  paths: KubernetesPaths,
+  checksumsToKeep: ReadonlySet<string>,
+): Promise<void> {
+  const directory = dirname(paths.binary)
   const keptNames = new Set([
-    target,
+    keptName,
     ...[...checksumsToKeep].map((sha256) => downloadedName(paths.binaryInfo.kind, sha256)),
   ])
   for (const name of await readdir(directory)) {
     if (DOWNLOADED_NAME_PATTERN.test(name) && !keptNames.has(name)) await rm(join(directory, name))
   }
-  return paths.binary
 }

@@ -14,6 +14,8 @@ export interface PreparedBinary {
   /** The verified binary, or null until the binary and all images have been downloaded. */
   readonly installedBinary: InstalledBinary | null
   readonly problem: HostProblem | null
+  /** Set if the binary is available, but could damage this server's data. */
+  readonly isRefused?: true
 }
 
 const NOT_PREPARED: PreparedBinary = { installedBinary: null, problem: null }

@@ -1,5 +1,6 @@
 /** Replaces this machine's own k3s or k0s binary with the servers' version if their version rules it out. */
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
+import type { DataVersion } from '../../../../core/kubernetes/data-version.ts'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
 import { chooseVersion, type SkewContext } from '../../../../core/kubernetes/version-skew.ts'
 import { datastoreError } from '../../datastore-problems.ts'
@@ -18,7 +19,8 @@ export function findReplacement(
   settings: KubernetesSettings,
   preparations: Pick<Preparations, 'result'>,
   previousStart: LastStart | null,
-  context: () => SkewContext,
+  context: SkewContext,
+  data: DataVersion | null,
 ): Replacement | null {
   if (settings.version !== null || settings.artefacts.length > 0) return null
   const localBinary = preparations.result(settings).installedBinary
@@ -29,7 +31,7 @@ export function findReplacement(
     role: previousStart.role,
     isSubstitute: previousStart.isSubstitute === true,
   }
-  const choice = chooseVersion(localBinary.version, lastVersion, context())
+  const choice = chooseVersion(localBinary.version, lastVersion, context, data)
   switch (choice.kind) {
     case 'own':
       return null

@@ -194,7 +194,7 @@ describe('the preparation of k3s', () => {
     const settings = defaultKubernetesSettings()
     preparations.reconcile([settings], 0)
     await expect
-      .poll(() => findReplacement('k3s', settings, preparations, null, () => context))
+      .poll(() => findReplacement('k3s', settings, preparations, null, context, null))
       .toMatchObject(replacement)
   })
 })
