@@ -27,7 +27,7 @@ const binaryLocationText = (kind: KubernetesKind): string =>
   `Each machine then runs the new binary as /var/lib/muster/${kind}/bin/${kind}. A preinstalled binary, such as\n/usr/local/bin/${kind}, is left unchanged. Set distribution.bin_dir to use another directory.`
 
 const upgradeHelp = (kind: KubernetesKind): string => `${COMMAND_HELP}
-The upgrade first backs up the datastore, as before-change-TIME in \`muster snapshot list\`. It then
+The upgrade first backs up the datastore, as before-change-TIME in \`muster snapshot list\`, and halts if that fails. It then
 upgrades the servers one at a time, followed by the agents. The rollout halts at the first failure.
 
 A file must be on this machine, which distributes it to the others. If the cluster has several architectures, pass one

@@ -43,11 +43,26 @@ describe('muster upgrade', () => {
         maxUnavailable: 3,
         acceptDowntime: true,
         healthDeadlineMs: 300_000,
-        snapshot: true,
+        snapshot: false,
         window: '02:00-05:00',
       },
     })
   })
+
+  it.each([
+    ['k3s with its embedded etcd', 'k3s', 1, true],
+    ['k3s with an external datastore', 'k3s', 0, false],
+    ['k0s', 'k0s', 1, false],
+  ])(
+    'asks for the snapshot of a rollback only if the cluster can restore it: %s',
+    async (_, kind, count, snapshot) => {
+      const members = Array(count).fill({ name: 'rack-1', voter: true, healthy: true })
+      const status = readyStatus()
+      lab().daemon.setStatus({ ...status, distribution: { ...status.distribution, kind, members } })
+      await upgrade(IMAGE, '--yes')
+      expect(ordered()).toMatchObject([{ policy: { snapshot } }])
+    },
+  )
 
   it('accepts one image and signature per architecture', async () => {
     const [first, second] = ['one', 'two'].map((name) => {

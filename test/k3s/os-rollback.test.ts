@@ -70,7 +70,7 @@ describe('three servers whose OS images contain k3s', () => {
       const origin = await OriginServer.start(lab)
       const { url } = await origin.publish(image.path, 'v2.img')
       const named = `${url}@sha256:${image.digest}`
-      await succeeded(runOnServer('upgrade', named, '--named', 'v2', '--snapshot', '--yes'))
+      await succeeded(runOnServer('upgrade', named, '--named', 'v2', '--yes'))
       await untilDone(1)
       await write('after')
 
@@ -122,7 +122,7 @@ itNeeds(
     await machines.start(host)
     expect(await call('POST', CONFIG_MAPS, { metadata: { name: 'before' } })).toBe(201)
     make('v2')
-    await rollOut(1, `upgrade ${SHARED_PATH}/v2.img --named v2 --snapshot --accept-downtime --yes`)
+    await rollOut(1, `upgrade ${SHARED_PATH}/v2.img --named v2 --accept-downtime --yes`)
     expect(await call('POST', CONFIG_MAPS, { metadata: { name: 'after' } })).toBe(201)
     expect(
       (await host.exec(['find', `${DISK_PATH}/`, '/var/lib/rancher/', '-name', 'muster-*.zip'])).stdout,

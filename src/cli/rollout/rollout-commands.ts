@@ -58,7 +58,7 @@ export const ROLLOUT_COMMANDS: Readonly<Record<string, CommandSpec>> = {
     flags: {
       os: OS_HELP,
       settings: 'select the last settings rollout, even if an operating system rollout is more recent',
-      'restore-snapshot': 'also restore the datastore, from the snapshot of `muster upgrade --snapshot`',
+      'restore-snapshot': 'also restore the datastore, from the snapshot taken before the upgrade',
       'keep-datastore': 'keep the datastore, even though a newer Kubernetes minor version has written to it',
       'accept-downtime': DOWNTIME_HELP,
     },

@@ -1,7 +1,7 @@
 /** Starts an OS upgrade or its dry run, and waits for the rollout. */
 
 import { answerRepeatedUpgrade } from '../../core/os/repeated-upgrade.ts'
-import { isImageOf, type OsRelease } from '../../core/plan/os.ts'
+import { isImageOf, type OsRelease, type RolloutPolicy, takesSnapshot } from '../../core/plan/os.ts'
 import { rolloutOutcome, runsImage } from '../../core/status/rollout-outcome.ts'
 import { countDone, osRolloutOf } from '../../core/status/status.ts'
 import { confirmAndSend, sendCommand } from '../framework/cluster-command.ts'
@@ -27,14 +27,14 @@ export async function startUpgrade(
   options: StartOptions,
   context: Context,
 ): Promise<UpgradeResult> {
-  const { target, policy, latestRollout } = planned
+  const { target, latestRollout } = planned
   const basis = { osRollout: latestRollout?.number ?? 0 }
 
   try {
     return (
       (await checkRepeatedUpgrade(planned, options, context)) ?? {
         message: await confirmAndSend(
-          { verb: 'upgrade', target, policy },
+          { verb: 'upgrade', target, policy: await policyToSend(planned, options, context) },
           question,
           { ...options, basis },
           context,
@@ -48,6 +48,15 @@ export async function startUpgrade(
     if (repeatResult === null) throw error
     return repeatResult
   }
+}
+
+async function policyToSend(
+  { policy }: PlannedUpgrade,
+  options: StartOptions,
+  context: Context,
+): Promise<RolloutPolicy> {
+  const { distribution } = await context.connect(options).status()
+  return { ...policy, snapshot: takesSnapshot(distribution) }
 }
 
 /** Returns a result if this upgrade is already under way or done, and throws if its image has failed before. */
@@ -87,7 +96,7 @@ export async function dryRunUpgrade(
   options: StartOptions,
   context: Context,
 ): Promise<UpgradeResult> {
-  const { order, target, policy, latestRollout } = planned
+  const { order, target, latestRollout } = planned
   const isResolved = target.images.length > 0
   const repeatResult = isResolved ? await checkRepeatedUpgrade(planned, options, context) : null
   if (repeatResult !== null) return repeatResult
@@ -95,7 +104,7 @@ export async function dryRunUpgrade(
   const dryRunCommand = {
     verb: 'upgrade',
     target: isResolved ? target : PLACEHOLDER_IMAGE,
-    policy,
+    policy: await policyToSend(planned, options, context),
     dryRun: true,
   } as const
   const answer = await sendCommand(dryRunCommand, options, context)

@@ -2,7 +2,7 @@
 
 import { InvalidArgumentError } from 'commander'
 import type { ZodError } from 'zod'
-import type { RolloutPolicy } from '../../core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY, type RolloutPolicy } from '../../core/plan/os.ts'
 import { OS_VERSION_LENGTH_MAX, rolloutPolicySchema } from '../../core/plan/os-schema.ts'
 import type { CommandOptions } from '../framework/cluster-command.ts'
 import { UsageError } from '../framework/errors.ts'
@@ -17,7 +17,6 @@ export interface UpgradeOptions extends CommandOptions {
   readonly healthDeadline: string
   readonly window?: string
   readonly acceptDowntime?: true
-  readonly snapshot?: true
   readonly retry?: true
   readonly withConfig?: true
 }
@@ -27,8 +26,6 @@ export type StartOptions = CommandOptions & Pick<UpgradeOptions, 'named' | 'arch
 
 export const MAX_UNAVAILABLE_HELP = 'how many agents may be down at the same time'
 export const DEADLINE_HELP = 'how long a machine may take to become healthy after booting'
-export const SNAPSHOT_HELP =
-  'take a datastore snapshot first; use this if the image changes the Kubernetes minor version'
 export const RETRY_HELP = 'roll out the image even though it has already failed in this cluster'
 export const WINDOW_HELP = 'the maintenance window for reboots, by each machine’s clock, such as 02:00-05:00'
 
@@ -44,10 +41,10 @@ export function parseVersionName(version: string): string {
 
 export function parseRolloutPolicy(options: UpgradeOptions): RolloutPolicy {
   const policy = rolloutPolicySchema.safeParse({
+    ...DEFAULT_ROLLOUT_POLICY,
     canary: options.canary,
     maxUnavailable: options.maxUnavailable,
     acceptDowntime: options.acceptDowntime === true,
-    snapshot: options.snapshot === true,
     healthDeadlineMs: parseDuration(options.healthDeadline),
     window: options.window ?? null,
   })

@@ -1,6 +1,6 @@
 /** Implements `muster upgrade`, which rolls out an operating system image to all machines. */
 
-import type { Command as CliCommand } from 'commander'
+import { type Command as CliCommand, Option } from 'commander'
 import { DEFAULT_ROLLOUT_POLICY } from '../../core/plan/os.ts'
 import { COMMAND_HELP, withCommandOptions, withYesOption } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
@@ -17,7 +17,6 @@ import {
   parseVersionName,
   parseWholeNumber,
   RETRY_HELP,
-  SNAPSHOT_HELP,
   type UpgradeOptions,
   WINDOW_HELP,
 } from './upgrade-options.ts'
@@ -61,6 +60,8 @@ If os.keys is set, each image file needs a minisign signature. muster does not v
 image that the operating system's own tool downloads (such as bootc or rpm-ostree), sign its digest:
   crane digest IMAGE >os.digest; minisign -S -m os.digest
 For other container images, muster first creates the file system image and prints its path, so that you can sign it.
+
+Before the first server reboots, it backs up the datastore. If that backup fails, the rollout halts.
 
 Servers are upgraded one at a time with the leader last, and only while the other servers form a healthy majority.
 Agents follow. If a machine is not healthy within --health-deadline, it boots its previous image and the rollout halts.
@@ -107,7 +108,9 @@ export function addUpgrade(program: CliCommand, context: Context): void {
       '--with-config',
       'also apply the accounts, keys, time settings, files, commands and network settings from the disk image’s cloud-config',
     )
-    .option('--snapshot', SNAPSHOT_HELP)
+    .addOption(
+      new Option('--snapshot', 'has no effect, because every upgrade saves the datastore').hideHelp(),
+    )
     .option('--retry', RETRY_HELP)
     .option('--accept-downtime', DOWNTIME_HELP)
     .option(

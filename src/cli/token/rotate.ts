@@ -24,8 +24,11 @@ const QUESTION =
 
 const HELP = `
 The new token is the last line on stdout, and \`muster token pin\` prints it again. Add it to the configuration of every
-machine. Members keep working with the old token, but need the new token if they lose their state. Keep the old token to
-restore older backups with \`muster snapshot restore --token-file FILE\`.
+machine. Members keep working with the old token, but need the new token if they lose their state.
+
+A server refuses the rotation if it cannot back up the datastore. After the rotation, muster saves a backup with the new
+token, and reports which locations have it. The servers can still restore older backups. To restore those in a new
+cluster, keep the old token, and pass it with \`muster snapshot restore --token-file FILE\`.
 
 If you have revoked a machine, new machines still need \`muster node approve\`. To admit them automatically again, run
 \`muster config set admission open\` after the rotation.

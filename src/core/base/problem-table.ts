@@ -73,11 +73,14 @@ export const PROBLEMS = {
     'This machine cannot get or import an image of `muster app apply --image` for the app NAME.',
   'app.refused.NAME': 'Kubernetes refuses the manifest NAME, or has not applied it within ten minutes.',
 
+  'backup.before-change':
+    'An upgrade or token rotation does not start, because the datastore could not be backed up.',
   'backup.drill':
     'This machine is part of a recovery drill, so it sends no alerts and writes no off-site backups.',
   'backup.earlier-cluster':
     'The backup folder or bucket has backups of an earlier cluster, which this new cluster can recover.',
   'backup.not-copied.NAME': 'Backups cannot be copied to the destination NAME.',
+  'backup.token-rotated': 'The token was rotated, and no backup could be saved with the new token yet.',
   'backup.too-old': 'A backup of the datastore is overdue.',
   'backup.unscheduled': 'No backups are scheduled, because the cluster predates automatic backups.',
 

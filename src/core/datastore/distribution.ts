@@ -32,6 +32,7 @@ import {
 import {
   findRevision,
   hasRolloutReached,
+  isRotationPending,
   newestSettings,
   revisionsInUse,
   settingsUnderWay,
@@ -119,6 +120,7 @@ export function buildDistributionSpec(step: Step, mayRestart = false): Distribut
     agentSecret,
     otherAgentSecret,
     renews: !prefersOldSecret,
+    ...(prefersOldSecret && isServerRole && isRotationPending(plan, state.id) && { isRotationPending: true }),
     ...(mayRestart && { mayRestart }),
     settings: buildHostSettings(revision),
     revision: revision.revision,
@@ -227,7 +229,7 @@ function desiredSnapshot(state: NodeState, plan: Plan): string | null {
   if (kind === undefined) return null
   switch (kind) {
     case 'reboot':
-      return plan.os?.snapshot?.node === null ? plan.os.snapshot.name : null
+      return plan.os?.snapshot?.node === null && !plan.os.isBack ? plan.os.snapshot.name : null
     case 'upgrade':
       return plan.rollout?.snapshot?.taken === false ? plan.rollout.snapshot.name : null
     case 'initialise':

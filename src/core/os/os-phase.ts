@@ -123,9 +123,10 @@ export function osStepNeedingPermit(state: NodeState, plan: Plan, now: Millis): 
   }
 }
 
-/** Whether the rollout needs no datastore snapshot, or this or another server has taken it. */
+/** Whether the rollout needs no datastore snapshot, or a server has taken it. A rollback (`isBack`) needs none. */
 const isSnapshotTaken = ({ distribution }: NodeState, { os }: Plan): boolean =>
   os === null ||
+  os.isBack ||
   os.snapshot === null ||
   os.snapshot.node !== null ||
   distribution.snapshot === os.snapshot.name

@@ -9,6 +9,9 @@ import type { StatusRollout } from '../status/status.ts'
 
 export const FAILED_IMAGES_MAX = 64
 
+/** Why a server has not started its rollout step. Such a failure says nothing about the image. */
+export const NO_BACKUP_REASON = 'the datastore could not be backed up first'
+
 export const failedImageSchema = z.object({ digest: z.string().max(256), reason: z.string().max(512) })
 export type FailedImage = z.infer<typeof failedImageSchema>
 
@@ -35,7 +38,7 @@ export function failedImagesAfter(
   if (os === null || os.isBack) return [...failedImages]
 
   const otherImages = failedImages.filter(({ digest }) => !isImageOf(os.target, digest))
-  const reason = os.failed.at(-1)?.reason
+  const reason = os.failed.findLast((failure) => !failure.reason.includes(NO_BACKUP_REASON))?.reason
   if (reason === undefined) {
     return otherImages.length < failedImages.length && isDone() ? otherImages : [...failedImages]
   }
@@ -62,7 +65,9 @@ export function answerRepeatedUpgrade(
 ): (CommandAnswer & { readonly needsRetry?: true }) | null {
   if (underWay !== null && target.images.every(({ digest }) => isImageOf(underWay.target, digest))) {
     const summary = `the upgrade to ${underWay.target.version ?? 'this image'} is already under way`
-    if (sameBytes(encode([target.images, policy]), encode([underWay.target.images, underWay.policy]))) {
+    // The snapshot is not an option that the user chooses, so it does not make this a different upgrade.
+    const options = { ...policy, snapshot: underWay.policy.snapshot }
+    if (sameBytes(encode([target.images, options]), encode([underWay.target.images, underWay.policy]))) {
       return underWay.isPaused
         ? refusedAnswer(`${summary}, but paused`, '`muster rollout resume --os` continues it')
         : acceptedAnswer(`${summary}: see \`muster rollout status\``)

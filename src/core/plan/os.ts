@@ -42,6 +42,15 @@ export const DEFAULT_ROLLOUT_POLICY: RolloutPolicy = {
   window: null,
 }
 
+/**
+ * Whether an upgrade should ask for the etcd snapshot that `muster rollout rollback --restore-snapshot` restores. Only
+ * k3s with its embedded etcd supports that, and the status lists no members for an external datastore.
+ */
+export const takesSnapshot = (distribution: {
+  readonly kind: string
+  readonly members: readonly unknown[]
+}): boolean => distribution.kind === 'k3s' && distribution.members.length > 0
+
 export type OsRollout = z.infer<typeof osRolloutSchema>
 
 export const isImageOf = ({ images }: OsRelease, digest: string | null): boolean =>

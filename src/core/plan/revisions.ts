@@ -226,6 +226,14 @@ export function isNewestInUse(plan: Plan): boolean {
   return plan.datastore.aborted.some((id) => isServer(plan, id))
 }
 
+/**
+ * Whether a token rotation has begun, but no server other than `self` can have changed the k3s token yet. The previous
+ * token then still decrypts the datastore.
+ */
+export const isRotationPending = (plan: Plan, self: NodeId): boolean =>
+  settingsUnderWay(plan)?.rotates === true &&
+  !isNewestInUse(plan.act?.node === self ? { ...plan, act: null } : plan)
+
 /** Rejects skipping a minor version. Also rejects a minor downgrade, because the data may have been migrated. */
 function versionError(plan: Plan, desiredVersion: string): string | null {
   const { distribution } = plan.settings

@@ -138,6 +138,8 @@ export interface KubernetesSpec<Kind extends KubernetesKind = KubernetesKind> {
   readonly otherAgentSecret: Uint8Array | null
   /** Whether this machine must rotate the k3s tokens, replacing those derived from the previous secrets. */
   readonly renews: boolean
+  /** Set during a token rotation, for as long as no other server can have changed the k3s token. */
+  readonly isRotationPending?: true
   /** Set once the disruption lock covers the restart that this server awaits. */
   readonly mayRestart?: true
   /** The k3s or k0s settings for this machine. Only the settings for servers include manifests. */

@@ -6,7 +6,8 @@ import type { Digest } from '../../core/base/ids.ts'
 import { digestSchema } from '../../core/base/record.ts'
 import { writeDurably } from '../../host/base/files/durable-file.ts'
 import { readJsonFile } from '../../host/base/files/json.ts'
-import { type BackupSaver, formatBackupName } from './save-backup.ts'
+import { generateBackupName } from './backup-names.ts'
+import type { BackupSaver } from './save-backup.ts'
 import type { BackupOptions } from './types.ts'
 
 /**
@@ -51,8 +52,7 @@ export class BackupAfterRestore {
     if (request === null || !this.isDue || !cluster()?.isReady || clock.monotonic() < this.#retryAt) return
 
     this.#retryAt = clock.monotonic() + RETRY_DELAY_MS
-    // The backup counts as scheduled (`true`), and records which backup was restored.
-    await this.#saver.save(formatBackupName('after-restore', clock.now()), true, request.backup)
+    await this.#saver.save(generateBackupName('after-restore', clock.now()), request.backup)
     this.#retryAt = Number.NEGATIVE_INFINITY
 
     if (this.#request !== request) return

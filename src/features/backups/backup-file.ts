@@ -53,6 +53,8 @@ export const BACKUP_NAME = /^[a-z0-9][a-z0-9._-]{0,95}$/
 /** The plain-text header of a backup. Later releases may add fields. */
 export const backupHeaderSchema = z.object({
   name: z.string().regex(BACKUP_NAME),
+  /** The name that the user asked for, if `name` needed a suffix (backup-names.ts). */
+  requestedName: z.string().regex(BACKUP_NAME).optional(),
   /** The creation time by the server's clock, in milliseconds since 1970. */
   at: z.number().int().min(0),
   /** The cluster ID, which is the digest of the genesis. */
@@ -70,6 +72,8 @@ export const backupHeaderSchema = z.object({
   images: z.array(z.string().max(64)).optional(),
   /** After disaster recovery: the ID of the original cluster's backup that was restored into this cluster. */
   restoredFrom: digestSchema.optional(),
+  /** Identifies the rollout before which this backup was made (core/rollout-backup.ts). */
+  rollout: z.string().max(64).optional(),
   salt: z.base64().max(64),
   /** A key check value, which shows whether a token can decrypt this backup. */
   lock: z.string().max(64),

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { Streams } from '../../host/net/p2p/streams/streams.ts'
 import { BackupError } from './backup-errors.ts'
+import { NameReservations } from './backup-names.ts'
 import { type BackupDestination, BackupFolder } from './destination.ts'
 import { ExternalCopies } from './external-copies.ts'
 import { ImageCopies } from './image-copies.ts'
@@ -19,6 +20,7 @@ export class BackupLocations {
   /** A temporary directory, for one job at a time. */
   readonly workDirectory: string
   readonly images: ImageCopies
+  readonly names: NameReservations
   readonly #options: BackupOptions
   readonly #currentDestinations: () => Pick<BackupLocations, 's3' | 'offSite' | 'external'>
   #streams: Streams | null = null
@@ -33,6 +35,7 @@ export class BackupLocations {
     this.workDirectory = join(directory, 'work')
     const folder = settings.folder === null ? null : new BackupFolder(settings.folder, settings.folder, false)
     this.images = new ImageCopies(options)
+    this.names = new NameReservations(this, options.clock)
 
     this.#currentDestinations = cachePerTarget(options.bucket, (target) => {
       const s3 = target && new S3Destination({ ...target, origin, signal: stopped })

@@ -4,6 +4,7 @@
  *
  *     <state>/backups/<name>.backup    encrypted; the date of `….verified` is that of its last check
  *     <state>/backups/open/<id>/       opened for a restore (distribution/opened-backup.ts)
+ *     <state>/backups/tokens.json      the tokens of earlier backups, once the token has been rotated
  *     <state>/backups/work/            temporary
  */
 
@@ -18,13 +19,17 @@ import { DatastoreError } from '../../host/distribution/datastore-problems.ts'
 import { ContentError } from '../../host/downloads/errors.ts'
 import type { Streams } from '../../host/net/p2p/streams/streams.ts'
 import { BackupAfterRestore } from './after-restore.ts'
+import { BackupAfterRotation } from './after-rotation.ts'
 import { BackupError } from './backup-errors.ts'
-import { BackupLocations } from './backup-locations.ts'
+import { BackupLocations, isServer } from './backup-locations.ts'
+import { generateBackupName } from './backup-names.ts'
+import type { RolloutBackup } from './core/rollout-backup.ts'
 import { DefaultSchedule } from './default-schedule.ts'
+import { EarlierTokens } from './earlier-tokens.ts'
 import type { BackupListing } from './list-backups.ts'
 import { openForRestore, retainUnpackedBackup } from './open-for-restore.ts'
 import { PeerCopies } from './peer-copies.ts'
-import { BackupSaver, formatBackupName } from './save-backup.ts'
+import { BackupSaver } from './save-backup.ts'
 import { ScheduledBackups } from './scheduled-backups.ts'
 import type { BackupOptions, RecoverableBackup, RestorableBackup, SavedBackup } from './types.ts'
 
@@ -55,10 +60,15 @@ export interface Backups {
    */
   retainUnpacked(id: Digest): Promise<readonly Manifest[] | null>
   /**
-   * Saves one backup per rollout, before the first server changes. A failed backup is logged and does not block the
-   * rollout, because the rollout takes its own datastore snapshot and may fix the cause of the failure.
+   * Makes sure that this server has a backup from before a rollout, and that it opens. Throws if a required backup
+   * fails. It does not wait for the copies in other locations.
    */
-  beforeChange(rollout: string): Promise<void>
+  beforeChange(backup: RolloutBackup): Promise<void>
+  /**
+   * Throws unless this server can make a backup. That backup is discarded, because the token may have been stolen.
+   * Returns a function to call after the rotation, which saves a backup and tells where the new token opens one.
+   */
+  beforeRotation(): Promise<() => Promise<string>>
   /** Saves a backup before a cluster shutdown. It counts toward the retention limit for scheduled backups. */
   beforeShutdown(): Promise<SavedBackup>
   /**
@@ -81,7 +91,20 @@ const POLL_INTERVAL_MS = 10_000
 /** How long a stopping daemon waits for a running backup job. */
 const STOP_GRACE_MS = 2_000
 
-export function startBackups(options: BackupOptions): Backups {
+export function startBackups(daemonOptions: BackupOptions): Backups {
+  const earlierTokens = new EarlierTokens(daemonOptions.directory)
+  const options: BackupOptions = {
+    ...daemonOptions,
+    tokens: () => [...daemonOptions.tokens(), ...earlierTokens.list()],
+  }
+  const rememberTokens = async (): Promise<void> => {
+    const cluster = options.cluster()
+    if (!cluster?.isTokenRotated || !isServer(cluster)) return
+    await earlierTokens
+      .remember(daemonOptions.tokens())
+      .catch((error: unknown) => options.log('warn', 'backup.failed', { message: errorText(error) }))
+  }
+
   const stopping = new AbortController()
   const defaultSchedule = new DefaultSchedule(options.directory, options.isNew)
   const locations = new BackupLocations(options, stopping.signal)
@@ -91,14 +114,17 @@ export function startBackups(options: BackupOptions): Backups {
   )
   const scheduled: ScheduledBackups = new ScheduledBackups(options, locations, peers, saver, defaultSchedule)
   const afterRestore = new BackupAfterRestore(options, saver)
+  const afterRotation = new BackupAfterRotation(options, locations, peers, saver)
   void locations.jobs.run(() => locations.local.removeTemporaryFiles())
 
   let isPolling = false
   const stopPolling = pollEvery(POLL_INTERVAL_MS, () => {
+    void rememberTokens()
     if (isPolling) return
     isPolling = true
     void afterRestore
       .reconcile()
+      .then(() => afterRotation.reconcile())
       .then(() => scheduled.reconcile())
       .catch((error: unknown) => options.log('warn', 'backup.failed', { message: errorText(error) }))
       .finally(() => {
@@ -112,17 +138,23 @@ export function startBackups(options: BackupOptions): Backups {
       return peers.serve(streams)
     },
     list: () => locations.list(options.cluster()),
-    // The boolean is `isScheduled` for `saver.save`, and `withSetup` for `openForRestore`.
-    save: (name) => saver.save(name, false),
+    save: (name) => saver.saveManually(name),
+    // The boolean is `withSetup`.
     open: (from, token) => locations.jobs.run(() => openForRestore(from, token, locations, options, false)),
     openWithImages: (from, token) =>
       locations.jobs.run(() => openForRestore(from, token, locations, options, true)),
     beforeRestore: (backup, index) => afterRestore.recordRequest(backup, index),
     isDueAfterRestore: () => afterRestore.isDue,
     retainUnpacked: (id) => retainUnpackedBackup(id, options),
-    beforeChange: (rollout) => saver.beforeChange(rollout),
-    beforeShutdown: () => saver.save(null, true),
-    afterAppChange: () => saver.save(formatBackupName('new-volume-or-app', options.clock.now()), true),
+    beforeChange: (backup) => saver.beforeChange(backup),
+    async beforeRotation() {
+      const [previous] = options.tokens()
+      await saver.rehearse()
+      await rememberTokens()
+      return () => afterRotation.saveAndReport(previous).finally(rememberTokens)
+    },
+    beforeShutdown: async () => saver.save(),
+    afterAppChange: () => saver.save(generateBackupName('new-volume-or-app', options.clock.now())),
     async completeCopies(id) {
       const backup = (await locations.list(options.cluster())).backups.find((listed) => listed.id === id)
       if (backup === undefined) return null
@@ -144,10 +176,12 @@ export function startBackups(options: BackupOptions): Backups {
     },
     isDrill: () => options.settings.isDrill,
     newest: () => scheduled.newest(),
-    problems: () => scheduled.problems(),
+    problems: () => [...scheduled.problems(), ...afterRotation.problems()],
     async stop() {
       stopPolling()
       stopping.abort(new Error('the daemon stops'))
+      // The user may be restarting the daemon with the new token, and the old one would then be lost.
+      await rememberTokens()
 
       // Give a running backup a moment to finish. Interrupting it is safe, because it leaves only a temporary file.
       const waiting = new AbortController()

@@ -3,13 +3,17 @@
 import { join } from 'node:path'
 import { digest, nodeId } from '../../core/base/ids.ts'
 import { manifestsOf } from '../../core/kubernetes/settings.ts'
+import { NO_BACKUP_REASON } from '../../core/os/repeated-upgrade.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
+import { datastoreError } from '../../host/distribution/datastore-problems.ts'
 import { remindOnRevoke } from '../sealed-settings/revocation.ts'
 import { serveSetting } from '../sealed-settings/serve.ts'
 import { backupRoutes } from './backup-routes.ts'
 import { type Backups, startBackups } from './backups.ts'
 import { ClusterBucket } from './cluster-bucket.ts'
 import { lastRestore } from './core/last-restore.ts'
+import { backupBeforeImage, backupBeforeSettings } from './core/rollout-backup.ts'
+import { explainFailure, sendWithBackup } from './guard-commands.ts'
 import { prepareRestore } from './prepare-restore.ts'
 import { buildClusterSetup, type OtherSettings, type VolumeIndex } from './saved-settings.ts'
 import type { BackupCluster, BackupOptions } from './types.ts'
@@ -50,7 +54,16 @@ export function backupsFeature(
     peerCalls: bucketSetting.peerCalls,
     problems: () => [...backups.problems(), ...bucket.problems()],
     secrets: () => bucket.secrets(),
-    beforeRollout: backups.beforeChange,
+    async beforeRollout(kind) {
+      const plan = driver.plan()
+      const backup = plan && (kind === 'image' ? backupBeforeImage : backupBeforeSettings)(plan, context.self)
+      if (backup === null) return
+
+      await backups.beforeChange(backup).catch((error: unknown) => {
+        const { message, hint } = explainFailure(error)
+        throw datastoreError('backup.before-change', `${NO_BACKUP_REASON}: ${message}`, hint)
+      })
+    },
     newestBackup: backups.newest,
     async aroundCommand(command, { operator }, send) {
       const self = context.members().find(({ id }) => id === context.self)
@@ -65,7 +78,9 @@ export function backupsFeature(
       if (prepared.verb === 'restore' && self !== undefined) {
         await backups.beforeRestore(prepared.backup, driver.status().cluster.planIndex ?? 0)
       }
-      return await withReminder(prepared, send)
+      return await withReminder(prepared, (next) =>
+        sendWithBackup(next, { plan: driver.plan(), self: context.self }, backups, send),
+      )
     },
   }
 }
@@ -90,6 +105,7 @@ function buildBackupCluster(context: FeatureContext): BackupCluster | null {
     isRestoring: lock?.kind === 'reset',
     setup: buildClusterSetup(context),
     lastRestore: plan && lastRestore(plan),
+    isTokenRotated: (plan?.agentGeneration ?? 0) > 0,
     hasManagedDatastore: kubernetes?.external !== true,
     isBootstrapMember: driver.generationRoot()?.first.plan.members.some(({ id }) => id === self.id) === true,
     servers: members().filter(({ role }) => role === 'server'),

@@ -7,6 +7,8 @@ import type { WriteLog } from '../../host/base/log/log.ts'
 import { BackupError } from './backup-errors.ts'
 import { checkBackup } from './backup-file.ts'
 import type { BackupLocations } from './backup-locations.ts'
+import { isCalled } from './backup-names.ts'
+import { SHORT_ID_LENGTH } from './core/schedule.ts'
 import type { S3Destination } from './s3-destination.ts'
 import type { BackupCluster } from './types.ts'
 
@@ -34,15 +36,23 @@ export async function findBackup(
 
   const { backups, silent: unreachable } = await locations.list(cluster)
   const matches = backups.filter(
-    ({ id, about }) => about.name === from || (from.length >= 8 && id.startsWith(from)),
+    ({ id, about }) => isCalled(about, from) || (from.length >= 8 && id.startsWith(from)),
   )
   const [backup] = matches
-  if (backup === undefined || matches.length > 1) {
+  if (backup === undefined) {
     throw new BackupError(
-      backup === undefined
-        ? `no backup is called ${from}`
-        : `${from} is ambiguous: it matches ${matches.length} backups`,
+      `no backup is called ${from}`,
       `see \`muster snapshot list\`${unreachable.length === 0 ? '' : `; no answer from ${unreachable.map(({ name }) => name).join(', ')}`}`,
+    )
+  }
+  if (matches.length > 1) {
+    const choices = matches.map(
+      ({ id, about }) =>
+        `${id.slice(0, SHORT_ID_LENGTH)} (made on ${about.node} at ${new Date(about.at).toISOString()})`,
+    )
+    throw new BackupError(
+      `${from} is ambiguous: it matches ${matches.length} backups`,
+      `pass the ID instead of the name: ${choices.join(' or ')}`,
     )
   }
 

@@ -7,7 +7,7 @@ import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
 import { ByteRateLimit } from '../../host/downloads/byte-rate-limit.ts'
 import { assertFreeSpace } from '../../host/downloads/store.ts'
 import type { Streams } from '../../host/net/p2p/streams/streams.ts'
-import { asBackupError, type BackupError } from './backup-errors.ts'
+import { asBackupError, BackupError } from './backup-errors.ts'
 import { type CheckedBackup, checkBackup } from './backup-file.ts'
 import { type BackupLocations, isServer } from './backup-locations.ts'
 import type { DefaultSchedule } from './default-schedule.ts'
@@ -52,6 +52,7 @@ export class PeerCopies {
       },
       catchUp: () => this.catchUp(),
       isDaily: () => this.#defaultSchedule.isDaily,
+      hasReserved: (name) => this.#locations.names.has(name),
     })
   }
 
@@ -83,14 +84,20 @@ export class PeerCopies {
       const lists = await Promise.all(
         peers.map(async (peer) => ({ peer, kept: await withListTimeout(peer.list()).catch(() => []) })),
       )
-      const allBackups = [...(await local.list()), ...lists.flatMap(({ kept: backups }) => backups)]
+      const localBackups = await local.list()
+      const allBackups = [...localBackups, ...lists.flatMap(({ kept: backups }) => backups)]
       const expiredIds = beyondRetention(backupsOfCluster(cluster.id, allBackups), settings.keep, clock.now())
 
       for (const { peer, kept: backups } of lists) {
         for (const backup of backups) {
           const shouldCopy = backup.about.cluster === cluster.id && !expiredIds.includes(backup.id)
-          if (shouldCopy && !this.#stopped.aborted && !existsSync(local.path(backup.about.name))) {
+          if (!shouldCopy || this.#stopped.aborted) continue
+
+          const { name } = backup.about
+          if (!existsSync(local.path(name))) {
             await this.#copy(peer, backup)
+          } else if (localBackups.some(({ id, about }) => about.name === name && id !== backup.id)) {
+            this.missingBackups.set(name, sharedNameError(peer.name, local.path(name)))
           }
         }
       }
@@ -133,3 +140,10 @@ export class PeerCopies {
     }
   }
 }
+
+/** muster 0.9.0 could give two backups one name. A location has room for only one of them. */
+const sharedNameError = (peer: string, path: string): BackupError =>
+  new BackupError(
+    `${peer} has a different backup with the same name`,
+    `both can be restored by the IDs in \`muster snapshot list\`. Choose one, and move the other off the servers that have it, from ${path}`,
+  )

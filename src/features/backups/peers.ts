@@ -21,6 +21,8 @@ const LIST_REQUEST = '*'
  * answers yes by reporting that the file exists.
  */
 const DAILY_QUERY = '+'
+/** The prefix of a pseudo file that exists while a server is saving a backup with the name that follows. */
+const RESERVATION_QUERY = '?'
 const LIST_BYTES_MAX = 256 * 1024
 const LISTED_BACKUPS_MAX = 128
 /** How long a backup download from another server waits for the first response, and then for each chunk. */
@@ -45,11 +47,12 @@ interface BackupServingOptions {
   /** Fetches the backups that only other servers have. */
   catchUp(): Promise<void>
   isDaily(): boolean
+  hasReserved(name: string): boolean
 }
 
 export async function serveBackups(
   streams: Streams,
-  { local, rateLimit, mayHaveBackups, catchUp, isDaily }: BackupServingOptions,
+  { local, rateLimit, mayHaveBackups, catchUp, isDaily, hasReserved }: BackupServingOptions,
 ): Promise<void> {
   const find = async (name: string): Promise<ServedFile | null> => {
     if (!BACKUP_NAME.test(name)) return null
@@ -70,7 +73,9 @@ export async function serveBackups(
     mayDownload: mayHaveBackups,
     onProtocolViolation: () => undefined,
     fileStatus: async ({ file, from }) => {
-      if (file === DAILY_QUERY) return toFileStatus(isDaily() ? wholeFile(Buffer.from('yes'), 3) : null)
+      if (file === DAILY_QUERY) return toAnswer(isDaily())
+      if (file.startsWith(RESERVATION_QUERY))
+        return toAnswer(hasReserved(file.slice(RESERVATION_QUERY.length)))
 
       let servedFile = await (file === LIST_REQUEST ? list() : find(file))
       // Servers announce a new backup by asking their peers about its file. If this server lacks the file, download the
@@ -92,6 +97,10 @@ const toFileStatus = (servedFile: ServedFile | null) => ({
   failed: false,
   wrong: null,
 })
+
+const toAnswer = (isYes: boolean) => toFileStatus(isYes ? wholeFile(Buffer.from('yes'), 3) : null)
+
+class NoSuchFileError extends Error {}
 
 export class BackupPeer implements BackupSource {
   readonly id: NodeId
@@ -134,6 +143,14 @@ export class BackupPeer implements BackupSource {
     )
   }
 
+  /** Asks the other server whether it is saving a backup with this name. Throws if it does not answer. */
+  async hasReserved(name: string): Promise<boolean> {
+    return this.#download(`${RESERVATION_QUERY}${name}`, async () => undefined).then(
+      () => true,
+      (error: unknown) => (error instanceof NoSuchFileError ? false : Promise.reject(error)),
+    )
+  }
+
   /** Asks the peer to copy a backup from this server, and waits until the copy is complete. */
   async offer(backup: string): Promise<void> {
     const { isWhole } = await this.#request(
@@ -157,7 +174,7 @@ export class BackupPeer implements BackupSource {
           bytes,
           chunks,
         } = await this.#request(file, 0, RESPONSE_TIMEOUT_MS, timeout.signal)
-        if (!isWhole) throw new Error('it does not have that file')
+        if (!isWhole) throw new NoSuchFileError('it does not have that file')
         timer.refresh()
         if (!isSending) {
           await this.#clock.sleep(BUSY_RETRY_DELAY_MS)

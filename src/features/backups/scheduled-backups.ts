@@ -147,7 +147,7 @@ export class ScheduledBackups {
     }
 
     try {
-      await this.#saver.save(null, true)
+      await this.#saver.save()
     } catch (error) {
       this.#failedAt = this.#clock.monotonic()
       this.#options.count('backup.failed')

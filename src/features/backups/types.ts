@@ -25,6 +25,7 @@ export interface BackupCluster {
   readonly level?: number | undefined
   readonly isReady: boolean
   readonly isRestoring: boolean
+  readonly isTokenRotated: boolean
   readonly hasManagedDatastore: boolean
   readonly isBootstrapMember: boolean
   /** All servers, including this machine if it is a server. */
@@ -43,7 +44,7 @@ export interface BackupOptions extends Pick<FeatureContext, 'origin' | 'isNew' |
   readonly bytesPerSecond: number | null
   /** Returns the cluster to back up, or null if this machine is not in a cluster that has a datastore. */
   cluster(): BackupCluster | null
-  /** Returns the current network token (null if this machine does not know it), followed by earlier tokens. */
+  /** Returns the current network token (null if this machine does not know it), followed by the earlier ones that it knows. */
   tokens(): readonly [Token | null, ...Token[]]
   volumeIndex?(): Promise<VolumeIndex | undefined>
   otherSettings?(): OtherSettings

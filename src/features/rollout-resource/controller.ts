@@ -9,6 +9,7 @@ import { errorText } from '../../core/base/error-text.ts'
 import { type FailedImage, failedImageError } from '../../core/os/repeated-upgrade.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { OsRelease } from '../../core/plan/os.ts'
+import { takesSnapshot } from '../../core/plan/os.ts'
 import type { HistoryEntry } from '../../core/status/status.ts'
 import type { ImageAnswer, ImageRequest } from '../../host/api/view.ts'
 import type { Clock } from '../../host/base/clock.ts'
@@ -151,7 +152,12 @@ class LeaderTerm {
   #clusterState(): RolloutClusterState | null {
     const index = this.#options.distribution()?.index
     if (index === undefined) return null
-    const { rollout: displayedRollout, beside: siblingRollout, problems } = this.#options.status()
+    const {
+      rollout: displayedRollout,
+      beside: siblingRollout,
+      problems,
+      distribution,
+    } = this.#options.status()
     // This problem code means that an internal error left the rollout out of muster's status. Treat the state as
     // unknown, because a running rollout would otherwise be reported as finished.
     if (problems.some(({ code }) => code === 'bug.status.rollout')) return null
@@ -163,6 +169,7 @@ class LeaderTerm {
         : siblingRollout
     return {
       index,
+      takesSnapshot: takesSnapshot(distribution),
       rollout,
       history: this.#options.history(),
       at: new Date(this.#options.clock.now()).toISOString(),

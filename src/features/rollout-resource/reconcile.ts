@@ -27,6 +27,8 @@ export interface RolloutClusterState {
   readonly index: number
   readonly rollout: StatusRollout | null
   readonly history: readonly HistoryEntry[]
+  /** Whether an upgrade of this cluster takes an etcd snapshot for a rollback. */
+  readonly takesSnapshot: boolean
   /** The current time, in ISO 8601. */
   readonly at: string
 }
@@ -105,7 +107,7 @@ export function reconcileRollout(
     )
   }
 
-  const command = buildCommand(action, spec, outcomes.image)
+  const command = buildCommand(action, spec, outcomes.image, clusterState.takesSnapshot)
   if ('refused' in command) return refuse(command.refused)
   const isRetry = action === 'upgrade' && spec.resume > (status.resume ?? 0)
   if ('source' in command) {
@@ -238,10 +240,11 @@ function buildCommand(
   action: DesiredAction,
   spec: RolloutSpec,
   image: ImageAnswer | null,
+  snapshot: boolean,
 ): Command | ImageRequest | Refused {
   if (action === 'pause' || action === 'abort') return { verb: 'rollout', to: action, kind: 'os' }
 
-  const { canary, maxUnavailable, snapshot, acceptDowntime, window = null } = spec
+  const { canary, maxUnavailable, acceptDowntime, window = null } = spec
   const healthDeadlineMs = parseMilliseconds(spec.healthDeadline)
   const limits = { maxUnavailable, acceptDowntime, window, healthDeadlineMs }
   const policy = rolloutPolicySchema.safeParse({ canary, snapshot, ...limits })

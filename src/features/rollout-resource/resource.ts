@@ -64,9 +64,7 @@ export const rolloutSpecSchema = z
     snapshot: z
       .boolean()
       .default(DEFAULT_ROLLOUT_POLICY.snapshot)
-      .describe(
-        'First take a snapshot of the datastore: for images with another minor version of Kubernetes.',
-      ),
+      .describe('Has no effect, because every upgrade backs up the datastore first.'),
     acceptDowntime: z
       .boolean()
       .default(DEFAULT_ROLLOUT_POLICY.acceptDowntime)

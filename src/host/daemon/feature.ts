@@ -95,8 +95,8 @@ interface FeatureHooks {
   ): Promise<CommandAnswer>
   /** Returns warnings to show before the user confirms that these members leave. */
   departureWarnings?(leaving: readonly string[]): Promise<string[]>
-  /** Called before a rollout changes any server, so that a feature can make a backup first. */
-  beforeRollout?(rollout: string): Promise<void>
+  /** Called before this machine's rollout step, so that a feature can make a backup. A DatastoreError stops the step. */
+  beforeRollout?(kind: string): Promise<void>
   /** Throws a SlotError to reject an OS image before it is installed for an upgrade. */
   checkImage?(system: string): void
   /** Lists the k3s binaries in the offline installation bundles on this machine, newest first. */
@@ -118,3 +118,10 @@ export const createReplicatedVolumesReader =
   (features: readonly Feature[]): ReadReplicatedVolumes =>
   async (api) =>
     (await Promise.all(features.map((feature) => feature.replicatedVolumes?.(api) ?? []))).flat()
+
+export async function prepareRolloutStep(
+  features: readonly Feature[],
+  kind: 'settings' | 'image',
+): Promise<void> {
+  for (const feature of features) await feature.beforeRollout?.(kind)
+}

@@ -61,6 +61,7 @@ export interface OsUpdaterOptions {
   readonly markerDirectory: string
   readonly drainer: NodeDrainer
   readonly isBroken?: () => boolean
+  readonly backUp?: (signal: AbortSignal) => Promise<void>
   readonly content: Pick<Content, 'ensure' | 'adoptLocal' | 'adoptPart' | 'find' | 'keep'>
   readonly peers: ImagePeers
   readonly findBundledImage?: OfferOptions['findBundledImage']
@@ -395,6 +396,7 @@ function createSlotController(
     name: kind,
     embeddedCloudConfig: options.embeddedCloudConfig,
     isBroken: options.isBroken,
+    backUp: options.backUp,
     levelsOf: trackSlotLevels(directory, options.isNew === true),
     directory,
     drainer,

@@ -438,6 +438,23 @@ describe('the datastore snapshot before an OS upgrade', () => {
     expect(osIn(world)).toMatchObject({ number: 2, snapshot: { name, node: holder.id } })
   })
 
+  test('is not awaited by a rollback, even if the plan has not recorded it', async () => {
+    const world = await k3sSlotCluster(3)
+    upgrade(world, leaderOf(world), 'good-1', { snapshot: true })
+    reconcileAllUntil(world, () => world.boots.length === 1)
+    const lock = defined(planIn(leaderOf(world)).plan.act)
+    expect(command(world, leaderOf(world), { verb: 'act-break', attempt: lock.attempt })).toBe('ok')
+    expect(osIn(world)?.snapshot?.node).toBeNull()
+
+    expect(command(world, leaderOf(world), { verb: 'rollout', to: 'rollback' })).toBe('ok')
+    reconcileAllUntil(
+      world,
+      () => isOver(world),
+      () => ({ snapshot: null }),
+    )
+    for (const actor of world.actors) expect(bootedBy(world, actor)).toBe('good-0')
+  })
+
   test('is named in the status hint when the upgrade halts because a machine fell back to its previous image', async () => {
     const world = await k3sSlotCluster(3)
     world.bad.set('panics-1', 'it died')

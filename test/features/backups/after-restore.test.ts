@@ -21,6 +21,6 @@ it('the backup after a restore stays due across a restart, and is retried a minu
 
   now = 60_000
   await restarted.reconcile()
-  expect(save).toHaveBeenLastCalledWith('after-restore-19700101-000100', true, GENESIS)
+  expect(save).toHaveBeenLastCalledWith(expect.stringMatching(/^after-restore-19700101-000100-/), GENESIS)
   expect([restarted.isDue, readdirSync(directory)]).toEqual([false, []])
 })

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto'
 import {
+  appendFileSync,
   copyFileSync,
   existsSync,
   globSync,
@@ -7,6 +8,7 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
+  statSync,
   utimesSync,
   writeFileSync,
 } from 'node:fs'
@@ -14,21 +16,27 @@ import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { digest, nodeId } from '../../../src/core/base/ids.ts'
+import { encodeToken } from '../../../src/core/base/token.ts'
 import {
   defaultKubernetesSettings,
   type Manifest,
   withManifests,
 } from '../../../src/core/kubernetes/settings.ts'
+import type { BackupError } from '../../../src/features/backups/backup-errors.ts'
+import { isEncryptedWith } from '../../../src/features/backups/backup-file.ts'
 import { backupProblems } from '../../../src/features/backups/backup-problems.ts'
 import { type BackupSettings, type Backups, startBackups } from '../../../src/features/backups/backups.ts'
+import { EarlierTokens } from '../../../src/features/backups/earlier-tokens.ts'
 import { prepareRestore } from '../../../src/features/backups/prepare-restore.ts'
 import type { BackupCluster, BackupOptions } from '../../../src/features/backups/types.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
-import { GENESIS, SECRETS, snapshotIn, token } from './fixtures.ts'
+import { backupIn, GENESIS, SECRETS, snapshotIn, token } from './fixtures.ts'
 
 const SELF = { id: nodeId('12D3KooWAlpha'), name: 'rack-1', alive: true }
+
+const REQUIRED = { rollout: 'muster-1-abc', isRequired: true }
 
 interface TestServer {
   readonly directory: string
@@ -123,6 +131,7 @@ function setUp(
       lastRestore: null,
       isReady: true,
       isRestoring: false,
+      isTokenRotated: false,
       hasManagedDatastore: isOwnDatastore,
       isBootstrapMember: true,
       servers: [SELF],
@@ -173,13 +182,7 @@ describe('a server’s datastore backups', () => {
       await backups.afterAppChange(),
       await backups.afterAppChange(),
     ]
-    expect(saved.map(({ about }) => about.name.replace(/.*-20260102/, ''))).toEqual([
-      '-030405',
-      '-030405-2',
-      '-030405-3',
-      '-030405',
-      '-030405-2',
-    ])
+    expect(new Set(saved.map(({ about }) => about.name)).size).toBe(5)
   })
 
   it('are rejected by a cluster whose distribution is etcd if they were made with k3s', async () => {
@@ -261,10 +264,10 @@ describe('a server’s datastore backups', () => {
 
   it('include only one pre-rollout backup if the same rollout requests a backup twice', async () => {
     const { backups } = setUp()
-    await backups.beforeChange('muster-1-abc')
-    await backups.beforeChange('muster-1-abc')
+    await backups.beforeChange(REQUIRED)
+    await backups.beforeChange(REQUIRED)
     const names = await namesOf(backups)
-    expect(names).toEqual([expect.stringMatching(/^before-change-\d{8}-\d{6}$/)])
+    expect(names).toEqual([expect.stringMatching(/^before-change-\d{8}-\d{6}-[0-9a-f]{6}$/)])
     expect((await backups.open(names[0] ?? '', null)).takeover?.isKnown).toBe(true)
   })
 
@@ -277,7 +280,7 @@ describe('a server’s datastore backups', () => {
     await eventually(() => expect(backups.problems()).toMatchObject([problem]))
     const [made] = (await backups.list()).backups
     expect(made?.about).toMatchObject({
-      name: expect.stringMatching(/^shop-12-\d{8}-\d{6}$/),
+      name: expect.stringMatching(/^shop-12-\d{8}-\d{6}-[0-9a-f]{6}$/),
       isScheduled: true,
     })
     expect((await backups.list()).silent).toMatchObject([{ name: folder }])
@@ -448,14 +451,133 @@ describe('a failed datastore backup', () => {
     expect(filesIn(server)).toEqual(before)
   })
 
-  it('does not block a rollout, and is repeated at the rollout’s next request', async () => {
-    const afterSnapshot = vi.fn().mockImplementationOnce(failSnapshot)
+  it('stops a rollout only if it is required, and is repeated at the rollout’s next request', async () => {
+    const afterSnapshot = vi.fn().mockImplementationOnce(failSnapshot).mockImplementationOnce(failSnapshot)
     const { backups } = setUp({}, 'k3s', testDirectory(), { afterSnapshot })
-    await backups.beforeChange('muster-1-abc')
+    await backups.beforeChange({ ...REQUIRED, isRequired: false })
+    await expect(backups.beforeChange(REQUIRED)).rejects.toThrow('etcd is down')
     expect(await namesOf(backups)).toEqual([])
-    await backups.beforeChange('muster-1-abc')
+    await backups.beforeChange(REQUIRED)
     expect(await namesOf(backups)).toHaveLength(1)
   })
+
+  it('is not kept if its checksum is right, but it does not open', async () => {
+    const secrets = { 'server-password': 'x'.repeat(100_000) }
+    const save = async (into: string) => ({ path: snapshotIn(into), secrets, version: null, status: null })
+    const options = { distribution: { save, checkBackup: async () => undefined } }
+    const { backups } = setUp({}, 'k3s', testDirectory(), { options })
+    await expect(backups.beforeChange(REQUIRED)).rejects.toThrow('is damaged')
+    await expect(backups.beforeRotation()).rejects.toThrow('is damaged')
+    expect(await namesOf(backups)).toEqual([])
+  })
+})
+
+it('a restarted server reuses the backup of its rollout, unless that backup no longer opens', async () => {
+  const { backups, directory } = setUp()
+  await backups.beforeChange(REQUIRED)
+  const [name] = await namesOf(backups)
+  await backups.stop()
+
+  const restart = () =>
+    setUp({}, 'k3s', directory, { afterSnapshot: () => expect.fail('etcd is down') }).backups
+  await restart().beforeChange(REQUIRED)
+  await expect(restart().beforeChange({ ...REQUIRED, rollout: 'muster-2-abc' })).rejects.toThrow(
+    'etcd is down',
+  )
+  appendFileSync(join(directory, 'backups', `${name}.backup`), 'x')
+  await expect(restart().beforeChange(REQUIRED)).rejects.toThrow('etcd is down')
+})
+
+describe('after a token rotation', () => {
+  /** Creates a server whose configuration has the first token. `rotate` switches to the token with that seed. */
+  function rotatingServer(settings: Partial<BackupSettings> = {}, afterSnapshot = (): void => undefined) {
+    const cluster = { isTokenRotated: false }
+    let newest = token()
+    const options: Partial<BackupOptions> = {
+      tokens: () => [newest, token()],
+      clock: { ...SYSTEM_CLOCK, monotonic: () => 100 * SYSTEM_CLOCK.monotonic() },
+    }
+    const server = setUp(settings, 'k3s', testDirectory(), { cluster, options, afterSnapshot })
+    const rotate = (seed: number): void => {
+      newest = token(seed)
+      cluster.isTokenRotated = true
+    }
+    return { ...server, rotate }
+  }
+
+  it('the new token opens a backup in every location, and nothing new is stored with the old token', async () => {
+    const folder = testDirectory()
+    const { backups, rotate } = rotatingServer({ folder })
+    const saveAndReport = await backups.beforeRotation()
+    rotate(2)
+    expect(await saveAndReport()).toBe(`The new token opens a backup on rack-1, ${folder}`)
+    expect((await backups.list()).backups.map(({ about }) => isEncryptedWith(token(2), about))).toEqual([
+      true,
+    ])
+  })
+
+  it('the answer names an off-site location that is down', async () => {
+    const folder = join(testDirectory(), 'unplugged')
+    const { backups, rotate } = rotatingServer({ folder })
+    const saveAndReport = await backups.beforeRotation()
+    rotate(2)
+    expect(await saveAndReport()).toContain(`on rack-1, but not yet on ${folder}`)
+  })
+
+  it('that another machine has requested, a server reports that its backup fails, and makes it when it can', async () => {
+    const afterSnapshot = vi.fn<() => void>(() => expect.fail('etcd is down'))
+    const { backups, rotate } = rotatingServer({}, afterSnapshot)
+    rotate(2)
+    const codes = () => backups.problems().map(({ code }) => code)
+    await expect.poll(codes, { timeout: 20_000 }).toEqual(['backup.token-rotated'])
+
+    afterSnapshot.mockImplementation(() => undefined)
+    await backups.save('manual')
+    await expect.poll(codes, { timeout: 20_000 }).toEqual([])
+  }, 50_000)
+
+  it('a server opens the backups of all earlier tokens, although its configuration has only the newest', async () => {
+    const { backups, directory, rotate } = rotatingServer({ keep: 8 })
+    for (const seed of [2, 3]) {
+      await backups.save(`before-${seed}`)
+      const saveAndReport = await backups.beforeRotation()
+      rotate(seed)
+      await saveAndReport()
+    }
+    await backups.stop()
+
+    const restarted = setUp({}, 'k3s', directory, { options: { tokens: () => [token(3)] } }).backups
+    for (const name of ['before-2', 'before-3'])
+      expect((await restarted.open(name, null)).about.name).toBe(name)
+    expect(statSync(join(directory, 'backups/tokens.json')).mode & 0o777).toBe(0o600)
+  })
+
+  it('a server reads the earlier tokens in the format in which they were first stored', () => {
+    const stored = new EarlierTokens(join(import.meta.dirname, '../../fixtures/backups'))
+    expect(stored.list().map(encodeToken)).toEqual([token(2), token()].map(encodeToken))
+  })
+})
+
+it('two backups that share a name are restored by their IDs, which the refusal of the name lists', async () => {
+  const folder = testDirectory()
+  const other = await backupIn(testDirectory(), 'same')
+  const { backups } = setUp({ folder })
+  const own = await backups.save('same')
+  copyFileSync(other.path, join(folder, 'same.backup'))
+
+  const error = await backups.open('same', null).catch((failure: BackupError) => failure)
+  for (const { id } of [own, other]) {
+    expect(error).toMatchObject({ hint: expect.stringContaining(id.slice(0, 12)) })
+    expect((await backups.open(id.slice(0, 12), null)).id).toBe(id)
+  }
+})
+
+it('a backup whose name needed a suffix is restored by the name that the user chose', async () => {
+  const servers = [SELF, { id: nodeId('12D3KooWBeta'), name: 'rack-2', alive: false }]
+  const { backups } = setUp({}, 'k3s', testDirectory(), { cluster: { servers } })
+  const { id, about } = await backups.save('nightly')
+  expect(about.name).toMatch(/^nightly-/)
+  expect((await backups.open('nightly', null)).id).toBe(id)
 })
 
 it('of two simultaneous backups with the same name, the second does not overwrite the first', async () => {

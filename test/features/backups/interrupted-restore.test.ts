@@ -61,11 +61,15 @@ describe('a k3s server’s data', () => {
     const order = k3sOrder()
     const program = { path: '/nowhere/k3s', version: 'v1.33.10+k3s1' } as Parameters<typeof distro.save>[1]
     const save = (more: Partial<typeof order>): Promise<unknown> =>
-      distro.save({ ...order, ...more }, program, root, '')
+      distro.save({ ...order, ...more }, program, join(root, 'missing'), '')
     putFile(join(paths.state, 'server-token'), 'K10c4::server:of before\n')
     await expect(save({})).rejects.toThrow(/newest token/)
     putFile(join(paths.state, 'server-token'), serverPassword(order.secret ?? new Uint8Array(), order.made))
     await expect(save({ renews: false })).rejects.toThrow(/newest token/)
+    // Until the first server has changed the token, the save gets as far as etcd, which does not run here.
+    await expect(save({ renews: false, isRotationPending: true })).rejects.toMatchObject({
+      problem: { code: 'datastore.not-saved' },
+    })
   })
 })
 

@@ -41,6 +41,7 @@ beforeEach(async () => {
     mayHaveBackups: (peer) => servers.has(peer),
     catchUp: () => onCatchUp(),
     isDaily: () => isDaily,
+    hasReserved: (name) => name === 'reserved',
   })
 })
 
@@ -58,6 +59,12 @@ describe('over peer RPC, a server', { timeout: 60_000 }, () => {
     expect(await server.isDaily()).toBe(false)
     isDaily = true
     expect(await server.isDaily()).toBe(true)
+  })
+
+  it('reports whether it is saving a backup with a given name, and a refusal does not count as no', async () => {
+    expect([await server.hasReserved('reserved'), await server.hasReserved('free')]).toEqual([true, false])
+    servers.clear()
+    await expect(server.hasReserved('free')).rejects.toThrow()
   })
 
   it('acknowledges another server’s request to replicate a datastore backup only after the copy succeeds', async () => {
@@ -118,6 +125,17 @@ it('a server keeps nothing of a valid backup that is not the one that the other 
   await copies.catchUp()
   expect([await local.list(), readdirSync(work)]).toEqual([[], []])
   expect(copies.missingBackups.get('first')?.message).toContain('rack-1 sent a different backup')
+})
+
+it('a server keeps its backup, and reports it, if another server has a different backup with the same name', async () => {
+  const [own, other] = [await backupIn(testDirectory()), await backupIn(testDirectory())]
+  copyFileSync(other.path, join(directory, 'first.backup'))
+  const { local, copies } = copyingServer()
+  await local.put(own, own.path)
+
+  await copies.catchUp()
+  expect((await local.verify('first')).id).toBe(own.id)
+  expect(copies.missingBackups.get('first')?.message).toBe('rack-1 has a different backup with the same name')
 })
 
 it('a server stores no more bytes than another server has announced', async () => {

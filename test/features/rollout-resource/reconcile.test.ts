@@ -30,7 +30,13 @@ const rolloutOf = (number: number, more: Partial<StatusRollout> = {}): StatusRol
 /** A cluster with one Rollout resource, whose spec the test changes. */
 class Fixture {
   resource: RolloutResource
-  seen: RolloutClusterState = { index: 40, rollout: null, history: [], at: '2026-12-18T00:00:00Z' }
+  seen: RolloutClusterState = {
+    index: 40,
+    takesSnapshot: false,
+    rollout: null,
+    history: [],
+    at: '2026-12-18T00:00:00Z',
+  }
   known: StepOutcomes = NOTHING
 
   constructor(spec: object = {}) {

@@ -1,6 +1,7 @@
 import { join } from 'node:path'
 import { beforeEach, describe, expect, test } from 'vitest'
 import type { ObservedOsState, OsSpec } from '../../../src/core/plan/os.ts'
+import { datastoreError } from '../../../src/host/distribution/datastore-problems.ts'
 import { DrainError, PodsRemainError } from '../../../src/host/distribution/node-drainer.ts'
 import { NO_TRAITS, SlotError } from '../../../src/host/os/slot-engine.ts'
 import { eventually } from '../../eventually.ts'
@@ -121,6 +122,25 @@ test('a machine does not schedule a trial boot of its staged OS image if the rol
 })
 
 describe('a machine that upgrades its OS in a rollout', () => {
+  test.each([false, true])(
+    'neither drains nor selects the image if its backup fails (stageArms: %s)',
+    async (stageArms) => {
+      machine.traits = { ...NO_TRAITS, stageArms }
+      const slots = start({
+        backUp: () => Promise.reject(datastoreError('backup.before-change', 'no space', 'free some')),
+      })
+      slots.apply(order({ kind: 'stage' }))
+      await expectFacts({ staged: 1 })
+
+      slots.apply(order({ kind: 'drain', attempt: 7 }))
+      await expectFacts({
+        armed: null,
+        fallback: { attempt: 7, reason: 'did not reboot: no space (free some)' },
+      })
+      expect(machine.calls).not.toContain('empty')
+    },
+  )
+
   test('performs these steps in order: stage the image, drain, schedule the trial boot, reboot, confirm the image, uncordon', async () => {
     let slots = start()
     // The controller does not know the maintenance window yet.

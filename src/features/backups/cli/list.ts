@@ -15,6 +15,7 @@ import { isOldOnlyServersReason } from '../../../core/old-formats/legacy-text.ts
 import { agoText } from '../../../host/api/status-text.ts'
 import type { BackupDocument } from '../api.ts'
 import { BACKUP_ROUTES } from '../api.ts'
+import { SHORT_ID_LENGTH } from '../core/schedule.ts'
 import { unreadableText } from '../core/unreadable.ts'
 
 const HELP = `
@@ -38,7 +39,12 @@ async function printBackupList(options: JsonOption & SocketOption, context: Cont
 
   const { terminal, io } = context
   const localClusterId = (await context.connect(options).status()).cluster.id
-  const rows = sanitizeDeep(listing.backups).map((backup) => backupRow(backup, localClusterId, io.now()))
+  const backups = sanitizeDeep(listing.backups)
+  const rows = backups.map((backup) => {
+    const isNameShared = backups.some(({ id, name }) => name === backup.name && id !== backup.id)
+    const name = isNameShared ? `${backup.name} (ID ${backup.id.slice(0, SHORT_ID_LENGTH)})` : backup.name
+    return backupRow({ ...backup, name }, localClusterId, io.now())
+  })
   const header = ['name', 'made', 'size', 'of', 'verified', 'on', 'cluster']
 
   const forbidden = listing.silent.filter(

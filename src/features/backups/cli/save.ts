@@ -19,8 +19,10 @@ const HELP = `
 Run this command on a server. The backup is verified, and then copied to the other servers and to the configured folder
 and S3 bucket. muster keeps the newest 8 manual backups (backups.keep). Copy a backup elsewhere to keep it longer.
 
-The backup is encrypted with the network token. Anyone who has both can take control of the cluster. After \`muster
-token rotate\`, older backups still need the old token.
+The backup is encrypted with the network token. Anyone who has both can take control of the cluster.
+
+If a server is unreachable, it may have a backup with the name that you chose. The name then gets a random suffix, and
+\`muster snapshot restore\` also accepts it without the suffix.
 
 Exit codes: 0 success, 1 the backup or one of its copies failed, 2 usage error, 3 daemon unreachable. JSON output:
 {"backup"}, or {"error", "backup", "missing": […]} if a copy failed.
@@ -31,7 +33,7 @@ Examples:
 
 export function addSnapshotSave(snapshot: Command, context: Context): void {
   withSocket(withJson(snapshot.command('save')))
-    .argument('[name]', 'the name of the backup (default: the network name and the time)')
+    .argument('[name]', 'the name of the backup (default: the network name, the time and a random suffix)')
     .summary('back up the datastore now')
     .description('Backs up the datastore. Volume data is backed up separately: see `muster volume`.')
     .addHelpText('after', HELP)

@@ -2,13 +2,21 @@
 import { compareText, type NodeId } from '../../../core/base/ids.ts'
 import type { BackupSchedule } from '../../../core/plan/backup.ts'
 
+/** How many characters of a backup's ID are shown, where its name does not identify it. */
+export const SHORT_ID_LENGTH = 12
+
 const DAY_MS = 86_400_000
 
 /**
  * How many automatic backups are retained for each type of trigger, which also prefixes the backup's name. Three
  * backups reach back past a bad change, an attempted fix and a rollback.
  */
-const RETAINED_BY_TRIGGER = { 'before-change': 3, 'new-volume': 3, 'after-restore': 3 } as const
+const RETAINED_BY_TRIGGER = {
+  'before-change': 3,
+  'new-volume': 3,
+  'after-restore': 3,
+  'after-rotation': 3,
+} as const
 export type BackupTrigger = keyof typeof RETAINED_BY_TRIGGER
 export const BACKUP_TRIGGERS = Object.keys(RETAINED_BY_TRIGGER) as BackupTrigger[]
 

@@ -13,12 +13,7 @@ import { imageWarningLines, prepareTarget } from '../../../cli/rollout/resolve-t
 import { DOWNTIME_HELP, ROLLOUT_COMMANDS } from '../../../cli/rollout/rollout-commands.ts'
 import { ROLLBACK_OPTIONS, settingsToRollBack } from '../../../cli/rollout/settings-rollback.ts'
 import { dryRunUpgrade, PLACEHOLDER_IMAGE, startUpgrade } from '../../../cli/rollout/start-upgrade.ts'
-import {
-  RETRY_HELP,
-  SNAPSHOT_HELP,
-  type UpgradeOptions,
-  WINDOW_HELP,
-} from '../../../cli/rollout/upgrade-options.ts'
+import { RETRY_HELP, type UpgradeOptions, WINDOW_HELP } from '../../../cli/rollout/upgrade-options.ts'
 import { upgradeOrderLines } from '../../../cli/rollout/upgrade-order.ts'
 import { DEFAULT_ROLLOUT_POLICY } from '../../../core/plan/os.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
@@ -167,7 +162,6 @@ const upgradeAction: DashboardAction = {
     field('named', 'a name for the version', 'text'),
     field('canary', 'how many machines to upgrade before the rollout pauses for you to check them', 'text'),
     field('window', WINDOW_HELP, 'text'),
-    field('snapshot', SNAPSHOT_HELP, 'flag'),
     field('retry', RETRY_HELP, 'flag'),
     field('accept-downtime', DOWNTIME_HELP, 'flag'),
   ],
@@ -180,7 +174,6 @@ const upgradeAction: DashboardAction = {
       ...options,
       ...(named && { named }),
       ...(window && { window }),
-      ...(formValues.has('snapshot') && { snapshot: true }),
       ...(formValues.has('retry') && { retry: true }),
       ...(formValues.has('accept-downtime') && { acceptDowntime: true }),
       canary: Number(formValues.get('canary') || DEFAULT_ROLLOUT_POLICY.canary),

@@ -74,6 +74,6 @@ export const isMisdated = (
 /** Whether the date at the end of a backup's default name, such as shop-20261220-073018, is much later than `at`. */
 export function isNamedMuchNewer(name: string, at: number): boolean {
   // Both sides are digits from the year downwards, so they can be compared as text.
-  const digits = /-(\d{8})-(\d{6})$/.exec(name)?.slice(1).join('') ?? ''
+  const digits = /-(\d{8})-(\d{6})(?:-[0-9a-f]+)?$/.exec(name)?.slice(1).join('') ?? ''
   return digits > new Date(at + MUCH_NEWER_THRESHOLD_MS).toISOString().replace(/\D/g, '')
 }

@@ -317,7 +317,7 @@ class K3sDistro implements Distro {
     // Refuse to back up if this server's k3s token may be outdated by a rotation. The backup stores the token, and a
     // restore could not decrypt the datastore's CA keys with an outdated token.
     const hasNewestToken =
-      spec.renews &&
+      (spec.renews || spec.isRotationPending === true) &&
       spec.secret !== null &&
       extractTokenPassword(token) === serverPassword(spec.secret, spec.made)
     if (!hasNewestToken) throw outdatedLocalToken()

@@ -5,6 +5,7 @@
  */
 
 import { isImageOf, type OsRelease, type OsSpec } from '../../../core/plan/os.ts'
+import { DatastoreError } from '../../distribution/datastore-problems.ts'
 import { DrainError, type NodeDrainer, PodsRemainError } from '../../distribution/node-drainer.ts'
 import { type SlotEngine, SlotError, type SlotStatus, type StageTarget } from '../slot-engine.ts'
 import type { BootedImage } from './booted-image.ts'
@@ -40,6 +41,8 @@ export interface RolloutStepActionsOptions extends RebootOptions {
    * an OS rollback proceeds even if the drain times out.
    */
   readonly isBroken?: (() => boolean) | undefined
+  /** Makes sure that a server has a datastore backup for this rollout. @throws DatastoreError if the backup fails */
+  readonly backUp?: ((signal: AbortSignal) => Promise<void>) | undefined
   /** Returns why muster could not start in the staged image. Null if it can, or if the image cannot be inspected. */
   stagedImageError(): Promise<SlotError | null>
   /** Manages the cloud-config embedded in the running image, if there is one. */
@@ -203,6 +206,9 @@ export class RolloutStepActions {
       )
     }
 
+    // The backup comes before the image is selected, because from then on a power cut would boot that image.
+    if (!(await this.#backUp(attempt, context))) return
+
     // On some systems, installing an image also selects it for the next boot (`stageArms`). Install it before the
     // drain, so that the node does not sit drained during a long download. But if undoing the installation needs a
     // reboot (`rollbackReboots`), drain first, because the drain may fail.
@@ -215,6 +221,19 @@ export class RolloutStepActions {
 
     if (!stageArms && !armReboots) await engine.arm({ attempt, digest: image.digest })
     await this.#becomeReady(attempt, status, null)
+  }
+
+  /** Returns false, and records the attempt as refused, if the backup fails (rule 35 of docs/protocol.md). */
+  async #backUp(attempt: number, { signal }: StepContext): Promise<boolean> {
+    try {
+      await this.#options.backUp?.(signal)
+      return true
+    } catch (error) {
+      if (!(error instanceof DatastoreError)) throw error
+      await this.#disarm()
+      await this.#refuse(attempt, `did not reboot: ${error.message}`)
+      return false
+    }
   }
 
   /**

@@ -1,0 +1,63 @@
+/** Refuses commands that cannot be undone unless a backup works (rule 35 of docs/protocol.md). */
+import { errorText } from '../../core/base/error-text.ts'
+import type { NodeId } from '../../core/base/ids.ts'
+import type { Explanation } from '../../core/base/problem.ts'
+import { isKubernetes } from '../../core/base/settings.ts'
+import { type Command, type CommandAnswer, refusedAnswer } from '../../core/plan/commands.ts'
+import { isSettingsBlocking } from '../../core/plan/deferral.ts'
+import type { Plan } from '../../core/plan/plan.ts'
+import { type Backups, explainBackupError } from './backups.ts'
+import { backupBeforeReplacingRollout, hasOwnDatastore } from './core/rollout-backup.ts'
+
+type GuardingBackups = Pick<Backups, 'beforeChange' | 'beforeRotation'>
+
+/** Sends a command. An agent cannot make a backup, so there only the servers' own checks before their steps apply. */
+export async function sendWithBackup(
+  command: Command,
+  { plan, self }: { readonly plan: Plan | null; readonly self: NodeId },
+  backups: GuardingBackups,
+  send: (command: Command) => Promise<CommandAnswer>,
+): Promise<CommandAnswer> {
+  if (plan === null || !hasOwnDatastore(plan) || !plan.datastore.members.includes(self)) return send(command)
+  if (command.verb === 'rotate') return rotate(plan, backups, () => send(command))
+
+  const next = command.verb === 'config' ? command.settings.k3s : null
+  const backup = next ? backupBeforeReplacingRollout(plan, next) : null
+  try {
+    if (backup !== null) await backups.beforeChange(backup)
+  } catch (error) {
+    const { message, hint } = explainFailure(error)
+    return refusedAnswer(
+      `the version cannot change, because the datastore could not be backed up first: ${message}`,
+      `${hint}. You can still change other settings, or run \`muster rollout rollback --settings\``,
+    )
+  }
+  return send(command)
+}
+
+async function rotate(
+  plan: Plan,
+  backups: GuardingBackups,
+  send: () => Promise<CommandAnswer>,
+): Promise<CommandAnswer> {
+  // The leader refuses a rotation during other work, and its reason is more useful than that of a failed backup.
+  const isBusy = isKubernetes(plan.settings.distribution) && (plan.act !== null || isSettingsBlocking(plan))
+  if (isBusy) return send()
+
+  let saveAndReport: () => Promise<string>
+  try {
+    saveAndReport = await backups.beforeRotation()
+  } catch (error) {
+    const { message, hint } = explainFailure(error)
+    return refusedAnswer(
+      `the tokens were not rotated, because this server cannot back up the datastore: ${message}`,
+      `${hint}, or run the command on another server. If the token was stolen, \`muster config set admission approve\` keeps new machines out meanwhile`,
+    )
+  }
+
+  const answer = await send()
+  return answer.ok ? { ...answer, message: `${answer.message}. ${await saveAndReport()}` } : answer
+}
+
+export const explainFailure = (error: unknown): Explanation =>
+  explainBackupError(error) ?? { message: errorText(error), hint: 'fix that error' }
