@@ -96,7 +96,7 @@ interface FeatureHooks {
   /** Returns warnings to show before the user confirms that these members leave. */
   departureWarnings?(leaving: readonly string[]): Promise<string[]>
   /** Called before this machine's rollout step, so that a feature can make a backup. A DatastoreError stops the step. */
-  beforeRollout?(kind: string): Promise<void>
+  beforeRollout?(kind: 'settings' | 'image'): Promise<void>
   /** Throws a SlotError to reject an OS image before it is installed for an upgrade. */
   checkImage?(system: string): void
   /** Lists the k3s binaries in the offline installation bundles on this machine, newest first. */

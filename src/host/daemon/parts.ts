@@ -1,6 +1,7 @@
 /** Starts the components that execute the core's decisions, such as the mesh, the datastore and the OS updater. */
 
 import { join } from 'node:path'
+import { aborted } from 'node:util'
 import {
   buildOriginOptions,
   commitEmbeddedSettings,
@@ -52,7 +53,7 @@ import { queryDrainHolds } from '../serving/drain-holds.ts'
 import { type Serving, startServing } from '../serving/serving.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
-import { createReplicatedVolumesReader } from './feature.ts'
+import { createReplicatedVolumesReader, prepareRolloutStep } from './feature.ts'
 import { requireRebootAllowed } from './vetoes.ts'
 
 export interface MeshComponents {
@@ -181,9 +182,7 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
       skewContext: () => core.driver.skewContext(),
       isAway: () =>
         network.current !== null && remoteServers.allServersRemote(network.current, core.driver.status()),
-      backUp: async (rollout) => {
-        for (const feature of context.features) await feature.beforeRollout?.(rollout)
-      },
+      backUp: () => prepareRolloutStep(context.features, 'settings'),
     },
     onObservedState: (observed) => {
       const noexec = () => noexecProblems({ ...config, cluster: core.settings() })
@@ -291,6 +290,10 @@ export function startSystemComponents(
     findBundledImage: async (name) =>
       (await Promise.all(features.map((feature) => feature.bundledSystem?.(name)))).find(Boolean) ?? null,
     isBroken: serving.wasBroken,
+    backUp: async (signal) => {
+      await Promise.race([prepareRolloutStep(features, 'image'), aborted(signal, signal)])
+      signal.throwIfAborted()
+    },
     isNew: durable === null && damaged === null,
     formatLevel: () => levelOf(core.driver.status().cluster),
     log: report.log,

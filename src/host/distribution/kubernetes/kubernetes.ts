@@ -101,8 +101,8 @@ export interface KubernetesOptions {
   skewContext?(): SkewContext
   /** The IP addresses that the other members advertise. */
   memberAddresses?(): readonly string[]
-  /** Makes a full cluster backup before a rollout. `snapshot` names the rollout's etcd snapshot. Never throws. */
-  backUp?(snapshot: string): Promise<void>
+  /** Makes a full cluster backup before a settings rollout. Throws if the rollout must not start without one. */
+  backUp?(): Promise<void>
   readonly log: WriteLog
   count(counter: string): void
 }
@@ -898,11 +898,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
     const { snapshot, settings } = spec
     if (snapshot === null || settings.external || installedBinary === null) return
-    // Skip the backup while a token rotation has not reached this server (`renews` is false), because a k3s backup from
-    // that time could not be restored.
-    if (spec.renews && readSnapshotName(this.#paths.state) !== snapshot) {
-      await this.#options.backUp?.(snapshot)
-    }
+    // The snapshot lets the rollout step start, so the backup must come first (rule 35 of docs/protocol.md).
+    if (readSnapshotName(this.#paths.state) !== snapshot) await this.#options.backUp?.()
     await this.#distro.ensureSnapshot(snapshot, installedBinary, SEARCH_PATH)
   }
 }
