@@ -10,9 +10,11 @@ import type { BackupStore } from '../../src/features/volumes/backup-server/store
 import { type CallHandlers, type CallMachine, NoResponseError } from '../../src/features/volumes/calls.ts'
 import type { ClusterView } from '../../src/features/volumes/core/record.ts'
 import { NoSpaceError } from '../../src/features/volumes/free-space.ts'
+import { reconcilePlacements } from '../../src/features/volumes/placement/reconcile.ts'
 import { DamagedRepository } from '../../src/features/volumes/restic.ts'
 import type { Clock } from '../../src/host/base/clock.ts'
 import { KubernetesApiError } from '../../src/host/distribution/kubernetes/api-error.ts'
+import { simulatedReplicas } from './placement-peers.ts'
 import { BUCKET, CLAIM, type Data, type Host, hasData, type StoredSnapshot, type World } from './world.ts'
 
 const EPOCH = Date.UTC(2026, 11, 20)
@@ -53,6 +55,7 @@ export class SimulatedServer {
         nodes: async () => world.hosts.map(({ name, isUp }) => ({ ...NODE, name, ready: isUp })),
       },
       call: this.#call,
+      placements: simulatedReplicas(world, host, this.#clock),
       localStore: this.#store('server', host.name),
       offSiteStores: [this.#store('bucket', BUCKET)],
       tools: this.#tools(),
@@ -89,6 +92,23 @@ export class SimulatedServer {
     void this.#scheduleJobs()
     void this.#backUpApps()
     void this.#releaseClaims()
+    void this.#followPlacements()
+  }
+
+  /** Like the daemon, runs a pass when a PersistentVolume or the epoch changes, and when the API comes back. */
+  async #followPlacements(): Promise<void> {
+    const { kubernetes } = this.#world
+    let seen: string | null = null
+    for (;;) {
+      await this.#clock.sleep(1_000)
+      const volumes = [...kubernetes.objects].filter(([key]) => key.startsWith('persistentvolumes/'))
+      const state = `${this.#world.isApiUp} ${this.#host.epoch} ${volumes.map(([, { metadata }]) => metadata.resourceVersion)}`
+      if (state === seen) continue
+      const pass = await reconcilePlacements(this.server).catch(() => null)
+      for (const { message } of pass?.problems ?? []) this.#world.log(`${this.#host.name}: ${message}`)
+      seen = pass?.isBusy === false ? state : null
+      if (seen === null) await this.#clock.sleep(2_000)
+    }
   }
 
   async #scheduleJobs(): Promise<void> {
@@ -155,6 +175,8 @@ export class SimulatedServer {
     const changesVolume = method !== 'GET' && path.includes('/persistentvolumes')
     if (changesVolume) world.atCriticalStep(this.#host)
     await this.#clock.sleep(world.random.between(1, 40))
+    if (!world.isApiUp)
+      throw new KubernetesApiError('MUSTER_E_KUBERNETES_UNREACHABLE', 'the API is down', null)
     const answer = JSON.stringify(world.kubernetes.handle(method, path, body))
     if (changesVolume) world.log(`${this.#host.name} ${method} ${path}`)
     if (changesVolume && method === 'DELETE')
@@ -229,6 +251,12 @@ export class SimulatedServer {
         host.incoming.set(order, null)
         return null
       },
+      directories: async ({ paths, claimed }) => ({
+        setAside: [],
+        unclaimed: paths.flatMap((path) =>
+          host.directories.has(path) && !claimed.includes(path) ? { path } : [],
+        ),
+      }),
       async retire({ path }) {
         if (world.podHost === host) throw new Error('it is in use')
         host.directories.delete(path)
@@ -369,7 +397,7 @@ export class SimulatedServer {
 }
 
 /** A machine's clock in virtual time. Its timers pause while the machine is frozen, and never fire after a crash. */
-function clockOf(world: World, host: Host): Clock {
+export function clockOf(world: World, host: Host): Clock {
   const [boot, bootedAt] = [host.boot, world.now]
   const deliver = (settle: () => void): void => {
     if (host.frozenUntil > world.now) world.after(host.frozenUntil - world.now, () => deliver(settle))

@@ -1,5 +1,6 @@
 /** The simulated surroundings of volume jobs: virtual time, machines, the bucket, and one app that keeps writing. */
 import { setImmediate } from 'node:timers/promises'
+import type { Placement } from '../../src/features/volumes/core/placement.ts'
 import { recordSchema, type VolumeRecord } from '../../src/features/volumes/core/record.ts'
 import type { Snapshot } from '../../src/features/volumes/core/snapshots.ts'
 import { recordName } from '../../src/features/volumes/kubernetes/records.ts'
@@ -44,6 +45,10 @@ export class Host {
   frozenUntil = 0
   clockOffset = 0
   isFull = false
+  /** The datastore's epoch, as far as this machine knows. */
+  epoch = 1
+  /** The placements on this machine's disk, by claim. */
+  readonly placements = new Map<string, Placement>()
   readonly cutFrom = new Set<Host>()
   readonly directories = new Map<string, Data>()
   /** Data that waits to be swapped in, by job ID. It is null after the swap. */
@@ -61,6 +66,7 @@ export class World {
   hosts: Host[] = []
   everyMs = 0
   isBucketUp = true
+  isApiUp = true
   hasRsync = true
   /** The name of the claim's current PersistentVolume. */
   volume = ''

@@ -116,7 +116,31 @@ it('`muster volume` backs up and restores a volume, and can still extract files 
   expect(kubernetes.objects.get('persistentvolumes/pvc-till')?.spec).toEqual(volume.spec)
 
   const aside = await sh(`echo ${directory}/till.aside-*`)
-  expect(await succeeds('list --set-aside')).toMatch(new RegExp(`^a +9\\d\\d kB +${aside}$`, 'm'))
+  expect(await succeeds('list --set-aside')).toMatch(
+    new RegExp(`^a +9\\d\\d kB +${aside} +set aside +default/till$`, 'm'),
+  )
+  expect(await succeeds('list')).toContain(aside)
+
+  await sh('echo wednesday >till/books')
+  await succeeds(`get till books --from a:${aside} --output ${directory}/out/aside`)
+  await succeeds(`get till pics --from a:${aside}/ --output ${directory}/out/aside-pics`)
+  expect(await sh('cat out/aside; diff -r --no-dereference till/pics out/aside-pics; rm -r out/*')).toBe(
+    'tuesday',
+  )
+  for (const from of [`a:${directory}/till`, `a:${directory}/out`, `b:${directory}/out`]) {
+    await fails(`get till . --from ${from} --output ${directory}/out/x`, 'is neither a set-aside copy nor')
+    await fails(`restore till --from ${from} --yes`, 'is neither a set-aside copy nor')
+  }
+  await fails(`restore till --from c:${aside} --yes`, 'no machine is called c')
+  for (const options of ['--from till', `--from a:${aside} --at 3h`]) {
+    expect((await muster(`restore till ${options} --yes`)).code).toBe(2)
+  }
+
+  const replaced = /what was there is in (\S+)/.exec(
+    await succeeds(`restore till --from a:${aside} --yes`),
+  )?.[1]
+  expect(await sh(`cat till/books ${aside}/books ${replaced}/books`)).toBe('tuesday\ntuesday\nwednesday')
+  await succeeds(`discard a ${replaced} --yes`)
   expect(feature.problems?.()).toMatchObject([{ code: expect.stringContaining('volume.set-aside.') }])
   await fails(`discard a ${directory}/till --yes`, 'contains the volume of default/till')
   await fails(`discard a ${directory}/out --yes`, 'is not an old copy of a volume')
@@ -128,7 +152,7 @@ it('`muster volume` backs up and restores a volume, and can still extract files 
   kubernetes.objects.delete('persistentvolumeclaims/till')
   const output = `--output ${directory}/out`
   await Promise.all([
-    expect(succeeds('list --deleted')).resolves.toMatch(/^default\/till\n.*\n.* consistent +a +b$/m),
+    expect(succeeds('list --deleted')).resolves.toMatch(/^default\/till\n.*\n.* consistent +a +a, b$/m),
     succeeds(`get till /books ${output}/books`),
     succeeds(`get till pics/[x]/ ${output}/pics`),
     fails(`get till data/books ${output}/none`, 'does not contain data/books'),
@@ -175,6 +199,6 @@ it('a disaster recovery drill restores a volume backup made by muster 0.3.0 with
   )
   expect(JSON.parse(got).backup.store).toBe('bucket')
   expect(await sh('cat old till/books')).toBe('monday\ntuesday')
-  expect(await succeeds('save till')).toMatch(/consistent; on [ab]$/m)
+  expect(await succeeds('save till')).toMatch(/consistent; on [ab], [ab]$/m)
   expect(bucket.requests.filter((request) => !/^(GET|HEAD) /.test(request))).toEqual([])
 })

@@ -6,6 +6,7 @@ import type { RouteTable } from '../../host/api/route.ts'
 import { boundedText, COMMAND_TIMEOUT_MS, get, post, queryFlag } from '../../host/api/route.ts'
 import { buildOutcomeSchema } from '../../host/base/outcome.ts'
 import { claimStateSchema } from './core/claims.ts'
+import { volumeCopySchema } from './core/copies.ts'
 import {
   backupsSchema,
   listingSchema,
@@ -17,17 +18,20 @@ import { claimSchema } from './core/record.ts'
 import { locatedSnapshotSchema } from './core/snapshots.ts'
 
 const fileRequestSchema = requestSchema
-  .pick({ claim: true, at: true, live: true })
+  .pick({ claim: true, at: true, live: true, from: true })
   .extend({ path: boundedText(4_096) })
 export type FileRequest = Inferred<typeof fileRequestSchema>
 const fileLineSchema = z.union([
   z.object({ data: z.string() }),
-  z.object({ backup: locatedSnapshotSchema, warnings: z.array(z.string()), tarDepth: z.int().nullable() }),
+  z.object({
+    backup: locatedSnapshotSchema.nullable(),
+    warnings: z.array(z.string()),
+    tarDepth: z.int().nullable(),
+  }),
 ])
 export type FileLine = Inferred<typeof fileLineSchema>
 
 export const copyRequestSchema = z.object({ machine: boundedText(253), path: boundedText(2_048) })
-export const quarantinedCopySchema = copyRequestSchema.extend({ bytes: z.number() })
 /** The machines and backup locations that could not be listed, each with the reason. */
 const unreachableSchema = z.array(namedReasonSchema)
 
@@ -53,7 +57,8 @@ export const VOLUME_ROUTES = {
   }),
   /**
    * Downloads a file or folder from a volume backup, as a header line followed by base64 chunks. A folder is sent as a
-   * tar archive, and the header's `tarDepth` says how many leading path components to strip.
+   * tar archive, and the header's `tarDepth` says how many leading path components to strip. With `from`, the source is
+   * a set-aside or unclaimed directory, and the header's `backup` is null.
    */
   volumeFile: post('/v1/volumes/file', 'datastore', {
     request: fileRequestSchema,
@@ -66,10 +71,18 @@ export const VOLUME_ROUTES = {
     timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
-  /** Lists the old volume directories that restores and moves have renamed instead of deleting them. */
+  /**
+   * Lists the old volume directories that restores and moves have renamed instead of deleting them, and the directories
+   * that no claim uses. `brief` omits their sizes.
+   */
   setAsideCopies: get('/v1/volumes/set-aside', 'datastore', {
+    request: z.object({ brief: queryFlag }),
     answer: buildOutcomeSchema(
-      z.object({ copies: z.array(quarantinedCopySchema), silent: unreachableSchema }),
+      z.object({
+        copies: z.array(volumeCopySchema),
+        unclaimed: z.array(volumeCopySchema).optional(),
+        silent: unreachableSchema,
+      }),
     ),
     timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,

@@ -10,6 +10,7 @@ import type { DedicatedCall, PeerCallHandler } from '../../host/net/rpc/call.ts'
 import { handleDedicated } from '../../host/net/rpc/call.ts'
 import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
 import type { PeerClient } from '../../host/net/rpc/peers.ts'
+import { volumeCopySchema } from './core/copies.ts'
 import { backupsSchema } from './core/listing.ts'
 import { methodSchema } from './core/policy.ts'
 import {
@@ -37,8 +38,21 @@ const hostSchema = z.union([z.ipv4(), z.ipv6()])
 const listenerSchema = z.object({ port: z.int().min(1).max(65_535), secret: z.hex().max(64) })
 const previousDataPathSchema = z.string().max(4_200).nullable()
 
-/** The RPCs that copy backups between machines. They have their own protocol, which 0.9.0 reports as unsupported. */
+const unusedDirectoriesSchema = z.array(volumeCopySchema.pick({ path: true, bytes: true })).max(10_000)
+
+/** The RPCs for backups and unused copies on a machine. They have their own protocol, which 0.9.0 reports as unsupported. */
 const REPOSITORY_CALLS = {
+  /** Lists the machine's set-aside and unclaimed volume directories. See machine/unclaimed.ts. */
+  directories: {
+    asks: z.object({
+      roots: z.array(volumePathSchema),
+      paths: z.array(volumePathSchema),
+      claimed: z.array(z.string()),
+      /** True if the directories need not be measured. */
+      isBrief: z.boolean(),
+    }),
+    gives: z.object({ setAside: unusedDirectoriesSchema, unclaimed: unusedDirectoriesSchema }),
+  },
   /** Lists the claims that have a repository on the machine's disk. */
   repositories: { asks: z.null(), gives: z.array(claimSchema) },
   /** Lists the backups in one of those repositories, and fails unless all of them are readable. */
@@ -117,7 +131,15 @@ const CALLS = {
   /** Replaces the volume's directory with the restored one, and returns the old data's new path. It is idempotent. */
   swap: { asks: pathRequestSchema.extend({ order: z.uuid() }), gives: previousDataPathSchema },
   /** Renames a volume's stale directory on a former machine, and returns its new path. */
-  retire: { asks: pathRequestSchema, gives: previousDataPathSchema },
+  retire: {
+    asks: pathRequestSchema.extend({
+      /** True if the kubelet would create the directory again. See machine/placeholder.ts. */
+      isCreatedOnMount: z.boolean().optional(),
+      /** True if an app is waiting, so that the volume's mirror is left for a later call to delete. */
+      keepsWorkFiles: z.boolean().optional(),
+    }),
+    gives: previousDataPathSchema,
+  },
   /** The RPC that starts an rsync daemon on the target machine of a volume move. muster 0.3.0 lacks rsync moves. */
   receive: { asks: pathRequestSchema.extend({ order: z.uuid(), host: hostSchema }), gives: listenerSchema },
   /** Makes the source machine of a volume move copy the data to the target's rsync daemon. */

@@ -1,4 +1,4 @@
-/** Streams a file or directory of a backup to the API client. The volume and its app are not affected. */
+/** Streams a file or directory of a backup or of an unused copy to the API client. The app is not affected. */
 import { once } from 'node:events'
 import { join } from 'node:path'
 import * as z from 'zod'
@@ -7,8 +7,10 @@ import type { QueryPeer } from '../../host/net/rpc/peers.ts'
 import type { FileLine, FileRequest } from './api.ts'
 import type { BackupServer } from './backup-server/backup-server.ts'
 import { findBackups } from './backup-server/find-backups.ts'
+import { otherClaimWarnings, requireCopy } from './backup-server/find-copies.ts'
 import { serveRepository } from './backup-server/rest-server.ts'
-import { repositorySchema } from './calls.ts'
+import { repositorySchema, volumePathSchema } from './calls.ts'
+import type { Directory } from './core/copies.ts'
 import { claimSchema } from './core/record.ts'
 import {
   alternativesTo,
@@ -17,6 +19,7 @@ import {
   locatedSnapshotSchema,
 } from './core/snapshots.ts'
 import { forwardError, VolumeError } from './errors.ts'
+import { openInCopy } from './machine/read-copy.ts'
 import { findInSnapshot, type Repository, readFromSnapshot } from './restic.ts'
 import type { Volumes } from './volumes.ts'
 
@@ -34,6 +37,53 @@ const SERVE_REPOSITORY_CALL = peerCall({
   item: repositorySchema,
   isForServers: true,
 })
+
+/** The peer RPC that streams a file or folder of a machine's set-aside or unclaimed directory. */
+const READ_COPY_CALL = peerCall({
+  about: 'volume-copy-file',
+  request: z.object({ directory: volumePathSchema, path: z.string(), follow: z.literal(true) }),
+  item: z.union([z.object({ data: z.string() }), z.object({ isFolder: z.boolean() })]),
+  isForServers: true,
+})
+/** A chunk of this size fits a frame of a peer RPC after base64 encoding. */
+const CHUNK_BYTES = 32 * 1024
+
+export const readCopyHandler: PeerCallHandler = handleCall(
+  READ_COPY_CALL,
+  async function* ({ directory, path }, signal) {
+    try {
+      const { isFolder, chunks } = await openInCopy(directory, path, signal)
+      yield { isFolder }
+      for await (const chunk of chunks) {
+        for (let at = 0; at < chunk.length; at += CHUNK_BYTES) {
+          yield { data: Buffer.from(chunk.subarray(at, at + CHUNK_BYTES)).toString('base64') }
+        }
+      }
+    } catch (error) {
+      forwardError(error)
+    }
+  },
+)
+
+async function* readCopy(
+  volumes: Volumes,
+  ask: QueryPeer,
+  { claim, path, from }: FileRequest & { readonly from: Directory },
+  signal: AbortSignal,
+): AsyncGenerator<FileLine> {
+  const copy = await volumes.withServer((server) => requireCopy(server, from, signal))
+  const warnings = otherClaimWarnings(copy, claim)
+  for await (const raw of await ask(
+    from.machine,
+    READ_COPY_CALL,
+    { directory: from.path, path, follow: true },
+    signal,
+  )) {
+    const item = READ_COPY_CALL.item.parse(raw)
+    yield 'data' in item ? item : { backup: null, warnings, tarDepth: item.isFolder ? 1 : null }
+  }
+  signal.throwIfAborted()
+}
 
 async function localRepository(
   { localStore, offSiteStores, key }: BackupServer,
@@ -114,6 +164,9 @@ export async function* getFile(
   const finished = new AbortController()
   const jobOptions = { signal: AbortSignal.any([disconnected, finished.signal]), isUrgent: true }
   try {
+    const { from } = request
+    if (from !== undefined) return yield* readCopy(volumes, ask, { ...request, from }, jobOptions.signal)
+
     const { repository, backup, warnings } = await volumes.withServer((server) =>
       openBackup(server, ask, request, jobOptions.signal),
     )

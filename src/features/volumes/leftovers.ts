@@ -1,22 +1,26 @@
 /**
- * Finds unused data: backups of deleted PersistentVolumeClaims, and old directories left by restores and moves, which
- * it can also delete.
+ * Finds unused data: backups of deleted PersistentVolumeClaims, directories that no claim uses, and old directories left
+ * by restores and moves, which it can also delete.
  */
 
 import * as z from 'zod'
 import { isWithin } from '../../host/base/files/mounts.ts'
 import { handleCall, type PeerCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
 import type { QueryPeer } from '../../host/net/rpc/peers.ts'
-import { copyRequestSchema, quarantinedCopySchema } from './api.ts'
+import { copyRequestSchema } from './api.ts'
 import type { BackupServer } from './backup-server/backup-server.ts'
+import { copyLister, type MachineCopies } from './backup-server/find-copies.ts'
+import { OlderReleaseError } from './calls.ts'
 import { type NamedReason, namedReasonSchema } from './core/listing.ts'
 import { claimSchema, type Machine } from './core/record.ts'
 import { forwardError, toErrorReason, VolumeError } from './errors.ts'
+import { readCopyHandler } from './get-file.ts'
 import { readInventory } from './kubernetes/inventory.ts'
 import { measureDirectorySize } from './tools.ts'
 import type { Volumes } from './volumes.ts'
 
 const LIST_TIMEOUT_MS = 90_000
+const BRIEF_LIST_TIMEOUT_MS = 10_000
 const ITEMS_MAX = 10_000
 const LISTING_OPTIONS = { request: z.object({}), isForServers: true } as const
 /**
@@ -31,7 +35,7 @@ const LIST_CLAIMS_CALL = peerCall({
 const LIST_COPIES_CALL = peerCall({
   ...LISTING_OPTIONS,
   about: 'volume-copies',
-  item: quarantinedCopySchema.omit({ machine: true }),
+  item: z.object({ path: copyRequestSchema.shape.path, bytes: z.number() }),
 })
 const DISCARD_CALL = peerCall({
   about: 'volume-discard',
@@ -47,6 +51,7 @@ export const leftoverHandlers = (volumes: Volumes): PeerCallHandler[] => [
       yield { path, bytes: await measureDirectorySize(path, 'allocated', { signal, isUrgent: true }) }
     }
   }),
+  readCopyHandler,
   handleCall(DISCARD_CALL, ({ path }, signal) =>
     volumes.machine.discard(path, signal).then(() => [], forwardError),
   ),
@@ -115,9 +120,31 @@ export async function deletedClaims({ api, view }: BackupServer, ask: QueryPeer)
   return { claims: [...claims].sort(), silent }
 }
 
-export async function listQuarantinedCopies({ view }: BackupServer, ask: QueryPeer) {
-  const { items, silent } = await callAllMachines(ask, view().machines, LIST_COPIES_CALL)
-  return { copies: items.map(({ machine, item }) => ({ machine, ...item })), silent }
+/** Lists the set-aside (`copies`) and unclaimed directories of all machines. A brief list has no sizes. */
+export async function listQuarantinedCopies(server: BackupServer, ask: QueryPeer, isBrief = false) {
+  const listMachine = await copyLister(server)
+  const signal = AbortSignal.timeout(isBrief ? BRIEF_LIST_TIMEOUT_MS : LIST_TIMEOUT_MS)
+  const silent: NamedReason[] = []
+
+  const lists = await Promise.all(
+    server.view().machines.map(async (machine): Promise<MachineCopies> => {
+      try {
+        if (!machine.alive) throw new Error('it is unreachable')
+        return await listMachine(machine, isBrief, signal)
+      } catch (error) {
+        silent.push({ name: machine.name, why: toErrorReason(error).message })
+        // muster 0.9.0 lists only its set-aside copies, and always measures them.
+        const hasOlderCall = error instanceof OlderReleaseError && !isBrief
+        const { items } = await callAllMachines(ask, hasOlderCall ? [machine] : [], LIST_COPIES_CALL)
+        return { copies: items.map(({ item }) => ({ machine: machine.name, ...item })), unclaimed: [] }
+      }
+    }),
+  )
+  return {
+    copies: lists.flatMap(({ copies }) => copies),
+    unclaimed: lists.flatMap(({ unclaimed }) => unclaimed),
+    silent,
+  }
 }
 
 export async function discardCopy(
@@ -135,7 +162,8 @@ export async function discardCopy(
     }
     // Refuse while an operation runs on the volume, because the renamed old directory may then be the
     // only copy of the data.
-    if (volume.record?.order && path.startsWith(`${volume.path}.`)) {
+    const job = volume.record?.order
+    if (job && (path.startsWith(`${volume.path}.`) || job.source?.path === path)) {
       throw new VolumeError(
         `cannot discard the directory while a backup, restore or move job is running on ${volume.claim}`,
         'wait until `muster volume list` shows that the job has ended, then try again',

@@ -64,10 +64,11 @@ import { type Inventory, readInventory } from './kubernetes/inventory.ts'
 import { hostPaths } from './kubernetes/pods.ts'
 import { clusterKey } from './kubernetes/records.ts'
 import { VolumeMachine } from './machine/volume-machine.ts'
+import { PlacementController } from './placement/placement-controller.ts'
 
 export interface VolumesOptions
   extends LocalControlPlane,
-    Pick<FeatureContext, 'ask' | 'clock' | 'members' | 'send'> {
+    Pick<FeatureContext, 'ask' | 'clock' | 'driver' | 'members' | 'send'> {
   readonly self: string
   readonly stateDirectory: string
   readonly settings: Pick<BackupSettings, 'folder'>
@@ -84,6 +85,7 @@ export interface VolumesOptions
 export class Volumes {
   readonly #options: VolumesOptions
   readonly machine: VolumeMachine
+  readonly placements: PlacementController
   readonly peerCalls: readonly PeerCallHandler[]
   readonly #loops: readonly ControllerLoop[]
   readonly #stores: () => Pick<BackupServer, 'localStore' | 'offSiteStores'>
@@ -107,6 +109,14 @@ export class Volumes {
       log,
     } = options
     this.machine = new VolumeMachine(join(stateDirectory, 'volumes'), cgroupRoot('freezer'), options.clock)
+    this.placements = new PlacementController({
+      ...options,
+      machine: this.machine,
+      datastoreEpoch: () => options.driver.plan()?.datastore.epoch ?? 0,
+      view: () => this.#view(),
+      isBackupServer: () => this.#isBackupServer(),
+      withServer: (use) => this.withServer(use),
+    })
 
     // A failed pass is logged only at debug level, and retried with a growing delay.
     const onError = (error: unknown, failures: number): number => {
@@ -167,7 +177,11 @@ export class Volumes {
         return null
       },
     })
-    this.peerCalls = [...jobCalls, diskUsageHandler(options.clock, schedulerLoop.stopped)]
+    this.peerCalls = [
+      ...jobCalls,
+      ...this.placements.peerCalls,
+      diskUsageHandler(options.clock, schedulerLoop.stopped),
+    ]
   }
 
   /** Lists the volumes. `isBrief` omits hostPath volumes, because finding them requires reading all pods. */
@@ -223,8 +237,9 @@ export class Volumes {
 
   problems(): HostProblem[] {
     return this.#lastSeen === null
-      ? []
+      ? [...this.placements.problems]
       : [
+          ...this.placements.problems,
           ...this.#diskProblems,
           ...this.#scheduler.stalledJobs,
           ...volumeProblems(this.#lastSeen.volumes, this.#lastSeen.view),
@@ -235,6 +250,7 @@ export class Volumes {
   /** Aborts all volume jobs without waiting for them, which is safe because a job can be interrupted at any point. */
   stop(): void {
     for (const loop of this.#loops) void loop.stop()
+    this.placements.stop()
     this.#scheduler.abortJobs('the daemon stops')
   }
 
@@ -347,6 +363,7 @@ export class Volumes {
         api,
         clock,
         tools: BACKUP_TOOLS,
+        placements: this.placements.replicas,
         log,
         call: volumeCaller(this.#options.send),
         view: () => this.#view(),

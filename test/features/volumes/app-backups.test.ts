@@ -74,6 +74,8 @@ it('a change to a custom resource triggers a datastore backup, unless a controll
 
 it('after a datastore restore, the restored list of what the off-site backups contain is discarded', async () => {
   const world = await settledWorld()
+  // Stop the first server, which would write the list again.
+  for (const host of world.hosts) host.boot += 1
   const { server } = new SimulatedServer(world, new Host('b', true), new Map())
   const apps = new AppBackups({ settings: () => ({}), destinations: () => [] } as never)
   expect(world.kubernetes.objects.has('configmaps/muster-saved-apps')).toBe(true)

@@ -10,10 +10,10 @@ it.each([
   [4, FAULTS, 'restore failed'],
   [4, ['reinstall'], 'restore chose the deleted claim'],
   [1, ['jump', 'old-release'], 'recovered'],
-  [1, DELETION_FAULTS, 'claim deleted before its backup was off site'],
+  [2, DELETION_FAULTS, 'claim deleted before its backup was off site'],
   [2, ['reinstall', 'bucket'], 'recovered'],
   [5, ['delete', 'damage'], 'final backup met damage'],
-  [3, ['bucket'], 'recovery waited for a store'],
+  [1, ['bucket'], 'recovery waited for a store'],
 ] as const)(
   'simulated volume backups, restores and disaster recovery violate no data safety invariant under injected faults (random seed %d, faults %s)',
   async (seed, faults, event) => {

@@ -7,6 +7,7 @@ import { type CallMachine, NoResponseError } from '../calls.ts'
 import { type ClusterView, type Machine, machineNamed } from '../core/record.ts'
 import { requireFreeSpace, withFreeSpaceGuard } from '../free-space.ts'
 import type { Container } from '../kubernetes/exec.ts'
+import type { PlacementReplicas } from '../placement/replicas.ts'
 import { checkRepository, copySnapshots, forgetAndPrune, listSnapshots } from '../restic.ts'
 import type { JobOptions } from '../tools.ts'
 import { readTemplate } from './repository-template.ts'
@@ -29,6 +30,7 @@ export interface BackupServer {
   readonly clock: Clock
   readonly api: Pick<KubernetesApi, 'request' | 'nodes'>
   readonly call: CallMachine
+  readonly placements: PlacementReplicas
   /** The backup storage on this server's own disk. */
   readonly localStore: BackupStore
   readonly offSiteStores: readonly BackupStore[]

@@ -6,9 +6,12 @@
 
 import { formatMebibytes } from '../../../host/base/files/free-space.ts'
 import { NoResponseError } from '../calls.ts'
+import type { Directory } from '../core/copies.ts'
+import { isCreatedOnMount } from '../core/placement.ts'
 import {
   isAlive,
   type LocalVolume,
+  type Machine,
   machineNamed,
   type Reason,
   type StoredVolumeRequest,
@@ -20,6 +23,7 @@ import { NoSpaceError } from '../free-space.ts'
 import { bindVolume, deleteVolumeObject, triggerClaimRebind } from '../kubernetes/binding.ts'
 import { stopPods } from '../kubernetes/pods.ts'
 import { changeRecord } from '../kubernetes/records.ts'
+import { commitPlacement } from '../placement/reconcile.ts'
 import type { Repository } from '../restic.ts'
 import { backUpVolume, reassignBackupServer, requireSourceMachine, saveToLocalRepository } from './back-up.ts'
 import { type BackupServer, type JobContext, requireAliveMachine } from './backup-server.ts'
@@ -35,6 +39,8 @@ import { ensureLocalRepository, readableSnapshotsOf } from './repositories.ts'
 const LEASE_RENEW_INTERVAL_MS = 2_000
 const NO_SIZE = { bytes: 0 }
 const CLEANUP_TIMEOUT_MS = 60_000
+/** How long the stopped app waits for its former machine to set the old directory aside. */
+const SET_ASIDE_TIMEOUT_MS = 10_000
 /**
  * A volume move copies the running app's data in passes. It stops the app once a pass takes less than this time, or
  * after PRECOPY_PASSES_MAX passes.
@@ -140,7 +146,7 @@ export class VolumeOperation {
   async #transferData(jobContext: JobContext): Promise<void> {
     const server = this.#server
     const volume = this.#volume
-    const { kind, snapshot } = this.#request
+    const { kind, snapshot, source } = this.#request
     const { method } = volume.policy
 
     if (kind === 'save') {
@@ -150,6 +156,11 @@ export class VolumeOperation {
       await this.#clearTarget(snapshot, jobContext.signal)
       await this.#fetch(await this.#localSource(snapshot, jobContext), jobContext)
       await this.#stopApp()
+    } else if (kind === 'restore') {
+      // muster 0.9.0 drops `source` when it rewrites the record.
+      if (source === undefined)
+        throw new VolumeError('a server with an older muster changed the job', 'try again')
+      await this.#restoreCopy(source, jobContext)
     } else if (!(await this.#moveDirectly(jobContext))) {
       // Back up once while the app still runs, so that only the last changes have to be copied while it is stopped.
       const precopy = method === null ? null : await saveToLocalRepository(server, volume, method, jobContext)
@@ -162,11 +173,40 @@ export class VolumeOperation {
     }
   }
 
+  /** Copies a set-aside or unclaimed directory to the target machine, and leaves that directory as it is. */
+  async #restoreCopy({ machine, path }: Directory, { signal, report }: JobContext): Promise<void> {
+    await this.#clearTarget(NO_SIZE, signal)
+    report(`copying ${path} from ${machine} to ${this.#request.to}`)
+    await this.#sendDirectory(requireAliveMachine(this.#server, machine), path, true, signal)
+    await this.#stopApp()
+  }
+
+  /** Runs one rsync pass from a directory of `source` to the staging directory on the target machine. */
+  async #sendDirectory(
+    source: Machine,
+    sourcePath: string,
+    isFinal: boolean,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { call } = this.#server
+    const { path } = this.#volume
+    const order = this.#request.id
+    const target = requireAliveMachine(this.#server, this.#request.to)
+
+    const to = await call(target, 'receive', { path, order, host: target.address }, signal)
+    await call(
+      source,
+      'send',
+      { path: sourcePath, order, to: { ...to, host: target.address }, isFinal },
+      signal,
+    )
+    await call(target, 'seal', { path, order, isFinal }, signal)
+  }
+
   /** Moves the volume with rsync. Returns false, with the app still running, if that is not possible. */
   async #moveDirectly({ signal, report }: JobContext): Promise<boolean> {
-    const { call, clock } = this.#server
+    const { clock } = this.#server
     const { path, record } = this.#volume
-    const requestId = this.#request.id
     const source = await requireSourceMachine(this.#server, this.#volume, signal)
     const target = requireAliveMachine(this.#server, this.#request.to)
 
@@ -177,14 +217,7 @@ export class VolumeOperation {
           ? `copying the last changes to ${target.name}`
           : `copying to ${target.name} while the app runs`,
       )
-      const to = await call(target, 'receive', { path, order: requestId, host: target.address }, signal)
-      await call(
-        source,
-        'send',
-        { path, order: requestId, to: { ...to, host: target.address }, isFinal },
-        signal,
-      )
-      await call(target, 'seal', { path, order: requestId, isFinal }, signal)
+      await this.#sendDirectory(source, path, isFinal, signal)
       return clock.monotonic() - startedAt
     }
 
@@ -294,7 +327,7 @@ export class VolumeOperation {
   async #finish(): Promise<void> {
     const server = this.#server
     const { claim, machine, path } = this.#volume
-    const { id, to, step, object, cluster, snapshot } = this.#request
+    const { id, kind, to, step, object, cluster, snapshot } = this.#request
 
     let previousDataPath: string | null = null
     if (step !== 'bind') {
@@ -321,12 +354,15 @@ export class VolumeOperation {
 
     this.#jobContext.report('starting the app')
     await this.#updateRequest({ step: 'bind' })
+    // From here on, a datastore restore cannot undo the job (rule 34).
+    await commitPlacement(server, this.#volume, to, this.#confirmLease)
+    const formerDataPath = to === machine ? null : await this.#setFormerDirectoryAside()
     await bindVolume(server.api, object, machine, to, this.#confirmLease)
     // Prompt Kubernetes to rebind the PersistentVolumeClaim now. Errors are ignored, because Kubernetes rebinds it
     // later anyway.
     await triggerClaimRebind(server.api, server.clock, claim).catch(() => undefined)
 
-    const previousDataNote = this.#describePreviousData(previousDataPath, to)
+    const previousDataNote = this.#describePreviousData(previousDataPath, formerDataPath)
     await this.#recordOutcome(
       true,
       {
@@ -337,7 +373,7 @@ export class VolumeOperation {
         cluster,
         triedAt: null,
         fault: null,
-        ...(snapshot && { baseline: snapshot.bytes }),
+        ...(kind === 'restore' && { baseline: snapshot?.bytes ?? 0 }),
         ...(cluster !== this.#volume.record?.cluster && { copies: [], copiedAt: {} }),
         left: [...new Set([...formerMachines, machine])].filter((name) => name !== to),
         ...(to === machine ? {} : { cameFrom: machine }),
@@ -348,13 +384,24 @@ export class VolumeOperation {
     )
   }
 
+  /** Returns the directory's new path. If this fails, the job `retire` tries again later. */
+  async #setFormerDirectoryAside(): Promise<string | null> {
+    const server = this.#server
+    const { machine, path, object } = this.#volume
+    const request = { path, isCreatedOnMount: isCreatedOnMount(object), keepsWorkFiles: true }
+
+    await this.#confirmLease()
+    return await withDeadline(server, SET_ASIDE_TIMEOUT_MS, this.#jobContext.signal, async (signal) =>
+      server.call(requireAliveMachine(server, machine), 'retire', request, signal),
+    ).catch(() => null)
+  }
+
   /** Returns the part of the success message that says where the volume's previous data is, if it was kept. */
-  #describePreviousData(previousDataPath: string | null, targetMachine: string): string {
+  #describePreviousData(previousDataPath: string | null, formerDataPath: string | null): string {
     if (previousDataPath !== null) return `; what was there is in ${previousDataPath}`
 
-    const { machine, path } = this.#volume
-    const isOnFormerMachine = targetMachine !== machine && isAlive(this.#server.view(), machine)
-    return isOnFormerMachine ? `; ${machine} keeps the old copy as ${path}.aside-…` : ''
+    const { machine } = this.#volume
+    return formerDataPath === null ? '' : `; ${machine} keeps the old copy as ${formerDataPath}`
   }
 
   async #rollBack({ message, hint }: Reason, isDataUntouched = true): Promise<void> {

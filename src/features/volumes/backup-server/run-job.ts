@@ -1,11 +1,13 @@
 /** Runs the job that features/volumes/core/jobs.ts has chosen. */
 
 import type { Job } from '../core/jobs.ts'
+import { isCreatedOnMount } from '../core/placement.ts'
 import { isAlive, type LocalVolume, machineNamed } from '../core/record.ts'
 import { toErrorReason, VolumeError } from '../errors.ts'
 import { NoSpaceError } from '../free-space.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { changeRecord } from '../kubernetes/records.ts'
+import { requireSettled } from '../placement/reconcile.ts'
 import { backUpVolume, makeMissingCopies, reassignBackupServer } from './back-up.ts'
 import { type BackupServer, requireAliveMachine } from './backup-server.ts'
 import { VolumeOperation } from './execute-request.ts'
@@ -21,6 +23,8 @@ export async function runJob(
   volume: LocalVolume,
   signal: AbortSignal,
 ): Promise<void> {
+  await requireSettled(server, volume.claim)
+
   const { policy, record } = volume
   const jobContext = { signal, isUrgent: false, report: () => undefined }
   switch (job) {
@@ -65,7 +69,12 @@ async function retireOldCopies(
     )
     const setAsidePath = isInUse
       ? null
-      : await server.call(requireAliveMachine(server, machine), 'retire', { path }, signal)
+      : await server.call(
+          requireAliveMachine(server, machine),
+          'retire',
+          { path, isCreatedOnMount: isCreatedOnMount(volume.object) },
+          signal,
+        )
     if (setAsidePath !== null) {
       server.log('info', 'volume.moved-aside', { claim, machine, aside: setAsidePath })
     }

@@ -23,8 +23,10 @@ import { VolumeError } from '../errors.ts'
 import { type Inventory, readInventory } from '../kubernetes/inventory.ts'
 import { podsUsing } from '../kubernetes/pods.ts'
 import { changeRecord } from '../kubernetes/records.ts'
+import { requireSettled } from '../placement/reconcile.ts'
 import { type BackupServer, requireAliveMachine, wakeServers } from './backup-server.ts'
 import { findBackups } from './find-backups.ts'
+import { otherClaimWarnings, requireCopy } from './find-copies.ts'
 
 /**
  * Plans a volume backup, restore or move, and stores the request for a server to execute. A request of the kind `cancel`
@@ -37,21 +39,33 @@ export async function submitVolumeRequest(
   signal: AbortSignal,
   isAutomatic = false,
 ): Promise<PlannedOperation> {
-  const { kind, claim } = request
+  const { kind, claim, from: source } = request
+  await requireSettled(server, claim)
   const { volumes, skippedVolumes, deleted } = await readInventory(server.api)
   const volume = volumes.find((candidate) => candidate.claim === claim)
   if (volume === undefined) throw noLocalVolumeError(claim, skippedVolumes)
 
   const view = server.view()
   if (kind === 'cancel') return await cancel(server, volume, request.dryRun)
+  if (isAutomatic && !awaitsRecovery(volume, view)) {
+    throw new VolumeError(`${claim} already has its data`, 'see `muster volume list`')
+  }
+  if (source !== undefined && (kind !== 'restore' || request.at !== null || request.live)) {
+    throw new VolumeError(
+      '`from` is only valid for a restore without `at` and `live`',
+      'choose a backup or a directory',
+    )
+  }
   requireIdle(request, volume.record?.order ?? null, view)
   if (kind !== 'restore') requireData(kind, volume, view)
 
   const to = kind === 'save' ? volume.machine : await chooseTargetMachine(server, request, volume, volumes)
   const { backup, warnings } =
-    kind === 'restore'
+    kind === 'restore' && source === undefined
       ? await chooseBackupToRestore(server, request, volume, deleted, signal, isAutomatic)
       : { backup: null, warnings: [] as string[] }
+  if (source !== undefined)
+    warnings.push(...otherClaimWarnings(await requireCopy(server, source, signal), claim))
 
   const pods = kind === 'save' ? [] : await podsUsing(server.api, claim)
   requireRecreatablePods(pods, volume, view)
@@ -62,13 +76,17 @@ export async function submitVolumeRequest(
     from: volume.machine,
     to,
     backup,
+    source,
     pods: pods.map(({ name }) => name),
     warnings,
   }
   if (request.dryRun) return planned
 
   if (kind === 'restore') await requireUnreplaced(server, volume)
-  const executorId = backup?.server ?? selectBackupServer(volume, view)?.id ?? view.self
+  // This server restores a directory itself, because a server with muster 0.9.0 cannot.
+  const executorId = source
+    ? view.self
+    : (backup?.server ?? selectBackupServer(volume, view)?.id ?? view.self)
   // Notify the executing server first, because it discards a stored request as stale unless it was just notified. The
   // call also fails early if that server's muster version is too old.
   for (const peer of view.machines.filter(({ id }) => id === executorId)) {
@@ -84,6 +102,7 @@ export async function submitVolumeRequest(
     cluster: view.cluster,
     to,
     snapshot: backup,
+    source,
     object: volume.object,
     progress: 'beginning',
     acceptsSize: request.acceptsSize,

@@ -11,6 +11,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
+import { tooOldError } from '../../../cli/framework/query-daemon.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { HintedError } from '../../../core/base/hinted-error.ts'
@@ -21,6 +22,7 @@ import {
   CLAIM_HELP,
   COPY_KIND_TEXT,
   parseClaim,
+  parseFrom,
   parseTime,
   timeText,
   withBackupOptions,
@@ -34,17 +36,21 @@ const HELP = `
 Nothing is overwritten, and only you can read the copy. The claim may have been deleted.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"ok": true, "output", "backup"}.
+With --from, "backup" is null.
 
 Examples:
   muster volume get default/till till.db
-  muster volume get default/till receipts --at 3h --output old-receipts`
+  muster volume get default/till receipts --at 3h --output old-receipts
+  muster volume get default/till till.db --from rack-1:/data/till.aside-20261220T073018.000Z`
 
 export function addVolumeGet(volume: Command, context: Context): void {
   withBackupOptions(withSocket(withJson(volume.command('get'))))
     .argument('<claim>', CLAIM_HELP)
     .argument('<path>', 'a file or folder, relative to the volume; . for the whole volume')
     .summary('copy a file or folder from a backup to this computer')
-    .description('Copies a file or folder from a backup to this computer. The app keeps running.')
+    .description(
+      'Copies a file or folder to this computer, from a backup or from a set-aside or unclaimed directory. The app keeps running.',
+    )
     .option(
       '-o, --output <path>',
       'the file or folder to create (default: its name, in the current directory)',
@@ -59,18 +65,15 @@ export function addVolumeGet(volume: Command, context: Context): void {
       const lines = context
         .connect(options)
         .routes(VOLUME_ROUTES)
-        .volumeFile({ claim, path, at, live: options.live === true }, signal)
-      const { backup, warnings } = await download(lines, output, signal)
+        .volumeFile({ claim, path, at, live: options.live === true, ...parseFrom(options) }, signal)
+      const { backup, warnings } = await download(lines, output, options, signal)
 
       for (const warning of warnings) context.printNote(`warning: ${warning}`)
       if (options.json) {
         context.printJson({ ok: true, output, backup })
       } else {
-        context.print(
-          sanitizeText(
-            `wrote ${output} from the backup of ${timeText(backup.at)} (${COPY_KIND_TEXT[backup.kind]})`,
-          ),
-        )
+        const origin = backup && `the backup of ${timeText(backup.at)} (${COPY_KIND_TEXT[backup.kind]})`
+        context.print(sanitizeText(`wrote ${output} from ${origin ?? options.from}`))
       }
     })
 }
@@ -80,7 +83,12 @@ async function requireAbsent(path: string): Promise<void> {
 }
 
 /** Downloads under a temporary name, so that `output` is either complete or absent. */
-async function download(lines: AsyncGenerator<FileLine, void>, output: string, signal: AbortSignal) {
+async function download(
+  lines: AsyncGenerator<FileLine, void>,
+  output: string,
+  { from }: Options,
+  signal: AbortSignal,
+) {
   try {
     await requireAbsent(output)
     await using scratch = await mkdtempDisposable(join(dirname(output), '.muster-get-'))
@@ -88,6 +96,9 @@ async function download(lines: AsyncGenerator<FileLine, void>, output: string, s
 
     const { value: header } = await lines.next()
     if (!header || 'data' in header) throw new Error('the download did not start')
+    // muster 0.9.0 ignores `from`, and sends a backup.
+    if (from !== undefined && header.backup !== null)
+      throw tooOldError('read a set-aside or unclaimed directory')
     const input = Readable.from(lines).flatMap((line: FileLine) =>
       'data' in line ? [Buffer.from(line.data, 'base64')] : [],
     )

@@ -11,8 +11,10 @@ import { UsageError } from '../../../cli/framework/errors.ts'
 import { sanitizeDeep } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { formatTable } from '../../../cli/terminal/table.ts'
+import { errorText } from '../../../core/base/error-text.ts'
 import { agoText, durationText } from '../../../host/api/status-text.ts'
 import { VOLUME_ROUTES } from '../api.ts'
+import type { VolumeCopy } from '../core/copies.ts'
 import type { FoundBackups, ListedVolume, NamedReason, VolumeListing } from '../core/listing.ts'
 import { hasShrunk, newestFirst } from '../core/snapshots.ts'
 import { requireOk } from './follow.ts'
@@ -22,9 +24,13 @@ const HELP = `
 A "consistent" backup has the files as they would be after a power failure. A "live" backup was made while the app was
 writing. Sizes are those of the backups. Volumes that muster cannot back up are listed below the table.
 
-Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"ok", "volumes": […], "unsaved": […]},
-or for one claim {"ok", "backups": […], "silent": […]}. With --deleted and --set-aside, "claims" and "copies" replace
-"backups". "silent" names the machines and stores that could not be listed.`
+A second table lists the directories that no app uses: copies that a restore or move has set aside, and unclaimed
+directories. \`muster volume restore\` and \`muster volume get\` read them with --from.
+
+Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"ok", "volumes": […], "unsaved": […],
+"copies": […], "unclaimed": […], "silent": […]}, without the first two lists for --set-aside. For one claim it is
+{"ok", "backups": […], "silent": […]}, and with --deleted, "claims" replaces "backups". "silent" names the machines
+and stores that could not be listed.`
 
 export function addVolumeList(volume: Command, context: Context): void {
   withSocket(withJson(volume.command('list')))
@@ -32,7 +38,7 @@ export function addVolumeList(volume: Command, context: Context): void {
     .summary('list the volumes, or one volume’s backups')
     .description('Lists each volume with its machine, its size, and the age of its newest backup.')
     .option('--deleted', 'list the deleted claims that still have backups, and those backups')
-    .option('--set-aside', 'list the copies that restores and moves have set aside')
+    .option('--set-aside', 'list only the set-aside and unclaimed directories, with their sizes')
     .addHelpText('after', HELP)
     .action((claimArg: string | undefined, options: Options) => list(claimArg, options, context))
 }
@@ -61,18 +67,20 @@ async function list(claimArg: string | undefined, options: Options, context: Con
     return printResult(requireOk(await api.volumeBackups({ claim: parseClaim(claimArg) })), backupLines)
   }
   if (options.setAside) {
-    return printResult(requireOk(await api.setAsideCopies()), ({ copies, silent: unlisted }) => {
-      const rows = copies.map(({ machine, bytes, path }) => [machine, sizeText(bytes), path])
-      return [
-        ...(rows.length === 0
-          ? ['no set-aside copy was found']
-          : formatTable(['machine', 'size', 'path'], rows)),
-        ...unlisted.map(incompleteListWarning),
-      ]
-    })
+    return printResult(requireOk(await api.setAsideCopies({})), (found) =>
+      copyLines(found, ['no set-aside copy or unclaimed directory was found']),
+    )
   }
 
-  if (!options.deleted) return printResult(requireOk(await api.localVolumes({})), volumeLines)
+  if (!options.deleted) {
+    const listing = requireOk(await api.localVolumes({}))
+    const found = await api.setAsideCopies({ brief: '1' }).then(requireOk).catch(unlistedCopies)
+    return printResult({ ...listing, ...found }, (result, now) => [
+      ...volumeLines(result, now),
+      ...copyLines(result, []),
+    ])
+  }
+
   const deleted = requireOk(await api.deletedClaims())
   const withBackups = async (claim: string) => ({ claim, ...requireOk(await api.volumeBackups({ claim })) })
   printResult(
@@ -88,6 +96,40 @@ async function list(claimArg: string | undefined, options: Options, context: Con
 
 const incompleteListWarning = ({ name, why: reason }: NamedReason): string =>
   `warning: the list from ${name} is incomplete: ${reason}`
+
+interface FoundCopies {
+  readonly copies: readonly VolumeCopy[]
+  readonly unclaimed?: readonly VolumeCopy[] | undefined
+  readonly silent: readonly NamedReason[]
+}
+
+/** The volumes are listed even if their copies cannot be, for example because the operator's key may only read. */
+const unlistedCopies = (error: unknown): FoundCopies => ({
+  copies: [],
+  unclaimed: [],
+  silent: [{ name: 'all machines', why: errorText(error) }],
+})
+
+function copyLines(
+  { copies, unclaimed = [], silent: unlisted }: FoundCopies,
+  ifNone: readonly string[],
+): string[] {
+  const toRow =
+    (state: string) =>
+    ({ machine, bytes, path, claim = '' }: VolumeCopy) => [
+      machine,
+      bytes === undefined ? '' : sizeText(bytes),
+      path,
+      state,
+      claim,
+    ]
+
+  const rows = [...copies.map(toRow('set aside')), ...unclaimed.map(toRow('unclaimed'))]
+  return [
+    ...(rows.length === 0 ? ifNone : formatTable(['machine', 'size', 'path', 'state', 'of volume'], rows)),
+    ...unlisted.map(incompleteListWarning),
+  ]
+}
 
 /** Formats the age of the off-site backup. The text is empty if an older daemon does not report that backup. */
 function offSiteText(offSite: ListedVolume['offSite'], now: number): string {

@@ -18,7 +18,15 @@ import { VOLUME_ROUTES } from '../api.ts'
 import type { PlannedOperation, VolumeRequest } from '../core/listing.ts'
 import type { CopyKind } from '../core/snapshots.ts'
 import { followRequest, requireOk } from './follow.ts'
-import { type BackupOptions, CLAIM_HELP, parseClaim, parseTime, timeText, withBackupOptions } from './text.ts'
+import {
+  type BackupOptions,
+  CLAIM_HELP,
+  parseClaim,
+  parseFrom,
+  parseTime,
+  timeText,
+  withBackupOptions,
+} from './text.ts'
 
 interface Options extends JsonOption, SocketOption, BackupOptions {
   readonly yes?: true
@@ -41,11 +49,13 @@ const subcommand = (volume: Command, name: string): Command =>
 export function addVolumeRestore(volume: Command, context: Context): void {
   withBackupOptions(subcommand(volume, 'restore'))
     .summary('restore a volume from a backup')
-    .description('Restores a volume from its newest backup, and restarts its app.')
+    .description(
+      'Restores a volume from its newest backup, or from a set-aside or unclaimed directory, and restarts its app.',
+    )
     .option('--on <node>', 'the target machine (default: the current machine if it is reachable)')
     .addHelpText(
       'after',
-      `${HELP}\n  muster volume restore default/till\n  muster volume restore default/till --at 3h --on rack-2`,
+      `${HELP}\n  muster volume restore default/till\n  muster volume restore default/till --at 3h --on rack-2\n  muster volume restore default/till --from rack-1:/data/till.aside-20261220T073018.000Z`,
     )
     .action((claimArg: string, options: Options) => transfer('restore', claimArg, options, context))
 }
@@ -70,7 +80,14 @@ async function transfer(
   const { io } = context
   const claim = parseClaim(claimArg)
   const at = options.at === undefined ? null : parseTime(options.at, io.now())
-  const request = { kind, claim, at, to: options.on ?? options.to ?? null, live: options.live === true }
+  const request = {
+    kind,
+    claim,
+    at,
+    to: options.on ?? options.to ?? null,
+    live: options.live === true,
+    ...parseFrom(options),
+  }
 
   const needsConfirmation = options.yes !== true
   if (needsConfirmation) requireTerminalOrYes(io)
@@ -105,23 +122,28 @@ const CAVEATS: Readonly<Record<CopyKind, readonly string[]>> = {
   unfit: [`${LIVE_COPY_NOTE}: a database in it may be corrupt.`],
 }
 
-function planLines(
-  claim: string,
-  { from, to, backup, pods, warnings }: PlannedOperation,
-  now: Date,
-): string[] {
-  const summary =
-    backup === null
-      ? [
-          `${claim} moves from ${from} to ${to}. Its app is down while the last changes are copied. If rsync is unavailable, the app is down for the whole transfer.`,
-        ]
-      : [
-          `The backup is ${durationText(now.getTime() - backup.at)} old: ${timeText(backup.at)}, ${sizeText(backup.bytes)}, on ${backup.place}.`,
-          ...CAVEATS[backup.kind],
-          `${claim} will be restored on ${to}, without the changes made since the backup. Its current data is set aside.`,
-        ]
+function summaryLines(claim: string, { from, to, backup, source }: PlannedOperation, now: Date): string[] {
+  if (source !== undefined) {
+    return [
+      `${claim} will be restored on ${to} with a copy of ${source.path} from ${source.machine}. Its current data is set aside.`,
+    ]
+  }
+  if (backup === null) {
+    return [
+      `${claim} moves from ${from} to ${to}. Its app is down while the last changes are copied. If rsync is unavailable, the app is down for the whole transfer.`,
+    ]
+  }
   return [
-    ...summary,
+    `The backup is ${durationText(now.getTime() - backup.at)} old: ${timeText(backup.at)}, ${sizeText(backup.bytes)}, on ${backup.place}.`,
+    ...CAVEATS[backup.kind],
+    `${claim} will be restored on ${to}, without the changes made since the backup. Its current data is set aside.`,
+  ]
+}
+
+function planLines(claim: string, planned: PlannedOperation, now: Date): string[] {
+  const { pods, warnings } = planned
+  return [
+    ...summaryLines(claim, planned, now),
     ...(pods.length === 0 ? [] : [`These pods are replaced: ${joinNames(pods)}.`]),
     ...warnings.map((warning) => `warning: ${warning}`),
   ]

@@ -1,8 +1,9 @@
 /** Parses and formats the PersistentVolumeClaim names, times and backup kinds of `muster volume`. */
 
-import type { Command } from 'commander'
+import { type Command, Option } from 'commander'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { parseDurationMs } from '../../../core/base/duration.ts'
+import { type Directory, directorySchema } from '../core/copies.ts'
 import { claimSchema } from '../core/record.ts'
 import type { CopyKind } from '../core/snapshots.ts'
 
@@ -11,6 +12,7 @@ export const CLAIM_HELP = 'NAMESPACE/NAME, or NAME in the namespace default'
 export interface BackupOptions {
   readonly at?: string
   readonly live?: true
+  readonly from?: string
 }
 
 export const withBackupOptions = (command: Command): Command =>
@@ -20,6 +22,24 @@ export const withBackupOptions = (command: Command): Command =>
       'use the newest backup up to this time, such as 2026-12-20T07:30Z, or of this age, such as 3h',
     )
     .option('--live', 'also consider backups that are listed as "live, may be corrupt"')
+    .addOption(
+      new Option(
+        '--from <node:path>',
+        'use this directory from `muster volume list --set-aside` instead of a backup',
+      ).conflicts(['at', 'live']),
+    )
+
+/** Returns the request's `from` field for the option `--from`. */
+export function parseFrom({ from }: BackupOptions): { from?: Directory } {
+  if (from === undefined) return {}
+  const [, machine, path] = /^([^:/]+):(\/.*?)\/*$/.exec(from) ?? []
+  const directory = directorySchema.safeParse({ machine, path }).data
+  if (directory !== undefined) return { from: directory }
+  throw new UsageError(
+    `--from ${JSON.stringify(from)} does not name a directory on a machine`,
+    'use the form NODE:PATH, with a machine and a path from `muster volume list --set-aside`',
+  )
+}
 
 export function parseClaim(arg: string): string {
   const claim = arg.includes('/') ? arg : `default/${arg}`

@@ -5,6 +5,7 @@
 
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
+import { directorySchema } from './copies.ts'
 import { type DeletedVolume, deletedVolumeProblems } from './deleted-volumes.ts'
 import { problemsOfVolume } from './problems.ts'
 import {
@@ -78,6 +79,8 @@ export const requestSchema = z.strictObject({
   to: z.string().max(253).nullable().default(null),
   at: z.number().nullable().default(null),
   live: z.boolean().default(false),
+  /** The set-aside or unclaimed directory to restore instead of a backup. */
+  from: directorySchema.optional(),
   acceptsSize: z.boolean().optional(),
   /** If true, the response describes the operation, but nothing is started. */
   dryRun: z.boolean().default(false),
@@ -90,6 +93,8 @@ export const plannedSchema = z.object({
   from: z.string(),
   to: z.string(),
   backup: locatedSnapshotSchema.nullable(),
+  /** The directory that a restore copies instead of a backup. */
+  source: directorySchema.optional(),
   /** The pods that the operation will stop. */
   pods: z.array(z.string()),
   warnings: z.array(z.string()),

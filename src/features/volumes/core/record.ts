@@ -1,6 +1,7 @@
 /** Defines the record that servers keep in Kubernetes for each volume. Older releases drop fields they do not know. */
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
+import { directorySchema } from './copies.ts'
 import type { BackupPolicy } from './policy.ts'
 import { copyKindSchema, locatedSnapshotSchema } from './snapshots.ts'
 
@@ -28,6 +29,8 @@ const operationSchema = z.object({
   /** The machine that has the volume after the operation. */
   to: z.string(),
   snapshot: locatedSnapshotSchema.nullable(),
+  /** The set-aside or unclaimed directory that a restore copies, if it has no `snapshot`. */
+  source: directorySchema.optional(),
   /**
    * A saved copy of the PersistentVolume, from which it is recreated. A restore or move deletes the PersistentVolume
    * temporarily, so that no pod can mount the volume while its data is replaced.

@@ -10,8 +10,9 @@ import { hasStatus } from '../../../host/distribution/kubernetes/api-error.ts'
 import { type ApiRequester, patchObject, readObject } from '../../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
 import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
+import { withDirectory } from '../core/placement.ts'
 
-const VOLUMES_PATH = '/api/v1/persistentvolumes'
+export const VOLUMES_PATH = '/api/v1/persistentvolumes'
 /** The local-path provisioner deletes a volume's data on the machine that this annotation names. */
 const SELECTED_NODE_ANNOTATION = 'local.path.provisioner/selected-node'
 /**
@@ -68,7 +69,7 @@ export async function deleteVolumeObject(
  */
 export async function bindVolume(
   api: ApiRequester,
-  object: unknown,
+  object: object,
   from: string,
   to: string,
   confirmLease: ConfirmLease,
@@ -78,13 +79,16 @@ export async function bindVolume(
     spec,
   } = objectSchema.parse(object)
 
+  const path = persistentVolumeSchema.parse(object).path ?? ''
+
   const current = await readObject(api, volumeApiPath(object), z.unknown())
   if (current !== null) {
     const existing = objectSchema.parse(current)
     const isIntact =
       !existing.metadata.deletionTimestamp &&
       existing.spec.persistentVolumeReclaimPolicy === spec.persistentVolumeReclaimPolicy
-    if (isIntact && persistentVolumeSchema.parse(current).machine === to) {
+    const directory = persistentVolumeSchema.parse(current)
+    if (isIntact && directory.machine === to && directory.path === path) {
       // Bump the PersistentVolume's resourceVersion, although its spec needs no change. A delayed write from a server
       // that ran this job earlier then fails with a conflict.
       const annotations = { 'muster.dev/fence': existing.metadata.resourceVersion }
@@ -94,11 +98,8 @@ export async function bindVolume(
   }
 
   await confirmLease()
-  // Replace the old machine's name wherever it appears in the node affinity.
-  const nodeAffinity = JSON.parse(JSON.stringify(spec.nodeAffinity), (_, value) =>
-    value === from ? to : value,
-  )
   await api.request('POST', VOLUMES_PATH, {
+    ...withDirectory(object, from, { machine: to, path }),
     metadata: {
       name,
       labels,
@@ -107,7 +108,6 @@ export async function bindVolume(
         ...(SELECTED_NODE_ANNOTATION in annotations && { [SELECTED_NODE_ANNOTATION]: to }),
       },
     },
-    spec: { ...spec, nodeAffinity },
   })
 }
 

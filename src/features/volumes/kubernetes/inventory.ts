@@ -8,6 +8,7 @@ import type { DeletedVolume } from '../core/deleted-volumes.ts'
 import type { NamedReason } from '../core/listing.ts'
 import { parseBackupPolicy } from '../core/policy.ts'
 import { type LocalVolume, wholeObjectSchema } from '../core/record.ts'
+import { readClaims } from './claims.ts'
 import { readRecords, recordName } from './records.ts'
 
 export interface Inventory {
@@ -40,13 +41,12 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
     ]),
   )
 
-  const claims =
-    objects.size === 0
-      ? []
-      : await listObjects(api, '/api/v1/persistentvolumeclaims', z.object({ metadata: metadataSchema }))
-  const annotations = new Map(
-    claims.map(({ metadata }) => [`${metadata.namespace}/${metadata.name}`, metadata.annotations]),
+  const claims = new Map(
+    (objects.size === 0 ? [] : await readClaims(api)).map((claim) => [claim.claim, claim]),
   )
+  // A PersistentVolume can be reserved for a claim that is bound to another one.
+  const isClaimed = (name: string, claim: string): boolean =>
+    ['', name].some((own) => own === claims.get(claim)?.volumeName)
 
   const volumes: LocalVolume[] = []
   const skippedVolumes: NamedReason[] = []
@@ -54,7 +54,7 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
     const { claim, machine, path } = persistentVolumeSchema.parse(object)
     const record = records.get(name)
     const reason = unsupportedReason(detailsSchema.parse(object))
-    if (claim === null || !(annotations.has(claim) || record?.order)) {
+    if (claim === null || !(isClaimed(name, claim) || record?.order)) {
       skippedVolumes.push({ name, why: 'no claim uses it' })
     } else if (reason !== null || machine === null || path === null) {
       skippedVolumes.push({ name: claim, why: reason ?? 'it is not a directory on one machine' })
@@ -65,14 +65,14 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
         machine,
         path,
         object,
-        policy: parseBackupPolicy(annotations.get(claim) ?? {}),
+        policy: parseBackupPolicy(claims.get(claim)?.metadata.annotations ?? {}),
         record: record?.claim === claim ? record : null,
       })
     }
   }
 
   // The records that remain are those without a claim. A volume whose job has outlived its claim is in both lists.
-  for (const { name, claim } of volumes) if (annotations.has(claim)) records.delete(name)
+  for (const { name, claim } of volumes) if (isClaimed(name, claim)) records.delete(name)
   const deleted = [...records].map(([name, record]) => ({
     name,
     claim: record.claim,

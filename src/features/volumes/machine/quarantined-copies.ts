@@ -1,16 +1,17 @@
 /** Manages the copies named DIR.aside-TIME, which hold a volume's data from before a restore or move. */
 import { existsSync } from 'node:fs'
-import { readdir, rename } from 'node:fs/promises'
+import { readdir, rename, rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { errorCode, errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { syncDirectory } from '../../../host/base/files/durable-file.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
+import { QUARANTINE_SUFFIX } from '../core/copies.ts'
 import { VolumeError } from '../errors.ts'
 import { isMountPoint } from './mounted-disks.ts'
 import { addPaths, readPaths } from './path-list.ts'
+import { isPlaceholder } from './placeholder.ts'
 
-export const QUARANTINE_SUFFIX = /\.aside-(\d{8}T\d{6}\.\d{3}Z)$/
 const PROBLEMS_MAX = 16
 const timestampOf = (path: string): string => QUARANTINE_SUFFIX.exec(path)?.[1] ?? ''
 
@@ -33,6 +34,7 @@ export class QuarantinedCopies {
 
   /** Renames a volume's directory to DIR.aside-TIME. Returns the new path, or null if the directory does not exist. */
   async add(volume: string, now: number): Promise<string | null> {
+    if (await isPlaceholder(volume)) await rm(volume)
     if (!existsSync(volume)) return null
     await this.track([volume])
 

@@ -19,6 +19,8 @@ import type { Clock } from '../../../host/base/clock.ts'
 import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../host/base/files/durable-file.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import type { CallHandlers, DirectoryCallName, VolumeCallRequest } from '../calls.ts'
+import { QUARANTINE_SUFFIX } from '../core/copies.ts'
+import type { ObsoletePath } from '../core/placement.ts'
 import { SPARSE_HINT } from '../core/problems.ts'
 import type { SaveResult } from '../core/record.ts'
 import { DAY_MS } from '../core/snapshots.ts'
@@ -31,8 +33,10 @@ import { copyConsistently } from './consistent-copy.ts'
 import { requireDisks, requireNoMounts } from './mounted-disks.ts'
 import { readPaths } from './path-list.ts'
 import { thawRecordedPods } from './pause.ts'
-import { QUARANTINE_SUFFIX, QuarantinedCopies, restoreQuarantinedCopy } from './quarantined-copies.ts'
+import { isPlaceholder, leavePlaceholder } from './placeholder.ts'
+import { QuarantinedCopies, restoreQuarantinedCopy } from './quarantined-copies.ts'
 import { Transfers } from './transfer.ts'
+import { findUnclaimed } from './unclaimed.ts'
 import { findWritingProcesses } from './writers.ts'
 
 /** How long an unused mirror (a volume's local copy for backups) is kept before it is deleted. */
@@ -77,10 +81,10 @@ export class VolumeMachine {
   /**
    * The steps that a backup server can request, as declared in calls.ts. The steps for one volume run one at a time.
    */
-  readonly handlers: Pick<CallHandlers, DirectoryCallName> = {
+  readonly handlers: Pick<CallHandlers, DirectoryCallName | 'directories'> = {
     look: this.#queued(async ({ path }) => {
       this.#lastCheckedAt.set(path, this.#clock.now())
-      if (!existsSync(path)) return 'missing'
+      if (!existsSync(path) || (await isPlaceholder(path))) return 'missing'
       return existsSync(workPathOf(path, 'known')) ? 'known' : 'unknown'
     }),
     save: this.#queued((request, signal) => this.#save(request, signal)),
@@ -101,13 +105,47 @@ export class VolumeMachine {
     ),
     fetch: this.#queued(downloadSnapshot),
     swap: this.#queued((request) => this.#swap(request)),
-    retire: this.#queued(async ({ path }) => {
+    retire: this.#queued(async ({ path, isCreatedOnMount, keepsWorkFiles }) => {
       await this.#transfers.stopReceiving(workPathOf(path, 'incoming'))
       await this.#requireUnused(path)
-      const previousDataPath = await this.quarantined.add(path, this.#clock.now())
-      await removeTree(workPathOf(path))
+      const previousDataPath = await this.#withdraw({
+        path,
+        isOutdated: true,
+        isCreatedOnMount: isCreatedOnMount === true,
+      })
+      if (!keepsWorkFiles) await removeTree(workPathOf(path))
       return previousDataPath
     }),
+    directories: async ({ isBrief, ...search }, signal) => {
+      const describe = (paths: readonly string[]) =>
+        Array.fromAsync(paths, async (path) =>
+          isBrief
+            ? { path }
+            : { path, bytes: await measureDirectorySize(path, 'allocated', { signal, isUrgent: true }) },
+        )
+      return {
+        setAside: await describe(await this.quarantined.scan()),
+        unclaimed: await describe(await findUnclaimed(search)),
+      }
+    },
+  }
+
+  /**
+   * Makes a path impossible to mount, and returns where its outdated data was set aside. A pod that already has the
+   * directory mounted keeps writing to it there.
+   */
+  withdraw(obsolete: ObsoletePath): Promise<string | null> {
+    return this.#queued((request: ObsoletePath) => this.#withdraw(request))(
+      obsolete,
+      new AbortController().signal,
+    )
+  }
+
+  async #withdraw({ path, isOutdated, isCreatedOnMount }: ObsoletePath): Promise<string | null> {
+    if (await isPlaceholder(path)) return null
+    const previousDataPath = isOutdated ? await this.quarantined.add(path, this.#clock.now()) : null
+    if (isCreatedOnMount) await leavePlaceholder(path)
+    return previousDataPath
   }
 
   /**

@@ -1,0 +1,113 @@
+/** Asks a machine for its set-aside and unclaimed volume directories. */
+
+import { basename, dirname } from 'node:path'
+import * as z from 'zod'
+import { jsonOrNull } from '../../../host/base/files/json.ts'
+import { listObjects, readObject } from '../../../host/distribution/kubernetes/objects.ts'
+import { stringMap } from '../../../host/distribution/kubernetes/schemas.ts'
+import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
+import {
+  claimOfDirectoryName,
+  type Directory,
+  isSameDirectory,
+  QUARANTINE_SUFFIX,
+  type VolumeCopy,
+} from '../core/copies.ts'
+import { type Machine, machineNamed } from '../core/record.ts'
+import { VolumeError } from '../errors.ts'
+import { VOLUMES_PATH } from '../kubernetes/binding.ts'
+import { readClaims } from '../kubernetes/claims.ts'
+import { readInventory } from '../kubernetes/inventory.ts'
+import { CONFIG_MAPS } from '../kubernetes/records.ts'
+import { type BackupServer, requireAliveMachine } from './backup-server.ts'
+
+export interface MachineCopies {
+  readonly copies: VolumeCopy[]
+  readonly unclaimed: VolumeCopy[]
+}
+export type ListMachineCopies = (
+  machine: Machine,
+  isBrief: boolean,
+  signal: AbortSignal,
+) => Promise<MachineCopies>
+
+const localPathConfigSchema = z.object({ nodePathMap: z.array(z.object({ paths: z.array(z.string()) })) })
+
+/** Returns the directories in which k3s' local-path provisioner creates volumes. */
+async function provisionerRoots({ api }: BackupServer): Promise<string[]> {
+  const configMap = await readObject(api, `${CONFIG_MAPS}/local-path-config`, z.object({ data: stringMap }))
+  const config = localPathConfigSchema.safeParse(jsonOrNull(configMap?.data['config.json'] ?? '')).data
+  return config?.nodePathMap.flatMap(({ paths }) => paths.filter((path) => path.startsWith('/'))) ?? []
+}
+
+/** Reads what the cluster knows about volume directories, and returns a function that lists one machine's copies. */
+export async function copyLister(server: BackupServer): Promise<ListMachineCopies> {
+  const { volumes } = await readInventory(server.api)
+  const objects = await listObjects(server.api, VOLUMES_PATH, persistentVolumeSchema)
+  const boundNames = new Set((await readClaims(server.api)).map(({ volumeName }) => volumeName))
+  const claimed = [
+    ...objects.filter(({ name }) => boundNames.has(name)),
+    ...volumes.flatMap((volume) => [
+      volume,
+      { ...volume, machine: volume.record?.order?.to ?? volume.machine },
+    ]),
+  ]
+
+  const known = [...(await server.placements.local()).values()].flatMap((placement) =>
+    [placement, ...placement.former].map(({ machine, path }) => ({ machine, path, claim: placement.claim })),
+  )
+  const provisioned = known.filter(({ path }) => claimOfDirectoryName(basename(path)) !== null)
+  const roots = [
+    ...new Set([...(await provisionerRoots(server)), ...provisioned.map(({ path }) => dirname(path))]),
+  ]
+
+  const claimOf = ({ machine, path }: Directory): string | undefined =>
+    known.find((directory) =>
+      isSameDirectory(directory, { machine, path: path.replace(QUARANTINE_SUFFIX, '') }),
+    )?.claim ??
+    claimOfDirectoryName(basename(path)) ??
+    undefined
+
+  return async (peer, isBrief, signal) => {
+    // A volume without a machine is on storage that all machines share.
+    const pathsOnPeer = (directories: readonly { machine: string | null; path: string | null }[]): string[] =>
+      directories.flatMap(({ machine, path }) => ((machine ?? peer.name) === peer.name ? (path ?? []) : []))
+
+    const request = { roots, paths: pathsOnPeer(known), claimed: pathsOnPeer(claimed), isBrief }
+    const { setAside, unclaimed } = await server.call(peer, 'directories', request, signal)
+
+    const describe = (found: Omit<VolumeCopy, 'machine'>): VolumeCopy => {
+      const copy = { machine: peer.name, ...found }
+      return { ...copy, claim: claimOf(copy) }
+    }
+    return { copies: setAside.map(describe), unclaimed: unclaimed.map(describe) }
+  }
+}
+
+/** Throws unless the directory is set aside or unclaimed, so that a request cannot read other files of a machine. */
+export async function requireCopy(
+  server: BackupServer,
+  directory: Directory,
+  signal: AbortSignal,
+): Promise<VolumeCopy> {
+  const { machine, path } = directory
+  if (machineNamed(server.view(), machine) === null) {
+    throw new VolumeError(`no machine is called ${machine}`, 'see `muster node list`')
+  }
+
+  const listCopies = await copyLister(server)
+  const { copies, unclaimed } = await listCopies(requireAliveMachine(server, machine), true, signal)
+  const copy = [...copies, ...unclaimed].find((candidate) => candidate.path === path)
+  if (copy !== undefined) return copy
+
+  throw new VolumeError(
+    `${path} on ${machine} is neither a set-aside copy nor an unclaimed volume directory`,
+    'choose a directory from `muster volume list --set-aside`',
+  )
+}
+
+/** Warns if a copy has the data of another claim than the one that the operator named. */
+export const otherClaimWarnings = (copy: VolumeCopy, claim: string): string[] =>
+  copy.claim === undefined || copy.claim === claim
+    ? []
+    : [`this directory belonged to ${copy.claim}, not to ${claim}`]

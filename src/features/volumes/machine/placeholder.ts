@@ -1,0 +1,21 @@
+/**
+ * Keeps the kubelet from creating an empty directory for a hostPath volume whose data is elsewhere. The kubelet refuses
+ * to mount a regular file in the directory's place.
+ */
+import { existsSync } from 'node:fs'
+import { lstat, readFile } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { writeDurably } from '../../../host/base/files/durable-file.ts'
+import { nullIfMissing } from '../../../host/base/files/read.ts'
+
+const TEXT =
+  'This volume was moved or deleted. muster left this file so that no app starts on an empty directory.\n'
+
+export async function isPlaceholder(path: string): Promise<boolean> {
+  const stats = await nullIfMissing(lstat(path))
+  return stats?.isFile() === true && stats.size === TEXT.length && (await readFile(path, 'utf8')) === TEXT
+}
+
+export async function leavePlaceholder(path: string): Promise<void> {
+  if (!existsSync(path) && existsSync(dirname(path))) await writeDurably(path, TEXT)
+}

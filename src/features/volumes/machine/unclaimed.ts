@@ -1,0 +1,35 @@
+/** Finds the volume directories on this machine that no claim uses. */
+import { readdir, realpath, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { nullIfMissing } from '../../../host/base/files/read.ts'
+import { claimOfDirectoryName, QUARANTINE_SUFFIX } from '../core/copies.ts'
+
+export interface UnclaimedSearch {
+  /** The directories in which provisioners create volumes. */
+  readonly roots: readonly string[]
+  /** Other paths at which a volume has been. */
+  readonly paths: readonly string[]
+  /** The paths of the volumes that have a claim. */
+  readonly claimed: readonly string[]
+}
+
+export async function findUnclaimed({ roots, paths, claimed }: UnclaimedSearch): Promise<string[]> {
+  const candidates = [...paths]
+  for (const root of roots) {
+    for (const name of (await nullIfMissing(readdir(root))) ?? []) {
+      if (claimOfDirectoryName(name) !== null && !QUARANTINE_SUFFIX.test(name))
+        candidates.push(join(root, name))
+    }
+  }
+
+  // Compare real paths, because a symlink can give one directory several names.
+  const seen = new Set(await Promise.all(claimed.map((path) => nullIfMissing(realpath(path)))))
+  const unclaimed: string[] = []
+  for (const path of candidates) {
+    const realPath = await nullIfMissing(realpath(path))
+    if (realPath === null || seen.has(realPath) || !(await stat(realPath)).isDirectory()) continue
+    seen.add(realPath)
+    unclaimed.push(path)
+  }
+  return unclaimed.sort()
+}

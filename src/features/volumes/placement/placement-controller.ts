@@ -1,0 +1,144 @@
+/** Runs the daemon's loops that keep apps on their volumes' newest data when the datastore goes back. */
+
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import * as z from 'zod'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import { ControllerLoop } from '../../../host/base/controller-loop.ts'
+import type { WriteLog } from '../../../host/base/log/log.ts'
+import { SerialQueue } from '../../../host/base/serial-queue.ts'
+import { type LocalControlPlane, withLocalApi } from '../../../host/distribution/control-plane.ts'
+import type { KubernetesApi } from '../../../host/distribution/kubernetes/api.ts'
+import { listWithVersion } from '../../../host/distribution/kubernetes/objects.ts'
+import type { PeerCallHandler } from '../../../host/net/rpc/call.ts'
+import type { PeerClient } from '../../../host/net/rpc/peers.ts'
+import type { BackupServer } from '../backup-server/backup-server.ts'
+import { BUSY_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS } from '../backup-server/scheduler.ts'
+import { obsoletePaths } from '../core/placement.ts'
+import type { ClusterView } from '../core/record.ts'
+import { toErrorReason } from '../errors.ts'
+import { VOLUMES_PATH } from '../kubernetes/binding.ts'
+import type { VolumeMachine } from '../machine/volume-machine.ts'
+import { placementCalls, placementHandlers } from './calls.ts'
+import { PlacementFiles } from './placement-files.ts'
+import { reconcilePlacements } from './reconcile.ts'
+import { PlacementReplicas } from './replicas.ts'
+
+/** How often a server tries an API that does not answer. The first answer may come from a restored datastore. */
+const RETRY_DELAY_MS = 1_000
+const EPOCH_POLL_INTERVAL_MS = 2_000
+/** The longest time between two passes. A change to a PersistentVolume, or the end of the watch, starts one at once. */
+const WATCH_TIMEOUT_MS = 5 * 60_000
+const NO_FIELDS = z.object({})
+
+export interface PlacementControllerOptions extends Pick<LocalControlPlane, 'kubeconfig'> {
+  readonly stateDirectory: string
+  readonly machine: Pick<VolumeMachine, 'withdraw'>
+  readonly send: PeerClient['send']
+  readonly log: WriteLog
+  datastoreEpoch(): number
+  view(): ClusterView
+  isBackupServer(): boolean
+  withServer<T>(use: (server: BackupServer) => Promise<T>): Promise<T>
+}
+
+export class PlacementController {
+  readonly replicas: PlacementReplicas
+  readonly peerCalls: readonly PeerCallHandler[]
+  problems: readonly HostProblem[] = []
+  readonly #options: PlacementControllerOptions
+  readonly #serverLoop: ControllerLoop
+  readonly #epochLoop: ControllerLoop
+  readonly #withdrawals = new SerialQueue()
+  #isWatching = false
+  #lastEpoch = 0
+  /** The epoch for which this machine has set its outdated directories aside. */
+  #withdrawnIn: number | null = null
+
+  constructor(options: PlacementControllerOptions) {
+    this.#options = options
+    const store = new PlacementFiles(join(options.stateDirectory, 'volumes', 'placements'))
+    this.peerCalls = placementHandlers(store)
+    this.replicas = new PlacementReplicas({
+      ...placementCalls(options.send, () => options.view().cluster),
+      store,
+      view: options.view,
+      epoch: options.datastoreEpoch,
+    })
+
+    const retrying = { onError: () => RETRY_DELAY_MS, isCoalesced: true }
+    this.#serverLoop = new ControllerLoop({ ...retrying, reconcile: () => this.#reconcile() })
+    this.#epochLoop = new ControllerLoop({ ...retrying, reconcile: () => this.#followEpoch() })
+  }
+
+  /**
+   * Sets aside this machine's outdated directories, so that no restored PersistentVolume can mount them. Throws if too
+   * few servers respond.
+   */
+  withdrawOutdatedCopies(): Promise<void> {
+    const { datastoreEpoch, view, machine, log } = this.#options
+    return this.#withdrawals.run(async () => {
+      const epoch = datastoreEpoch()
+      if (this.#withdrawnIn === epoch) return
+
+      const { machines, self } = view()
+      const name = machines.find(({ id }) => id === self)?.name ?? ''
+      for (const obsolete of obsoletePaths(await this.replicas.collect(), name)) {
+        // One directory that cannot be renamed, such as a mount point, must not keep Kubernetes from starting.
+        await machine.withdraw(obsolete).then(
+          (aside) => aside !== null && log('info', 'volume.moved-aside', { machine: name, aside }),
+          (error: unknown) => log('warn', 'volume.failed', { message: toErrorReason(error).message }),
+        )
+      }
+      this.#withdrawnIn = epoch
+    })
+  }
+
+  stop(): void {
+    void this.#serverLoop.stop()
+    void this.#epochLoop.stop()
+  }
+
+  /** An agent's kubelet keeps running during a restore, so the machine acts as soon as the restore begins. */
+  async #followEpoch(): Promise<number> {
+    const epoch = this.#options.datastoreEpoch()
+    if (epoch !== this.#lastEpoch) {
+      this.#serverLoop.wake()
+      // The first epoch that the daemon sees is no sign of a restore.
+      if (this.#lastEpoch !== 0) await this.withdrawOutdatedCopies()
+      this.#lastEpoch = epoch
+    }
+    return EPOCH_POLL_INTERVAL_MS
+  }
+
+  /** Runs as soon as the API answers, and not only once the server is ready, because pods start before that. */
+  async #reconcile(): Promise<number> {
+    if (!this.#options.isBackupServer()) {
+      this.problems = []
+      return IDLE_POLL_INTERVAL_MS
+    }
+
+    if (!this.#isWatching) await withLocalApi(this.#options, (api) => this.#wakeOnChange(api))
+    const { isBusy, problems } = await this.#options.withServer(reconcilePlacements)
+    this.problems = problems
+    return isBusy || !this.#isWatching ? BUSY_POLL_INTERVAL_MS : WATCH_TIMEOUT_MS
+  }
+
+  async #wakeOnChange(api: KubernetesApi): Promise<void> {
+    const { version } = await listWithVersion(api, VOLUMES_PATH, NO_FIELDS)
+    if (version === null) return
+
+    const watch = async (): Promise<void> => {
+      const { stopped } = this.#serverLoop
+      for await (const _ of api.watch(VOLUMES_PATH, version, stopped, WATCH_TIMEOUT_MS)) return
+      // Wait before the next attempt, in case the API refuses watches.
+      await sleep(RETRY_DELAY_MS, null, { ref: false })
+    }
+
+    this.#isWatching = true
+    void watch().finally(() => {
+      this.#isWatching = false
+      this.#serverLoop.wake()
+    })
+  }
+}

@@ -1,0 +1,139 @@
+/**
+ * Gives a claim its newest directory back after the datastore has gone back. Every step can be repeated. A server first
+ * marks the stored placement, which stops any server that began the same repair earlier, and all jobs.
+ */
+
+import { randomUUID } from 'node:crypto'
+import { KubernetesApiError } from '../../../host/distribution/kubernetes/api-error.ts'
+import { deletePod } from '../../../host/distribution/kubernetes/pods.ts'
+import type { BackupServer } from '../backup-server/backup-server.ts'
+import { withDeadline } from '../backup-server/deadlines.ts'
+import { isSameDirectory } from '../core/copies.ts'
+import { type ClaimFacts, chooseRepair, type Placement, renewed } from '../core/placement.ts'
+import { isAlive, machineNamed, type VolumeRecord } from '../core/record.ts'
+import { bindVolume, deleteVolumeObject, triggerClaimRebind } from '../kubernetes/binding.ts'
+import type { StoredClaim } from '../kubernetes/claims.ts'
+import { type PlacementObject, readPlacement, writePlacement } from '../kubernetes/placements.ts'
+import { podsUsing } from '../kubernetes/pods.ts'
+import { changeRecord } from '../kubernetes/records.ts'
+
+const LOOK_TIMEOUT_MS = 5_000
+
+export interface ObservedClaim extends ClaimFacts, PlacementObject {
+  readonly claim: StoredClaim | null
+}
+
+/** Returns the placement that ends the repair, and the version of the ConfigMap to which it must be written. */
+export async function repairPlacement(
+  server: BackupServer,
+  newest: Placement,
+  facts: ObservedClaim,
+): Promise<{ placement: Placement; version: string }> {
+  const { api, log } = server
+  const { claim, machine, path } = newest
+  // The claim may have been deleted just before the datastore stopped.
+  const placement = { ...newest, isDeleted: newest.isDeleted || (await isMissing(server, newest)) }
+  const repair = chooseRepair(placement, facts)
+
+  const version = await writePlacement(api, facts.version, newest, { isRepairing: true })
+  const confirmLease = async (): Promise<void> => {
+    if ((await readPlacement(api, facts.cluster, claim)).version === version) return
+    throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'another server has taken over', 409)
+  }
+
+  if (repair.kind === 'none') {
+    return { placement: renewed({ ...placement, isDeleted: true }, facts.epoch), version }
+  }
+
+  const name = repair.kind === 'rebind' ? repair.volume : placement.object.metadata.name
+  const repaired = {
+    ...placement,
+    object: { ...placement.object, metadata: { ...placement.object.metadata, name } },
+  }
+  if (repair.kind === 'reserve') {
+    await bindVolume(api, toVolumeObject(repaired, null), machine, machine, confirmLease)
+    log('info', 'volume.reserved', { claim, machine, path })
+  } else {
+    if (name !== placement.object.metadata.name && facts.objects.has(placement.object.metadata.name)) {
+      await deleteVolumeObject(api, placement.object, confirmLease)
+    }
+    await rebind(server, repaired, facts, confirmLease)
+  }
+  return { placement: renewed(repaired, facts.epoch), version }
+}
+
+/** Whether the machine says that it lacks the directory. An unreachable machine may still have it. */
+async function isMissing(server: BackupServer, { machine, path }: Placement): Promise<boolean> {
+  const peer = machineNamed(server.view(), machine)
+  if (!peer?.alive) return false
+  const state = await withDeadline(server, LOOK_TIMEOUT_MS, new AbortController().signal, (signal) =>
+    server.call(peer, 'look', { path }, signal),
+  ).catch(() => null)
+  return state === 'missing'
+}
+
+/** Without a UID, the PersistentVolume is reserved for the next claim of that name. */
+function toVolumeObject({ claim, object }: Placement, uid: string | null): object {
+  const [namespace, name] = claim.split('/')
+  const claimRef = { apiVersion: 'v1', kind: 'PersistentVolumeClaim', namespace, name, ...(uid && { uid }) }
+  return { ...object, spec: { ...object.spec, claimRef } }
+}
+
+async function rebind(
+  server: BackupServer,
+  placement: Placement,
+  { claim: storedClaim, volume }: ObservedClaim,
+  confirmLease: () => Promise<void>,
+): Promise<void> {
+  const { api, clock, view, log } = server
+  const { claim, machine, path } = placement
+  const object = toVolumeObject(placement, storedClaim?.metadata.uid ?? null)
+  const isElsewhere = volume === null || !isSameDirectory(volume, placement)
+
+  await confirmLease()
+  await changeRecord(server, { name: placement.object.metadata.name, claim, record: null }, (record) => ({
+    ...endedJob(record, volume?.record?.order?.id),
+    cluster: placement.cluster,
+    // The restored record may describe a backup that has been pruned, so a new backup is due.
+    triedAt: null,
+    cancellation: randomUUID(),
+    left: [...new Set([...record.left, ...formerMachines(placement), record.order?.to ?? machine])].filter(
+      (name) => name !== machine,
+    ),
+    ...(isElsewhere && { since: clock.now(), fault: null, isEstablished: true }),
+    // The backups of another directory say nothing about this one.
+    ...(volume?.path !== path && { backup: null, baseline: undefined, copies: [], copiedAt: {} }),
+  }))
+
+  const deletePods = async (mayStay: (podMachine: string) => boolean): Promise<void> => {
+    for (const pod of await podsUsing(api, claim)) {
+      if (pod.machine === null || mayStay(pod.machine)) continue
+      // Force the deletion if no kubelet will confirm it, because a StatefulSet would wait forever.
+      await deletePod(api, pod, isAlive(view(), pod.machine) ? {} : { gracePeriodSeconds: 0 })
+    }
+  }
+
+  if (isElsewhere) {
+    await deleteVolumeObject(api, object, confirmLease)
+    await deletePods(() => false)
+  }
+  await bindVolume(api, object, machine, machine, confirmLease)
+  // The scheduler may have placed another pod by the old PersistentVolume.
+  await deletePods((podMachine) => podMachine === machine)
+
+  if (isElsewhere) {
+    log('info', 'volume.rebound', { claim, machine, path })
+    // Errors are ignored, because Kubernetes rebinds the claim later anyway.
+    void triggerClaimRebind(api, clock, claim).catch(() => undefined)
+  }
+}
+
+const formerMachines = ({ former, path }: Placement): string[] =>
+  former.flatMap((directory) => (directory.path === path ? directory.machine : []))
+
+/** Ends the job with the ID `id`, which the restored datastore has brought back. */
+function endedJob({ order, claim }: VolumeRecord, id: string | undefined): Partial<VolumeRecord> {
+  if (order === null || order.id !== id) return {}
+  const message = `the ${order.kind} of ${claim} was ended by a datastore restore`
+  return { order: null, outcome: { id, ok: false, message, hint: 'see `muster volume list`' } }
+}
