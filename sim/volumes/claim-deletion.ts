@@ -1,7 +1,6 @@
 /** Deletes the claim as muster's commands do, plays Kubernetes' part, and checks rule 25 against the stored data. */
-import { backupsNeedingDisk, deletedVolumeProblems } from '../../src/features/volumes/core/deleted-volumes.ts'
+import { deletedVolumeProblems } from '../../src/features/volumes/core/deleted-volumes.ts'
 import { readClaims, setHeld } from '../../src/features/volumes/kubernetes/claims.ts'
-import { readInventory } from '../../src/features/volumes/kubernetes/inventory.ts'
 import type { ApiRequester } from '../../src/host/distribution/kubernetes/objects.ts'
 import type { SimulatedServer } from './server.ts'
 import { BUCKET, type Host, MINUTE, type StoredSnapshot, type World } from './world.ts'
@@ -80,23 +79,14 @@ export class ClaimDeletion {
       world.kubernetes.handle('PATCH', `/api/v1/${volume}`, { status: { phase: 'Released' } })
   }
 
-  /** Checks that every healthy server reports a last write that is not off site, and protects the disk that has it. */
-  async checkServers(): Promise<void> {
+  /** Checks that every healthy server reports a last write that is not off site. */
+  checkServers(): void {
     const world = this.#world
     const exposed = this.#released.filter((each) => !this.#placesWithLastWrite(each).includes(BUCKET))
     if (exposed.length === 0 || world.cluster !== 'first') return
-    const { deleted } = await readInventory(this.#api)
     for (const released of exposed) {
-      const places = this.#placesWithLastWrite(released)
       for (const [host, { server, scheduler }] of this.#servers) {
         const view = server.view()
-        const canRemove = (place: string): boolean =>
-          !world.host(place)?.isReplaced && backupsNeedingDisk(place, deleted, view) === null
-        world.require(
-          25,
-          !places.every(canRemove),
-          'the server with the only copy of a last backup can be removed',
-        )
         const since = world.now - NOTICE_MS
         if (released.at > since || world.wasHidden(host.name, host, since)) continue
         const isReported = deletedVolumeProblems(scheduler.deleted, view).length > 0

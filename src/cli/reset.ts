@@ -25,7 +25,13 @@ import {
   withJson,
   withSocket,
 } from './framework/context.ts'
-import { ALLOW_UNCHECKED_HELP, fetchDepartureWarnings, previewDeparture } from './framework/departure.ts'
+import {
+  ACCEPT_DATA_LOSS_HELP,
+  ALLOW_UNCHECKED_HELP,
+  DEPARTURE_HELP,
+  fetchDepartureWarnings,
+  previewDeparture,
+} from './framework/departure.ts'
 import { retryUntilDrained, SKIP_DRAIN_HELP } from './framework/drain.ts'
 import { CliError, UsageError } from './framework/errors.ts'
 import { beforeDeparture } from './framework/feature.ts'
@@ -37,6 +43,7 @@ interface ResetOptions extends ConfigOption, JsonOption, SocketOption {
   readonly state?: string
   readonly yes?: true
   readonly allowUnchecked?: true
+  readonly acceptDataLoss?: true
   readonly skipDrain?: true
 }
 
@@ -44,7 +51,7 @@ const HELP = `
 The daemon drains the machine, stops the datastore, moves all state into a subdirectory of its state directory, and
 exits. If no daemon is running, the command stops any leftover processes and moves the state itself, without a drain. It
 uses the directory from --state or from the configuration.
-
+${DEPARTURE_HELP}
 Nothing is deleted. For a factory reset that erases data, use \`muster node reset\`.
 
 Exit codes: 0 success, 1 failed or cancelled, 2 usage or configuration error, or no terminal and no --yes, 3 daemon unreachable at --socket. JSON output: {"ok": true, "message"}.
@@ -61,6 +68,7 @@ export function addReset(program: Command, context: Context): void {
       'Moves this machine’s identity and state into a backup directory, so that the machine starts as a new node.',
     )
     .option('--state <directory>', 'reset this state directory; its daemon must be stopped')
+    .option('--accept-data-loss', ACCEPT_DATA_LOSS_HELP)
     .option('--allow-unchecked', ALLOW_UNCHECKED_HELP)
     .option('--skip-drain', SKIP_DRAIN_HELP)
     .option('--yes', 'skip the confirmation prompt')
@@ -141,10 +149,11 @@ const DEFAULT_PATHS: Omit<DaemonPaths, 'stateDirectory'> = {
 async function resetByDaemon(
   client: DaemonClient,
   status: StatusDocument,
-  { yes, allowUnchecked, skipDrain }: ResetOptions,
+  { yes, allowUnchecked, acceptDataLoss, skipDrain }: ResetOptions,
   context: Context,
 ): Promise<string> {
   const { self, cluster } = status
+  const overrides = { allowUnchecked, acceptDataLoss }
   if (!yes && self.role === 'server') await beforeDeparture(client, self.name, context)
 
   // Warn about the consequences of the reset, for example for encrypted disks that this machine unlocks. Only an agent
@@ -156,7 +165,7 @@ async function resetByDaemon(
   // Skip the volume check if this machine has not joined yet. Volumes are looked up by machine name, so the check could
   // find the volumes of another machine with the same name.
   const volumeWarnings =
-    self.role === 'pending' ? [] : await previewDeparture(client, status, 'reset', self, allowUnchecked)
+    self.role === 'pending' ? [] : await previewDeparture(client, status, 'reset', self, overrides)
   if (yes) {
     for (const line of volumeWarnings) context.printNote(line)
   } else {
@@ -166,7 +175,7 @@ async function resetByDaemon(
   }
 
   const { ok, message, hint } = await retryUntilDrained(
-    (drain) => client.reset(allowUnchecked, drain),
+    (drain) => client.reset({ ...overrides, drain }),
     { skipDrain },
     context,
   )

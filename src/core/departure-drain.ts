@@ -41,10 +41,12 @@ export interface DeparturePreview {
   readonly machines: readonly Member[]
   /** Set if the command must wait, for example for the disruption lock. No drain may start meanwhile. */
   readonly busyAnswer: CommandAnswer | null
+  /** Why the command can never be accepted, if that is known. */
+  readonly refusal?: CommandAnswer
 }
 
 /** How long a machine stays drained after the last request. */
-const DRAIN_TTL_MS = 20_000
+export const DRAIN_TTL_MS = 20_000
 /** How long a machine stays drained while it waits for its new name, which an undeletable Node may withhold forever. */
 const RENAME_TIMEOUT_MS = 5 * 60_000
 
@@ -60,7 +62,7 @@ export function previewDeparture(step: Step, request: DepartureCommand): Departu
   const { origin, operator } = request
   const command = operator === null ? resolveHostNames(state, plan, request.command) : request.command
   const resolved = basisError(plan, request.basis) ?? commandTargets(state, plan, command)
-  if ('ok' in resolved) return NO_DRAIN
+  if ('ok' in resolved) return { ...NO_DRAIN, refusal: resolved }
 
   const [target] = resolved.targets
   // If the removal is under way, only the leader can tell whether this command is a repeated one.
@@ -88,7 +90,10 @@ export function previewDeparture(step: Step, request: DepartureCommand): Departu
     index: nextIndex,
     at: 0,
   })
-  if (nextPlan === null || (isRefusal(nextPlan) && !nextPlan.later)) return NO_DRAIN
+  if (nextPlan === null) return NO_DRAIN
+  if (isRefusal(nextPlan) && !nextPlan.later) {
+    return { ...NO_DRAIN, refusal: refusedAnswer(nextPlan.refused, nextPlan.hint) }
+  }
 
   const reachableMembers = (isAffected: (id: NodeId) => boolean): Member[] =>
     plan.members.filter((member) => isAffected(member.id) && isAlive(state, member.id, now))
@@ -96,7 +101,7 @@ export function previewDeparture(step: Step, request: DepartureCommand): Departu
   const previewOfRefusal = (answer: CommandAnswer): DeparturePreview =>
     answer.later
       ? { machines: reachableMembers((member) => member === target), busyAnswer: answer }
-      : NO_DRAIN
+      : { ...NO_DRAIN, refusal: answer }
 
   const obstacle = removalErrorNow(step, plan, command, target)
   if (obstacle !== null) return previewOfRefusal(obstacle)

@@ -37,6 +37,7 @@ export interface CommandOptions extends JsonOption, KeyOption, SocketOption {
   readonly why?: string
   readonly yes?: true
   readonly allowUnchecked?: boolean
+  readonly acceptDataLoss?: boolean
   readonly skipDrain?: boolean
   readonly skipVolumeBackup?: true
   /** The values that the command was computed from. The leader refuses the command if they have changed. */
@@ -134,7 +135,7 @@ async function sendOnce(
 ): Promise<CommandAnswer> {
   const client = context.connect(options)
   const { why, key } = readReasonAndKey(options, context)
-  const { basis, listsSettings } = options
+  const { basis, listsSettings, acceptDataLoss } = options
   const allowUnchecked = options.allowUnchecked ?? options.skipVolumeBackup
 
   // A leader that runs 0.4.0 or older ignores the basis, so check it here too. @until 16
@@ -142,7 +143,15 @@ async function sendOnce(
     (basis?.settings || basis?.app) && settingsBasisError((await client.settings()).settings, basis)
   if (outdatedAnswer) return outdatedAnswer
 
-  const metadata = { who: currentUserAtHost(), why, basis, listsSettings, allowUnchecked, drain }
+  const metadata = {
+    who: currentUserAtHost(),
+    why,
+    basis,
+    listsSettings,
+    allowUnchecked,
+    acceptDataLoss,
+    drain,
+  }
   if (key === null) return await client.order(command, { ...metadata, operator: null })
 
   const { cluster, nodes } = await client.status()

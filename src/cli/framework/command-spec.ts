@@ -1,8 +1,8 @@
 /** Describes a cluster command declaratively, so that the CLI and the dashboard can both offer it. */
 
 import type { Command as CliCommand } from 'commander'
+import type { DepartureKind } from '../../core/membership/vetoes.ts'
 import type { Command } from '../../core/plan/commands.ts'
-import type { Departure } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { VOLUMES_UNKNOWN } from './affected-volumes.ts'
 import {
@@ -30,9 +30,9 @@ export interface CommandSpec {
   /** Returns a warning that the user must confirm before the command runs, except with --yes or without a terminal. */
   readonly warning?: (status: StatusDocument, ...names: readonly string[]) => string | null
   /**
-   * How the command's target machine leaves the cluster, if it does. The CLI uses this to warn about affected volumes.
+   * How the command's target machine leaves the cluster, if it does. The CLI uses this to describe its data.
    */
-  readonly departure?: Departure
+  readonly departure?: DepartureKind
   /** If set, the CLI retries the command while the cluster refuses it for a temporary reason. */
   readonly retriesWhenBusy?: true
   command(names: readonly string[], flags: ReadonlySet<string>): Command
@@ -74,10 +74,13 @@ export async function departureEffects(
   const [machine, ...otherMatches] = findMachines(machineArg, members)
   if (machine === undefined || otherMatches.length > 0) return []
 
-  // Do not offer to move volumes off a revoked machine, which is untrusted and must leave immediately.
-  if (offersMove && departure !== 'revoke') await beforeDeparture(client, machine.name, context)
-  const volumeWarnings = await previewDeparture(client, status, departure, machine, options.allowUnchecked)
-  return [...volumeWarnings, ...(await fetchDepartureWarnings(client, [machine.id]))]
+  // Do not offer to move volumes off a revoked machine, which is untrusted and must leave immediately. A demoted
+  // server keeps its volumes.
+  if (offersMove && departure !== 'revoke' && departure !== 'demote')
+    await beforeDeparture(client, machine.name, context)
+  const volumeWarnings = await previewDeparture(client, status, departure, machine, options)
+  const leavingIds = departure === 'demote' ? [] : [machine.id]
+  return [...volumeWarnings, ...(await fetchDepartureWarnings(client, leavingIds))]
 }
 
 /** Registers the command that `spec` describes as a subcommand of `group`. */

@@ -2,22 +2,26 @@
  * Shows the effects of taking a machine out of the cluster, before the user confirms. The daemon enforces the checks.
  */
 
-import { departureRefusal } from '../../core/membership/vetoes.ts'
-import type { CommandAnswer } from '../../core/plan/commands.ts'
-import type { Departure } from '../../core/status/apps/volumes.ts'
-import {
-  lastReplicaVeto,
-  unknownVolumesVeto,
-  volumeDepartureWarnings,
-} from '../../core/status/apps/volumes.ts'
-import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
+import type { DataOverrides } from '../../core/membership/departure-data.ts'
+import type { DepartureKind } from '../../core/membership/vetoes.ts'
+import { hasKubernetes, type StatusDocument, type StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { sanitizeText } from '../terminal/sanitize.ts'
-import { readClusterVolumes, VOLUMES_UNKNOWN } from './affected-volumes.ts'
 import { CliError } from './errors.ts'
 import { queryDaemon } from './query-daemon.ts'
 
 export const ALLOW_UNCHECKED_HELP = 'continue even if muster cannot check whether data would be lost'
+
+export const ACCEPT_DATA_LOSS_HELP =
+  'continue even if some data exists only on the machine, and give that data up'
+
+export const DEPARTURE_HELP = `
+First, muster backs up the machine's volumes, and hands the backups that it stores over to the servers that stay. If that
+is impossible, the command stops and names the data that would be lost. An unreachable machine leaves at once.
+`
+
+export const DATA_UNKNOWN =
+  'The daemon cannot tell which data exists only on this machine. Up to muster 0.9.0, it does not save that data either.'
 
 const WARNINGS_UNKNOWN =
   'The daemon cannot tell whether this leaves an encrypted disk unprotected. If you use disk_encryption, check `muster status` afterwards.'
@@ -33,35 +37,22 @@ export async function fetchDepartureWarnings(
 }
 
 /**
- * Describes the volumes of a machine that is about to leave.
+ * Describes what becomes of the data on a machine that is about to leave.
  * @throws CliError if the daemon would not let it leave
  */
 export async function previewDeparture(
   client: DaemonClient,
   status: StatusDocument,
-  kind: Departure,
-  { id, name }: Pick<StatusNode, 'id' | 'name'>,
-  allowUnchecked = false,
+  kind: DepartureKind,
+  { id }: Pick<StatusNode, 'id'>,
+  { allowUnchecked, acceptDataLoss }: DataOverrides,
 ): Promise<string[]> {
-  const volumes = await readClusterVolumes(client, status)
-  if (kind !== 'revoke') {
-    // A fallback for daemons up to 0.3.0, which do not have this check: refuse to let a machine leave if it has the
-    // last replica of a volume.
-    const checkLocally = (): CommandAnswer | null => {
-      const reachableNames = status.nodes.flatMap((node) =>
-        node.alive && node.role !== 'pending' ? node.name : [],
-      )
-      const veto = volumes
-        ? lastReplicaVeto(volumes, name, reachableNames)
-        : kind === 'erase' && unknownVolumesVeto(name)
-      return departureRefusal(veto ? [veto] : [], allowUnchecked)
-    }
+  const request = { kind, node: id, allowUnchecked, ...(acceptDataLoss && { acceptDataLoss }) }
+  const reply = await queryDaemon(() => client.checkDeparture(request))
 
-    const reply = await queryDaemon(() => client.checkDeparture({ kind, node: id, allowUnchecked }))
-    // A daemon that cannot tell now repeats its own check when it receives the command.
-    const answer = reply.kind === 'answered' ? reply.value : checkLocally()
-    if (answer?.ok === false) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint ?? '')
-  }
-
-  return volumes === null ? [VOLUMES_UNKNOWN] : volumeDepartureWarnings(volumes, name, kind)
+  // A daemon that cannot tell now repeats its own check when it receives the command.
+  const answer = reply.kind === 'answered' ? reply.value : null
+  if (answer?.ok === false) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint ?? '')
+  if (answer?.effects === undefined) return hasKubernetes(status) ? [DATA_UNKNOWN] : []
+  return answer.effects.map((effect) => `- ${sanitizeText(effect)}`)
 }

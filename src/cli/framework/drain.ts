@@ -13,8 +13,9 @@ export const BUSY_TIMEOUT_MINUTES = 5
 export const BUSY_RETRY_INTERVAL_MS = 500
 
 /**
- * Repeats a request while the daemon answers that the drain is running. The daemon limits how long that lasts. The drain
- * holds no lock, so the request then also waits for an operation that has begun in the meantime.
+ * Repeats a request while the daemon answers that the drain is running, or that data is being copied. The daemon limits
+ * how long that lasts. The drain holds no lock, so the request then also waits for an operation that has begun in the
+ * meantime.
  */
 export async function retryUntilDrained(
   request: (drain: DrainMode) => Promise<CommandAnswer>,
@@ -33,7 +34,7 @@ export async function retryUntilDrained(
   for (let hasDrained = false; ; hasDrained = true) {
     const answer = await request(skipDrain ? 'skip' : 'poll')
     if (answer.draining) {
-      printIfChanged(`Waiting (--skip-drain skips this): ${answer.message}`)
+      printIfChanged(`Waiting${answer.copying ? '' : ' (--skip-drain skips this)'}: ${answer.message}`)
       continue
     }
     if (!hasDrained || !isTemporaryRefusal(answer)) return answer

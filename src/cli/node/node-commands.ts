@@ -2,16 +2,24 @@
 
 import { SERVER_LATENCY_MAX_MS } from '../../core/base/timing.ts'
 import type { CommandSpec } from '../framework/command-spec.ts'
-import { ALLOW_UNCHECKED_HELP } from '../framework/departure.ts'
+import { ACCEPT_DATA_LOSS_HELP, ALLOW_UNCHECKED_HELP, DEPARTURE_HELP } from '../framework/departure.ts'
 import { SKIP_DRAIN_HELP } from '../framework/drain.ts'
 
 const NODE_ARG_HELP = 'a machine name or ID prefix'
-const DRAIN_FLAGS = { 'skip-drain': SKIP_DRAIN_HELP }
-const REMOVAL_FLAGS = { 'allow-unchecked': ALLOW_UNCHECKED_HELP, ...DRAIN_FLAGS }
+const DEPARTURE_FLAGS = {
+  'accept-data-loss': ACCEPT_DATA_LOSS_HELP,
+  'allow-unchecked': ALLOW_UNCHECKED_HELP,
+  'skip-drain': SKIP_DRAIN_HELP,
+}
+
+const DEMOTION_HELP = `
+First, muster hands the backups that the server stores over to the other servers. If that is impossible, the command
+stops and names the backups that would be lost.
+`
 
 const nodeCommandSpec = (
   verb: 'promote' | 'demote' | 'remove' | 'revoke',
-  texts: Pick<CommandSpec, 'summary' | 'description' | 'question' | 'departure'>,
+  texts: Pick<CommandSpec, 'summary' | 'description' | 'question' | 'departure' | 'help'>,
   flags: CommandSpec['flags'] = {},
 ): CommandSpec => ({
   ...texts,
@@ -57,8 +65,10 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
       description:
         'Demotes a server to an agent. The machine is drained, leaves the datastore and stops voting.',
       question: (name) => `${name} leaves the datastore and becomes an agent.`,
+      departure: 'demote',
+      help: DEMOTION_HELP,
     },
-    DRAIN_FLAGS,
+    DEPARTURE_FLAGS,
   ),
   remove: nodeCommandSpec(
     'remove',
@@ -68,8 +78,9 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
         'Removes a machine from the mesh, the datastore and the cluster. A reachable machine is drained first. Its mesh address is never reused. After `muster reset`, it can join as a new machine with the token.',
       question: (name) => `${name} leaves the cluster permanently.`,
       departure: 'remove',
+      help: DEPARTURE_HELP,
     },
-    REMOVAL_FLAGS,
+    DEPARTURE_FLAGS,
   ),
   revoke: nodeCommandSpec('revoke', {
     summary: 'ban a machine permanently, for example after theft',
@@ -84,9 +95,10 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
     description:
       'Replaces the node of a reinstalled machine. The old node leaves the cluster, and the new node takes its name. Both are drained first if they are reachable.',
     args: { old: `the old node: ${NODE_ARG_HELP}`, new: `the new node: ${NODE_ARG_HELP}` },
-    flags: REMOVAL_FLAGS,
+    flags: DEPARTURE_FLAGS,
     question: (old, successor) => `${old} leaves the cluster permanently, and ${successor} takes its name.`,
     departure: 'replace',
+    help: DEPARTURE_HELP,
     retriesWhenBusy: true,
     command: ([old = '', successor = '']) => ({ verb: 'replace', old, new: successor }),
   },

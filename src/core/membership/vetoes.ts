@@ -1,4 +1,4 @@
-/** Lets features, such as volumes, veto the removal or reboot of a machine. The quorum is checked separately. */
+/** Lets features veto the removal or reboot of a machine. The quorum and the machine's data are checked separately. */
 
 import type { NodeId } from '../base/ids.ts'
 import type { Explanation } from '../base/problem.ts'
@@ -6,14 +6,13 @@ import { resetIdInReason } from '../old-formats/plan.ts'
 import type { Command, CommandAnswer } from '../plan/commands.ts'
 import { refusedAnswer } from '../plan/commands.ts'
 
-/**
- * The ways of leaving the cluster that can be vetoed. `reset` is `muster reset`, and `erase` is a factory reset.
- * Revocation is not listed, because nothing may prevent locking out a stolen machine.
- */
-export const DEPARTURE_KINDS = ['remove', 'replace', 'reset', 'erase'] as const
+/** The ways in which a machine leaves the cluster or its role. `reset` is `muster reset`, and `erase` is a factory reset. */
+export const DEPARTURE_KINDS = ['remove', 'replace', 'reset', 'erase', 'demote', 'revoke'] as const
+export type DepartureKind = (typeof DEPARTURE_KINDS)[number]
 
+/** A demoted server stays in the cluster, and nothing may prevent locking out a stolen machine, so neither is vetoed. */
 export interface Disruption {
-  readonly kind: (typeof DEPARTURE_KINDS)[number] | 'reboot'
+  readonly kind: Exclude<DepartureKind, 'demote' | 'revoke'> | 'reboot'
   readonly node: NodeId
 }
 
@@ -22,9 +21,12 @@ export interface Veto extends Explanation {
   readonly isUnknown?: true
 }
 
-/** Returns how a command takes a machine out of the cluster, or null if the command cannot be vetoed. */
-export function departureKindOf(command: Command, reason: string | null): Disruption['kind'] | null {
-  if (command.verb !== 'remove') return command.verb === 'replace' ? 'replace' : null
+export const UNCHECKED_OVERRIDE_HINT = 'or add --allow-unchecked, and accept that data may be lost'
+
+/** Returns how a command takes a machine out of service, or null if nothing may hold the command up. */
+export function departureKindOf(command: Command, reason: string | null): DepartureKind | null {
+  if (command.verb === 'replace' || command.verb === 'demote') return command.verb
+  if (command.verb !== 'remove') return null
   return (command.reset ?? resetIdInReason(reason)) === undefined ? 'remove' : 'erase'
 }
 
@@ -33,6 +35,6 @@ export function departureRefusal(vetoes: readonly Veto[], allowUnchecked: boolea
   const veto = vetoes.find(({ isUnknown }) => !isUnknown) ?? (allowUnchecked ? undefined : vetoes[0])
   if (veto === undefined) return null
 
-  const override = veto.isUnknown ? '; or add --allow-unchecked, and accept that data may be lost' : ''
+  const override = veto.isUnknown ? `; ${UNCHECKED_OVERRIDE_HINT}` : ''
   return refusedAnswer(`${veto.message}; nothing was changed`, `${veto.hint}${override}`)
 }

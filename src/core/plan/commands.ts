@@ -208,8 +208,10 @@ export const commandAnswerSchema = z.object({
   outdated: z.literal(true).optional(),
   /** Set if no leader answered in time. The receiving member sets it, so it is never sent between members. */
   timedOut: z.literal(true).optional(),
-  /** Set while a machine is drained for the command. Only API clients that ask to poll get this answer. */
+  /** Set while a machine is being taken out of service for the command. The API client must repeat its request. */
   draining: z.literal(true).optional(),
+  /** Set together with `draining` once the drain has ended, while the machine's data is being copied. */
+  copying: z.literal(true).optional(),
 })
 export type CommandAnswer = Readonly<z.infer<typeof commandAnswerSchema>>
 

@@ -81,6 +81,8 @@ export interface Backups {
   /** Names the backup directory and S3 bucket. Empty if automatic backups are off, or the datastore is external. */
   destinations(): string[]
   isDrill(): boolean
+  /** Has this server and the other reachable servers fetch a backup that they lack. A failure is only logged. */
+  copyToServers(name: string): Promise<void>
   /** Returns the time of the newest datastore backup, or `{at: null}` if none exists. Only servers return a result. */
   newest(): { readonly at: number | null } | null
   problems(): HostProblem[]
@@ -173,6 +175,10 @@ export function startBackups(daemonOptions: BackupOptions): Backups {
       const names =
         usesDefault || schedule !== null ? locations.external.destinations.map(({ name }) => name) : []
       return names.length > 0 && options.cluster()?.hasManagedDatastore ? names : []
+    },
+    async copyToServers(name) {
+      await peers.catchUp()
+      await peers.offer(locations.cluster(), name)
     },
     isDrill: () => options.settings.isDrill,
     newest: () => scheduled.newest(),

@@ -13,6 +13,7 @@ import { type Backups, startBackups } from './backups.ts'
 import { ClusterBucket } from './cluster-bucket.ts'
 import { lastRestore } from './core/last-restore.ts'
 import { backupBeforeImage, backupBeforeSettings } from './core/rollout-backup.ts'
+import { departingBackups } from './departing-backups.ts'
 import { explainFailure, sendWithBackup } from './guard-commands.ts'
 import { prepareRestore } from './prepare-restore.ts'
 import { buildClusterSetup, type OtherSettings, type VolumeIndex } from './saved-settings.ts'
@@ -48,6 +49,7 @@ export function backupsFeature(
 
   return {
     ...backups,
+    ...departingBackups(context, backups),
     join: ({ streams }) => backups.join(streams),
     bucket: bucket.target,
     routes: [...backupRoutes(backups), ...bucketSetting.routes],

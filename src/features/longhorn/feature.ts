@@ -5,11 +5,12 @@
 import { existsSync } from 'node:fs'
 import * as z from 'zod'
 import { isKubernetes } from '../../core/base/settings.ts'
-import { lastReplicaVeto, unknownVolumesVeto } from '../../core/status/apps/volumes.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
+import { uncheckedData } from '../../host/departure/data-saver.ts'
 import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
 import { itemFrom } from '../../host/net/rpc/collect.ts'
 import { queryVolumes } from '../../host/observe/diagnostic-calls.ts'
+import { lastReplicas } from './last-replicas.ts'
 import { readLonghornVolumes } from './longhorn-volumes.ts'
 import { syncLonghornReplicas } from './synchronous-replicas.ts'
 
@@ -26,33 +27,28 @@ export const longhornFeature = (context: FeatureContext): Feature => ({
   ...syncLonghornReplicas(() => context.datastore.observedState().running),
   replicatedVolumes: readLonghornVolumes,
   peerCalls: [handleCall(IS_INSTALLED_CALL, () => [existsSync(INSTALLATION_DIRECTORY)])],
-  async veto({ kind, node }) {
-    // Never block a reboot here, because a rollout already waits for degraded volumes (core/rollouts/apps-wait.ts).
-    if (kind === 'reboot' || !isKubernetes(context.settings().distribution)) return null
-
-    const lock = context.driver.plan()?.act
-    const leavingNode = lock?.kind === 'remove' && lock.why !== 'demoted' ? lock.node : null
-    // List the machines whose Longhorn replicas count. An unreachable machine may be removed without a replica check,
-    // because its replicas cannot be copied anyway. Erasing a machine is always checked.
-    const usableMembers = context
-      .members()
-      .filter(({ id, alive }) => (id === node ? alive || kind === 'erase' : alive && id !== leavingNode))
-    const machine = usableMembers.find(({ id }) => id === node)?.name
-    if (machine === undefined) return null
+  async departingData({ kind, node, name, isReachable }) {
+    // A demoted server stays in the cluster with its replicas.
+    if (kind === 'demote' || !isKubernetes(context.settings().distribution)) return []
 
     const volumes = await queryVolumes(context)
     if (volumes !== null) {
-      return lastReplicaVeto(
+      const lock = context.driver.plan()?.act
+      const leavingNode = lock?.kind === 'remove' && lock.why !== 'demoted' ? lock.node : null
+      const stayingMembers = context
+        .members()
+        .filter(({ id, alive }) => alive && id !== node && id !== leavingNode)
+      return lastReplicas(
         volumes,
-        machine,
-        usableMembers.map(({ name }) => name),
+        name,
+        stayingMembers.map((member) => member.name),
       )
     }
 
-    // Longhorn's replicas could not be listed, so this machine might have a volume's last replica. Allow its removal
+    // Longhorn's replicas could not be listed, so this machine might have a volume's last replica. That is ruled out
     // only if it has never run Longhorn and its disk will not be erased.
-    const isHarmless =
-      kind !== 'erase' && (await itemFrom(context.ask, node, IS_INSTALLED_CALL, {})) === false
-    return isHarmless ? null : unknownVolumesVeto(machine)
+    const mayAsk = isReachable && kind !== 'erase'
+    const isHarmless = mayAsk && (await itemFrom(context.ask, node, IS_INSTALLED_CALL, {})) === false
+    return isHarmless ? [] : [uncheckedData(name, 'Kubernetes does not answer')]
   },
 })

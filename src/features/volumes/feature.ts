@@ -9,7 +9,7 @@ import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
 import type { FeatureGauge } from '../../host/observe/metrics/state-metrics.ts'
 import { CLAIM_ROUTES, VOLUME_ROUTES } from './api.ts'
 import type { DatastoreBackups } from './backup-server/app-backups.ts'
-import { departureHandler, departureVeto } from './departure-veto.ts'
+import { departingVolumes } from './departing-volumes.ts'
 import { toErrorReason } from './errors.ts'
 import { CLAIMS_CALL, FinalBackups } from './final-backups.ts'
 import { getFile, serveRepositoryHandler } from './get-file.ts'
@@ -17,7 +17,7 @@ import { deletedClaims, discardCopy, leftoverHandlers, listQuarantinedCopies } f
 import { previewVolumes, type VolumePreviewer } from './recovery-preview.ts'
 import { Volumes, type VolumesOptions } from './volumes.ts'
 
-/** Connects the volume components to the daemon's API routes, peer RPCs, vetoes and metrics. */
+/** Connects the volume components to the daemon's API routes, peer RPCs, departures and metrics. */
 export function volumesFeature(
   context: FeatureContext,
   backups: Omit<DatastoreBackups, 'settings'> & Pick<VolumesOptions, 'bucket'>,
@@ -51,7 +51,7 @@ export function volumesFeature(
       finalBackups.stop()
     },
     previewVolumes: (index, signal) => volumes.withServer((server) => previewVolumes(server, index, signal)),
-    veto: (disruption, signal) => departureVeto(context, volumes, disruption, signal),
+    ...departingVolumes(context, volumes),
     holdClaimsOf: (deleted) => finalBackups.holdClaimsOf(deleted),
     problems: () => [
       ...volumes.problems(),
@@ -72,7 +72,6 @@ export function volumesFeature(
       handleCall(CLAIMS_CALL, () => finalBackups.claims()),
       ...volumes.peerCalls,
       serveRepositoryHandler(volumes),
-      departureHandler(volumes),
       ...leftoverHandlers(volumes),
     ],
     metrics: () => [...listGauges(volumes.ages())],

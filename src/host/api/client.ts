@@ -6,11 +6,10 @@
 import type { Digest } from '../../core/base/ids.ts'
 import { MAX_FORMAT_LEVEL } from '../../core/base/levels.ts'
 import type { ClusterGeneration } from '../../core/generations/generation.ts'
-import type { DrainMode } from '../../core/membership/drain-mode.ts'
 import { fromOldKubernetes, fromOldSettings } from '../../core/old-formats/settings.ts'
 import type { Command } from '../../core/plan/commands.ts'
 import { DaemonApiError } from './errors.ts'
-import type { ApiIssuer } from './request-schemas.ts'
+import type { ApiIssuer, DepartureOptions } from './request-schemas.ts'
 import type { RouteTable } from './route.ts'
 import { commandRoute, ROUTES } from './routes.ts'
 import { createStatusClient } from './status-client.ts'
@@ -53,23 +52,23 @@ export function createDaemonClient(transport: DaemonTransport) {
     /** Submits a cluster command. `verb` is the command's name. */
     order(
       { verb, ...commandFields }: Command,
-      { who, why, operator, once, basis, listsSettings, allowUnchecked, drain }: ApiIssuer,
+      { who, why, operator, once, basis, listsSettings, allowUnchecked, acceptDataLoss, drain }: ApiIssuer,
     ) {
       const route = commandRoute(verb)
       const body = { ...commandFields, who, why, operator: withBase64Signature(operator), once: once ?? null }
-      return withNewerFields({ drain, listsSettings, basis, allowUnchecked }, (fields) =>
+      return withNewerFields({ acceptDataLoss, drain, listsSettings, basis, allowUnchecked }, (fields) =>
         sendApiRequest(transport, buildApiRequest(route, { ...body, ...fields }), route.answer),
       )
     },
-    reset: (allowUnchecked?: boolean, drain?: DrainMode) =>
-      withNewerFields({ drain, allowUnchecked }, methods.reset),
+    reset: ({ acceptDataLoss, drain, allowUnchecked }: DepartureOptions = {}) =>
+      withNewerFields({ acceptDataLoss, drain, allowUnchecked }, methods.reset),
   }
 }
 
 /**
  * Sends a request with optional fields, listed newest first. While an older daemon rejects the request, it is sent
- * again with one field less. Releases up to 0.8.0 reject `drain`, up to 0.6.0 also `listsSettings`, up to 0.4.0 also
- * `basis`, and up to 0.3.0 also `allowUnchecked`.
+ * again with one field less. Releases up to 0.9.0 reject `acceptDataLoss`, up to 0.8.0 also `drain`, up to 0.6.0 also
+ * `listsSettings`, up to 0.4.0 also `basis`, and up to 0.3.0 also `allowUnchecked`.
  */
 async function withNewerFields<T>(fields: object, send: (fields: object) => Promise<T>): Promise<T> {
   const setFields = Object.entries(fields).filter(([, value]) => value)

@@ -34,9 +34,12 @@ export const generationSignatureSchema = operatorSignatureSchema.omit({ index: t
 
 /**
  * `allowUnchecked` lets a machine leave the cluster, or a manifest change, even if a check for data loss was
- * inconclusive.
+ * inconclusive. `acceptDataLoss` lets a machine leave even if it has the only copy of some data.
  */
-export const overrideSchema = z.strictObject({ allowUnchecked: z.boolean().optional() })
+export const overrideSchema = z.strictObject({
+  allowUnchecked: z.boolean().optional(),
+  acceptDataLoss: z.boolean().optional(),
+})
 
 export const departureOptionsSchema = overrideSchema.extend({ drain: drainModeSchema.optional() })
 export type DepartureOptions = z.infer<typeof departureOptionsSchema>
@@ -61,7 +64,18 @@ const commandRequestSchema = z.looseObject({
 export const buildCommandRequestSchema = (verb: Command['verb']) =>
   commandRequestSchema.transform(
     (
-      { who, why, operator, once, basis, listsSettings, allowUnchecked, drain, ...commandFields },
+      {
+        who,
+        why,
+        operator,
+        once,
+        basis,
+        listsSettings,
+        allowUnchecked,
+        acceptDataLoss,
+        drain,
+        ...commandFields
+      },
       context,
     ) => {
       const command = commandSchema.safeParse({ ...commandFields, verb })
@@ -75,6 +89,7 @@ export const buildCommandRequestSchema = (verb: Command['verb']) =>
           ...(listsSettings && { listsSettings }),
           ...(once && { once }),
           ...(allowUnchecked && { allowUnchecked }),
+          ...(acceptDataLoss && { acceptDataLoss }),
           ...(drain && { drain }),
         }
       }

@@ -101,7 +101,8 @@ export const ROUTES = {
       kind: z.enum(DEPARTURE_KINDS),
       node: boundedText(128).transform((id) => id as NodeId),
     }),
-    answer: commandAnswerSchema,
+    // `effects` says what becomes of the machine's data. It is absent up to muster 0.9.0.
+    answer: commandAnswerSchema.extend({ effects: z.array(z.string()).optional() }),
   }),
   /** Lists the PersistentVolumes, or returns null if no server can read them. */
   volumes: get('/v1/volumes', 'read', {

@@ -1,7 +1,6 @@
 /** Starts the local and remote API servers, and connects their routes to the daemon's components. */
 
 import { printablePlan } from '../../config.ts'
-import { acceptedAnswer } from '../../core/plan/commands.ts'
 import {
   adoptDisk,
   imageAnswer,
@@ -28,10 +27,9 @@ import { pastUpgrades } from '../os/failed-images.ts'
 import { architectureMismatch } from '../os/sources/architecture-mismatch.ts'
 import { deriveSigningKey } from '../state/identity/crypto.ts'
 import type { DaemonContext } from './context.ts'
-import { createDepartures } from './departures.ts'
+import { Departures } from './departures.ts'
 import type { DaemonComponents } from './parts.ts'
 import { knownSecrets } from './peer-calls.ts'
-import { refusalToLeave } from './vetoes.ts'
 
 /**
  * Starts the API servers, and returns the Unix socket server. The caller must close that server last, because the
@@ -67,7 +65,7 @@ export function createDaemonView(
     log.write('warn', 'settings.not-remembered', { message: stackOf(error) }),
   )
   cleanup.defer(previousSettings.stop)
-  const departures = createDepartures(context, driver, ask)
+  const departures = new Departures(features, context.identity.id, driver, ask)
 
   return {
     status: driver.status,
@@ -101,9 +99,7 @@ export function createDaemonView(
         architectureMismatch(command, findSelf) ?? (await departures.submitCommand(adjustedCommand, issuer))
       )
     },
-    checkDeparture: async ({ allowUnchecked, ...departure }) =>
-      (await refusalToLeave(features, departure, allowUnchecked)) ??
-      acceptedAnswer('the safety checks allow this machine to leave the cluster'),
+    checkDeparture: (leaving) => departures.check(leaving),
     ...fileHandlers(parts, ask),
     askPeer: ask,
     featureRoutes: () => features.flatMap(({ routes = [] }) => routes),

@@ -1,69 +1,185 @@
-/** Connects the commands that take a machine out of service to the vetoes and to the drain. */
+/**
+ * Runs the steps of a command that takes a machine out of service: the vetoes and the check of its data, the drain, the
+ * copying of its data, and then the command itself (rules 31 and 33 of docs/protocol.md).
+ */
 
-import { departureKindOf } from '../../core/membership/vetoes.ts'
-import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
+import type { NodeId } from '../../core/base/ids.ts'
+import {
+  type DataOverrides,
+  type DepartureDecision,
+  decideDeparture,
+} from '../../core/membership/departure-data.ts'
+import type { DrainMode } from '../../core/membership/drain-mode.ts'
+import { type DepartureKind, departureKindOf } from '../../core/membership/vetoes.ts'
+import { acceptedAnswer, type Command, type CommandAnswer, refusedAnswer } from '../../core/plan/commands.ts'
+import { memberOf } from '../../core/plan/plan.ts'
 import type { ApiIssuer, DepartureOptions } from '../api/request-schemas.ts'
+import { askAboutData, type DataRequest } from '../departure/data-call.ts'
+import { uncheckedData } from '../departure/data-saver.ts'
 import { type DrainCaller, drainThenExecute, signedRequest } from '../departure/drain-first.ts'
 import type { QueryPeer } from '../net/rpc/peers.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
-import type { DaemonContext } from './context.ts'
+import type { Feature } from './feature.ts'
 import { refusalToLeave, sendThroughFeatures } from './vetoes.ts'
 
-export interface Departures {
-  /** Submits any cluster command. */
-  submitCommand(command: Command, issuer: ApiIssuer): Promise<CommandAnswer>
-  /** Checks the vetoes and drains this machine, and then calls `execute` to reset it. */
-  reset(options: DepartureOptions, execute: () => Promise<CommandAnswer>): Promise<CommandAnswer>
+type DeparturesDriver = Pick<
+  CoreDriver,
+  'status' | 'plan' | 'targetsOf' | 'command' | 'previewDeparture' | 'mayDrainForReset'
+>
+
+interface LeavingMachine extends DataOverrides {
+  readonly kind: DepartureKind
+  readonly node: NodeId
 }
 
-export function createDepartures(
-  { features, identity }: DaemonContext,
-  driver: CoreDriver,
-  ask: QueryPeer,
-): Departures {
-  const cluster: DrainCaller = { status: driver.status, ask, lastRequests: new Map() }
+/** How long a request waits while data is copied. After a drain of a minute, it ends before the client's timeout. */
+const SAVE_WAIT_TIMEOUT_MS: Readonly<Record<DrainMode, number>> = { poll: 0, wait: 40_000, skip: 40_000 }
 
-  /** Without Kubernetes or a shared address, a machine has nothing to hand over. */
-  const servesClients = (): boolean => {
-    const settings = driver.plan()?.settings
+const NO_DATA: DepartureDecision = { refusal: null, notes: [] }
+
+export class Departures {
+  readonly #features: readonly Feature[]
+  readonly #self: NodeId
+  readonly #driver: DeparturesDriver
+  readonly #cluster: DrainCaller
+
+  constructor(features: readonly Feature[], self: NodeId, driver: DeparturesDriver, ask: QueryPeer) {
+    this.#features = features
+    this.#self = self
+    this.#driver = driver
+    this.#cluster = { status: driver.status, ask, lastRequests: new Map() }
+  }
+
+  /** Checks whether a machine may leave, and says what becomes of its data. It changes nothing. */
+  async check(leaving: LeavingMachine): Promise<CommandAnswer & { readonly effects: string[] }> {
+    const [veto, { refusal, notes }] = await Promise.all([
+      this.#veto(leaving),
+      this.#decide(leaving, 'preview', null),
+    ])
+    const answer =
+      veto ?? refusal ?? acceptedAnswer('the safety checks allow this machine to leave the cluster')
+    return { ...answer, effects: [...notes] }
+  }
+
+  /** Submits any cluster command. */
+  submitCommand(
+    command: Command,
+    { drain = 'wait', acceptDataLoss, ...issuer }: ApiIssuer,
+  ): Promise<CommandAnswer> {
+    const send = (): Promise<CommandAnswer> =>
+      sendThroughFeatures(this.#features, this.#driver, command, issuer)
+    const kind = departureKindOf(command, issuer.why)
+    const [node] = this.#driver.targetsOf(command)
+    if (kind === null || node === undefined) return send()
+
+    const { operator, basis, allowUnchecked } = issuer
+    const leaving = { kind, node, allowUnchecked, acceptDataLoss }
+    const signed = signedRequest(command, operator)
+    const preview = this.#driver.previewDeparture({ command, origin: this.#self, operator, basis })
+    // Copy no data for a command that will be refused.
+    const maySave = preview.machines.some(({ id }) => id === node)
+
+    return drainThenExecute(this.#cluster, {
+      ...preview,
+      ...(!this.#servesClients() && { machines: [] }),
+      mode: drain,
+      signed,
+      veto: () => this.#refusalBeforeDrain(leaving),
+      execute: (drainId) =>
+        this.#saveThenExecute(
+          leaving,
+          maySave ? { drain: drainId, signed } : null,
+          drain,
+          send,
+          preview.refusal,
+        ),
+    })
+  }
+
+  /** Takes this machine out of service, and then calls `execute` to reset it. */
+  reset(
+    { drain = 'wait', ...overrides }: DepartureOptions,
+    execute: () => Promise<CommandAnswer>,
+  ): Promise<CommandAnswer> {
+    const leaving = { ...overrides, kind: 'reset', node: this.#self } as const
+    const mayDrain = this.#servesClients() && this.#driver.mayDrainForReset()
+    const members = mayDrain ? (this.#driver.plan()?.members ?? []) : []
+    return drainThenExecute(this.#cluster, {
+      machines: members.filter(({ id }) => id === this.#self),
+      busyAnswer: null,
+      mode: drain,
+      signed: null,
+      veto: () => this.#refusalBeforeDrain(leaving),
+      execute: (drainId) => this.#saveThenExecute(leaving, { drain: drainId, signed: null }, drain, execute),
+    })
+  }
+
+  /** Without Kubernetes or a shared address, a machine has nothing to drain. */
+  #servesClients(): boolean {
+    const settings = this.#driver.plan()?.settings
     return settings !== undefined && (settings.k3s !== null || settings.address !== undefined)
   }
 
-  return {
-    submitCommand(command, { drain = 'wait', ...issuer }) {
-      const execute = (): Promise<CommandAnswer> => sendThroughFeatures(features, driver, command, issuer)
-      if (!servesClients()) return execute()
+  async #refusalBeforeDrain(leaving: LeavingMachine): Promise<CommandAnswer | null> {
+    const { effects: _, ...answer } = await this.check(leaving)
+    return answer.ok ? null : answer
+  }
 
-      const kind = departureKindOf(command, issuer.why)
-      const [node] = driver.targetsOf(command)
-      return drainThenExecute(cluster, {
-        ...driver.previewDeparture({
-          command,
-          origin: identity.id,
-          operator: issuer.operator,
-          basis: issuer.basis,
-        }),
-        mode: drain,
-        signed: signedRequest(command, issuer.operator),
-        veto: async () =>
-          kind && node ? refusalToLeave(features, { kind, node }, issuer.allowUnchecked) : null,
-        execute,
-      })
-    },
+  /** @param commandRefusal why the plan would refuse the command, which is more useful than an objection about data */
+  async #saveThenExecute(
+    leaving: LeavingMachine,
+    save: DataRequest['save'],
+    mode: DrainMode,
+    execute: () => Promise<CommandAnswer>,
+    commandRefusal?: CommandAnswer,
+  ): Promise<CommandAnswer> {
+    const deadline = performance.now() + SAVE_WAIT_TIMEOUT_MS[mode]
+    let decision: DepartureDecision
+    do decision = await this.#decide(leaving, 'final', save)
+    while (decision.refusal?.copying && performance.now() < deadline)
+    if (decision.refusal !== null) return commandRefusal ?? decision.refusal
 
-    reset({ drain = 'wait', allowUnchecked }, execute) {
-      const veto = (): Promise<CommandAnswer | null> =>
-        refusalToLeave(features, { kind: 'reset', node: identity.id }, allowUnchecked)
+    const answer = (await this.#veto(leaving)) ?? (await execute())
+    return answer.ok ? { ...answer, message: [answer.message, ...decision.notes].join('; ') } : answer
+  }
 
-      const members = servesClients() && driver.mayDrainForReset() ? (driver.plan()?.members ?? []) : []
-      return drainThenExecute(cluster, {
-        machines: members.filter(({ id }) => id === identity.id),
-        busyAnswer: null,
-        mode: drain,
-        signed: null,
-        veto,
-        execute: async () => (await veto()) ?? execute(),
-      })
-    },
+  async #veto({ kind, node, allowUnchecked, acceptDataLoss }: LeavingMachine): Promise<CommandAnswer | null> {
+    if (kind === 'demote' || kind === 'revoke') return null
+    return await refusalToLeave(this.#features, { kind, node }, allowUnchecked || acceptDataLoss)
+  }
+
+  async #decide(
+    leaving: LeavingMachine,
+    stage: 'preview' | 'final',
+    save: DataRequest['save'],
+  ): Promise<DepartureDecision> {
+    const { kind, node } = leaving
+    const name = this.#nameIfHasData(leaving)
+    if (name === null) return NO_DATA
+
+    const report = await askAboutData(this.#cluster, { kind, node, save })
+    if (report?.state === 'running') {
+      const answer = refusedAnswer(`muster is ${report.progress}`, 'repeat the request', true)
+      return { refusal: { ...answer, draining: true, copying: true }, notes: [] }
+    }
+
+    const data = report?.data ?? [uncheckedData(name, 'no server answers')]
+    const isReachable = report?.isReachable ?? kind !== 'revoke'
+    return decideDeparture({ kind, name, isReachable }, data, leaving, stage)
+  }
+
+  /** Returns the machine's name, or null if the data that the cluster knows under that name is not at stake. */
+  #nameIfHasData({ kind, node }: LeavingMachine): string | null {
+    const plan = this.#driver.plan()
+    if (plan === null) return null
+
+    // A blocked machine may be a copy of another one's disk. The cluster's data is then on that other machine.
+    if (kind === 'reset' && this.#driver.status().self.stage === 'blocked') return null
+
+    // The command repeats one that is already being carried out.
+    const lock = plan.act
+    if (lock?.kind === 'remove' && lock.node === node && (lock.why !== 'demoted' || kind === 'demote'))
+      return null
+    return memberOf(plan, node)?.name ?? null
   }
 }

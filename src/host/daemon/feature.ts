@@ -19,6 +19,7 @@ import type { KeyCredentials } from '../api/remote/certificate.ts'
 import type { BoundRoute } from '../api/routing.ts'
 import type { Clock } from '../base/clock.ts'
 import type { WriteLog } from '../base/log/log.ts'
+import type { DataOwner } from '../departure/data-saver.ts'
 import type { LocalControlPlane } from '../distribution/control-plane.ts'
 import type { ReadReplicatedVolumes } from '../distribution/kubernetes/replicated-volumes.ts'
 import type { Distribution } from '../distribution/reconciler/reconciler.ts'
@@ -70,7 +71,7 @@ export interface FeatureContext extends LocalControlPlane, PeerClient {
 }
 
 /** A running feature. The daemon stops features in reverse order, before it stops its own components. */
-export interface Feature extends FeatureHooks {
+export interface Feature extends FeatureHooks, DataOwner {
   stop?(): unknown
   problems?(): readonly HostProblem[]
   readonly routes?: readonly BoundRoute[]

@@ -15,6 +15,7 @@ import {
 } from '../../core/status/health.ts'
 import { STORE_MANIFEST_CALL } from '../api/replicate-manifests.ts'
 import { stackOf } from '../base/as-error.ts'
+import { DataSaver } from '../departure/data-saver.ts'
 import { SelfDrain } from '../departure/self-drain.ts'
 import { BINARY_CALL } from '../distribution/kubernetes/binary/from-servers.ts'
 import { K3S_VERSION_CALL } from '../distribution/kubernetes/binary/version-query.ts'
@@ -73,7 +74,11 @@ export function startPeerCalls(context: DaemonContext, parts: DaemonComponents):
   })
   context.cleanup.defer(() => selfDrain.stop())
 
+  const dataSaver = new DataSaver({ driver, owners: context.features })
+  context.cleanup.defer(() => dataSaver.stop())
+
   const builtinHandlers = [
+    dataSaver.peerCall,
     selfDrain.peerCall,
     ...createDiagnosticHandlers(context, parts),
     ...parts.serving.peerCalls,

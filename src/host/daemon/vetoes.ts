@@ -4,7 +4,7 @@ import { aborted } from 'node:util'
 import { errorText } from '../../core/base/error-text.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import type { Disruption, Veto } from '../../core/membership/vetoes.ts'
-import { departureKindOf, departureRefusal } from '../../core/membership/vetoes.ts'
+import { departureRefusal } from '../../core/membership/vetoes.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { ApiIssuer } from '../api/request-schemas.ts'
 import { DrainError } from '../distribution/node-drainer.ts'
@@ -66,21 +66,17 @@ export async function requireRebootAllowed(
   if (veto !== undefined) throw new DrainError(veto.message, veto.hint)
 }
 
-/** Submits a cluster command, after giving the features a chance to veto it or to wrap it with `aroundCommand`. */
-export async function sendThroughFeatures(
+/** Submits a cluster command, after giving the features a chance to wrap it with `aroundCommand`. */
+export function sendThroughFeatures(
   features: readonly Feature[],
-  driver: Pick<CoreDriver, 'targetsOf' | 'command'>,
+  driver: Pick<CoreDriver, 'command'>,
   command: Command,
   { allowUnchecked, ...issuer }: ApiIssuer,
 ): Promise<CommandAnswer> {
-  const kind = departureKindOf(command, issuer.why)
-  const [node] = driver.targetsOf(command)
-  const refusal = kind && node && (await refusalToLeave(features, { kind, node }, allowUnchecked))
-
   const send = features.reduceRight(
     (next, feature) => (nextCommand: Command) =>
       feature.aroundCommand?.(nextCommand, { ...issuer, allowUnchecked }, next) ?? next(nextCommand),
     (nextCommand: Command) => driver.command(nextCommand, issuer),
   )
-  return refusal || (await send(command))
+  return send(command)
 }

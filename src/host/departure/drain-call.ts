@@ -1,8 +1,26 @@
 /** Declares the peer RPC by which a daemon asks a machine to drain itself before it leaves. */
 import * as z from 'zod'
+import type { NodeId } from '../../core/base/ids.ts'
 import { countSchema, nodeIdSchema } from '../../core/base/record.ts'
+import type { DeparturePreview } from '../../core/departure-drain.ts'
 import { commandSchema } from '../../core/plan/commands.ts'
 import { peerCall } from '../net/rpc/call.ts'
+import type { CoreDriver } from '../state/core-driver.ts'
+
+/** An operator's command, which authorises the request of an agent. */
+export const signedDepartureSchema = z
+  .object({ command: commandSchema, operator: nodeIdSchema, index: countSchema, signature: z.base64() })
+  .nullable()
+
+/** Checks an operator's command that the member `origin` has sent along with a request. */
+export function previewSignedDeparture(
+  driver: Pick<CoreDriver, 'previewDeparture'>,
+  { command, signature, ...operatorFields }: NonNullable<DrainRequest['signed']>,
+  origin: NodeId,
+): DeparturePreview {
+  const operator = { ...operatorFields, signature: new Uint8Array(Buffer.from(signature, 'base64')) }
+  return driver.previewDeparture({ command, origin, operator })
+}
 
 const requestSchema = z.object({
   /**
@@ -11,10 +29,7 @@ const requestSchema = z.object({
    * - `keep`: stay drained, but start nothing.
    */
   action: z.enum(['drain', 'hand-over', 'keep']),
-  /** An operator's command, which authorises the request of an agent. */
-  signed: z
-    .object({ command: commandSchema, operator: nodeIdSchema, index: countSchema, signature: z.base64() })
-    .nullable(),
+  signed: signedDepartureSchema,
 })
 export type DrainRequest = z.infer<typeof requestSchema>
 
@@ -24,8 +39,13 @@ const reportTextSchema = z.string().max(REPORT_TEXT_MAX)
 const reportSchema = z.discriminatedUnion('state', [
   z.object({ state: z.literal('idle') }),
   z.object({ state: z.literal('running'), waiting: reportTextSchema }),
-  /** Each warning completes a sentence that starts with the machine's name. */
-  z.object({ state: z.literal('ended'), warnings: z.array(reportTextSchema).max(4) }),
+  z.object({
+    state: z.literal('ended'),
+    /** Each warning completes a sentence that starts with the machine's name. */
+    warnings: z.array(reportTextSchema).max(4),
+    /** Changes whenever the machine has returned to service. 0.9.0 does not send it. */
+    id: z.string().max(64).optional(),
+  }),
 ])
 export type DrainReport = z.infer<typeof reportSchema>
 

@@ -1,6 +1,6 @@
 /**
  * Has the affected machines drain themselves, and then carries out the command that takes them out of service (rule 31
- * of docs/protocol.md). A drain that fails only adds a warning to the answer, so that the machine leaves in any case. A
+ * of docs/protocol.md). A drain that fails only adds a warning to the answer, and does not stop the command. A
  * drain is a lease: the machine returns to service unless requests keep renewing it.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -25,8 +25,11 @@ export interface PlannedDeparture extends DeparturePreview {
   readonly signed: DrainRequest['signed']
   /** Returns why the machine must not leave, so that it is not drained in vain. */
   veto(): Promise<CommandAnswer | null>
-  /** Carries out the command. It must check the vetoes again, because the drain can take minutes. */
-  execute(): Promise<CommandAnswer>
+  /**
+   * Carries out the command. It must check the vetoes again, because the drain can take minutes.
+   * @param drainId stays the same for as long as the machines stay drained
+   */
+  execute(drainId: string): Promise<CommandAnswer>
 }
 
 /** A daemon's connection to the machines that it drains. */
@@ -51,7 +54,7 @@ export async function drainThenExecute(
   departure: PlannedDeparture,
 ): Promise<CommandAnswer> {
   const { machines, busyAnswer, mode, signed } = departure
-  if (machines.length === 0) return await departure.execute()
+  if (machines.length === 0) return await departure.execute('')
 
   const deadline = performance.now() + DRAIN_WAIT_TIMEOUT_MS[mode]
 
@@ -60,8 +63,8 @@ export async function drainThenExecute(
 
   const earlierReports = await renewLeases()
   if (busyAnswer !== null) return busyAnswer
-  // Check the vetoes before a drain starts, but not each time that a client polls a running drain.
-  if (earlierReports.some((report) => report?.state !== 'running')) {
+  // Check the vetoes before a drain starts, but not each time that a client polls while the machines are drained.
+  if (earlierReports.some((report) => report === null || report.state === 'idle')) {
     const veto = await departure.veto()
     if (veto !== null) return veto
   }
@@ -76,7 +79,7 @@ export async function drainThenExecute(
     const unfinished = reports.filter((report) => report.waiting !== null)
     if (mode === 'poll' && unfinished.length > 0) return progressAnswer(unfinished)
 
-    const answer = await departure.execute()
+    const answer = await departure.execute([request.action, ...reports.map(({ id }) => id)].join())
     const warnings = reports.flatMap(drainWarnings)
     return answer.ok ? { ...answer, message: [answer.message, ...warnings].join('; ') } : answer
   } finally {
@@ -89,6 +92,7 @@ interface DrainProgress {
   /** What the drain waits for, or null if it has ended. */
   readonly waiting: string | null
   readonly warnings: readonly string[]
+  readonly id?: string | undefined
 }
 
 function progressAnswer(unfinished: readonly DrainProgress[]): CommandAnswer {
@@ -117,7 +121,7 @@ async function followDrain(
     try {
       const report = await sendDrainRequest(cluster, machine, request)
       answeredAt = performance.now()
-      if (report.state === 'ended') return { name, waiting: null, warnings: report.warnings }
+      if (report.state === 'ended') return { name, waiting: null, warnings: report.warnings, id: report.id }
       if (report.state === 'running' && answeredAt >= deadline) {
         return { name, waiting: report.waiting, warnings: [] }
       }

@@ -3,6 +3,7 @@
  * hands over the shared address, and then runs the same drain as before a reboot. The requesting daemon must keep
  * asking, so the machine returns to service by itself if the command is refused or interrupted.
  */
+import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import type { NodeId } from '../../core/base/ids.ts'
@@ -18,7 +19,13 @@ import { handleCall, type PeerCallHandler } from '../net/rpc/call.ts'
 import { PeerCallError } from '../net/rpc/protocol.ts'
 import { type GuardedCommandDrain, startGuardedCommandDrain } from '../os/guarded-commands/drain.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
-import { DRAIN_CALL, type DrainReport, type DrainRequest, REPORT_TEXT_MAX } from './drain-call.ts'
+import {
+  DRAIN_CALL,
+  type DrainReport,
+  type DrainRequest,
+  previewSignedDeparture,
+  REPORT_TEXT_MAX,
+} from './drain-call.ts'
 
 export interface SelfDrainOptions {
   readonly self: NodeId
@@ -41,6 +48,7 @@ const HANDOVER_POLL_INTERVAL_MS = 100
 const UNREADY_TIMEOUT_MS = 30_000
 
 interface Departure {
+  readonly id: string
   readonly member: Member
   readonly abortController: AbortController
   readonly timer: NodeJS.Timeout
@@ -89,7 +97,8 @@ export class SelfDrain {
 
     const results = await Promise.race([Promise.all(steps), sleep(ANSWER_TIMEOUT_MS, null, { ref: false })])
     if (results === null) return { state: 'running', waiting: departure.waiting.slice(0, REPORT_TEXT_MAX) }
-    return { state: 'ended', warnings: results.flatMap((text) => text?.slice(0, REPORT_TEXT_MAX) ?? []) }
+    const warnings = results.flatMap((text) => text?.slice(0, REPORT_TEXT_MAX) ?? [])
+    return { state: 'ended', warnings, id: departure.id }
   }
 
   async stop(): Promise<void> {
@@ -112,9 +121,7 @@ export class SelfDrain {
     if (from === self || isServer(plan, from)) return member
 
     if (signed !== null) {
-      const { command, signature, ...operatorFields } = signed
-      const operator = { ...operatorFields, signature: new Uint8Array(Buffer.from(signature, 'base64')) }
-      const { machines, busyAnswer } = driver.previewDeparture({ command, origin: from, operator })
+      const { machines, busyAnswer } = previewSignedDeparture(driver, signed, from)
       if (machines.some(({ id }) => id === self) && (busyAnswer === null || action === 'keep')) return member
     }
     throw new PeerCallError(
@@ -132,6 +139,7 @@ export class SelfDrain {
     const abortController = new AbortController()
     const now = performance.now()
     this.#departure = {
+      id: randomUUID(),
       member,
       abortController,
       timer: setInterval(() => this.#endIfExpired(), CHECK_INTERVAL_MS).unref(),

@@ -1,4 +1,5 @@
 import { beforeEach, describe, expect, it } from 'vitest'
+import { acceptedAnswer } from '../../../src/core/plan/commands.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { run } from '../../cli/run.ts'
 
@@ -19,20 +20,17 @@ beforeEach(async () => {
     if (member.id === id && mark !== null) marks.push(mark)
     return { ok: true, way: 'muster' }
   }
-  daemon.askPeer = async (node, { about }) => {
-    daemon.peerRequests.push({ node, question: { about } })
-    const volume = { name: 'pvc-1', claim: 'shop/till', machine: 'rack-2', path: '/data/till', createdAt: 0 }
-    return (async function* () {
-      yield volume
-    })()
-  }
+  daemon.checkDeparture = ({ kind }) => ({
+    ...acceptedAnswer('allowed'),
+    effects: [`${kind} backs up shop/till`],
+  })
 })
 
 describe('muster node reset', () => {
-  it('lists the volumes to be erased, and sends no reset request to the machine if the user declines', async () => {
+  it('says what becomes of the machine’s data, and sends no reset request to the machine if the user declines', async () => {
     const { code, stderr } = await reset(['rack-2'], 'n\n')
     expect(stderr).toMatch(
-      /ALL ITS DATA IS ERASED.*they are erased with it:\n {2}shop\/till: \/data\/till \(no backup\)\nCluster shop-12: Continue/s,
+      /ALL ITS DATA IS ERASED.*\n- erase backs up shop\/till\nCluster shop-12: Continue/s,
     )
     expect([code, marks, lab().daemon.orders]).toEqual([1, [], []])
   })
@@ -78,6 +76,6 @@ describe('muster node reset', () => {
   it('fails without sending a reset request if there is neither a terminal nor --yes, or if the machine name is unknown', async () => {
     expect((await reset(['rack-2'])).code).toBe(2)
     expect((await reset(['rakc-2', '--yes'])).stderr).toContain('no machine is called rakc-2')
-    expect(lab().daemon.peerRequests).toEqual([])
+    expect(marks).toEqual([])
   })
 })

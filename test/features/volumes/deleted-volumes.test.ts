@@ -2,27 +2,19 @@
 import { describe, expect, it } from 'vitest'
 import { BUCKET, MINUTE } from '../../../sim/volumes/world.ts'
 import { removedMachines } from '../../../src/features/volumes/core/claims.ts'
-import { departureVeto } from '../../../src/features/volumes/departure-veto.ts'
-import { readInventory } from '../../../src/features/volumes/kubernetes/inventory.ts'
 import { defined } from '../../defined.ts'
 import { clusterWithApp } from './simulated-cluster.ts'
 
 describe('the final backup of a deleted claim', () => {
-  it('is copied after a bucket outage, and until then is reported and keeps its server in the cluster', async () => {
-    const { world, deleteClaim, placesWithLastWrite, problems, protectedMachines } = await clusterWithApp('d')
+  it('is copied after a bucket outage, and is reported until then', async () => {
+    const { world, deleteClaim, placesWithLastWrite, problems } = await clusterWithApp('d')
     world.isBucketUp = false
     await deleteClaim()
-    expect([world.claim, placesWithLastWrite(), protectedMachines()]).toEqual([undefined, ['a', 'b'], ['a']])
+    expect([world.claim, placesWithLastWrite()]).toEqual([undefined, ['a', 'b']])
     expect(problems()).toMatchObject([{ code: 'volume.last-not-copied.shop/till' }])
     world.isBucketUp = true
     await world.run(3 * MINUTE)
-    expect([placesWithLastWrite(), problems(), protectedMachines()]).toEqual([['a', 'b', BUCKET], [], []])
-  })
-
-  it('keeps its server in the cluster if there is no off-site location', async () => {
-    const { deleteClaim, problems, protectedMachines } = await clusterWithApp('d', { offSiteLocations: [] })
-    await deleteClaim()
-    expect([problems(), protectedMachines()]).toEqual([[], ['a']])
+    expect([placesWithLastWrite(), problems()]).toEqual([['a', 'b', BUCKET], []])
   })
 
   it('waits for the volume’s server, even if muster has replaced that server', async () => {
@@ -81,44 +73,4 @@ it('a machine counts as removed only if an operator removed it, and no machine h
     { name: 'reused, and failed', why: 'dead' },
   ] as const
   expect(removedMachines(departed, [{ name: 'reused' }])).toEqual(['removed', 'revoked'])
-})
-
-it.each([
-  ['`node remove` needs --allow-unchecked', 'remove', false, { isUnknown: true }],
-  ['`node remove` continues if the cluster had no volumes', 'remove', true, null],
-  ['`muster reset` continues', 'reset', false, null],
-] as const)('if no server can read the volumes, %s', async (_, kind, hadNoVolumes, expected) => {
-  const context = {
-    settings: () => ({ distribution: 'k3s' }),
-    status: () => ({ self: { id: 'a' }, nodes: [] }),
-    driver: { plan: () => ({ settings: { distribution: 'k3s' }, datastore: { clusterId: '1' } }) },
-  }
-  const { signal } = new AbortController()
-  const veto = await departureVeto(
-    context as never,
-    { lastSeen: null, hadNoVolumes },
-    { kind, node: 'b' as never },
-    signal,
-  )
-  expect(veto && { isUnknown: veto.isUnknown }).toEqual(expected)
-})
-
-it('if no server can read the volumes, a server stays if it was last known to have the only backup of a deleted claim', async () => {
-  const { world, server, deleteClaim } = await clusterWithApp('d', { offSiteLocations: [] })
-  await deleteClaim()
-  const inventory = readInventory(server.api)
-  await world.run(MINUTE)
-
-  const context = {
-    settings: () => ({ distribution: 'k3s' }),
-    status: () => ({ self: { id: 'b' }, nodes: [] }),
-  }
-  const volumes = { lastSeen: { ...(await inventory), view: server.view() }, hadNoVolumes: false }
-  const { signal } = new AbortController()
-  expect(
-    await departureVeto(context as never, volumes, { kind: 'reset', node: 'a' as never }, signal),
-  ).toMatchObject({
-    isUnknown: true,
-    message: expect.stringContaining('a stores the last backup of the deleted claim shop/till'),
-  })
 })

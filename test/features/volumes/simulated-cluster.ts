@@ -3,10 +3,7 @@ import { randomFrom } from '../../../sim/engine/random.ts'
 import { ClaimDeletion } from '../../../sim/volumes/claim-deletion.ts'
 import { SimulatedServer } from '../../../sim/volumes/server.ts'
 import { FULL_BYTES, Host, MINUTE, World } from '../../../sim/volumes/world.ts'
-import {
-  backupsNeedingDisk,
-  deletedVolumeProblems,
-} from '../../../src/features/volumes/core/deleted-volumes.ts'
+import { deletedVolumeProblems } from '../../../src/features/volumes/core/deleted-volumes.ts'
 import { volumeProblems } from '../../../src/features/volumes/core/problems.ts'
 import type { ClusterView } from '../../../src/features/volumes/core/record.ts'
 import { defined } from '../../defined.ts'
@@ -46,7 +43,5 @@ export async function clusterWithApp(machine: string, view: Partial<ClusterView>
       ...volumeProblems(scheduler.volumes ?? [], server.view()),
       ...deletedVolumeProblems(scheduler.deleted, server.view()),
     ],
-    protectedMachines: () =>
-      [...'abcd'].filter((id) => backupsNeedingDisk(id, scheduler.deleted, server.view())),
   }
 }

@@ -167,7 +167,7 @@ describe('a command for an older daemon', () => {
 
   it('keeps --allow-unchecked for a reset if the daemon cannot drain', async () => {
     const { client, requests } = await startOlderDaemon(['drain'])
-    expect(await client.reset(true, 'poll')).toEqual(acceptedAnswer('done'))
+    expect(await client.reset({ allowUnchecked: true, drain: 'poll' })).toEqual(acceptedAnswer('done'))
     expect(requests).toEqual([['drain', 'allowUnchecked'], ['allowUnchecked']])
   })
 

@@ -102,6 +102,19 @@ describe('the removal of a reachable machine', () => {
     expect(steps).toEqual(['drain', 'remove'])
   })
 
+  it('tells the command whether the machine has returned to service since the last request', async () => {
+    const { remove, finishDrain } = await departingAgent()
+    const execute = async (drainId: string) => acceptedAnswer(drainId)
+    const drainId = async (mode: PlannedDeparture['mode']) => (await remove({ mode, execute })).message
+    finishDrain()
+    const skipped = await drainId('skip')
+    const first = await drainId('wait')
+    expect([skipped === first, (await drainId('wait')) === first]).toEqual([false, true])
+
+    await vi.advanceTimersByTimeAsync(30_000)
+    expect(await drainId('wait')).not.toBe(first)
+  })
+
   it('goes ahead after a minute for a client that does not poll, and names the blocker', async () => {
     const { remove } = await departingAgent()
     const began = performance.now()
@@ -222,7 +235,7 @@ describe('a machine that is asked to drain itself', () => {
     )
     await expect(own.handleRequest({ action: 'hand-over', signed }, otherAgent)).rejects.toThrow(refusal)
     cluster.signedFor = [member]
-    expect(await own.handleRequest({ action: 'hand-over', signed }, otherAgent)).toEqual({
+    expect(await own.handleRequest({ action: 'hand-over', signed }, otherAgent)).toMatchObject({
       state: 'ended',
       warnings: [],
     })

@@ -1,12 +1,10 @@
 /**
- * Describes Kubernetes volumes: how a command affects them, for its confirmation prompt or its veto, and how well they
- * are backed up, for the status.
+ * Describes Kubernetes volumes: how a command affects them, for its confirmation prompt, and how well they are backed up,
+ * for the status.
  */
 
 import * as z from 'zod'
 import type { Inferred } from '../../base/inferred.ts'
-import { joinNames } from '../../base/join-names.ts'
-import type { Veto } from '../../membership/vetoes.ts'
 import type { AppWarnings } from '../health.ts'
 
 export const volumeSchema = z.object({
@@ -61,67 +59,6 @@ export function volumeBackupSummary(ages: readonly VolumeAge[]): Pick<AppWarning
   return { saved: { count: backups.length, oldest: backups.slice(0, OLDEST_BACKUPS_MAX) }, protection }
 }
 
-export type Departure = 'remove' | 'revoke' | 'replace' | 'reset' | 'erase'
-
-const RESTORE_ELSEWHERE_TEXT =
-  'their apps are down until you restore them on another machine, with `muster volume restore`'
-const CONSEQUENCES: Readonly<Record<Departure, string>> = {
-  remove: RESTORE_ELSEWHERE_TEXT,
-  revoke: RESTORE_ELSEWHERE_TEXT,
-  replace: 'their apps expect them on the new machine, which has them only if it has the old disk',
-  reset: 'their apps are down until the machine rejoins under the same name',
-  erase: 'they are erased with it',
-}
-
-/** Returns warnings about the volumes that exist only on a machine that is about to leave the cluster. */
-export function volumeDepartureWarnings(
-  volumes: readonly Volume[],
-  machine: string,
-  departure: Departure,
-): string[] {
-  const localVolumes = volumes.filter((volume) => volume.machine === machine)
-  const lastReplicaVolumes = volumes.filter(
-    ({ replicas = [] }) => replicas.length > 0 && replicas.every((replica) => replica === machine),
-  )
-
-  return [
-    ...formatVolumeList(
-      `Only ${machine} has these volumes. Unless \`muster volume move\` takes them off first, ${CONSEQUENCES[departure]}:`,
-      localVolumes,
-      false,
-    ),
-    ...formatVolumeList(
-      `Only ${machine} has a good replica of these Longhorn volumes:`,
-      lastReplicaVolumes,
-      false,
-    ),
-  ]
-}
-
-/** Vetoes taking `machine` down if no other live machine has a healthy replica of one of its volumes. */
-export function lastReplicaVeto(
-  volumes: readonly Volume[],
-  machine: string,
-  liveMachines: readonly string[],
-): Veto | null {
-  // The joined names equal `machine` only if it is the one live machine with a replica.
-  const lastReplicaVolumes = volumes.filter(
-    ({ replicas = [] }) => liveMachines.filter((name) => replicas.includes(name)).join() === machine,
-  )
-  if (lastReplicaVolumes.length === 0) return null
-
-  return {
-    message: `${machine} has the last good replica of ${joinNames(lastReplicaVolumes.map(({ claim, name }) => claim ?? name))}`,
-    hint: `wait until Longhorn has rebuilt another replica. To move the replicas off this machine, run \`kubectl -n longhorn-system patch nodes.longhorn.io ${machine} --type merge -p '{"spec":{"allowScheduling":false,"evictionRequested":true}}'\`. If a volume is no longer needed, delete its claim`,
-  }
-}
-
-export const unknownVolumesVeto = (machine: string): Veto => ({
-  isUnknown: true,
-  message: `Kubernetes does not answer, so muster cannot check whether ${machine} has the only copy of a volume`,
-  hint: 'try again when `muster status` shows a ready server',
-})
-
 export function volumeRestoreWarnings(volumes: readonly Volume[], backupAt: number): string[] {
   const olderVolumes = volumes.filter(({ createdAt }) => createdAt <= backupAt)
   const newerVolumes = volumes.filter(({ createdAt }) => createdAt > backupAt)
@@ -130,12 +67,10 @@ export function volumeRestoreWarnings(volumes: readonly Volume[], backupAt: numb
     ...formatVolumeList(
       'These volumes keep the data that they have now, until you run `muster volume restore`:',
       olderVolumes,
-      true,
     ),
     ...formatVolumeList(
       'These volumes are newer than the backup, or were restored or moved since. Their data stays, but an app may no longer use it:',
       newerVolumes,
-      true,
     ),
     'A volume that was deleted since the backup comes back without its data. On new machines, muster restores each volume that has a backup.',
   ]
@@ -147,10 +82,10 @@ function backupText(ageMs: number | undefined): string {
   return `backup ${minutes < 120 ? `${minutes} min` : `${Math.round(minutes / 60)} h`} old`
 }
 
-function formatVolumeList(heading: string, volumes: readonly Volume[], withMachine: boolean): string[] {
+function formatVolumeList(heading: string, volumes: readonly Volume[]): string[] {
   if (volumes.length === 0) return []
   const lines = volumes.slice(0, LISTED_VOLUMES_MAX).map(({ name, claim, machine, path, backupAgeMs }) => {
-    const machineText = withMachine && machine !== null ? ` on ${machine}` : ''
+    const machineText = machine === null ? '' : ` on ${machine}`
     return `  ${claim ?? name}${machineText}${path === null ? '' : `: ${path}`} (${backupText(backupAgeMs)})`
   })
 

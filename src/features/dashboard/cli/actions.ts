@@ -71,9 +71,9 @@ const buildAction = ({
     return {
       question: [
         question?.(...argValues) ?? (await evaluateWarning(warning, argValues, options, context)) ?? [],
-        // Describe the effects of removing the machine. `allowUnchecked` keeps an inconclusive data loss check from
-        // throwing here, so that the user reaches the confirmation form and can choose to override the check.
-        await departureEffects(departure, argValues, { ...options, allowUnchecked: true }, context),
+        // Describe the effects of removing the machine. `acceptDataLoss` keeps the check of its data from throwing here,
+        // so that the user reaches the confirmation form and can choose to override the check.
+        await departureEffects(departure, argValues, { ...options, acceptDataLoss: true }, context),
       ].flat(),
       execute: (executeOptions, status) =>
         confirmAndSend(
@@ -83,6 +83,7 @@ const buildAction = ({
             ...executeOptions,
             basis: basisFromStatus(status, command(argValues, chosenFlags)),
             allowUnchecked: chosenFlags.has('allow-unchecked'),
+            acceptDataLoss: chosenFlags.has('accept-data-loss'),
             skipDrain: chosenFlags.has('skip-drain'),
           },
           context,

@@ -14,6 +14,7 @@ import {
 } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import {
+  ACCEPT_DATA_LOSS_HELP,
   ALLOW_UNCHECKED_HELP,
   fetchDepartureWarnings,
   previewDeparture,
@@ -26,16 +27,17 @@ import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { supportsField } from '../../../core/base/levels.ts'
 import { oldResetReason } from '../../../core/old-formats/plan.ts'
-import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
+import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { FACTORY_RESET_ROUTES } from '../api.ts'
 
 const HELP = `
 The machine is drained and leaves the cluster as with \`muster node remove\`. A server can leave only while the other
-servers form a healthy majority. The machine then reboots, ERASES ITS DATA including all volumes and backups, and joins
-as a new agent.
+servers form a healthy majority. The machine then reboots, ERASES ITS DATA, and joins as a new agent. Its operating system
+and cloud-config are kept.
 
-Its operating system and cloud-config are kept. The command lists the affected volumes and asks for confirmation first.
+First, muster backs up the machine's volumes, and hands the backups that it stores over to the servers that stay. If that
+is impossible, the command stops and names the data that would be lost.
 
 Factory reset works with muster's own image and with Kairos. To reset an unreachable machine, select the reset entry in
 its boot menu.
@@ -51,6 +53,7 @@ export function addNodeReset(node: CliCommand, context: Context): void {
       'Performs a factory reset: the machine leaves the cluster, erases its data, and joins as a new node.',
     )
     .argument('<node>', 'a machine name or ID prefix')
+    .option('--accept-data-loss', ACCEPT_DATA_LOSS_HELP)
     .option('--allow-unchecked', ALLOW_UNCHECKED_HELP)
     .option('--skip-drain', SKIP_DRAIN_HELP)
     .addHelpText('after', HELP)
@@ -77,17 +80,16 @@ async function reset(nodeArg: string, options: CommandOptions, context: Context)
   // Without a reset ID, this is a dry run, which finds out whether and how the machine can be reset.
   const { way: method } = await prepare(machine, null, client)
   if (options.yes !== true) await beforeDeparture(client, name, context)
-  const volumes = await previewDeparture(client, status, 'erase', machine, options.allowUnchecked)
-  if (volumes.length === 0 && hasKubernetes(status)) {
-    volumes.push('Kubernetes reports no volumes that are stored only on this machine.')
-  }
-  const effects = [...volumes, ...(await fetchDepartureWarnings(client, [id]))]
+  const effects = [
+    ...(await previewDeparture(client, status, 'erase', machine, options)),
+    ...(await fetchDepartureWarnings(client, [id])),
+  ]
 
   if (options.yes === true) {
     for (const line of effects) context.printNote(line)
   } else {
     const question = [
-      `${name} (${role}) leaves the cluster permanently, and ALL ITS DATA IS ERASED, including its backups. Then it joins as a new agent.`,
+      `${name} (${role}) leaves the cluster permanently, and ALL ITS DATA IS ERASED. Then it joins as a new agent.`,
       ...(method === 'kairos' ? ['Kairos also goes back to the system in its recovery slot.'] : []),
       ...(role === 'server' && serverCount <= 3
         ? ['Until another machine is a server, the cluster cannot tolerate a server failure.']

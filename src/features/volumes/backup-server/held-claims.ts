@@ -5,7 +5,7 @@
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { awaitsFinalBackup, heldClaimHint } from '../core/claims.ts'
 import { selectBackupServer } from '../core/jobs.ts'
-import type { LocalVolume, StoredVolumeRequest } from '../core/record.ts'
+import type { ClusterView, LocalVolume, StoredVolumeRequest } from '../core/record.ts'
 import { readClaims, setHeld } from '../kubernetes/claims.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { podsUsing, scheduledPodNames } from '../kubernetes/pods.ts'
@@ -109,22 +109,27 @@ async function requestFinalBackup(
     await server.call(peer, 'wake', null, signal)
   }
 
-  const order: StoredVolumeRequest = {
-    id,
-    kind: 'save',
-    isFinal: true,
-    step: 'ordered',
-    by: executorId,
-    at: view.now,
-    cluster: view.cluster,
-    to: volume.machine,
-    snapshot: null,
-    object: volume.object,
-    progress: 'beginning',
-  }
-
+  const order = { ...buildSaveOrder(id, executorId, volume, view), isFinal: true }
   await changeRecord(server, volume, (record) =>
     record.order === null && awaitsFinalBackup({ ...volume, record }, id, view) ? { order } : {},
   )
   wakeServers(server)
 }
+
+export const buildSaveOrder = (
+  id: string,
+  executorId: string,
+  volume: LocalVolume,
+  view: ClusterView,
+): StoredVolumeRequest => ({
+  id,
+  kind: 'save',
+  step: 'ordered',
+  by: executorId,
+  at: view.now,
+  cluster: view.cluster,
+  to: volume.machine,
+  snapshot: null,
+  object: volume.object,
+  progress: 'beginning',
+})

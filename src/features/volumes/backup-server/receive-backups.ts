@@ -16,16 +16,24 @@ import {
   readableSnapshotsOf,
   withPruneOnFullDisk,
 } from './repositories.ts'
-import type { Scheduler, SchedulerOptions } from './scheduler.ts'
 
 /** How long a routine copy waits for this server's repository. A handover waits for as long as it takes. */
 const BUSY_TIMEOUT_MS = 30_000
 
+interface RepositoryLocks {
+  withRepository<T>(
+    claim: string,
+    waitMs: number,
+    signal: AbortSignal,
+    run: (signal: AbortSignal) => Promise<T>,
+  ): Promise<T>
+}
+
 /** Handles another server's request to fetch backups. */
 export const replicateHandler =
   (
-    scheduler: Pick<Scheduler, 'withRepository'>,
-    withServer: SchedulerOptions['withServer'],
+    scheduler: RepositoryLocks,
+    withServer: <T>(use: (server: BackupServer) => Promise<T>) => Promise<T>,
   ): CallHandlers['replicate'] =>
   (request, callerSignal) => {
     const { claim, isHandover, isUrgent } = request

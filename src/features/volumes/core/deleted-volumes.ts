@@ -26,7 +26,7 @@ export interface DeletedVolume {
   readonly isRetained: boolean
 }
 
-/** The maximum number of volumes in the status, or in one refusal. */
+/** The maximum number of volumes in the status. */
 const LISTED_VOLUMES_MAX = 16
 
 /**
@@ -122,27 +122,4 @@ export function deletedVolumeProblems(deleted: readonly DeletedVolume[], view: C
     })
   }
   return [...byClaim.values()].slice(0, LISTED_VOLUMES_MAX)
-}
-
-/** Returns why the machine with the ID `node` must stay for the last backups of deleted claims, or null. */
-export function backupsNeedingDisk(
-  node: string,
-  deleted: readonly DeletedVolume[],
-  view: ClusterView,
-): Reason | null {
-  const dependentVolumes = deleted
-    .filter(({ record }) => backupServer(record, view)?.id === node && dependsOnServer(record, view))
-    .slice(0, LISTED_VOLUMES_MAX)
-  const [first] = dependentVolumes
-  if (first === undefined) return null
-
-  const moreText = dependentVolumes.length > 1 ? `, and ${dependentVolumes.length - 1} more such backups` : ''
-  const locations = missingLocations(first.record, view)
-  const missing = locations.length > 0 ? `is missing from ${joinNames(locations)}` : 'has no other copy'
-  const fix =
-    locations.length > 0 ? notCopiedReason(first.record, view).hint : 'configure an off-site folder or bucket'
-  return {
-    message: `${backupServerName(first.record, view)} stores the last backup of the deleted claim ${first.claim}, which ${missing}${moreText}`,
-    hint: `${fix.slice(0, 1_000)}, and wait until muster has copied the backup. ${discardHint(dependentVolumes)}`,
-  }
 }

@@ -2,29 +2,25 @@
 
 import { Readable } from 'node:stream'
 import { beforeEach, expect, it } from 'vitest'
-import type { NodeId } from '../../../src/core/base/ids.ts'
 import { oldResetReason } from '../../../src/core/old-formats/plan.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
-import { acceptedAnswer } from '../../../src/core/plan/commands.ts'
 import { longhornFeature } from '../../../src/features/longhorn/feature.ts'
 import { connectToDaemon } from '../../../src/host/api/client.ts'
 import type { ApiIssuer } from '../../../src/host/api/request-schemas.ts'
-import type { Feature, FeatureContext } from '../../../src/host/daemon/feature.ts'
-import { refusalToLeave, requireRebootAllowed, sendThroughFeatures } from '../../../src/host/daemon/vetoes.ts'
-import { DrainError } from '../../../src/host/distribution/node-drainer.ts'
+import type { FeatureContext } from '../../../src/host/daemon/feature.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { run } from '../../cli/run.ts'
 import { node } from '../../host/api/fixtures.ts'
+import { guardDepartures } from '../../host/departure/guarded-daemon.ts'
 
 const lab = useDaemon()
-const RACK_2 = node(1).id as NodeId
 const REMOVE = { verb: 'remove', node: 'rack-2' } as const
 const ERASE = { ...REMOVE, reset: '0123abcd' }
 const REPLACE = { verb: 'replace', old: 'rack-2', new: 'rack-4' } as const
 
 let answers: Record<string, unknown[]>
-let sent: Command[]
-let features: Feature[]
+let sent: unknown[]
+let lock: object | null
 
 const replicasOn = (...replicas: string[]) => {
   answers.volumes = [{ name: 'pvc-1', claim: 'shop/till', machine: null, path: null, createdAt: 0, replicas }]
@@ -35,27 +31,19 @@ const post = (command: Command, more: Partial<ApiIssuer> = {}) =>
 beforeEach(async () => {
   const { daemon } = lab()
   answers = {}
-  sent = []
+  lock = null
   daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, kind: 'k3s' } }
   daemon.askPeer = async (_, { about }) => Readable.from(answers[about] ?? expect.unreachable())
-  const driver = {
-    plan: () => null,
-    targetsOf: () => [RACK_2],
-    command: async (command: Command) => acceptedAnswer(String(sent.push(command))),
-  }
   const longhorn = longhornFeature({
     self: node(0).id,
-    driver,
+    driver: { plan: () => ({ act: lock }) },
     ask: daemon.askPeer,
     status: () => daemon.current,
     members: () => daemon.current.nodes,
     settings: () => ({ distribution: 'k3s' }),
     datastore: { observedState: () => ({ running: false }) },
   } as unknown as FeatureContext)
-  features = [{}, longhorn]
-  daemon.order = (command, by) => sendThroughFeatures(features, driver, command, by)
-  daemon.checkDeparture = async (request) =>
-    (await refusalToLeave(features, request, request.allowUnchecked)) ?? acceptedAnswer('')
+  sent = guardDepartures(daemon, [{}, longhorn]).executed
   await lab().start()
   return () => longhorn.stop?.()
 })
@@ -105,10 +93,20 @@ it('a machine with a volume’s last Longhorn replica can be revoked, and can al
   expect([(await post(REMOVE)).ok, (await post(ERASE)).ok]).toEqual([true, false])
 })
 
-it('if a safety check such as the one for Longhorn replicas throws an exception, both removing and rebooting the machine are refused', async () => {
-  features = [{ veto: () => Promise.reject(new Error('disk error')) }]
-  expect(await post(REMOVE)).toMatchObject({ ok: false, message: expect.stringContaining('disk error') })
-  await expect(requireRebootAllowed(features, RACK_2, new AbortController().signal)).rejects.toThrow(
-    DrainError,
-  )
+it('a replica counts only on a reachable machine that is not being removed', async () => {
+  const { daemon } = lab()
+  replicasOn('rack-2', 'rack-3')
+  lock = { kind: 'remove', node: node(2).id, why: 'removed' }
+  expect((await post(REMOVE)).ok).toBe(false)
+  lock = { ...lock, why: 'demoted' }
+  expect((await post(REMOVE)).ok).toBe(true)
+  daemon.current = { ...daemon.current, nodes: [node(0), node(1), node(2, { alive: false })] }
+  expect((await post(REMOVE)).ok).toBe(false)
+})
+
+it('a server with a volume’s last replica can be demoted, and a machine without a replica can be removed', async () => {
+  replicasOn('rack-2')
+  expect((await post({ verb: 'demote', node: 'rack-2' })).ok).toBe(true)
+  replicasOn('removed-long-ago')
+  expect((await post(REMOVE)).ok).toBe(true)
 })

@@ -1,0 +1,262 @@
+/**
+ * Reads what a leaving machine stores, and does the work that core/departure.ts asks for: a last backup of each volume,
+ * and then the handover of each repository (rule 33 of docs/protocol.md).
+ */
+import { randomUUID } from 'node:crypto'
+import * as z from 'zod'
+import type { DepartingData, Departure } from '../../../core/membership/departure-data.ts'
+import { listObjects } from '../../../host/distribution/kubernetes/objects.ts'
+import { section, text } from '../../../host/distribution/kubernetes/schemas.ts'
+import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
+import { OlderReleaseError } from '../calls.ts'
+import {
+  type DepartureState,
+  type Handover,
+  type LastBackup,
+  NO_WORK,
+  planDeparture,
+  recordsOfClaim,
+  stayingServers,
+} from '../core/departure.ts'
+import { selectBackupServer } from '../core/jobs.ts'
+import type { NamedReason } from '../core/listing.ts'
+import { type LocalVolume, type Machine, type Reason, wholeObjectSchema } from '../core/record.ts'
+import {
+  backupsMissingFrom,
+  rankServers,
+  SERVER_COPIES,
+  serversWithNewestBackup,
+} from '../core/server-copies.ts'
+import type { LocatedSnapshot } from '../core/snapshots.ts'
+import { toErrorReason, VolumeError } from '../errors.ts'
+import { type Inventory, readInventory } from '../kubernetes/inventory.ts'
+import { podsUsing, scheduledPodNames } from '../kubernetes/pods.ts'
+import { changeRecord, existingKey, readRecords } from '../kubernetes/records.ts'
+import { type BackupServer, type JobContext, requireAliveMachine, wakeServers } from './backup-server.ts'
+import { transferTimeoutMs, withDeadline } from './deadlines.ts'
+import { findBackups } from './find-backups.ts'
+import { buildSaveOrder } from './held-claims.ts'
+import { withSnapshotsOf } from './second-copy.ts'
+
+export interface DepartureServer extends BackupServer {
+  /** Lists the paths of the set-aside and unclaimed directories on a machine. */
+  listDirectories(machine: Machine): Promise<string[]>
+}
+
+/** Work can cause more work, for example if a scheduled backup lands on the leaving server meanwhile. */
+const ROUNDS_MAX = 3
+const ORDER_POLL_INTERVAL_MS = 1_000
+
+export async function describeDepartingVolumes(
+  server: DepartureServer,
+  departure: Departure,
+  signal: AbortSignal,
+): Promise<DepartingData[]> {
+  return planDeparture(await readState(server, departure, signal), NO_WORK).data
+}
+
+export async function saveDepartingVolumes(
+  server: DepartureServer,
+  departure: Departure,
+  job: JobContext,
+): Promise<DepartingData[]> {
+  const lastBackups = new Map<string, LastBackup>()
+  const handovers = new Map<string, Handover>()
+
+  for (let round = 0; ; round++) {
+    const state = await readState(server, departure, job.signal)
+    const { data, toBackUp, toHandOver } = planDeparture(state, { lastBackups, handovers })
+    if (toHandOver.length === 0 || round === ROUNDS_MAX) return data
+
+    for (const volume of toBackUp) {
+      const making = withDeadline(server, transferTimeoutMs(volume), job.signal, (signal) =>
+        makeLastBackup(server, volume, state, { ...job, signal }),
+      )
+      lastBackups.set(volume.name, await making.catch(toErrorReason))
+      job.signal.throwIfAborted()
+    }
+
+    for (const claim of toHandOver) handovers.set(claim, await handOver(server, claim, state, job))
+  }
+}
+
+async function readState(
+  server: DepartureServer,
+  departure: Departure,
+  signal: AbortSignal,
+): Promise<DepartureState> {
+  const { api, view } = server
+  const { kind, node, name, isReachable } = departure
+  const machine = isReachable ? view().machines.find(({ id }) => id === node) : undefined
+
+  const listRepositories = (leaving: Machine): Promise<readonly string[] | Reason> =>
+    server.call(leaving, 'repositories', null, signal).catch(async (error: unknown) =>
+      // A cluster that has never had a backup key has no repositories.
+      error instanceof OlderReleaseError && (await existingKey(api)) === null ? [] : toErrorReason(error),
+    )
+
+  const repositories = machine ? await listRepositories(machine) : []
+  const directories =
+    machine && kind === 'erase' ? await server.listDirectories(machine).catch(toErrorReason) : []
+  const inventory = await readInventory(api)
+
+  const pods = new Map<string, string>()
+  for (const { claim } of inventory.volumes.filter((volume) => volume.machine === name)) {
+    const [pod] = scheduledPodNames(await podsUsing(api, claim))
+    if (pod !== undefined) pods.set(claim, pod)
+  }
+
+  const unsupported = await readUnsupportedVolumes(server, name, inventory)
+  return { ...inventory, departure, view: view(), unsupported, pods, repositories, directories }
+}
+
+const reclaimPolicySchema = z.object({
+  spec: section({ persistentVolumeReclaimPolicy: text }),
+  status: section({ phase: text }),
+})
+
+/** Lists a machine's PersistentVolumes that muster cannot back up, except for those that are empty or being deleted. */
+async function readUnsupportedVolumes(
+  { api }: BackupServer,
+  machine: string,
+  { skippedVolumes }: Inventory,
+): Promise<NamedReason[]> {
+  if (skippedVolumes.length === 0) return []
+
+  return (await listObjects(api, '/api/v1/persistentvolumes', wholeObjectSchema)).flatMap((object) => {
+    const volume = persistentVolumeSchema.parse(object)
+    const { spec, status } = reclaimPolicySchema.parse(object)
+    const skipped = skippedVolumes.find(({ name }) => name === volume.name || name === volume.claim)
+    const isDeleted = skipped?.name === volume.name && spec.persistentVolumeReclaimPolicy === 'Delete'
+    return skipped && volume.machine === machine && status.phase !== 'Available' && !isDeleted ? skipped : []
+  })
+}
+
+/** Has a server that stays back up the volume, and waits for the result. */
+async function makeLastBackup(
+  server: BackupServer,
+  volume: LocalVolume,
+  state: DepartureState,
+  { signal, report }: JobContext,
+): Promise<LastBackup> {
+  const { api, clock } = server
+  const { claim, name } = volume
+  const id = randomUUID()
+  const readRecord = async () => (await readRecords(api)).find((record) => record.volume === name)
+
+  report(`making the last backup of ${claim}`)
+  while ((await readRecord())?.order?.kind === 'save') await clock.sleep(ORDER_POLL_INTERVAL_MS, signal)
+
+  const view = server.view()
+  const executor =
+    selectBackupServer(volume, { ...view, machines: stayingServers({ ...state, view }) }) ??
+    selectBackupServer(volume, view)
+  if (executor === null) throw new VolumeError('no server is ready to back it up', 'see `muster status`')
+
+  // If the drain has left a pod running, back up as usual. That is the best backup for an operator who goes on anyway.
+  const [pod = null] = scheduledPodNames(await podsUsing(api, claim))
+  const order = { ...buildSaveOrder(id, executor.id, volume, view), isFinal: pod === null }
+  await server.call(executor, 'wake', null, signal)
+  await changeRecord(server, volume, (record) =>
+    record.order === null && record.outcome?.id !== id ? { order } : {},
+  )
+  wakeServers(server)
+
+  for (;;) {
+    const record = await readRecord()
+    if (record?.outcome?.id === id) {
+      const { ok, message, hint } = record.outcome
+      return ok && record.backup ? { at: record.backup.at, pod } : { message, hint }
+    }
+    if (record?.order?.id !== id) {
+      throw new VolumeError('another job took the place of its last backup', 'run the command again')
+    }
+    report(`making the last backup of ${claim}: ${record.order.progress}`)
+    await clock.sleep(ORDER_POLL_INTERVAL_MS, signal)
+  }
+}
+
+/** Copies a claim's backups to two servers that stay, which then read all their data back. */
+async function handOver(
+  server: BackupServer,
+  claim: string,
+  state: DepartureState,
+  { signal, report }: JobContext,
+): Promise<Handover> {
+  const leaving = requireAliveMachine(server, state.departure.name)
+  const volume = state.volumes.find((candidate) => candidate.claim === claim)
+  const [record = null] = recordsOfClaim(state, claim)
+  report(`handing over the backups of ${claim}`)
+
+  const stored = await server.call(leaving, 'snapshots', { claim }, signal).catch(toErrorReason)
+  let failure = 'message' in stored ? stored : null
+  const snapshots = 'message' in stored ? null : stored
+  let backups = withSnapshotsOf(
+    leaving,
+    snapshots ?? [],
+    (await findBackups(server, claim, signal, true)).backups,
+  )
+
+  const verifiedIds: string[] = []
+  let completeCount = 0
+  const candidates = stayingServers({ ...state, view: server.view() })
+  for (const target of rankServers(candidates, { record, machine: volume?.machine ?? null }, backups)) {
+    if (completeCount === SERVER_COPIES) break
+    report(`handing over the backups of ${claim} to ${target.name}`)
+    const missing = backupsMissingFrom(target, backups)
+    const request = {
+      claim,
+      missing,
+      template: record?.template,
+      copy: null,
+      isHandover: true,
+      isUrgent: true,
+    }
+
+    try {
+      const result = await withDeadline(
+        server,
+        transferTimeoutMs({ name: claim, claim, record }),
+        signal,
+        (deadline) => server.call(target, 'replicate', request, deadline),
+      )
+      backups = withSnapshotsOf(target, result.snapshots, backups)
+      verifiedIds.push(target.id)
+      if (result.failure === null) completeCount += 1
+      failure ??= result.failure
+    } catch (error) {
+      signal.throwIfAborted()
+      failure ??= toErrorReason(error)
+    }
+  }
+
+  const serverCopies = backups.filter((snapshot) => verifiedIds.includes(snapshot.server))
+  await recordCopies(server, claim, serverCopies)
+
+  const offSite = completeCount > 0 ? [] : (await findBackups(server, claim, signal)).backups
+  return {
+    stored: snapshots,
+    copies: [...serverCopies, ...offSite.filter(({ store }) => store !== 'server')],
+    failure,
+  }
+}
+
+/** Adds the servers that now have the newest backup to the claim's records, so that one of them takes over. */
+async function recordCopies(
+  server: BackupServer,
+  claim: string,
+  copies: readonly LocatedSnapshot[],
+): Promise<void> {
+  for (const record of (await readRecords(server.api)).filter((candidate) => candidate.claim === claim)) {
+    await changeRecord(server, { name: record.volume, claim, record }, (current) => {
+      const at = current.backup?.at
+      const ids = copies
+        .filter((copy) => copy.volume === current.volume && copy.at === at)
+        .map((copy) => copy.server)
+      if (at === undefined || ids.length === 0) return {}
+
+      const knownIds = serversWithNewestBackup(current, server.view()).map(({ id }) => id)
+      return { storedOn: { at, servers: [...new Set([...knownIds, ...ids])] } }
+    })
+  }
+}
