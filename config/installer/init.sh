@@ -4,7 +4,8 @@
 #
 # A disk is blank if its first and last MiB are zeros. The partition table is written last, so an installation that a
 # power failure interrupts leaves the disk blank and starts again. If any disk contains data, nothing is written until
-# the user confirms or lists the machine in --wipe.
+# the user confirms or lists the machine in --wipe. Over the network, a blank machine also waits for confirmation, because
+# the image contains the network token.
 /bin/busybox mkdir -p /proc /sys /dev /tmp
 /bin/busybox --install -s /bin
 export PATH=/bin
@@ -22,7 +23,7 @@ PATIENCE=300
 # this USB stick or server run. The initrd also contains /boot-entry, and the chunk lists /pieces and /ends. Each chunk
 # is a line with offset, size, SHA-256 (0 for zeros) and offset on the USB stick. Units are MiB.
 . /image
-server='' named='' booted_by=''
+server='' named='' booted_by='' boot=$(cat /proc/sys/kernel/random/boot_id)
 for word in $(cat /proc/cmdline); do
 	case $word in
 	muster.server=*) server=${word#*=} ;;
@@ -157,13 +158,23 @@ warn_about_network() {
 	fi
 }
 
-# Tries DHCP on each connected interface until the server is reachable.
+# Prints this machine's MAC addresses and disk serial numbers, by which --wipe and --allow identify the machine.
+hardware_ids() {
+	(set +f; cat /sys/class/net/*/address)
+	for each in $(own_disks); do serial_of "$each"; done
+}
+# Sets `named` to the entries of the server's --wipe that apply to this machine.
+read_named() { named=$(request wipe --post-data "$(hardware_ids)"); }
+
+# Tries DHCP on each connected interface until the server is reachable. The server recognizes the machine by its entry in
+# the ARP table, so the boot interface goes first, and no interface answers for the address of another.
 connect() {
+	echo 1 >/proc/sys/net/ipv4/conf/all/arp_ignore
 	for try in 1 2 3 4 5 6 7 8 9 10; do
-		for path in $(set +f; echo /sys/class/net/*); do
+		for path in $(set +f; grep -lx "$card" /sys/class/net/*/address | sed 's,/address$,,'; echo /sys/class/net/*); do
 			[ -e "$path/device" ] && [ "$(cat "$path/carrier" 2>/dev/null)" = 1 ] || continue
 			udhcpc -i "${path##*/}" -n -q -t 4 -T 2 -s /lease >/dev/null 2>&1 || continue
-			named=$(request wipe) && return 0
+			read_named && return 0
 		done
 		sleep 2
 	done
@@ -430,7 +441,7 @@ ask_server() {
 		tell "$state" "$why"
 		start_again
 	done
-	boot=$(cat /proc/sys/kernel/random/boot_id) told='' known_then="$named $(own_disks)" end=$(($(seconds) + PATIENCE))
+	told='' known_then="$named $(own_disks)" end=$(($(seconds) + PATIENCE))
 	while [ "$state" != declined ] && [ "$(seconds)" -lt "$end" ]; do
 		answer=nobody
 		[ "$state" != asks ] || answer=$(request "questions/$card/$boot" --post-data "$question")
@@ -454,7 +465,7 @@ ask_server() {
 		*) told='' ;;
 		esac
 		sleep 3
-		named=$(request wipe)
+		read_named
 		[ "$known_then" != "$named $(own_disks)" ] || continue
 		known_then="$named $(own_disks)"
 		choose && return
@@ -466,11 +477,38 @@ ask_server() {
 	start_again
 }
 
+# Whether the server gives this machine the image. Tells the user what to do if not. There is no timeout, because a
+# blank machine has no other system to boot.
+shown_access=''
+has_access() {
+	access=$(request "access/$card/$boot" --post-data "$(hardware_ids)")
+	[ "$access" != yes ] || return 0
+	[ "$access" != "$shown_access" ] || return 1
+	shown_access=$access
+	allow="To install on $(about "$disk"), run \`muster image serve\` again with --allow $card"
+	case $access in
+	wait) tell waits "Ready to install on $(about "$disk"). Confirm $card where \`muster image serve\` runs." ;;
+	no) tell declined "Nothing was written, because the answer was no. $allow" ;;
+	nobody) tell asks "Nothing was written, because this machine is not confirmed. $allow" ;;
+	esac
+	return 1
+}
+
+# Sets `disk` to a disk that may be written, and asks the user if necessary. Reboots if there is nothing to install.
+settle_disk() {
+	! choose || return 0
+	if [ "$state" = installed ] && boot_next; then
+		tell installed "This system is on $(about "$disk") already, and boots now."
+		start_again
+	fi
+	if [ -n "$server" ]; then ask_server; else ask_at_screen; fi
+}
+
 # fetch WHERE SIZE SHA256 PLACE: saves a chunk of the image as /piece, and verifies its checksum.
 fetch() {
 	for try in 1 2 3 4 5; do
 		if [ -n "$server" ]; then
-			timeout 300 wget -q -O /piece "$server/image/$image_id/$1/$2" 2>/dev/null
+			timeout 300 wget -q -O /piece "$server/image/$image_id/$1/$2/$boot" 2>/dev/null
 		else
 			dd if="$stick" of=/piece bs=$MIB skip="$4" count="$2" 2>/dev/null
 		fi
@@ -546,13 +584,14 @@ else
 fi
 wait_for_disks
 warn_about_network
-if ! choose; then
-	if [ "$state" = installed ] && boot_next; then
-		tell installed "This system is on $(about "$disk") already, and boots now."
-		start_again
-	fi
-	if [ -n "$server" ]; then ask_server; else ask_at_screen; fi
-fi
+[ -z "$server" ] || read_named
+settle_disk
+# The disks may change during the wait, so the choice is made again.
+until [ -z "$server" ] || has_access; do
+	sleep 3
+	read_named
+	settle_disk
+done
 
 tell writing "Installing on $(about "$disk")..."
 is_blank "$disk" || make_blank "$disk" || fail "$(about "$disk") cannot be written."

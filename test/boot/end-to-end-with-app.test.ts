@@ -100,6 +100,8 @@ function runScenario(program: string, archives: string): void {
         devices,
       })
       await machine.powerOn()
+      await machine.waitForOutput('where `muster image serve` runs')
+      await serving.answer('Install this machine, and give it the token?', 'y')
       await serving.until('Installed.')
       await serving.until('muster --cluster shop-12 status')
       expect(await serving.end()).toBe(0)

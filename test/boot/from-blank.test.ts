@@ -79,7 +79,7 @@ async function publish(root: string): Promise<string> {
 it(
   'machines installed over the network form a cluster whose shared address still responds after a power cut and an OS upgrade',
   async () => {
-    await using laptop = await lan.serve(image)
+    await using laptop = await lan.serve(image, '--allow-any-blank')
     await using running = new AsyncDisposableStack()
     const machines = new Map<string, QemuMachine>()
     onTestFailed(() => {

@@ -164,7 +164,7 @@ async function switchedOn(lan: InstallLan, disk: string, devices: readonly strin
 
 it('`image serve` installs the OS on BIOS and UEFI machines in a LAN that already has a DHCP server', async () => {
   await using lan = await InstallLan.of(directory, 3)
-  await using laptop = await lan.serve(image)
+  await using laptop = await lan.serve(image, '--allow-any-blank')
   const disk = await zeros('empty', '2G')
   const outputFor = (number: number): string =>
     laptop.text
@@ -192,6 +192,19 @@ it('`image serve` installs the OS on BIOS and UEFI machines in a LAN that alread
       /is requesting a network boot[\s\S]*Installing on vda[\s\S]* 9\d %[\s\S]*Installed\./,
     )
   expect(outputFor(3)).toContain('has a CPU or firmware type that the image does not support')
+})
+
+it('`image serve` installs a rack of blank machines after one confirmation', async () => {
+  await using lan = await InstallLan.of(directory, 2)
+  await using laptop = await lan.serveAtTerminal(image)
+  const disk = await zeros('rack', '2G')
+  await using first = await switchedOn(lan, disk, lan.machine(1, 'BIOS'))
+  await using second = await switchedOn(lan, disk, lan.machine(2, 'BIOS'))
+  for (const machine of [first, second]) await machine.waitForOutput('where `muster image serve` runs')
+  expect(laptop.text).not.toContain('Installing')
+
+  await laptop.answer('Install these 2 machines, and give them the token?', 'y')
+  await Promise.all([first, second].map((machine) => onScreen(machine, 'Installed.')))
 })
 
 it('`image serve` asks before erasing each machine’s disk, and erases only the disk that the user confirms', async () => {
@@ -225,23 +238,29 @@ it('`image serve` asks before erasing each machine’s disk, and erases only the
   expect(laptop.text.split('\n').filter((row) => row.split('52:54:').length > 2)).toEqual([])
 })
 
-it('`image serve --dhcp` installs the OS on machines that have a blank disk or are named with --wipe, and lets other machines boot their existing OS', async () => {
-  await using lan = await InstallLan.of(directory, 3)
+it('`image serve --dhcp` installs the OS only on machines that are named with --allow or --wipe, and lets installed machines boot their existing OS', async () => {
+  await using lan = await InstallLan.of(directory, 4)
   lan.stopDhcp()
   await using laptop = await lan.serve(
     image,
     '--dhcp',
     '--wipe',
     InstallLan.interfaceOf(1).replaceAll(':', '-'),
+    ...['--allow', InstallLan.interfaceOf(2)],
   )
   const earlier = await makeImage('earlier')
   await using named = await switchedOn(lan, image, lan.machine(1, 'BIOS'))
-  await using blank = await switchedOn(lan, await zeros('new', '2G'), lan.machine(2, 'UEFI'))
+  const empty = await zeros('new', '2G')
+  await using blank = await switchedOn(lan, empty, lan.machine(2, 'UEFI'))
+  await using unlisted = await switchedOn(lan, empty, lan.machine(4, 'BIOS'))
   await using member = await switchedOn(lan, earlier, lan.machine(3, 'BIOS'))
   await Promise.all([named, blank, member].map((machine) => onScreen(machine, IS_UP)))
   for (const machine of [named, blank]) expect(machine.console.match(/Installed\./g)).toHaveLength(1)
   expect(member.console).not.toContain('Installing')
   expect(laptop.text).toContain(`--wipe ${InstallLan.interfaceOf(3)}`)
+  await laptop.until(`--allow ${InstallLan.interfaceOf(4)}`)
+  await unlisted.cutPower()
+  expect(await unlisted.isUntouched(empty)).toBe(true)
 })
 
 it('`image stick` writes the installer to a blank USB stick, requires --overwrite for a non-blank stick, and refuses a mounted stick', async () => {

@@ -68,7 +68,7 @@ async function expectInstalled(machine: QemuMachine, output = IS_SECURE): Promis
 
 it('`image serve` installs the OS on a Secure Boot machine in a LAN that already has a DHCP server', async () => {
   await using lan = await InstallLan.of(directory, 1)
-  await using laptop = await lan.serve(image)
+  await using laptop = await lan.serve(image, '--allow-any-blank')
   await using machine = await switchedOn(SECURE_BOOT_PC, lan.nicArguments(1), lan)
   await expectInstalled(machine)
   expect(laptop.text).toMatch(/is loading the signed GRUB[\s\S]*Installed\./)
@@ -78,7 +78,7 @@ it('`image serve` installs the OS on a Secure Boot machine in a LAN that already
 it('`image serve --dhcp` installs the OS on a Secure Boot machine in a LAN that has no other DHCP server', async () => {
   await using lan = await InstallLan.of(directory, 1)
   lan.stopDhcp()
-  await using _ = await lan.serve(image, '--dhcp')
+  await using _ = await lan.serve(image, '--dhcp', '--allow-any-blank')
   await using machine = await switchedOn(SECURE_BOOT_PC, lan.nicArguments(1), lan)
   await expectInstalled(machine)
 })
@@ -107,7 +107,7 @@ it('the installer installs the OS on arm64 Secure Boot machines, both from a USB
   await using first = await switchedOn(board, await stickOf(arm))
   await expectInstalled(first)
   await using lan = await InstallLan.of(directory, 1)
-  await using _ = await lan.serve(arm)
+  await using _ = await lan.serve(arm, '--allow-any-blank')
   await using second = await switchedOn(board, lan.nicArguments(1), lan)
   await expectInstalled(second)
 })

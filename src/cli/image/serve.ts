@@ -4,6 +4,7 @@ import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { ConfigError, readConfig } from '../../config.ts'
 import type { Machine } from '../../tools/pxe/machines.ts'
+import type { Requester } from '../../tools/pxe/questions.ts'
 import { serveImage } from '../../tools/pxe/serve.ts'
 import type { Context } from '../framework/context.ts'
 import { EXIT } from '../framework/errors.ts'
@@ -11,7 +12,7 @@ import { findInvokingUser } from '../sites/invoking-user.ts'
 import { QuestionLine } from '../terminal/question-line.ts'
 import { jsonText, sanitizeDeep, sanitizeText } from '../terminal/sanitize.ts'
 import { buildRemoteAccess, type ClusterAccess, FirstContext } from './first-context.ts'
-import { addWipeTarget, WIPE_HELP } from './wipe-option.ts'
+import { addAllowTarget, addWipeTarget, WIPE_HELP } from './wipe-option.ts'
 
 interface ServeOptions {
   readonly interface?: string
@@ -19,6 +20,8 @@ interface ServeOptions {
   readonly unsigned?: true
   readonly json?: true
   readonly wipe: readonly string[]
+  readonly allow: readonly string[]
+  readonly allowAnyBlank?: true
 }
 
 const HELP = `
@@ -27,17 +30,18 @@ Machines that already have muster's image boot from their disk instead. Once the
 cluster, you can run \`muster --cluster NAME status\`. Press Ctrl-C to stop serving. If the image sets
 \`remote.rendezvous\`, you can stop as soon as the machines are installed, and let the cluster form at its site.
 
-Only blank disks are installed without confirmation. For any other disk, the command shows its contents and asks whether
-to erase it. If you decline or do not answer within five minutes, the machine boots its existing system. With --json or
-without a terminal there is no prompt, so select such machines with --wipe. --wipe also reinstalls a machine that
-already has muster's image.
+The image contains the token and any Secrets in its manifests, so only machines that you confirm receive it. One question
+lists all waiting machines with blank disks: answer it when all your machines are in the list. For any other disk, the
+command shows its contents and asks whether to erase it. If you decline or do not answer within five minutes, that
+machine boots its existing system.
+
+With --json or without a terminal there is no prompt. List the machines with --allow, or with --wipe if their disks have
+data. --wipe also reinstalls a machine that already has muster's image.
 
 The command requires root and the Debian packages dnsmasq-base and busybox-static. The local firewall must allow UDP
 ports 67, 69 and 4011, and 7949/tcp. The command reports when a firewall or another PXE server prevents machines from
 booting. In that case, use --dhcp, use a USB stick (\`muster image stick\`), or configure your DHCP server with this
 computer as next-server and bios.0 or uefi.efi as the boot file.
-
-While the command runs, anyone on the network can read the image, including the token and any Secrets in its manifests.
 
 Exit codes: 0 stopped by you, 1 failed or stopped during an installation, 2 usage error.
 JSON output has one line for each state change of a machine:
@@ -46,6 +50,7 @@ JSON output has one line for each state change of a machine:
 Examples:
   sudo muster image serve shop-12.img
   sudo muster image serve shop-12.img --interface enp3s0 --dhcp      on an isolated switch
+  sudo muster image serve shop-12.img --allow 52:54:00:12:34:56      installs a blank disk without asking
   sudo muster image serve shop-12.img --wipe 52:54:00:12:34:56       deletes its disk without asking`
 
 export function addImageServe(image: Command, context: Context): void {
@@ -59,6 +64,16 @@ export function addImageServe(image: Command, context: Context): void {
     .option('--interface <name>', 'the network interface to serve on (default: the only wired interface)')
     .option('--dhcp', 'also act as the DHCP server, for a network that has none')
     .option('--unsigned', 'serve an unsigned GRUB if the signed GRUB hangs; requires Secure Boot to be off')
+    .option(
+      '--allow <machine>',
+      'install this machine without confirmation if its disks are blank, identified by MAC address or disk serial number; can be repeated',
+      addAllowTarget,
+      [],
+    )
+    .option(
+      '--allow-any-blank',
+      'install every machine with blank disks without confirmation; anyone on the network can then read the token',
+    )
     .option('--wipe <machine>', WIPE_HELP, addWipeTarget, [])
     .option('--json', 'print one JSON document for each change')
     .addHelpText('after', HELP)
@@ -93,6 +108,8 @@ async function serve(path: string, options: ServeOptions, context: Context): Pro
     isDhcp: options.dhcp === true,
     isUnsigned: options.unsigned === true,
     wipe: options.wipe,
+    allow: options.allow,
+    allowsAnyBlank: options.allowAnyBlank === true,
     signal,
     readCluster: (cloudConfig) => {
       const cluster = readClusterAccess(cloudConfig, printNote)
@@ -112,8 +129,15 @@ async function serve(path: string, options: ServeOptions, context: Context): Pro
     },
     confirmInstall:
       questionLine &&
-      (({ card, address, text }, withdrawn, answer) =>
-        questionLine.ask(formatMachineLine(card, address, text), withdrawn, answer)),
+      ((question, withdrawn, answer) =>
+        questionLine.ask(
+          formatMachineLine(macOf(question), question.address, question.text),
+          withdrawn,
+          answer,
+        )),
+    confirmMachines:
+      questionLine &&
+      ((machines, withdrawn, answer) => questionLine.ask(machinesQuestion(machines), withdrawn, answer)),
     onMember: (member) => firstContext?.onMemberSeen(member),
     onClusterComplete: () =>
       void printAdvice().then(() => printNote('Press Ctrl-C unless you have more machines to install.')),
@@ -153,6 +177,12 @@ export function readClusterAccess(
     return null
   }
 }
+
+/** Prefers the observed MAC address, because any computer can claim the MAC address of one of the user's machines. */
+const macOf = ({ observedMac, card }: Requester): string => observedMac ?? card
+
+const machinesQuestion = (machines: readonly Requester[]): string =>
+  `Waiting: ${machines.map(macOf).join(', ')}. Install ${machines.length === 1 ? 'this machine, and give it' : `these ${machines.length} machines, and give them`} the token?`
 
 /** Prints a line for each change, and for every 10 % of an installation. */
 function progressPrinter(print: (text: string) => void): (machine: Machine) => void {

@@ -1,4 +1,4 @@
-/** Parses `--wipe`, which identifies a machine to overwrite by its MAC address or disk serial number. */
+/** Parses `--wipe` and `--allow`, which identify a machine by its MAC address or disk serial number. */
 import { UsageError } from '../framework/errors.ts'
 
 export const WIPE_HELP =
@@ -12,15 +12,21 @@ const MAC_PATTERN = /^[0-9a-f]{1,2}(:[0-9a-f]{1,2}){5}$/
  */
 const MAC_OTHER_NOTATIONS = /^(?:enx|01-)?([0-9a-f]{2}(?:[-.]?[0-9a-f]{2}){5})$/
 const SERIAL_PATTERN = /^[\w-]{4,64}$/
-/** Common mistakes in --wipe values, which would otherwise be accepted as a serial number and match no disk. */
+/** Common mistakes in these values, which would otherwise be accepted as a serial number and match no disk. */
 const MISTAKES: readonly (readonly [RegExp, string])[] = [
   [/^(nvme\d+n\d+(p\d+)?|mmcblk\d+(p\d+)?|[sv]d[a-z]\d+)$/, 'is a disk’s name, which every machine may have'],
   [/^node-[0-9a-f]{4}$/, 'is a machine’s name, which the installer does not know'],
   [/^[0-9a-f]{2}(-[0-9a-f]{2}){3,}$/, 'does not have the six bytes of a MAC address'],
 ]
 
-/** Appends a normalized --wipe value. A value that could be a MAC address or a serial number is added as both. */
-export function addWipeTarget(text: string, previousTargets: readonly string[]): readonly string[] {
+export const addWipeTarget = (text: string, previousTargets: readonly string[]): readonly string[] =>
+  addTarget('--wipe', text, previousTargets)
+
+export const addAllowTarget = (text: string, previousTargets: readonly string[]): readonly string[] =>
+  addTarget('--allow', text, previousTargets)
+
+/** Appends a normalized value. A value that could be a MAC address or a serial number is added as both. */
+function addTarget(flag: string, text: string, previousTargets: readonly string[]): readonly string[] {
   const target = text.toLowerCase()
   if (MAC_PATTERN.test(target)) return [...previousTargets, target.replace(/\b\w\b/g, '0$&')]
 
@@ -30,7 +36,7 @@ export function addWipeTarget(text: string, previousTargets: readonly string[]):
   const mistake = MISTAKES.find(([pattern]) => pattern.test(target))?.[1]
   if (mistake === undefined && SERIAL_PATTERN.test(target)) return [...previousTargets, target]
   throw new UsageError(
-    `--wipe ${JSON.stringify(text)} ${mistake ?? 'is neither a MAC address nor the serial number of a disk'}`,
-    'copy the --wipe value from the target machine’s console; a MAC address looks like 52:54:00:12:34:56',
+    `${flag} ${JSON.stringify(text)} ${mistake ?? 'is neither a MAC address nor the serial number of a disk'}`,
+    `copy the ${flag} value from the target machine’s console; a MAC address looks like 52:54:00:12:34:56`,
   )
 }

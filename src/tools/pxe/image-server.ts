@@ -1,15 +1,17 @@
 /**
- * Serves chunks of the disk image to installers over HTTP, and receives their progress reports and prompts. Anyone who
- * can reach the port can download the image, including the network token.
+ * Serves chunks of the disk image to installers over HTTP, and receives their progress reports and prompts. The image
+ * contains the network token, so an installer must be granted access first.
  */
 import { once } from 'node:events'
 import { createReadStream } from 'node:fs'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { pipeline } from 'node:stream/promises'
 import { errorCode } from '../../core/base/error-text.ts'
+import type { DiskAccess } from './disk-access.ts'
 import { type DiskImage, MIB } from './disk-image.ts'
 import { ServeError } from './errors.ts'
-import type { Answer, Question } from './questions.ts'
+import { findMacAddress } from './machines.ts'
+import type { Answer, Question, Requester } from './questions.ts'
 
 /** The HTTP port of `muster image serve`. It is fixed, so that installers can reconnect after the server restarts. */
 const IMAGE_SERVER_PORT = 7949
@@ -31,6 +33,7 @@ interface ImageServerOptions {
   readonly address: string
   readonly image: DiskImage
   readonly wipe: readonly string[]
+  readonly access: DiskAccess
   onReport(report: InstallerReport): void
   answerTo(question: Question): Answer
 }
@@ -70,37 +73,66 @@ async function handleRequest(
   response: ServerResponse,
   options: ImageServerOptions,
 ): Promise<void> {
-  const { image, wipe, onReport, answerTo } = options
   const address = request.socket.remoteAddress ?? ''
-  const [, resource, first = '', second = '', third = ''] = (request.url ?? '').split('/')
-  const offsetMib = Number(second)
-  const sizeMib = Number(third)
-
-  if (request.method === 'GET' && resource === 'wipe') {
-    response.end(wipe.join(','))
-  } else if (request.method === 'POST' && resource === 'machines' && MAC_ADDRESS.test(first)) {
-    onReport({ card: first, address, state: second, text: await readBody(request) })
-    response.end()
-  } else if (
-    request.method === 'POST' &&
-    resource === 'questions' &&
-    MAC_ADDRESS.test(first) &&
-    BOOT_ID.test(second)
-  ) {
-    response.end(answerTo({ card: first, address, bootId: second, text: await readBody(request) }))
-  } else if (
-    request.method === 'GET' &&
-    resource === 'image' &&
-    first === image.id &&
-    isValidChunk(offsetMib, sizeMib, image)
-  ) {
-    response.writeHead(200, { 'content-length': sizeMib * MIB })
-    const start = offsetMib * MIB
-    const end = (offsetMib + sizeMib) * MIB - 1
-    await pipeline(createReadStream(image.path, { start, end, highWaterMark: MIB }), response)
-  } else {
-    response.writeHead(404).end()
+  const [, resource = '', ...parameters] = (request.url ?? '').split('/')
+  if (request.method === 'GET' && resource === 'image') {
+    return await sendChunk(address, parameters, response, options)
   }
+
+  const reply =
+    request.method === 'POST'
+      ? replyTo(resource, address, parameters, await readBody(request), options)
+      : null
+  if (reply === null) response.writeHead(404).end()
+  else response.end(reply)
+}
+
+/** Handles an installer's POST request. Returns null if the path is invalid. */
+function replyTo(
+  resource: string,
+  address: string,
+  [card = '', stateOrBootId = '']: readonly string[],
+  text: string,
+  { wipe, access, onReport, answerTo }: ImageServerOptions,
+): string | null {
+  // The installer sends its MAC addresses and serial numbers. It never gets the whole list, whose entries grant access.
+  const hardwareIds = text.toLowerCase().split(/\s+/)
+  if (resource === 'wipe') return wipe.filter((entry) => hardwareIds.includes(entry)).join(',')
+
+  if (!MAC_ADDRESS.test(card)) return null
+  if (resource === 'machines') {
+    onReport({ card, address, state: stateOrBootId, text })
+    return ''
+  }
+
+  if (!BOOT_ID.test(stateOrBootId)) return null
+  const requester: Requester = { card, address, bootId: stateOrBootId, observedMac: findMacAddress(address) }
+  if (resource === 'access') return access.answerTo(requester, hardwareIds, performance.now())
+  if (resource !== 'questions') return null
+
+  // The user who confirms that a machine's disk may be erased has also confirmed the machine.
+  const answer = answerTo({ ...requester, text })
+  if (answer === 'yes') access.grant(requester)
+  return answer
+}
+
+async function sendChunk(
+  address: string,
+  [imageId, offset, size, bootId = '']: readonly string[],
+  response: ServerResponse,
+  { image, access }: ImageServerOptions,
+): Promise<void> {
+  if (!access.isGranted({ address, bootId })) return void response.writeHead(403).end()
+
+  const [offsetMib, sizeMib] = [Number(offset), Number(size)]
+  if (imageId !== image.id || !isValidChunk(offsetMib, sizeMib, image)) {
+    return void response.writeHead(404).end()
+  }
+
+  response.writeHead(200, { 'content-length': sizeMib * MIB })
+  const start = offsetMib * MIB
+  const end = (offsetMib + sizeMib) * MIB - 1
+  await pipeline(createReadStream(image.path, { start, end, highWaterMark: MIB }), response)
 }
 
 const isValidChunk = (offsetMib: number, sizeMib: number, image: DiskImage): boolean =>

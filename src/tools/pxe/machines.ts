@@ -21,8 +21,8 @@ export interface Machine {
 }
 
 /**
- * The states that an installer can report. `waits` and `asks` both mean that the disk already has data. `waits` means
- * that the user is being prompted to erase it. `asks` means that no prompt is possible, so the user must pass --wipe.
+ * The states that an installer can report. `waits` means that the user is being asked to confirm the installation.
+ * `asks` means that no prompt is possible, so the user must pass --wipe or --allow.
  */
 const REPORTED_STATES = [
   'writing',
@@ -259,7 +259,7 @@ export class MachineTracker {
 }
 
 /** Looks up the MAC address of a recently contacted IP address in the ARP table. */
-function findMacAddress(address: string | null): string | null {
+export function findMacAddress(address: string | null): string | null {
   const rows = readFileSync('/proc/net/arp', 'utf8')
     .split('\n')
     .map((line) => line.split(/\s+/))

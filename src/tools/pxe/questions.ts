@@ -7,19 +7,25 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 
-export interface Question {
-  /** The MAC address of the interface from which the machine booted. */
+/** The installer that has sent a request. */
+export interface Requester {
+  /** The MAC address of the interface from which the machine booted, according to the installer. */
   readonly card: string
+  /** The MAC address that this computer's ARP table has for `address`. Null if the machine is behind a router. */
+  readonly observedMac: string | null
   readonly address: string
   /** The machine's random boot ID, which changes at each boot. */
   readonly bootId: string
+}
+
+export interface Question extends Requester {
   /** The installer's prompt, such as "Windows on nvme0n1 (512 GB, S5GXNF0R). Delete it?" */
   readonly text: string
 }
 
 /**
- * The reply to an installer that asks whether it may erase a disk. `wait` means that the user has not answered yet, and
- * `nobody` that `muster image serve` is not running interactively.
+ * The reply to an installer that asks whether it may erase a disk, or download the image.
+ * `wait` means that the user has not answered yet, and `nobody` that `muster image serve` is not running interactively.
  */
 export type Answer = 'yes' | 'no' | 'wait' | 'nobody'
 
@@ -42,9 +48,9 @@ interface PendingQuestion {
 }
 
 /** A prompt expires if the machine does not repeat it within this time, which allows for two request timeouts. */
-const PROMPT_TTL_MS = 45_000
+export const PROMPT_TTL_MS = 45_000
 /** The maximum number of pending prompts. */
-const PENDING_PROMPTS_MAX = 512
+export const PENDING_PROMPTS_MAX = 512
 
 export class InstallPrompts {
   readonly #confirm: ConfirmInstall | null

@@ -10,6 +10,7 @@ import { makeSiblingWorkDirectory } from '../disk-images/output.ts'
 import { INSTALLER_TOOLS, requireTools } from '../disk-images/tools.ts'
 import { type BootOffer, writeBootLoaders, writeGrubConfig } from './boot-files.ts'
 import { splitIntoChunks } from './chunks.ts'
+import { DiskAccess, type DiskAccessOptions } from './disk-access.ts'
 import { copyCloudConfig, type DiskImage, readDiskImage } from './disk-image.ts'
 import { startDnsmasq } from './dnsmasq.ts'
 import { ServeError } from './errors.ts'
@@ -40,7 +41,7 @@ export interface ConnectedMember extends ClusterMembership {
   readonly isInstalledHere: boolean
 }
 
-export interface ServeOptions {
+export interface ServeOptions extends Omit<DiskAccessOptions, 'listed'> {
   /** The network interface to serve on, or null to select it automatically. */
   readonly nic: string | null
   /** Act as the DHCP server, for a network that has none. */
@@ -48,6 +49,8 @@ export interface ServeOptions {
   /** Whether to serve an unsigned GRUB, which has this host's IP address built in but needs Secure Boot disabled. */
   readonly isUnsigned: boolean
   readonly wipe: readonly string[]
+  /** The machines that get the disk image without confirmation. Unlike `wipe`, this permits no erasing. */
+  readonly allow: readonly string[]
   readonly signal: AbortSignal
   /** Parses the cloud-config extracted from the image, given its path. Returns null if it is unreadable. */
   readCluster(cloudConfig: string): ClusterOnDisk | null
@@ -98,6 +101,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
 
   const tftpRoot = join(directory, 'tftp')
   const questions = new InstallPrompts(options.confirmInstall)
+  const access = new DiskAccess({ ...options, listed: [...wipe, ...options.allow] })
   const machines = new MachineTracker([...offer.files.keys()], (machine) => {
     if (machine.state !== 'waits') questions.withdraw(machine.card)
     writeSkipList(tftpRoot, machines)
@@ -108,6 +112,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
     address: nic.address,
     image,
     wipe,
+    access,
     onReport: (report) => machines.recordReport(report, performance.now()),
     answerTo: (question) => questions.answerTo(question, performance.now()),
   })
@@ -128,6 +133,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   const timer = setInterval(() => {
     machines.expire(performance.now())
     questions.expire(performance.now())
+    access.expire(performance.now())
   }, EXPIRY_CHECK_INTERVAL_MS)
   cleanup.defer(() => clearInterval(timer))
 

@@ -4,6 +4,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { splitIntoChunks } from '../../../src/tools/pxe/chunks.ts'
+import { DiskAccess } from '../../../src/tools/pxe/disk-access.ts'
 import { chooseDhcpRange, createDnsmasqLogParser, dnsmasqArguments } from '../../../src/tools/pxe/dnsmasq.ts'
 import { parseModuleDependencies } from '../../../src/tools/pxe/drivers.ts'
 import { startImageServer } from '../../../src/tools/pxe/image-server.ts'
@@ -225,12 +226,12 @@ it('the install server serves valid ranges of the disk image, and returns HTTP 4
   }
   const server = await startImageServer({
     ...{ address: '127.0.0.1', image, wipe: [MAC] },
+    access: new DiskAccess({ listed: [], allowsAnyBlank: true, confirmMachines: null }),
     onReport: (report) => void reports.push(report),
     answerTo: ({ text }) => (text === 'Delete it?' ? 'wait' : 'no'),
   })
   try {
     const get = (at: string): Promise<Response> => fetch(`${server.url}/${at}`)
-    expect(await (await get('wipe')).text()).toBe(MAC)
     const piece = await get(`image/${image.id}/1/2`)
     expect(Buffer.from(await piece.arrayBuffer()).equals(bytes.subarray(MIB, 3 * MIB))).toBe(true)
     for (const wrong of [

@@ -11,6 +11,7 @@ import { InstallPrompts, type Question } from '../../../src/tools/pxe/questions.
 
 const FIRST = {
   card: '52:54:00:00:00:07',
+  observedMac: null,
   address: '192.0.2.87',
   bootId: 'a',
   text: 'Windows on sda. Delete it?',
