@@ -28,6 +28,7 @@ import type { OriginOptions } from '../downloads/origin.ts'
 import type { Mesh } from '../net/mesh/mesh.ts'
 import type { TokenHistory } from '../net/p2p/admission/token-history.ts'
 import type { Network } from '../net/p2p/types.ts'
+import type { IsClusterInternal } from '../net/p2p/addresses/cluster-internal.ts'
 import type { PeerCallHandler } from '../net/rpc/call.ts'
 import type { PeerClient } from '../net/rpc/peers.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
@@ -53,6 +54,7 @@ export interface FeatureContext extends LocalControlPlane, PeerClient {
   readonly datastore: Distribution
   readonly content: Content
   readonly mesh: Mesh
+  readonly isClusterInternal: IsClusterInternal
   /** The daemon's API handlers, for features such as the dashboard that provide another front end. */
   readonly view: DaemonView
   readonly clock: Clock
