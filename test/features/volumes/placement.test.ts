@@ -1,0 +1,195 @@
+import { describe, expect, it } from 'vitest'
+import {
+  type ClaimFacts,
+  chooseRepair,
+  isNewer,
+  isSettled,
+  nextPlacementAction,
+  obsoletePaths,
+  type Placement,
+  placedOn,
+  withDirectory,
+} from '../../../src/features/volumes/core/placement.ts'
+import { parseBackupPolicy } from '../../../src/features/volumes/core/policy.ts'
+import { type LocalVolume, recordSchema, type VolumeRecord } from '../../../src/features/volumes/core/record.ts'
+import { localVolume } from '../../host/observe/health/kubernetes.ts'
+
+const CLAIM = 'shop/till'
+const PROVISIONED = { 'pv.kubernetes.io/provisioned-by': 'rancher.io/local-path' }
+
+function volumeOn(machine: string, name = 'pvc-1', annotations: object = PROVISIONED): LocalVolume {
+  const path = `/storage/${name}`
+  const object = withDirectory({ ...localVolume('till', machine), metadata: { name, annotations } }, machine, { machine, path })
+  return { name, claim: CLAIM, machine, path, object, policy: parseBackupPolicy({}), record: null }
+}
+
+const withRecord = (volume: LocalVolume, fields: object): LocalVolume => ({
+  ...volume,
+  record: { ...recordSchema.parse({ volume: volume.name, claim: CLAIM, cluster: 'shop', since: 0 }), ...fields } as VolumeRecord,
+})
+
+const NOTHING = { placement: null, onDisk: null, isRepairing: false, epoch: 1, cluster: 'shop' }
+const after = (placement: Placement | null, volume: LocalVolume, machine = volume.machine): Placement =>
+  placedOn(machine, volume, { ...NOTHING, placement })
+
+const ON_A = after(null, volumeOn('a'))
+const MOVED_TO_B = after(ON_A, volumeOn('a'), 'b')
+const RECREATED_ON_C = after(ON_A, volumeOn('c', 'pvc-2'))
+const deleted = (placement: Placement): Placement => ({ ...placement, isDeleted: true })
+const RESERVED = { claim: CLAIM, isReserved: true }
+
+/** Kubernetes has `volume` and its claim, and agrees with the disks about `placement`. */
+const facts = (volume: LocalVolume | null, placement: Placement | null, more: Partial<ClaimFacts> = {}): ClaimFacts => ({
+  ...NOTHING,
+  placement,
+  onDisk: placement,
+  volume,
+  claim: volume && { volumeName: volume.name, isDeleted: false },
+  objects: new Map(volume === null ? [] : [[volume.name, { claim: CLAIM, isReserved: false }]]),
+  ...more,
+})
+
+it('a placement of a later epoch is newer than one of a higher generation', () => {
+  expect([
+    isNewer(MOVED_TO_B, ON_A),
+    isNewer(ON_A, ON_A),
+    isNewer({ ...ON_A, epoch: 2 }, MOVED_TO_B),
+    isNewer(MOVED_TO_B, { ...ON_A, epoch: 2 }),
+  ]).toEqual([true, false, true, false])
+  expect(isNewer(after({ ...ON_A, epoch: 5 }, volumeOn('b')), { ...ON_A, epoch: 5 })).toBe(true)
+})
+
+it.each<[string, Partial<ClaimFacts>, boolean]>([
+  ['Kubernetes and the disks agree', {}, true],
+  ['the volume is new', { placement: null, onDisk: null }, true],
+  ['this server’s disk is behind', { placement: MOVED_TO_B }, true],
+  ['Kubernetes has dropped a deleted claim', { placement: null, onDisk: deleted(ON_A) }, true],
+  ['a disk has a newer placement', { onDisk: MOVED_TO_B }, false],
+  ['only a disk has a placement', { placement: null }, false],
+  ['only a disk knows of the claim’s deletion', { onDisk: deleted(MOVED_TO_B) }, false],
+  ['a repair is unfinished', { isRepairing: true }, false],
+  ['a new epoch has begun', { epoch: 2 }, false],
+])('if %s, whether jobs may run is decided correctly', (_, more, expected) => {
+  expect(isSettled(facts(volumeOn('a'), ON_A, more))).toBe(expected)
+})
+
+describe('a server', () => {
+  const moving = withRecord(volumeOn('a'), { order: { kind: 'move' } })
+  const retained = volumeOn('a') as LocalVolume & { object: { spec: object } }
+  retained.object.spec = { ...retained.object.spec, persistentVolumeReclaimPolicy: 'Retain' }
+  const bothVolumes = new Map([['pvc-1', { claim: CLAIM, isReserved: false }], ['pvc-2', RESERVED]])
+  const renamed = { ...volumeOn('a'), name: 'pvc-9', object: { ...volumeOn('a').object, metadata: { name: 'pvc-9' } } }
+
+  it.each<[string, ClaimFacts]>([
+    ['a volume that has not changed', facts(volumeOn('a'), ON_A)],
+    ['the old PersistentVolume of a running move', facts(moving, MOVED_TO_B)],
+    ['a volume that awaits its disaster recovery', facts(withRecord(volumeOn('a'), { cluster: 'lost' }), null)],
+    ['a volume that waits for its claim', facts(null, ON_A, { objects: new Map([['pvc-1', RESERVED]]) })],
+    ['a reserved volume that Kubernetes is binding', facts(volumeOn('a'), ON_A, { objects: new Map([['pvc-1', RESERVED]]) })],
+    ['a claim whose PersistentVolume a job has just deleted', facts(null, ON_A, { claim: { volumeName: 'pvc-1', isDeleted: false } })],
+    ['a job that has outlived its claim', facts(moving, ON_A, { claim: null, objects: new Map() })],
+    ['a deleted claim that only the disks remember', facts(null, null, { onDisk: deleted(ON_A) })],
+    [
+      'a terminating claim, while its newer volume is reserved',
+      facts(volumeOn('a'), RECREATED_ON_C, { claim: { volumeName: 'pvc-1', isDeleted: true }, objects: bothVolumes }),
+    ],
+  ])('leaves %s alone', (_, given) => {
+    expect(nextPlacementAction(given)).toBeNull()
+  })
+
+  it.each<[string, ClaimFacts, object]>([
+    ['a new volume', facts(volumeOn('a'), null), { machine: 'a', generation: 1, former: [] }],
+    ['a new volume during its backup', facts(withRecord(volumeOn('a'), { order: { kind: 'save' } }), null), { machine: 'a' }],
+    ['a move that an older muster made', facts(volumeOn('b'), ON_A), { machine: 'b', generation: 2, former: [{ machine: 'a' }] }],
+    ['a changed reclaim policy', facts(retained, ON_A), { object: { spec: { persistentVolumeReclaimPolicy: 'Retain' } } }],
+    ['another PersistentVolume for the same directory', facts(renamed, ON_A), { object: { metadata: { name: 'pvc-9' } } }],
+    ['a deleted claim', facts(null, ON_A), { isDeleted: true, generation: 2 }],
+    ['a claim that was created again', facts(volumeOn('a'), deleted(ON_A)), { isDeleted: false }],
+    [
+      'a new volume, while the old one is not yet released',
+      facts(volumeOn('c', 'pvc-2'), ON_A, { objects: new Map([['pvc-1', { claim: CLAIM, isReserved: false }]]) }),
+      { machine: 'c' },
+    ],
+    ['the new epoch of an unchanged volume', facts(volumeOn('a'), ON_A, { epoch: 2 }), { epoch: 2, machine: 'a' }],
+  ])('records %s', (_, given, placement) => {
+    expect(nextPlacementAction(given)).toMatchObject({ kind: 'record', placement })
+  })
+
+  it.each<[string, ClaimFacts, Placement]>([
+    ['a disk has a newer placement', facts(volumeOn('a'), ON_A, { onDisk: MOVED_TO_B }), MOVED_TO_B],
+    ['Kubernetes has no placement', facts(null, null, { onDisk: ON_A }), ON_A],
+    ['a claim was deleted in an earlier epoch', facts(volumeOn('a'), null, { onDisk: deleted(MOVED_TO_B), epoch: 2 }), deleted(MOVED_TO_B)],
+    ['a repair was interrupted', facts(volumeOn('a'), MOVED_TO_B, { isRepairing: true }), MOVED_TO_B],
+    ['a job is from an earlier epoch', facts(moving, ON_A, { epoch: 2 }), ON_A],
+    ['the claim got an empty volume instead of the reserved one', facts(volumeOn('a'), RECREATED_ON_C, { objects: bothVolumes }), RECREATED_ON_C],
+  ])('begins a repair if %s', (_, given, placement) => {
+    expect(nextPlacementAction(given)).toEqual({ kind: 'repair', placement })
+  })
+
+  it('deletes a deleted claim’s placement from Kubernetes', () => {
+    expect(nextPlacementAction(facts(null, deleted(ON_A)))?.kind).toBe('drop')
+  })
+})
+
+describe('a repair', () => {
+  const handWritten = volumeOn('a', 'pvc-1', {})
+  const boundTo = (volumeName: string, isDeleted = false) => ({ claim: { volumeName, isDeleted } })
+  const usedBy = (claim: string) => ({ objects: new Map([['pvc-1', { claim, isReserved: false }]]) })
+
+  it.each<[string, Placement, ClaimFacts]>([
+    ['a moved volume', MOVED_TO_B, facts(volumeOn('a'), null)],
+    ['a volume that was moved and then deleted', deleted(MOVED_TO_B), facts(volumeOn('a'), null)],
+    ['the old volume of a recreated claim', RECREATED_ON_C, facts(volumeOn('a'), null)],
+    ['a volume that an interrupted repair has deleted', RECREATED_ON_C, facts(null, null, boundTo('pvc-1'))],
+  ])('rebinds %s', (_, placement, given) => {
+    expect(chooseRepair(placement, given)).toEqual({ kind: 'rebind', volume: 'pvc-1' })
+  })
+
+  it.each<[string, ClaimFacts]>([
+    ['does not exist', facts(null, null)],
+    ['is not bound', facts(null, null, boundTo(''))],
+    ['is being deleted with its old volume', facts(volumeOn('a'), null, boundTo('pvc-1', true))],
+  ])('reserves the newest volume for a claim that %s', (_, given) => {
+    expect(chooseRepair(RECREATED_ON_C, given)).toEqual({ kind: 'reserve' })
+  })
+
+  it.each<[string, Placement, ClaimFacts]>([
+    ['the claim was deleted', deleted(ON_A), facts(null, null)],
+    ['the claim’s newer volume was deleted', deleted(RECREATED_ON_C), facts(volumeOn('a'), null)],
+    ['another claim has the PersistentVolume', ON_A, facts(null, null, { ...boundTo('pvc-1'), ...usedBy('shop/other') })],
+    ['the restored volume is hand-written', RECREATED_ON_C, facts(handWritten, null)],
+    ['the newer volume is hand-written', after(ON_A, volumeOn('c', 'pvc-2', {})), facts(volumeOn('a'), null)],
+    ['the claim waits for another hand-written volume', after(null, volumeOn('c', 'pvc-2', {})), facts(null, null, boundTo('pvc-1'))],
+    ['the restored volume is not local', RECREATED_ON_C, facts(null, null, { ...boundTo('pvc-1'), ...usedBy(CLAIM) })],
+    ['the restored volume is another cluster’s', RECREATED_ON_C, facts(withRecord(volumeOn('a'), { cluster: 'lost' }), null)],
+  ])('changes nothing if %s', (_, placement, given) => {
+    expect(chooseRepair(placement, given)).toEqual({ kind: 'none' })
+  })
+})
+
+describe('before its pods restart, a machine', () => {
+  const OUTDATED = [{ path: '/storage/pvc-1', isOutdated: true, isCreatedOnMount: false }]
+
+  it('sets aside the old directory of a moved volume, and of a recreated claim', () => {
+    expect([obsoletePaths([MOVED_TO_B], 'a'), obsoletePaths([RECREATED_ON_C], 'a')]).toEqual([OUTDATED, OUTDATED])
+    expect(obsoletePaths([after(null, volumeOn('a'), 'b')], 'a')).toEqual(OUTDATED)
+  })
+
+  it('keeps the newest directory, also after a move back', () => {
+    const movedBack = after(MOVED_TO_B, volumeOn('b'), 'a')
+    expect([obsoletePaths([MOVED_TO_B], 'b'), obsoletePaths([movedBack], 'a')]).toEqual([[], []])
+    expect(movedBack.former).toEqual([{ machine: 'b', path: '/storage/pvc-1' }])
+  })
+
+  it('keeps a directory that another claim uses now, or that is a hand-written volume of its own', () => {
+    expect(obsoletePaths([MOVED_TO_B, { ...ON_A, claim: 'shop/other' }], 'a')).toEqual([])
+    expect(obsoletePaths([after(after(null, volumeOn('a', 'pvc-1', {})), volumeOn('c', 'pvc-2'))], 'a')).toEqual([])
+  })
+
+  it('keeps the data of a deleted hostPath volume, but does not let the kubelet create its directory again', () => {
+    const object = { ...ON_A.object, spec: { hostPath: {} } }
+    expect(obsoletePaths([deleted({ ...ON_A, object })], 'a')).toEqual([
+      { path: '/storage/pvc-1', isOutdated: false, isCreatedOnMount: true },
+    ])
+  })
+})

@@ -1,0 +1,202 @@
+/** Takes the datastore of the simulated cluster back, and checks what the real servers do about the volume. */
+import { expect, it } from 'vitest'
+import type { Objects } from '../../../sim/volumes/kubernetes.ts'
+import { CLAIM, MINUTE } from '../../../sim/volumes/world.ts'
+import { requireCopy } from '../../../src/features/volumes/backup-server/find-copies.ts'
+import { runJob } from '../../../src/features/volumes/backup-server/run-job.ts'
+import { submitVolumeRequest } from '../../../src/features/volumes/backup-server/submit-request.ts'
+import { requestSchema, type VolumeRequest } from '../../../src/features/volumes/core/listing.ts'
+import { readInventory } from '../../../src/features/volumes/kubernetes/inventory.ts'
+import { reconcilePlacements } from '../../../src/features/volumes/placement/reconcile.ts'
+import { defined } from '../../defined.ts'
+import { clusterWithApp } from './simulated-cluster.ts'
+
+const { signal } = new AbortController()
+
+/** Forms a cluster whose app runs on the agent d. */
+async function startCluster() {
+  const { world, server, servers } = await clusterWithApp('d')
+  const { kubernetes } = world
+  kubernetes.handle('PATCH', '/api/v1/persistentvolumeclaims/till', { spec: { volumeName: world.volume } })
+
+  /** Runs the world, and returns the result of `work` or its error message. */
+  async function during<T>(work: Promise<T>, ms = MINUTE): Promise<T | string> {
+    const settled = work.catch((error: Error) => error.message)
+    await world.run(ms)
+    expect(world.violation).toBeNull()
+    return await settled
+  }
+
+  const submit = (request: Partial<VolumeRequest>, isAutomatic = false) =>
+    submitVolumeRequest(server, requestSchema.parse({ claim: CLAIM, ...request }), signal, isAutomatic)
+
+  return {
+    world,
+    server,
+    servers,
+    during,
+    submit,
+    /** The snapshot has no pod, because the simulated app would count a pod without its directory as a violation. */
+    snapshot: (): Objects => new Map([...kubernetes.objects].filter(([key]) => key !== 'pods/till')),
+
+    /** Restores the objects. No pod starts until the test calls the returned function. */
+    rewind(objects: Objects): () => void {
+      const { runApp } = world
+      world.runApp = () => undefined
+      kubernetes.objects = new Map(objects)
+      return () => Object.assign(world, { runApp })
+    },
+
+    /** Calls `before` ahead of each request that a server sends to Kubernetes. */
+    intercept(before: (method: string, path: string) => void): void {
+      for (const { api } of servers) {
+        const { request } = api
+        const intercepted: typeof request = async (method, path, body) => {
+          before(method, path)
+          return await request(method, path, body)
+        }
+        Object.assign(api, { request: intercepted })
+      }
+    },
+  }
+}
+
+it('a move has stored its placement on the servers, and set the old directory aside, before the app can start again', async () => {
+  const { world, during, submit, intercept } = await startCluster()
+  const seen: unknown[] = []
+  intercept((method, path) => {
+    if (method !== 'POST' || !path.endsWith('/persistentvolumes')) return
+    seen.push(world.hosts.map(({ placements }) => placements.get(CLAIM)?.machine), world.host('d')?.directories.size)
+  })
+  await during(submit({ kind: 'move', to: 'c' }))
+  expect(seen).toEqual([['c', 'c', 'c', undefined], 0])
+})
+
+it('no job starts on the restored state, and a failing repair is reported until it succeeds', async () => {
+  const { world, server, during, submit, snapshot, rewind, intercept } = await startCluster()
+  const before = snapshot()
+  await during(submit({ kind: 'move', to: 'c' }))
+
+  let isRefusing = true
+  intercept((method, path) => {
+    if (isRefusing && method === 'POST' && path.endsWith('/persistentvolumes')) throw new Error('denied by a webhook')
+  })
+  const volume = { ...defined((await during(readInventory(server.api), 1_000) as Awaited<ReturnType<typeof readInventory>>).volumes[0]) }
+  const startPods = rewind(before)
+  const refusals = [submit({ kind: 'restore' }), runJob(server, 'retire', volume, signal)].map((work) => work.catch((error: Error) => error.message))
+  expect(await during(Promise.all(refusals))).toEqual(Array(2).fill(expect.stringContaining('has not yet found the newest data')))
+
+  const passes: unknown[] = []
+  for (let i = 0; i < 5; i++) passes.push(await during(reconcilePlacements(server), 5_000))
+  expect(JSON.stringify(passes)).toContain('denied by a webhook')
+
+  isRefusing = false
+  await world.run(10_000)
+  startPods()
+  expect(await during(reconcilePlacements(server))).toMatchObject({ problems: [] })
+  expect(world.podHost?.name).toBe('c')
+})
+
+it('a restored pod on the old machine is deleted, and a new backup is made although the restored record has a recent one', async () => {
+  const { world, during, submit, rewind } = await startCluster()
+  const before = new Map(world.kubernetes.objects)
+  await during(submit({ kind: 'move', to: 'c' }))
+  const startPods = rewind(before)
+  await world.run(10_000)
+  startPods()
+  await during(Promise.resolve())
+  expect([world.podHost?.name, world.snapshots.at(-1)?.machine]).toEqual(['c', 'c'])
+})
+
+it('a restored move that was rolled back in the meantime is not finished with its outdated data', async () => {
+  const { world, during, submit, snapshot, rewind, servers } = await startCluster()
+  let duringSwap: Objects | undefined
+  for (const each of servers) {
+    const { call } = each
+    const failing: typeof call = async (to, name, ...rest) => {
+      if (name === 'swap' && duringSwap === undefined) duringSwap = snapshot()
+      else if (name !== 'clear' || duringSwap === undefined) return await call(to, name, ...rest)
+      throw new Error('c does not answer')
+    }
+    Object.assign(each, { call: failing })
+  }
+  await during(submit({ kind: 'move', to: 'c' }))
+  expect(world.podHost?.name).toBe('d')
+
+  rewind(defined(duringSwap))()
+  for (const host of world.hosts) host.epoch = 2
+  await during(Promise.resolve(), 3 * MINUTE)
+  expect([world.podHost?.name, world.record?.outcome?.message]).toEqual(['d', expect.stringContaining('ended by a datastore restore')])
+})
+
+it('a volume that is newer than the snapshot is reserved for its claim, and listed as unclaimed', async () => {
+  const { world, server, during, rewind } = await startCluster()
+  rewind(new Map())
+  await world.run(10_000)
+  const reserved = world.kubernetes.objects.get(`persistentvolumes/${world.volume}`)
+  expect(reserved?.spec?.claimRef).toEqual({ apiVersion: 'v1', kind: 'PersistentVolumeClaim', namespace: 'shop', name: 'till' })
+  const directory = { machine: 'd', path: world.path }
+  expect(await during(requireCopy(server, directory, signal))).toEqual({ ...directory, claim: CLAIM })
+})
+
+it('no volume is reserved if its directory was deleted just before the restore', async () => {
+  const { world, rewind } = await startCluster()
+  rewind(new Map())
+  world.host('d')?.directories.clear()
+  await world.run(MINUTE)
+  expect([...world.kubernetes.objects.keys()].filter((key) => /volumes|placement/.test(key))).toEqual([])
+})
+
+it('a claim that got an empty volume although one was reserved for it is pointed to the reserved directory', async () => {
+  const { world, rewind } = await startCluster()
+  const { kubernetes, volume, path } = world
+  const annotations = { 'pv.kubernetes.io/provisioned-by': 'local-path' }
+  const provision = (name: string) => kubernetes.handle('PATCH', `/api/v1/persistentvolumes/${name}`, { metadata: { annotations }, spec: { capacity: {} } })
+  provision(volume)
+  await world.run(10_000)
+  rewind(new Map())
+  await world.run(10_000)
+
+  const reserved = defined(kubernetes.objects.get(`persistentvolumes/${volume}`))
+  world.install(defined(world.host('a')), 0)
+  provision(world.volume)
+  kubernetes.put('persistentvolumes', reserved)
+  kubernetes.handle('PATCH', '/api/v1/persistentvolumeclaims/till', { spec: { volumeName: world.volume } })
+  await world.run(MINUTE)
+
+  const volumes = [...kubernetes.objects].filter(([key]) => key.startsWith('persistentvolumes/'))
+  expect(volumes).toMatchObject([[`persistentvolumes/${world.volume}`, { spec: { local: { path } } }]])
+  expect(world.boundTo?.name).toBe('d')
+})
+
+it('a snapshot from before a disaster recovery does not start the automatic restore again', async () => {
+  const { world, during, submit, snapshot, rewind } = await startCluster()
+  const objects = new Map([...snapshot()].filter(([key]) => !key.includes('placement')))
+  for (const [key, object] of objects) {
+    if (object.data?.record) objects.set(key, { ...object, data: { record: object.data.record.replaceAll('"first"', '"lost"') } })
+  }
+  rewind(objects)()
+  for (const host of world.hosts) host.epoch = 2
+  await during(Promise.resolve())
+  expect([world.record?.cluster, world.record?.outcome]).toEqual(['first', null])
+  expect(await during(submit({ kind: 'restore' }, true))).toContain('already has its data')
+})
+
+it('a restore from a directory is refused together with a time, and fails if an older muster drops the directory from the job', async () => {
+  const { world, during, submit, intercept } = await startCluster()
+  await during(submit({ kind: 'move', to: 'c' }))
+  const from = { machine: 'd', path: world.path }
+  world.host('d')?.directories.set(from.path, { writtenAt: 0, bytes: 1 })
+  for (const request of [{ kind: 'move' }, { kind: 'restore', at: 1 }, { kind: 'restore', live: true }] as const) {
+    expect(await during(submit({ ...request, from }), 1_000)).toContain('only valid for a restore')
+  }
+
+  intercept(() => {
+    for (const [key, object] of world.kubernetes.objects) {
+      const record = object.data?.record?.replace(/"source":\{.*?\},/, '')
+      if (record) world.kubernetes.objects.set(key, { ...object, data: { record } })
+    }
+  })
+  await during(submit({ kind: 'restore', from }))
+  expect(world.record?.outcome).toMatchObject({ ok: false, message: expect.stringContaining('older muster') })
+})
