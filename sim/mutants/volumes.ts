@@ -5,7 +5,7 @@ import type { Mutant } from './mutant.ts'
 export interface VolumeMutant extends Mutant {
   /** The rule that the bug violates, and the faults that reveal it. */
   readonly rule: number
-  readonly faults: readonly Fault[]
+  readonly faults: readonly (Fault | 'rewind')[]
 }
 
 const CORE = '../features/volumes/core'
@@ -187,5 +187,37 @@ export const volumeMutants: readonly VolumeMutant[] = [
     file: `${JOBS}/submit-request.ts`,
     from: '=> !isMissing',
     to: '=> isMissing === false',
+  },
+  {
+    name: 'volumes: the servers trust a restored datastore about the machine of a volume',
+    rule: 34,
+    faults: ['rewind'],
+    file: `${CORE}/placement.ts`,
+    from: 'return !wasDropped',
+    to: 'return false',
+  },
+  {
+    name: 'volumes: a move does not store its placement before the app starts',
+    rule: 34,
+    faults: ['rewind', 'crash', 'partition'],
+    file: `${JOBS}/execute-request.ts`,
+    from: 'await commitPlacement(server, this.#volume, to, this.#confirmLease)',
+    to: '',
+  },
+  {
+    name: 'volumes: a machine keeps an outdated directory after a datastore restore',
+    rule: 34,
+    faults: ['rewind', 'crash', 'reinstall'],
+    file: `${CORE}/placement.ts`,
+    from: 'isOutdated: directory !== placement',
+    to: 'isOutdated: false',
+  },
+  {
+    name: 'volumes: a volume that is newer than the snapshot is not reserved for its claim',
+    rule: 34,
+    faults: ['rewind'],
+    file: `${CORE}/placement.ts`,
+    from: "claim.isDeleted) return { kind: 'reserve' }",
+    to: "claim.isDeleted) return { kind: 'none' }",
   },
 ]

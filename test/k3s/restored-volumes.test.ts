@@ -30,7 +30,9 @@ describeNeeds(['node'], 'after a datastore restore during which an agent is off,
   async function createVolume(claim: string, text: string): Promise<void> {
     await write(agent, claim, text)
     await callApi(server, 'POST', CLAIMS, { body: localClaim(claim) })
-    await callApi(server, 'POST', '/api/v1/persistentvolumes', { body: localVolume(claim, agent.name, 'default') })
+    await callApi(server, 'POST', '/api/v1/persistentvolumes', {
+      body: localVolume(claim, agent.name, 'default'),
+    })
     await muster(`volume save ${claim}`)
   }
 
@@ -75,15 +77,22 @@ describeNeeds(['node'], 'after a datastore restore during which an agent is off,
   it('`volume get` and `volume restore` read those directories from the agent', async () => {
     await sh(agent, `head -c 3M /dev/urandom >${pathOf('newer')}/large`)
     await muster(`volume get newer . --from ${agent.name}:${pathOf('newer')} --output ${DISK_PATH}/newer`)
-    expect(await sh(server, `cd ${DISK_PATH}/newer; sha256sum *`)).toBe(await sh(agent, `cd ${pathOf('newer')}; sha256sum *`))
+    expect(await sh(server, `cd ${DISK_PATH}/newer; sha256sum *`)).toBe(
+      await sh(agent, `cd ${pathOf('newer')}; sha256sum *`),
+    )
 
     await muster(`volume restore till --from ${agent.name}:${(await listed()).copies[0].path} --yes`)
-    expect(await sh(server, `cat ${pathOf('till')}/books ${pathOf('till')}.aside-*/books`)).toBe('unsaved\ntuesday')
+    expect(await sh(server, `cat ${pathOf('till')}/books ${pathOf('till')}.aside-*/books`)).toBe(
+      'unsaved\ntuesday',
+    )
   })
 
   it('the newer volume returns to its claim', async () => {
     await callApi(server, 'POST', CLAIMS, { body: localClaim('newer') })
-    expect(await listedOn(server, 'default/newer')).toMatchObject({ machine: agent.name, path: pathOf('newer') })
+    expect(await listedOn(server, 'default/newer')).toMatchObject({
+      machine: agent.name,
+      path: pathOf('newer'),
+    })
     expect((await listed()).unclaimed).toEqual([])
   })
 })

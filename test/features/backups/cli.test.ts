@@ -115,7 +115,7 @@ describe('the `muster snapshot` subcommand', () => {
     )
   })
 
-  it('`restore` lists the volumes that will keep their current data, and the volumes whose PVCs are newer than the backup', async () => {
+  it('`restore` lists the volumes that will keep their current data, including those that are newer than the backup', async () => {
     const { daemon } = lab()
     daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, kind: 'k3s' } }
@@ -133,7 +133,7 @@ describe('the `muster snapshot` subcommand', () => {
       }
     })
     expect(await asked()).toMatch(
-      /keep the data that they have now.*\n {2}shop\/till on rack-2: \/v\/1 .*\n.*newer than the backup.*\n {2}shop\/later on rack-3: \/v\/2 .*\n.*without its data/,
+      /keep their current data and machine.*\n {2}shop\/till on rack-2: \/v\/1 .*\n {2}shop\/later on rack-3: \/v\/2 .*\n.*without its data/,
     )
   })
 

@@ -3,7 +3,10 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { type Placement, placementSchema } from '../../../src/features/volumes/core/placement.ts'
 import { placementCalls, placementHandlers } from '../../../src/features/volumes/placement/calls.ts'
-import { DELETED_CLAIMS_MAX, PlacementFiles } from '../../../src/features/volumes/placement/placement-files.ts'
+import {
+  DELETED_CLAIMS_MAX,
+  PlacementFiles,
+} from '../../../src/features/volumes/placement/placement-files.ts'
 import { PlacementReplicas } from '../../../src/features/volumes/placement/replicas.ts'
 import { type PeerClient, startPeers } from '../../../src/host/net/rpc/peers.ts'
 import { defined } from '../../defined.ts'
@@ -28,12 +31,22 @@ function createServers() {
   const directory = testDirectory()
   const stores = new Map([...'abcd'].map((id) => [id, new PlacementFiles(join(directory, id))]))
   const state = { epoch: 1, failures: {} as Record<string, string> }
-  const machines = [...'abcd'].map((id) => ({ id, name: id, address: '', isServer: id !== 'd', alive: true, isReady: true }))
+  const machines = [...'abcd'].map((id) => ({
+    id,
+    name: id,
+    address: '',
+    isServer: id !== 'd',
+    alive: true,
+    isReady: true,
+  }))
   const storeOf = (id: string) => defined(stores.get(id))
 
   const send: PeerClient['send'] = async (id, ...call) => {
     if (id in state.failures) throw Object.assign(new Error('failed'), { name: state.failures[id] })
-    return await startPeers({ self: id, handlers: () => placementHandlers(storeOf(id)) } as never).send(id, ...call)
+    return await startPeers({ self: id, handlers: () => placementHandlers(storeOf(id)) } as never).send(
+      id,
+      ...call,
+    )
   }
 
   const replicasOf = (id: string) =>
@@ -57,7 +70,10 @@ it('a server’s disk keeps the newest placement of a claim across a restart, an
 it('a server’s disk forgets the oldest deleted claims, but no claim that exists', async () => {
   const directory = testDirectory()
   for (let i = 0; i < DELETED_CLAIMS_MAX; i++) {
-    putFile(join(directory, `${i}.json`), JSON.stringify(placement({ claim: `shop/old-${i}`, isDeleted: true })))
+    putFile(
+      join(directory, `${i}.json`),
+      JSON.stringify(placement({ claim: `shop/old-${i}`, isDeleted: true })),
+    )
   }
   const store = new PlacementFiles(directory)
   await store.merge(placement())
@@ -80,7 +96,8 @@ it('a server that missed a write finds the placement in the next epoch, although
 
 it('a read returns the newest placement that any server has, and none from an agent or of another cluster', async () => {
   const { storeOf, replicasOf } = createServers()
-  for (const [id, generation] of Object.entries({ a: 1, b: 3, c: 2, d: 4 })) await storeOf(id).merge(placement({ generation }))
+  for (const [id, generation] of Object.entries({ a: 1, b: 3, c: 2, d: 4 }))
+    await storeOf(id).merge(placement({ generation }))
   await storeOf('a').merge(placement({ cluster: 'lost', generation: 9 }))
   expect(await replicasOf('d').collect()).toEqual([placement({ generation: 3 })])
   expect([...(await replicasOf('a').local()).values()]).toEqual([placement({ generation: 3 })])
@@ -99,7 +116,17 @@ it('a read or write fails if fewer than half of the servers respond, but not bec
 
 it('a list of placements that exceeds one message is read completely', async () => {
   const { storeOf, replicasOf } = createServers()
-  const object = { metadata: { name: 'pvc-1', labels: {}, annotations: { note: 'x'.repeat(200_000) } }, spec: {} }
+  const object = {
+    metadata: { name: 'pvc-1', labels: {}, annotations: { note: 'x'.repeat(200_000) } },
+    spec: {},
+  }
   for (const name of 'edcba') await storeOf('b').merge(placement({ claim: `shop/${name}`, object }))
   expect((await replicasOf('a').collect()).map(({ claim }) => claim.at(-1)).join('')).toBe('abcde')
+})
+
+it('a placement in its first stored format can be read', () => {
+  const store = new PlacementFiles(join(import.meta.dirname, '../../fixtures/volume-placement'))
+  expect(store.all()).toMatchObject([
+    { claim: 'shop/till', machine: 'rack-2', former: [{ machine: 'rack-1' }] },
+  ])
 })

@@ -11,7 +11,11 @@ import {
   withDirectory,
 } from '../../../src/features/volumes/core/placement.ts'
 import { parseBackupPolicy } from '../../../src/features/volumes/core/policy.ts'
-import { type LocalVolume, recordSchema, type VolumeRecord } from '../../../src/features/volumes/core/record.ts'
+import {
+  type LocalVolume,
+  recordSchema,
+  type VolumeRecord,
+} from '../../../src/features/volumes/core/record.ts'
 import { localVolume } from '../../host/observe/health/kubernetes.ts'
 
 const CLAIM = 'shop/till'
@@ -19,27 +23,38 @@ const PROVISIONED = { 'pv.kubernetes.io/provisioned-by': 'rancher.io/local-path'
 
 function volumeOn(machine: string, name = 'pvc-1', annotations: object = PROVISIONED): LocalVolume {
   const path = `/storage/${name}`
-  const object = withDirectory({ ...localVolume('till', machine), metadata: { name, annotations } }, machine, { machine, path })
+  const object = withDirectory(
+    { ...localVolume('till', machine), metadata: { name, annotations } },
+    machine,
+    { machine, path },
+  )
   return { name, claim: CLAIM, machine, path, object, policy: parseBackupPolicy({}), record: null }
 }
 
 const withRecord = (volume: LocalVolume, fields: object): LocalVolume => ({
   ...volume,
-  record: { ...recordSchema.parse({ volume: volume.name, claim: CLAIM, cluster: 'shop', since: 0 }), ...fields } as VolumeRecord,
+  record: {
+    ...recordSchema.parse({ volume: volume.name, claim: CLAIM, cluster: 'shop', since: 0 }),
+    ...fields,
+  } as VolumeRecord,
 })
 
 const NOTHING = { placement: null, onDisk: null, isRepairing: false, epoch: 1, cluster: 'shop' }
-const after = (placement: Placement | null, volume: LocalVolume, machine = volume.machine): Placement =>
+const successor = (placement: Placement | null, volume: LocalVolume, machine = volume.machine): Placement =>
   placedOn(machine, volume, { ...NOTHING, placement })
 
-const ON_A = after(null, volumeOn('a'))
-const MOVED_TO_B = after(ON_A, volumeOn('a'), 'b')
-const RECREATED_ON_C = after(ON_A, volumeOn('c', 'pvc-2'))
+const ON_A = successor(null, volumeOn('a'))
+const MOVED_TO_B = successor(ON_A, volumeOn('a'), 'b')
+const RECREATED_ON_C = successor(ON_A, volumeOn('c', 'pvc-2'))
 const deleted = (placement: Placement): Placement => ({ ...placement, isDeleted: true })
 const RESERVED = { claim: CLAIM, isReserved: true }
 
 /** Kubernetes has `volume` and its claim, and agrees with the disks about `placement`. */
-const facts = (volume: LocalVolume | null, placement: Placement | null, more: Partial<ClaimFacts> = {}): ClaimFacts => ({
+const facts = (
+  volume: LocalVolume | null,
+  placement: Placement | null,
+  more: Partial<ClaimFacts> = {},
+): ClaimFacts => ({
   ...NOTHING,
   placement,
   onDisk: placement,
@@ -56,7 +71,7 @@ it('a placement of a later epoch is newer than one of a higher generation', () =
     isNewer({ ...ON_A, epoch: 2 }, MOVED_TO_B),
     isNewer(MOVED_TO_B, { ...ON_A, epoch: 2 }),
   ]).toEqual([true, false, true, false])
-  expect(isNewer(after({ ...ON_A, epoch: 5 }, volumeOn('b')), { ...ON_A, epoch: 5 })).toBe(true)
+  expect(isNewer(successor({ ...ON_A, epoch: 5 }, volumeOn('b')), { ...ON_A, epoch: 5 })).toBe(true)
 })
 
 it.each<[string, Partial<ClaimFacts>, boolean]>([
@@ -77,21 +92,40 @@ describe('a server', () => {
   const moving = withRecord(volumeOn('a'), { order: { kind: 'move' } })
   const retained = volumeOn('a') as LocalVolume & { object: { spec: object } }
   retained.object.spec = { ...retained.object.spec, persistentVolumeReclaimPolicy: 'Retain' }
-  const bothVolumes = new Map([['pvc-1', { claim: CLAIM, isReserved: false }], ['pvc-2', RESERVED]])
-  const renamed = { ...volumeOn('a'), name: 'pvc-9', object: { ...volumeOn('a').object, metadata: { name: 'pvc-9' } } }
+  const bothVolumes = new Map([
+    ['pvc-1', { claim: CLAIM, isReserved: false }],
+    ['pvc-2', RESERVED],
+  ])
+  const renamed = {
+    ...volumeOn('a'),
+    name: 'pvc-9',
+    object: { ...volumeOn('a').object, metadata: { name: 'pvc-9' } },
+  }
 
   it.each<[string, ClaimFacts]>([
     ['a volume that has not changed', facts(volumeOn('a'), ON_A)],
     ['the old PersistentVolume of a running move', facts(moving, MOVED_TO_B)],
-    ['a volume that awaits its disaster recovery', facts(withRecord(volumeOn('a'), { cluster: 'lost' }), null)],
+    [
+      'a volume that awaits its disaster recovery',
+      facts(withRecord(volumeOn('a'), { cluster: 'lost' }), null),
+    ],
     ['a volume that waits for its claim', facts(null, ON_A, { objects: new Map([['pvc-1', RESERVED]]) })],
-    ['a reserved volume that Kubernetes is binding', facts(volumeOn('a'), ON_A, { objects: new Map([['pvc-1', RESERVED]]) })],
-    ['a claim whose PersistentVolume a job has just deleted', facts(null, ON_A, { claim: { volumeName: 'pvc-1', isDeleted: false } })],
+    [
+      'a reserved volume that Kubernetes is binding',
+      facts(volumeOn('a'), ON_A, { objects: new Map([['pvc-1', RESERVED]]) }),
+    ],
+    [
+      'a claim whose PersistentVolume a job has just deleted',
+      facts(null, ON_A, { claim: { volumeName: 'pvc-1', isDeleted: false } }),
+    ],
     ['a job that has outlived its claim', facts(moving, ON_A, { claim: null, objects: new Map() })],
     ['a deleted claim that only the disks remember', facts(null, null, { onDisk: deleted(ON_A) })],
     [
       'a terminating claim, while its newer volume is reserved',
-      facts(volumeOn('a'), RECREATED_ON_C, { claim: { volumeName: 'pvc-1', isDeleted: true }, objects: bothVolumes }),
+      facts(volumeOn('a'), RECREATED_ON_C, {
+        claim: { volumeName: 'pvc-1', isDeleted: true },
+        objects: bothVolumes,
+      }),
     ],
   ])('leaves %s alone', (_, given) => {
     expect(nextPlacementAction(given)).toBeNull()
@@ -99,18 +133,40 @@ describe('a server', () => {
 
   it.each<[string, ClaimFacts, object]>([
     ['a new volume', facts(volumeOn('a'), null), { machine: 'a', generation: 1, former: [] }],
-    ['a new volume during its backup', facts(withRecord(volumeOn('a'), { order: { kind: 'save' } }), null), { machine: 'a' }],
-    ['a move that an older muster made', facts(volumeOn('b'), ON_A), { machine: 'b', generation: 2, former: [{ machine: 'a' }] }],
-    ['a changed reclaim policy', facts(retained, ON_A), { object: { spec: { persistentVolumeReclaimPolicy: 'Retain' } } }],
-    ['another PersistentVolume for the same directory', facts(renamed, ON_A), { object: { metadata: { name: 'pvc-9' } } }],
+    [
+      'a new volume during its backup',
+      facts(withRecord(volumeOn('a'), { order: { kind: 'save' } }), null),
+      { machine: 'a' },
+    ],
+    [
+      'a move that an older muster made',
+      facts(volumeOn('b'), ON_A),
+      { machine: 'b', generation: 2, former: [{ machine: 'a' }] },
+    ],
+    [
+      'a changed reclaim policy',
+      facts(retained, ON_A),
+      { object: { spec: { persistentVolumeReclaimPolicy: 'Retain' } } },
+    ],
+    [
+      'another PersistentVolume for the same directory',
+      facts(renamed, ON_A),
+      { object: { metadata: { name: 'pvc-9' } } },
+    ],
     ['a deleted claim', facts(null, ON_A), { isDeleted: true, generation: 2 }],
     ['a claim that was created again', facts(volumeOn('a'), deleted(ON_A)), { isDeleted: false }],
     [
       'a new volume, while the old one is not yet released',
-      facts(volumeOn('c', 'pvc-2'), ON_A, { objects: new Map([['pvc-1', { claim: CLAIM, isReserved: false }]]) }),
+      facts(volumeOn('c', 'pvc-2'), ON_A, {
+        objects: new Map([['pvc-1', { claim: CLAIM, isReserved: false }]]),
+      }),
       { machine: 'c' },
     ],
-    ['the new epoch of an unchanged volume', facts(volumeOn('a'), ON_A, { epoch: 2 }), { epoch: 2, machine: 'a' }],
+    [
+      'the new epoch of an unchanged volume',
+      facts(volumeOn('a'), ON_A, { epoch: 2 }),
+      { epoch: 2, machine: 'a' },
+    ],
   ])('records %s', (_, given, placement) => {
     expect(nextPlacementAction(given)).toMatchObject({ kind: 'record', placement })
   })
@@ -118,10 +174,18 @@ describe('a server', () => {
   it.each<[string, ClaimFacts, Placement]>([
     ['a disk has a newer placement', facts(volumeOn('a'), ON_A, { onDisk: MOVED_TO_B }), MOVED_TO_B],
     ['Kubernetes has no placement', facts(null, null, { onDisk: ON_A }), ON_A],
-    ['a claim was deleted in an earlier epoch', facts(volumeOn('a'), null, { onDisk: deleted(MOVED_TO_B), epoch: 2 }), deleted(MOVED_TO_B)],
+    [
+      'a claim was deleted in an earlier epoch',
+      facts(volumeOn('a'), null, { onDisk: deleted(MOVED_TO_B), epoch: 2 }),
+      deleted(MOVED_TO_B),
+    ],
     ['a repair was interrupted', facts(volumeOn('a'), MOVED_TO_B, { isRepairing: true }), MOVED_TO_B],
     ['a job is from an earlier epoch', facts(moving, ON_A, { epoch: 2 }), ON_A],
-    ['the claim got an empty volume instead of the reserved one', facts(volumeOn('a'), RECREATED_ON_C, { objects: bothVolumes }), RECREATED_ON_C],
+    [
+      'the claim got an empty volume instead of the reserved one',
+      facts(volumeOn('a'), RECREATED_ON_C, { objects: bothVolumes }),
+      RECREATED_ON_C,
+    ],
   ])('begins a repair if %s', (_, given, placement) => {
     expect(nextPlacementAction(given)).toEqual({ kind: 'repair', placement })
   })
@@ -156,12 +220,32 @@ describe('a repair', () => {
   it.each<[string, Placement, ClaimFacts]>([
     ['the claim was deleted', deleted(ON_A), facts(null, null)],
     ['the claim’s newer volume was deleted', deleted(RECREATED_ON_C), facts(volumeOn('a'), null)],
-    ['another claim has the PersistentVolume', ON_A, facts(null, null, { ...boundTo('pvc-1'), ...usedBy('shop/other') })],
+    [
+      'another claim has the PersistentVolume',
+      ON_A,
+      facts(null, null, { ...boundTo('pvc-1'), ...usedBy('shop/other') }),
+    ],
     ['the restored volume is hand-written', RECREATED_ON_C, facts(handWritten, null)],
-    ['the newer volume is hand-written', after(ON_A, volumeOn('c', 'pvc-2', {})), facts(volumeOn('a'), null)],
-    ['the claim waits for another hand-written volume', after(null, volumeOn('c', 'pvc-2', {})), facts(null, null, boundTo('pvc-1'))],
-    ['the restored volume is not local', RECREATED_ON_C, facts(null, null, { ...boundTo('pvc-1'), ...usedBy(CLAIM) })],
-    ['the restored volume is another cluster’s', RECREATED_ON_C, facts(withRecord(volumeOn('a'), { cluster: 'lost' }), null)],
+    [
+      'the newer volume is hand-written',
+      successor(ON_A, volumeOn('c', 'pvc-2', {})),
+      facts(volumeOn('a'), null),
+    ],
+    [
+      'the claim waits for another hand-written volume',
+      successor(null, volumeOn('c', 'pvc-2', {})),
+      facts(null, null, boundTo('pvc-1')),
+    ],
+    [
+      'the restored volume is not local',
+      RECREATED_ON_C,
+      facts(null, null, { ...boundTo('pvc-1'), ...usedBy(CLAIM) }),
+    ],
+    [
+      'the restored volume is another cluster’s',
+      RECREATED_ON_C,
+      facts(withRecord(volumeOn('a'), { cluster: 'lost' }), null),
+    ],
   ])('changes nothing if %s', (_, placement, given) => {
     expect(chooseRepair(placement, given)).toEqual({ kind: 'none' })
   })
@@ -171,19 +255,24 @@ describe('before its pods restart, a machine', () => {
   const OUTDATED = [{ path: '/storage/pvc-1', isOutdated: true, isCreatedOnMount: false }]
 
   it('sets aside the old directory of a moved volume, and of a recreated claim', () => {
-    expect([obsoletePaths([MOVED_TO_B], 'a'), obsoletePaths([RECREATED_ON_C], 'a')]).toEqual([OUTDATED, OUTDATED])
-    expect(obsoletePaths([after(null, volumeOn('a'), 'b')], 'a')).toEqual(OUTDATED)
+    expect([obsoletePaths([MOVED_TO_B], 'a'), obsoletePaths([RECREATED_ON_C], 'a')]).toEqual([
+      OUTDATED,
+      OUTDATED,
+    ])
+    expect(obsoletePaths([successor(null, volumeOn('a'), 'b')], 'a')).toEqual(OUTDATED)
   })
 
   it('keeps the newest directory, also after a move back', () => {
-    const movedBack = after(MOVED_TO_B, volumeOn('b'), 'a')
+    const movedBack = successor(MOVED_TO_B, volumeOn('b'), 'a')
     expect([obsoletePaths([MOVED_TO_B], 'b'), obsoletePaths([movedBack], 'a')]).toEqual([[], []])
     expect(movedBack.former).toEqual([{ machine: 'b', path: '/storage/pvc-1' }])
   })
 
   it('keeps a directory that another claim uses now, or that is a hand-written volume of its own', () => {
     expect(obsoletePaths([MOVED_TO_B, { ...ON_A, claim: 'shop/other' }], 'a')).toEqual([])
-    expect(obsoletePaths([after(after(null, volumeOn('a', 'pvc-1', {})), volumeOn('c', 'pvc-2'))], 'a')).toEqual([])
+    expect(
+      obsoletePaths([successor(successor(null, volumeOn('a', 'pvc-1', {})), volumeOn('c', 'pvc-2'))], 'a'),
+    ).toEqual([])
   })
 
   it('keeps the data of a deleted hostPath volume, but does not let the kubelet create its directory again', () => {

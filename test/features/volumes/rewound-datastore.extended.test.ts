@@ -66,7 +66,10 @@ it('a move has stored its placement on the servers, and set the old directory as
   const seen: unknown[] = []
   intercept((method, path) => {
     if (method !== 'POST' || !path.endsWith('/persistentvolumes')) return
-    seen.push(world.hosts.map(({ placements }) => placements.get(CLAIM)?.machine), world.host('d')?.directories.size)
+    seen.push(
+      world.hosts.map(({ placements }) => placements.get(CLAIM)?.machine),
+      world.host('d')?.directories.size,
+    )
   })
   await during(submit({ kind: 'move', to: 'c' }))
   expect(seen).toEqual([['c', 'c', 'c', undefined], 0])
@@ -79,12 +82,22 @@ it('no job starts on the restored state, and a failing repair is reported until 
 
   let isRefusing = true
   intercept((method, path) => {
-    if (isRefusing && method === 'POST' && path.endsWith('/persistentvolumes')) throw new Error('denied by a webhook')
+    if (isRefusing && method === 'POST' && path.endsWith('/persistentvolumes'))
+      throw new Error('denied by a webhook')
   })
-  const volume = { ...defined((await during(readInventory(server.api), 1_000) as Awaited<ReturnType<typeof readInventory>>).volumes[0]) }
+  const volume = {
+    ...defined(
+      ((await during(readInventory(server.api), 1_000)) as Awaited<ReturnType<typeof readInventory>>)
+        .volumes[0],
+    ),
+  }
   const startPods = rewind(before)
-  const refusals = [submit({ kind: 'restore' }), runJob(server, 'retire', volume, signal)].map((work) => work.catch((error: Error) => error.message))
-  expect(await during(Promise.all(refusals))).toEqual(Array(2).fill(expect.stringContaining('has not yet found the newest data')))
+  const refusals = [submit({ kind: 'restore' }), runJob(server, 'retire', volume, signal)].map((work) =>
+    work.catch((error: Error) => error.message),
+  )
+  expect(await during(Promise.all(refusals))).toEqual(
+    Array(2).fill(expect.stringContaining('has not yet found the newest data')),
+  )
 
   const passes: unknown[] = []
   for (let i = 0; i < 5; i++) passes.push(await during(reconcilePlacements(server), 5_000))
@@ -126,7 +139,10 @@ it('a restored move that was rolled back in the meantime is not finished with it
   rewind(defined(duringSwap))()
   for (const host of world.hosts) host.epoch = 2
   await during(Promise.resolve(), 3 * MINUTE)
-  expect([world.podHost?.name, world.record?.outcome?.message]).toEqual(['d', expect.stringContaining('ended by a datastore restore')])
+  expect([world.podHost?.name, world.record?.outcome?.message]).toEqual([
+    'd',
+    expect.stringContaining('ended by a datastore restore'),
+  ])
 })
 
 it('a volume that is newer than the snapshot is reserved for its claim, and listed as unclaimed', async () => {
@@ -134,7 +150,12 @@ it('a volume that is newer than the snapshot is reserved for its claim, and list
   rewind(new Map())
   await world.run(10_000)
   const reserved = world.kubernetes.objects.get(`persistentvolumes/${world.volume}`)
-  expect(reserved?.spec?.claimRef).toEqual({ apiVersion: 'v1', kind: 'PersistentVolumeClaim', namespace: 'shop', name: 'till' })
+  expect(reserved?.spec?.claimRef).toEqual({
+    apiVersion: 'v1',
+    kind: 'PersistentVolumeClaim',
+    namespace: 'shop',
+    name: 'till',
+  })
   const directory = { machine: 'd', path: world.path }
   expect(await during(requireCopy(server, directory, signal))).toEqual({ ...directory, claim: CLAIM })
 })
@@ -151,7 +172,11 @@ it('a claim that got an empty volume although one was reserved for it is pointed
   const { world, rewind } = await startCluster()
   const { kubernetes, volume, path } = world
   const annotations = { 'pv.kubernetes.io/provisioned-by': 'local-path' }
-  const provision = (name: string) => kubernetes.handle('PATCH', `/api/v1/persistentvolumes/${name}`, { metadata: { annotations }, spec: { capacity: {} } })
+  const provision = (name: string) =>
+    kubernetes.handle('PATCH', `/api/v1/persistentvolumes/${name}`, {
+      metadata: { annotations },
+      spec: { capacity: {} },
+    })
   provision(volume)
   await world.run(10_000)
   rewind(new Map())
@@ -173,7 +198,8 @@ it('a snapshot from before a disaster recovery does not start the automatic rest
   const { world, during, submit, snapshot, rewind } = await startCluster()
   const objects = new Map([...snapshot()].filter(([key]) => !key.includes('placement')))
   for (const [key, object] of objects) {
-    if (object.data?.record) objects.set(key, { ...object, data: { record: object.data.record.replaceAll('"first"', '"lost"') } })
+    if (object.data?.record)
+      objects.set(key, { ...object, data: { record: object.data.record.replaceAll('"first"', '"lost"') } })
   }
   rewind(objects)()
   for (const host of world.hosts) host.epoch = 2
@@ -187,7 +213,11 @@ it('a restore from a directory is refused together with a time, and fails if an 
   await during(submit({ kind: 'move', to: 'c' }))
   const from = { machine: 'd', path: world.path }
   world.host('d')?.directories.set(from.path, { writtenAt: 0, bytes: 1 })
-  for (const request of [{ kind: 'move' }, { kind: 'restore', at: 1 }, { kind: 'restore', live: true }] as const) {
+  for (const request of [
+    { kind: 'move' },
+    { kind: 'restore', at: 1 },
+    { kind: 'restore', live: true },
+  ] as const) {
     expect(await during(submit({ ...request, from }), 1_000)).toContain('only valid for a restore')
   }
 

@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { volumeMutants } from '../../../sim/mutants/volumes.ts'
+import { RewindScenario } from '../../../sim/volumes/rewind-scenario.ts'
 import { FAULTS, Scenario } from '../../../sim/volumes/scenario.ts'
 
 const DELETION_FAULTS = ['delete', 'bucket', 'replace', 'reinstall'] as const
@@ -22,6 +23,12 @@ it.each([
     expect(scenario.events).toContain(event)
   },
 )
+
+it('the simulated app writes only to its newest data while the datastore goes back', async () => {
+  const scenario = new RewindScenario(1, ['rewind', 'crash', 'partition', 'reinstall'])
+  expect(await scenario.run()).toBeNull()
+  expect(scenario.events).toContain('volume.rebound')
+})
 
 it.each(volumeMutants.map((mutant) => [mutant.name, mutant] as const))(
   'the patch for the mutation test named "%s" matches exactly one place in the source code',

@@ -16,7 +16,11 @@ function machineWithVolume() {
   const path = join(directory, 'storage', 'till')
   putFile(join(path, 'books'), 'old')
   mkdirSync(join(directory, 'cgroups'))
-  return { directory, path, machine: new VolumeMachine(join(directory, 'state'), join(directory, 'cgroups'), SYSTEM_CLOCK) }
+  return {
+    directory,
+    path,
+    machine: new VolumeMachine(join(directory, 'state'), join(directory, 'cgroups'), SYSTEM_CLOCK),
+  }
 }
 
 it('a file takes the place of a moved hostPath volume, counts as a missing directory, and gives way to a move back', async () => {
@@ -28,7 +32,10 @@ it('a file takes the place of a moved hostPath volume, counts as a missing direc
   expect([await retire({ path }, signal), statSync(path).isFile()]).toEqual([null, true])
 
   putFile(join(directory, 'storage/.muster/till/incoming/1/data/books'), 'new')
-  expect([await swap({ path, order: '1' }, signal), readFileSync(`${path}/books`, 'utf8')]).toEqual([null, 'new'])
+  expect([await swap({ path, order: '1' }, signal), readFileSync(`${path}/books`, 'utf8')]).toEqual([
+    null,
+    'new',
+  ])
 })
 
 it('a `local` volume leaves no file at its path, and a deleted claim’s newest data stays in place', async () => {
@@ -36,14 +43,27 @@ it('a `local` volume leaves no file at its path, and a deleted claim’s newest 
   await machine.withdraw({ path, isOutdated: false, isCreatedOnMount: true })
   expect(readFileSync(`${path}/books`, 'utf8')).toBe('old')
   await machine.withdraw({ path, isOutdated: true, isCreatedOnMount: false })
-  await machine.withdraw({ path: join(directory, 'unmounted/till'), isOutdated: true, isCreatedOnMount: true })
+  await machine.withdraw({
+    path: join(directory, 'unmounted/till'),
+    isOutdated: true,
+    isCreatedOnMount: true,
+  })
   expect([existsSync(path), existsSync(join(directory, 'unmounted'))]).toEqual([false, false])
 })
 
 it('a directory is unclaimed if a provisioner or an earlier volume made it, and no claim uses it under any name', async () => {
   const root = testDirectory()
-  const [unclaimed, claimed, manual] = ['pvc-1_shop_till', 'pvc-2_shop_books', 'manual'].map((name) => join(root, name)) as [string, string, string]
-  for (const path of [unclaimed, claimed, manual, join(root, 'other'), `${unclaimed}.aside-20261220T073018.000Z`]) mkdirSync(path)
+  const [unclaimed, claimed, manual] = ['pvc-1_shop_till', 'pvc-2_shop_books', 'manual'].map((name) =>
+    join(root, name),
+  ) as [string, string, string]
+  for (const path of [
+    unclaimed,
+    claimed,
+    manual,
+    join(root, 'other'),
+    `${unclaimed}.aside-20261220T073018.000Z`,
+  ])
+    mkdirSync(path)
   putFile(join(root, 'pvc-3_shop_file'), '')
   symlinkSync(root, join(root, 'link'))
 
@@ -62,5 +82,6 @@ it('reading from a copy cannot leave it, by `..` or by a symlink that its app ma
 
   expect(await text((await openInCopy(path, '/books', signal)).chunks)).toBe('old')
   await expect(openInCopy(path, '../../secret', signal)).rejects.toThrow('does not contain')
-  for (const name of ['link', 'link/secret']) await expect(openInCopy(path, name, signal)).rejects.toThrow('symlink')
+  for (const name of ['link', 'link/secret'])
+    await expect(openInCopy(path, name, signal)).rejects.toThrow('symlink')
 })

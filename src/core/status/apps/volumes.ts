@@ -59,22 +59,13 @@ export function volumeBackupSummary(ages: readonly VolumeAge[]): Pick<AppWarning
   return { saved: { count: backups.length, oldest: backups.slice(0, OLDEST_BACKUPS_MAX) }, protection }
 }
 
-export function volumeRestoreWarnings(volumes: readonly Volume[], backupAt: number): string[] {
-  const olderVolumes = volumes.filter(({ createdAt }) => createdAt <= backupAt)
-  const newerVolumes = volumes.filter(({ createdAt }) => createdAt > backupAt)
-
-  return [
-    ...formatVolumeList(
-      'These volumes keep the data that they have now, until you run `muster volume restore`:',
-      olderVolumes,
-    ),
-    ...formatVolumeList(
-      'These volumes are newer than the backup, or were restored or moved since. Their data stays, but an app may no longer use it:',
-      newerVolumes,
-    ),
-    'A volume that was deleted since the backup comes back without its data. On new machines, muster restores each volume that has a backup.',
-  ]
-}
+export const volumeRestoreWarnings = (volumes: readonly Volume[]): string[] => [
+  ...formatVolumeList(
+    'These volumes keep their current data and machine. A volume whose claim is not in the backup waits until its app is applied again:',
+    volumes,
+  ),
+  'A volume that was deleted since the backup comes back without its data, and its app waits for `muster volume restore`. On new machines, muster restores each volume that has a backup.',
+]
 
 function backupText(ageMs: number | undefined): string {
   if (ageMs === undefined) return 'no backup'

@@ -37,8 +37,8 @@ interface Options extends CommandOptions {
 
 const HELP = `
 Run this command on a server that is a datastore member. All datastore changes since the backup are lost. Volumes keep
-their current data, and are listed before you confirm. Each server moves its old data aside, and \`muster status\` shows
-the location.
+their current data, even if they were moved or created since, and are listed before you confirm. Each server moves its
+old datastore aside, and \`muster status\` shows the location.
 
 The command returns when the restore has started. Use \`muster status --wait ready\` to wait until it finishes. If the
 restore fails, \`muster lock break\` lets another server continue with its own data.
@@ -94,7 +94,7 @@ async function restore(from: string, options: Options, context: Context): Promis
   for (const warning of warnings) context.printNote(sanitizeText(warning))
 
   const command = restoreCommand(self.id, backup, takeover, keepsManifests)
-  const volumeInfo = await keptVolumeLines(client, status, backup)
+  const volumeInfo = await keptVolumeLines(client, status)
   if (options.yes === true) for (const line of volumeInfo) context.printNote(line)
   const question = [restoreQuestion(backup, context.io.now()), ...volumeInfo].join('\n')
   const basis = takeover && { manifests: [...takeover.present] }
@@ -105,13 +105,9 @@ async function restore(from: string, options: Options, context: Context): Promis
 }
 
 /** Describes what a restore in the same cluster does to the existing volumes. */
-export async function keptVolumeLines(
-  client: DaemonClient,
-  status: StatusDocument,
-  { at }: BackupDocument,
-): Promise<string[]> {
+export async function keptVolumeLines(client: DaemonClient, status: StatusDocument): Promise<string[]> {
   const volumeInfo = await readClusterVolumes(client, status)
-  return volumeInfo === null ? [VOLUMES_UNKNOWN] : volumeRestoreWarnings(volumeInfo, Date.parse(at))
+  return volumeInfo === null ? [VOLUMES_UNKNOWN] : volumeRestoreWarnings(volumeInfo)
 }
 
 /** Makes the path of a backup file absolute, and leaves a backup's name or URL unchanged. */

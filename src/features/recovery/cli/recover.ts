@@ -153,7 +153,7 @@ async function previewAndConfirm(
 
   const volumes =
     backup.cluster === cluster.id
-      ? await keptVolumeLines(client, status, backup)
+      ? await keptVolumeLines(client, status)
       : volumeLines(previews, backup.cluster, context.io.now())
   const text = [
     sanitizeText(restoreQuestion(backup, context.io.now())),
