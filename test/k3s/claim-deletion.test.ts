@@ -38,12 +38,12 @@ describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('is backed up and then deleted by `app remove`, and a later `app rollback --dry-run` prints the command that restores the volume', async () => {
+  it('is backed up and then deleted by `app remove`, and a later `app rollback --dry-run` names the backup that it would restore', async () => {
     await install('till', true)
     expect(await muster('app remove till --dry-run')).toContain('first backs up default/till')
     await muster('app remove till --yes')
     expect(await exists('till')).toBe(false)
-    expect(await muster('app rollback till --dry-run')).toContain('muster volume restore default/till --at')
+    expect(await muster('app rollback till --dry-run')).toContain('muster first restores default/till from')
   })
 
   it('cannot be deleted by `app remove`, `app apply` or `config set` while the volume’s backup fails, unless --skip-volume-backup is passed', async () => {

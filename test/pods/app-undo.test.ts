@@ -11,12 +11,13 @@ import { type Cluster, createCluster, logged, startAll, statusOf } from '../e2e/
 import { serversOf } from '../k3s/clusters.ts'
 import { K3S_LAB, TIMEOUT_MS } from '../k3s/machines.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
-import { listedOn, SOON, succeeds } from '../k3s/volume-checks.ts'
+import { SOON, succeeds } from '../k3s/volume-checks.ts'
 
 /** A web server that appends rows to a file, and acknowledges a row only after syncing it to disk. */
 const SERVER = `busybox mkdir -p /www/cgi-bin
 busybox printf '#!/usr/bin/busybox sh\\n%s\\n' 'echo $QUERY_STRING >>/www/data/rows && busybox sync /www/data/rows && busybox printf "\\r\\nok"' >/www/cgi-bin/add
 busybox chmod +x /www/cgi-bin/add
+echo started >>/www/data/starts
 exec busybox httpd -f -p 8080 -h /www`
 const LEDGER = `apiVersion: v1
 kind: Namespace
@@ -76,6 +77,10 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded co
     const rows = await get('data/rows')
     expect(acknowledged.filter((row) => !rows.includes(row))).toEqual([])
   }
+  /** A restore sets aside what the volume held before. */
+  async function expectNoWriteToEmptyVolume(): Promise<void> {
+    expect(await sh('find /var/lib/rancher/k3s/storage -path "*.aside-*/starts"')).toBe('')
+  }
   async function formCluster(host: LabHost, backups: string): Promise<void> {
     server = host
     await sh(`${backups} /var/lib/usb`)
@@ -124,28 +129,27 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded co
     await expectAllRows()
   })
 
-  it('regains the data of an accidentally deleted PVC if the user runs the `volume restore` command that `app rollback` suggests', async () => {
-    await breakWith(() =>
-      succeeds(
-        apply(
-          LEDGER.replace('name: books', 'name: boks').replace('claimName: books', 'claimName: book'),
-          '--name ledger --yes',
-        ),
-      ),
-    )
-    const { stderr } = await tryMuster('app rollback ledger --yes --wait')
-    await muster(
-      `${/`muster (volume restore shop\/books .*?)`/.exec(stderr)?.[1] ?? expect.fail(stderr)} --yes`,
-    )
+  it('regains the data of an accidentally deleted PVC through `app rollback`, although a pod is waiting for that PVC', async () => {
+    const mistyped = LEDGER.replace('name: books', 'name: boks').replace('first', 'second')
+    await breakWith(() => succeeds(apply(mistyped, '--name ledger --yes')))
+    await muster('app rollback ledger --yes --wait')
     await expectAllRows()
+    await expectNoWriteToEmptyVolume()
   })
 
-  it('regains its old data through `volume restore` after a reinstallation, even if the latest backup is of the new, empty volume', async () => {
+  it('regains its data after `app remove`, even if the first `app rollback` is killed during the restore', async () => {
     await breakWith(() => muster('app remove ledger --yes'))
+    const killedRollback = `"$@" app rollback ledger >${DISK_PATH}/rollback.log 2>&1 &
+      until grep -q '^shop/books: ' ${DISK_PATH}/rollback.log; do kill -0 $!; sleep 0.05; done; kill -9 $!`
+    await succeeds(
+      server.exec(['sh', '-ec', killedRollback, 'sh', ...server.program.argv], { timeoutMs: TIMEOUT_MS }),
+    )
+    expect(await muster('app list')).not.toContain('ledger')
+
     await muster('app rollback ledger --wait')
-    await expect.poll(async () => (await listedOn(server, 'shop/books')).backup, SOON).not.toBeNull()
-    await muster('volume restore shop/books --yes')
     await expectAllRows()
+    await expectNoWriteToEmptyVolume()
+    expect(JSON.parse(await muster('volume list --json')).volumes).toMatchObject([{ claim: 'shop/books' }])
   })
 
   it('keeps only five versions in `app history`', async () => {

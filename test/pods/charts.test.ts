@@ -317,12 +317,11 @@ else
       expect(await kubectl('get pvc,deployments -o name')).toBe('')
     })
 
-    it('`app rollback` reinstalls a removed Helm release, and prints the `volume restore` command that brings back the release’s data', async () => {
+    it('`app rollback` reinstalls a removed Helm release, with the data of its claim', async () => {
       expect(await muster('app rollback till --yes --wait')).toMatchObject({
         exitCode: 0,
-        stderr: expect.stringContaining('muster volume restore shop/books --at'),
+        stderr: expect.stringContaining('Restored shop/books'),
       })
-      await outputOf(muster('volume restore shop/books --yes'))
       await expect.poll(page, SOON).toMatch(new RegExp(`^1.4.0 \\w+ ${data.split(' ')[1]}$`))
     })
   })

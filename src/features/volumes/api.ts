@@ -15,6 +15,7 @@ import {
   requestSchema,
 } from './core/listing.ts'
 import { claimSchema } from './core/record.ts'
+import { PROVISION_TIMEOUT_MS, reservationRequestSchema, reservationStateSchema } from './core/reservation.ts'
 import { locatedSnapshotSchema } from './core/snapshots.ts'
 
 const fileRequestSchema = requestSchema
@@ -100,6 +101,13 @@ export const CLAIM_ROUTES = {
   claims: get('/v1/volumes/claims', 'read', {
     answer: buildOutcomeSchema(z.object({ claims: z.array(claimStateSchema) })),
     timeoutMs: COMMAND_TIMEOUT_MS,
+  }),
+  /** Reserves a new volume for a claim that does not exist, so that a restore can fill it before the claim is created. */
+  reserveVolume: post('/v1/volumes/reservations', 'datastore', {
+    request: reservationRequestSchema,
+    answer: buildOutcomeSchema(z.object({ state: reservationStateSchema })),
+    timeoutMs: PROVISION_TIMEOUT_MS + COMMAND_TIMEOUT_MS,
+    needsServer: true,
   }),
   /** Sets whether these claims, once deleted, stay until their volumes are backed up. */
   holdClaims: post('/v1/volumes/claims', 'datastore', {

@@ -9,6 +9,7 @@ import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
 import type { FeatureGauge } from '../../host/observe/metrics/state-metrics.ts'
 import { CLAIM_ROUTES, VOLUME_ROUTES } from './api.ts'
 import type { DatastoreBackups } from './backup-server/app-backups.ts'
+import { reserveVolume } from './backup-server/reserve-volume.ts'
 import { departingVolumes } from './departing-volumes.ts'
 import { toErrorReason } from './errors.ts'
 import { CLAIMS_CALL, FinalBackups } from './final-backups.ts'
@@ -42,6 +43,10 @@ export function volumesFeature(
         ? { ok: false as const, message: 'no server can list the claims', hint: 'see `muster status`' }
         : { ok: true as const, claims }
     },
+    reserveVolume: (request, signal) =>
+      volumeAnswer(
+        volumes.withServer(async (server) => ({ state: await reserveVolume(server, request, signal) })),
+      ),
     holdClaims: ({ claims, isHeld }) => volumeAnswer(finalBackups.hold(claims, isHeld).then(() => ({}))),
   })
 

@@ -54,6 +54,7 @@ async function serve(handlers?: Partial<Handlers>): Promise<void> {
   const defaults: Handlers = {
     claims: () => ({ ok: true, claims: [STATE] }),
     holdClaims: () => ({ ok: true }),
+    reserveVolume: () => REFUSAL,
   }
   const routes = [
     ...daemon.featureRoutes(),

@@ -5,12 +5,8 @@ import { refusedError } from '../../../cli/framework/outdated.ts'
 import { isDaemonUnavailable } from '../../../cli/status/daemon-unavailable.ts'
 import type { Archive } from '../../../core/kubernetes/app-archives.ts'
 import { settingsBasisError } from '../../../core/plan/basis.ts'
-import {
-  backupLines,
-  claimsToBackUp,
-  possibleRestoreHints,
-  restoreHints,
-} from '../../volumes/cli/claim-deletion.ts'
+import { backupLines, claimsToBackUp, restoreHints } from '../../volumes/cli/claim-deletion.ts'
+import { planClaimRestores, restoreClaims, restoreLines } from '../../volumes/cli/claim-restore.ts'
 import type { AppReport, ServedKind } from '../app-report.ts'
 import { formatArchiveUpload, openImageArchives, requireUploadsAccepted } from './app-images.ts'
 import { refuseMistakenName } from './app-name.ts'
@@ -30,6 +26,7 @@ import {
   withEffectiveNamespace,
   withEffectiveNamespaces,
 } from './namespace.ts'
+import { findReturningClaims } from './returning-claims.ts'
 import type { AppTarget, DeployOptions } from './types.ts'
 import { readyLines, waitUntilAppReady } from './wait-ready.ts'
 
@@ -61,7 +58,10 @@ export async function deploy(
   const { name, sha256, isSameManifest, hasNewImages, missingObjects, added, deleted } = change
   const claims = await claimsToBackUp(change.objectsAtRisk, options, context)
   const warnings = [...change.warnings, ...backupLines(claims, options)]
-  const hints = await volumeHints(change, options, context)
+  const restores = options.isRollback
+    ? await planClaimRestores(findReturningClaims(change), options, context)
+    : []
+  const hints = options.isRollback ? restoreLines(restores) : await volumeHints(change, options, context)
   const changed = !isSameManifest || hasNewImages || missingObjects.length > 0
   const message = `${name} ${resultText(change, options.dryRun === true)}`
 
@@ -79,13 +79,14 @@ export async function deploy(
   if (change.warnings.length > 0) await warnAndConfirm(warnings, options, context)
   for (const hint of hints) context.printNote(hint)
 
+  await restoreClaims(restores, options, context)
   await deployment.beforeChange?.(change)
   const objects = await executeChange(change, claims, options, context)
   const urls = options.wait && (await waitUntilAppReady(change, options, context))
   printResult(urls ? readyLines(name, urls, objects) : [], urls)
 }
 
-/** Says how to get the earlier data of the claims that this change creates again. */
+/** Says how to get the earlier data of the claims that `app apply` creates again. */
 function volumeHints(
   { added, target: { chart } }: AppChange,
   options: DeployOptions,
@@ -93,8 +94,6 @@ function volumeHints(
 ): Promise<string[]> {
   const client = context.connect(options)
   const namespace = chart?.release.namespace ?? 'default'
-  if (chart && added === null && options.isRollback) return possibleRestoreHints(namespace, client)
-
   const claims = (added ?? []).filter(({ kind }) => kind === 'PersistentVolumeClaim')
   return restoreHints(
     claims.map((claim) => `${claim.namespace ?? namespace}/${claim.name}`),

@@ -40,8 +40,8 @@ command skips all versions with its content, and prefers one that was ready for 
 The rollback becomes the app's newest version, so a second rollback undoes the first. After an error, the command
 continues the same rollback instead.
 
-A rollback does not change the data on volumes. If it recreates a deleted claim, it prints the command that restores the
-data.
+A rollback does not change the data on existing volumes. Before it recreates a deleted claim, it restores the claim's last
+backup. If it cannot, it stops, and leaves the app unchanged.
 ${COMMAND_HELP} The output has the same further keys as that of \`muster app apply\`.
 
 Examples:
@@ -59,6 +59,7 @@ export function addAppRollback(app: CliCommand, context: Context): void {
       parseVersionNumber,
     )
     .option('--wait', 'wait until the app is ready, and print its URLs')
+    .option('--allow-empty-volumes', 'continue even if the data of a deleted claim cannot be restored')
     .summary('return an app to an earlier version, or bring a removed app back')
     .description('Applies a kept version of an app again, with its Helm values and uploaded images.')
     .addHelpText('after', HELP)

@@ -30,6 +30,7 @@ export interface AppTarget {
 export interface DeployOptions extends AppOptions {
   readonly namespace?: string | undefined
   readonly isRollback?: true
+  readonly allowEmptyVolumes?: true
   readonly wait?: true
   readonly image?: readonly string[]
 }

@@ -11,9 +11,11 @@ import { formatAppObjects, listStrays } from '../../apps/cli/deletions.ts'
 import { executeChange } from '../../apps/cli/execute-change.ts'
 import { fetchInstalledApps, requireManifestAccepted } from '../../apps/cli/manifest-requests.ts'
 import { executeRemoval, readRemoval } from '../../apps/cli/remove.ts'
+import { findReturningClaims } from '../../apps/cli/returning-claims.ts'
 import { wholeAppPlaceholder } from '../../apps/manifest-content.ts'
 import { commonObjects, withoutObjects } from '../../apps/object-identity.ts'
 import { backupLines, claimsToBackUp } from '../../volumes/cli/claim-deletion.ts'
+import { planClaimRestores, restoreClaims, restoreLines } from '../../volumes/cli/claim-restore.ts'
 import { mayOwnVolume } from '../core/guards.ts'
 import { replacementLines } from './changed-lines.ts'
 import type { ComparePart, Site } from './differences.ts'
@@ -131,6 +133,9 @@ export const compareApp =
     if (isSameManifest && missing.length + takenObjects.length === 0 && !isShared) return null
 
     const claims = await claimsToBackUp(atRisk, options, context)
+    // A reverted folder is the rollback of a fleet, so a claim that comes back gets its data back too.
+    const restoreOptions = { ...options, mayBeNew: true } as const
+    const restores = await planClaimRestores(findReturningClaims(change), restoreOptions, context)
     // The guard below decides about shared objects, and allows them for a rename.
     const sharingWarnings = apps.map((other) => sharedObjectsWarning(other, target.objects))
     return {
@@ -141,6 +146,7 @@ export const compareApp =
           : [`another app has taken over ${formatAppObjects(takenObjects)}`]),
         ...warnings.filter((line) => !sharingWarnings.includes(line)),
         ...backupLines(claims, options),
+        ...restoreLines(restores),
         ...(isSameManifest ? [] : await replacementLines(app, change, site)),
       ],
       async guard() {
@@ -148,7 +154,11 @@ export const compareApp =
         refuseVolumeLoss(name, atRisk, deleted === null ? (warnings[0] ?? '') : null, site)
       },
       check: async () => isSameManifest || requireManifestAccepted(name, change.sha256, options, context),
-      send: () => executeChange(change, claims, options, context).then(() => null),
+      async send() {
+        await restoreClaims(restores, restoreOptions, context)
+        await executeChange(change, claims, options, context)
+        return null
+      },
     }
   }
 

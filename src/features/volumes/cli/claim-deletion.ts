@@ -261,19 +261,3 @@ export async function restoreHints(claims: readonly string[], client: DaemonClie
   })
   return (await Promise.all(hints)).flat()
 }
-
-/** Names the backups of a namespace's deleted claims, for a chart whose objects are unknown. */
-export async function possibleRestoreHints(namespace: string, client: DaemonClient): Promise<string[]> {
-  const deleted = await client
-    .routes(VOLUME_ROUTES)
-    .deletedClaims(AbortSignal.timeout(HINT_TIMEOUT_MS))
-    .catch(() => null)
-  if (!deleted?.ok) {
-    return ['A volume that the chart creates again starts empty: see `muster volume list --deleted`.']
-  }
-  const hints = await restoreHints(
-    deleted.claims.filter((claim) => claim.startsWith(`${namespace}/`)),
-    client,
-  )
-  return hints.map((hint) => `If the chart creates it, ${hint}`)
-}

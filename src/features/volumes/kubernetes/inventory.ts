@@ -6,8 +6,9 @@ import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts
 import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
 import type { DeletedVolume } from '../core/deleted-volumes.ts'
 import type { NamedReason } from '../core/listing.ts'
-import { parseBackupPolicy } from '../core/policy.ts'
+import { type BackupPolicy, parseBackupPolicy } from '../core/policy.ts'
 import { type LocalVolume, wholeObjectSchema } from '../core/record.ts'
+import { RESERVED_ANNOTATION } from '../core/reservation.ts'
 import { readClaims } from './claims.ts'
 import { readRecords, recordName } from './records.ts'
 
@@ -28,6 +29,15 @@ const detailsSchema = z.object({
   }),
 })
 
+/** Kubernetes adds the claim's UID when it binds the volume. */
+const reservedSchema = z.object({
+  metadata: z.object({ annotations: z.object({ [RESERVED_ANNOTATION]: z.string() }) }),
+  spec: z.object({ claimRef: z.object({ uid: z.never().optional() }) }),
+})
+
+/** A backup of a reserved volume would hide the deleted claim's last backup. */
+const NO_BACKUPS: BackupPolicy = { method: null, annotationError: null }
+
 export async function readInventory(api: ApiRequester): Promise<Inventory> {
   const records = new Map((await readRecords(api)).map((record) => [record.volume, record]))
   const existingObjects = await listObjects(api, '/api/v1/persistentvolumes', wholeObjectSchema)
@@ -47,6 +57,9 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
   // A PersistentVolume can be reserved for a claim that is bound to another one.
   const isClaimed = (name: string, claim: string): boolean =>
     ['', name].some((own) => own === claims.get(claim)?.volumeName)
+  // A volume that a rollback fills before it creates the claim is listed, so that it can be restored.
+  const isReserved = (name: string, claim: string): boolean =>
+    !claims.has(claim) && reservedSchema.safeParse(objects.get(name)).success
 
   const volumes: LocalVolume[] = []
   const skippedVolumes: NamedReason[] = []
@@ -54,7 +67,7 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
     const { claim, machine, path } = persistentVolumeSchema.parse(object)
     const record = records.get(name)
     const reason = unsupportedReason(detailsSchema.parse(object))
-    if (claim === null || !(isClaimed(name, claim) || record?.order)) {
+    if (claim === null || !(isClaimed(name, claim) || isReserved(name, claim) || record?.order)) {
       skippedVolumes.push({ name, why: 'no claim uses it' })
     } else if (reason !== null || machine === null || path === null) {
       skippedVolumes.push({ name: claim, why: reason ?? 'it is not a directory on one machine' })
@@ -65,14 +78,17 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
         machine,
         path,
         object,
-        policy: parseBackupPolicy(claims.get(claim)?.metadata.annotations ?? {}),
+        policy: isReserved(name, claim)
+          ? NO_BACKUPS
+          : parseBackupPolicy(claims.get(claim)?.metadata.annotations ?? {}),
         record: record?.claim === claim ? record : null,
       })
     }
   }
 
   // The records that remain are those without a claim. A volume whose job has outlived its claim is in both lists.
-  for (const { name, claim } of volumes) if (isClaimed(name, claim)) records.delete(name)
+  for (const { name, claim } of volumes)
+    if (isClaimed(name, claim) || isReserved(name, claim)) records.delete(name)
   const deleted = [...records].map(([name, record]) => ({
     name,
     claim: record.claim,
