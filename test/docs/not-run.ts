@@ -15,6 +15,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   'test/cloud/cluster.test.ts runs these rules': ['ufw '],
   'test/boot/dockerfile.test.ts runs it': ['scripts/muster ', 'truncate ', 'docker load ', 'docker build '],
   'it needs Docker: test/boot/dracut.test.ts saves an image': ['docker save '],
+  'it needs rclone, and a bucket with versioning': ['rclone '],
   '.ci/run types it': ['npm test'],
   'lab/compose/walkthrough.ts runs it': [
     'docker compose ',

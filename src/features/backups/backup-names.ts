@@ -3,8 +3,9 @@ import { randomBytes } from 'node:crypto'
 import type { Clock } from '../../host/base/clock.ts'
 import { BackupError } from './backup-errors.ts'
 import { BACKUP_NAME, type BackupHeader } from './backup-file.ts'
-import type { BackupLocations } from './backup-locations.ts'
-import { withListTimeout } from './list-backups.ts'
+import { type BackupListing, withListTimeout } from './list-backups.ts'
+import type { BackupPeer } from './peers.ts'
+import type { BackupCluster } from './types.ts'
 
 /** The maximum length of a backup's name. It must match the limit in the BACKUP_NAME regular expression. */
 const NAME_LENGTH_MAX = 96
@@ -14,6 +15,12 @@ const RIVAL_WAIT_MS = 500
 const RIVAL_CHECKS = 4
 
 export type BackupName = Pick<BackupHeader, 'name' | 'requestedName'>
+
+interface Locations {
+  cluster(): BackupCluster
+  peersOf(cluster: BackupCluster): BackupPeer[]
+  list(cluster: BackupCluster): Promise<BackupListing>
+}
 
 /** Generates a name such as shop-12-20261220-073018-3fa9c1, with the time in UTC and a random suffix. */
 export function generateBackupName(prefix: string, now: number): string {
@@ -29,11 +36,11 @@ export const isCalled = (header: BackupName, name: string): boolean =>
  * their backups after that. Of two servers that want the same name, at least one therefore notices the other.
  */
 export class NameReservations {
-  readonly #locations: BackupLocations
+  readonly #locations: Locations
   readonly #clock: Clock
   readonly #reserved = new Set<string>()
 
-  constructor(locations: BackupLocations, clock: Clock) {
+  constructor(locations: Locations, clock: Clock) {
     this.#locations = locations
     this.#clock = clock
   }
