@@ -183,8 +183,9 @@ async function applySettings(
   prepare?: () => Promise<void>,
 ): Promise<void> {
   const rollout = unfinishedRollout(status)
-  if (rollout?.state === 'halted' && !needsRollout(settings.k3s, desired.k3s)) {
-    throw haltedError(kind, settings, rollout)
+  const isStopped = rollout?.state === 'halted' || rollout?.state === 'paused'
+  if (isStopped && !needsRollout(settings.k3s, desired.k3s)) {
+    throw stoppedError(kind, settings, rollout)
   }
 
   const unchangedMessage = unchangedText(kind, settings, status)
@@ -220,9 +221,6 @@ function clusterWideVersion({ k3s }: ClusterSettings, status: StatusDocument): s
 function unchangedText(kind: KubernetesKind, settings: ClusterSettings, status: StatusDocument): string {
   const configuredVersion = settings.k3s?.version ?? null
   const rollout = unfinishedRollout(status)
-  if (rollout?.state === 'paused') {
-    return `the rollout of ${kind} ${configuredVersion} is paused: continue it with \`muster rollout resume\``
-  }
   if (rollout !== null) {
     return `${kind} ${configuredVersion} is already being rolled out: see \`muster rollout status\``
   }
@@ -236,11 +234,17 @@ function unchangedText(kind: KubernetesKind, settings: ClusterSettings, status: 
   return `${subject} ${kind} ${runningVersion} already: nothing to change`
 }
 
-const haltedError = (kind: KubernetesKind, { k3s }: ClusterSettings, { reason }: StatusRollout): CliError =>
+const stoppedError = (
+  kind: KubernetesKind,
+  { k3s }: ClusterSettings,
+  { state, reason }: StatusRollout,
+): CliError =>
   new CliError(
     'MUSTER_E_REFUSED',
-    `the rollout of ${kind} ${k3s?.version} is halted${reason === null ? '' : `: ${sanitizeText(reason)}`}`,
-    'fix the error that `muster rollout status` shows, then run `muster rollout resume`',
+    `the rollout of ${kind} ${k3s?.version} is ${state}${reason === null ? '' : `: ${sanitizeText(reason)}`}`,
+    state === 'paused'
+      ? 'continue it with `muster rollout resume`'
+      : 'fix the error that `muster rollout status` shows, then run `muster rollout resume`',
   )
 
 /** Matches what users type in place of a release name: a version without its suffix, or a release channel. */

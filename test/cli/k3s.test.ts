@@ -144,6 +144,17 @@ describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s up
       expect([code, stderr]).toEqual([1, expect.stringContaining('is halted: pi has no binary')])
     })
 
+    it('also exits with 1 if the rollout is only paused', async () => {
+      halt([])
+      const { current } = lab().daemon
+      lab().daemon.current = {
+        ...current,
+        rollout: current.rollout && { ...current.rollout, state: 'paused' },
+      }
+      const { code, stderr } = await muster('k3s', 'upgrade', version, '--yes')
+      expect([code, stderr]).toEqual([1, expect.stringContaining('is paused')])
+    })
+
     it('keeps the files if all machines run that version, and another setting caused the halt', async () => {
       halt([...FILES], version)
       const { code } = await muster('k3s', 'upgrade', version, '--yes')

@@ -236,6 +236,18 @@ describe('repeating `muster upgrade` with the same OS image', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
+  it('exits with 1 if the first rollout is paused', async () => {
+    const target = { version: 'v2', images: [parseImage(IMAGE, null)] }
+    lab().daemon.pastUpgrades = () => ({
+      underWay: { target, policy: DEFAULT_ROLLOUT_POLICY, isPaused: true, isChanging: false },
+      failed: [],
+    })
+    expect(await upgrade(IMAGE, '--yes')).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining('paused'),
+    })
+  })
+
   it('requires --retry if the earlier rollout of that image has failed', async () => {
     lab().daemon.pastUpgrades = () => ({
       underWay: null,

@@ -1,7 +1,8 @@
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { toBackupDocument } from '../../../src/features/backups/backup-routes.ts'
 import { RECOVERY_ROUTES, type RecoveryPreview } from '../../../src/features/recovery/api.ts'
+import { RecoveryProgress, UNKNOWN_VOLUMES } from '../../../src/features/recovery/cli/progress.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { type CliRunOptions, run } from '../../cli/run.ts'
@@ -62,6 +63,15 @@ it('`snapshot recover` refuses a backup that this version of Kubernetes cannot r
 
 it('`snapshot recover` reports an incomplete recovery and lists what is missing if a restored app keeps crashing', async () => {
   expect(await recover(null)).toMatch(/is incomplete.*shop\/till: it crashes.*till:1: it is lost/s)
+})
+
+it('`snapshot recover` reports an incomplete recovery if all apps work, but it cannot list the volumes’ backups', async () => {
+  onTestFinished(() => void vi.restoreAllMocks())
+  vi.spyOn(RecoveryProgress.prototype, 'untilRecovered').mockResolvedValue([])
+  vi.spyOn(RecoveryProgress.prototype, 'unrestoredData').mockResolvedValue([
+    { what: UNKNOWN_VOLUMES, why: 'the bucket does not answer' },
+  ])
+  expect(await recover(null)).toMatch(/is incomplete.*the bucket does not answer/s)
 })
 
 it('`snapshot recover` shows the age and origin of each volume’s backup, and says why a volume will not be restored automatically', async () => {

@@ -22,6 +22,9 @@ const POLL_INTERVAL_MS = 3_000
  */
 const POLLS_BEFORE_ERROR = 10
 
+/** Stands for the volumes in a location that could not be listed. */
+export const UNKNOWN_VOLUMES = 'possibly other volumes'
+
 export const missingLines = (missing: readonly UnrestoredItem[]): string[] =>
   missing.map(({ what, why: reason }) => `  ${sanitizeText(`${what}: ${reason}`)}`)
 
@@ -148,7 +151,7 @@ export class RecoveryProgress {
     const listed = await volumes.localVolumes({})
     const deleted = await volumes.deletedClaims()
 
-    const unknown = (reason: string): UnrestoredItem => ({ what: 'possibly other volumes', why: reason })
+    const unknown = (reason: string): UnrestoredItem => ({ what: UNKNOWN_VOLUMES, why: reason })
     if (!listed.ok) return [unknown(listed.message)]
     if (!deleted.ok) return [unknown(deleted.message)]
 

@@ -30,7 +30,7 @@ import {
 import { COPY_KIND_TEXT, timeText } from '../../volumes/cli/text.ts'
 import { RECOVERY_ROUTES, type RecoveryPreview } from '../api.ts'
 import type { UnrestoredItem } from '../core/merge-settings.ts'
-import { missingLines, RecoveryProgress } from './progress.ts'
+import { missingLines, RecoveryProgress, UNKNOWN_VOLUMES } from './progress.ts'
 
 interface Options extends CommandOptions {
   readonly tokenFile?: string
@@ -48,8 +48,8 @@ checks, and lists what could not be restored.
 If the command is interrupted, run it again without a backup name: it never restores twice unless you name a backup.
 To practise beside a live cluster, see \`backups.drill\` in docs/recovery.md.
 
-Exit codes: 0 the cluster works, 1 failed, cancelled or something does not work, 2 usage error, 3 daemon unreachable.
-JSON output: {"ok": true, "message", "missing": [{"what", "why"}]}.
+Exit codes: 0 the cluster works, 1 failed, cancelled, something does not work or the volumes cannot be checked, 2 usage
+error, 3 daemon unreachable. JSON output: {"ok": true, "message", "missing": [{"what", "why"}]}.
 
 Examples:
   muster snapshot recover
@@ -112,7 +112,7 @@ async function recover(from: string | undefined, options: Options, context: Cont
       ? ['Everything in the backup came back.']
       : ['Did not come back:', ...missingLines(missing)]
 
-  if (notWorking.length > 0) {
+  if (notWorking.length > 0 || missing.some(({ what }) => what === UNKNOWN_VOLUMES)) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       ['the recovery is incomplete', ...summaryLines].join('\n'),
