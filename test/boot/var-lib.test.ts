@@ -75,7 +75,9 @@ async function buildImages(): Promise<void> {
 async function boot(): Promise<void> {
   const start = machine.console.length
   await machine.powerOn()
-  await until('the login prompt', () => machine.console.includes(' login: ', start), { timeoutMs: SLOW_MS })
+  // On a busy host, systemd gives up on the serial port, so the login prompt may never appear.
+  const hasBooted = () => machine.console.includes('boot stage final', start)
+  await until('the end of cloud-init', hasBooted, { timeoutMs: SLOW_MS })
   await shell.run('systemctl is-system-running --wait || true')
 
   expect(await shell.run('cat /run/muster-cloud-config/faults; systemctl --failed --no-legend')).toBe('')

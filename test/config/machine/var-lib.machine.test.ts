@@ -106,8 +106,11 @@ it('the package database, cloud-init’s state and /etc are reset at each boot',
 })
 
 it('unlocking an encrypted disk hides neither cloud-init’s state nor a disk that is mounted in /var/lib', async () => {
-  const whileLocked = `(cd root/var/lib; mkdir cloud ssd; mount -t tmpfs ssd ssd; echo early | tee cloud/a >ssd/a)`
-  expect(await boot('v1', 'cat cloud/a ssd/a | xargs', whileLocked)).toBe('early early')
+  // systemd has made all mounts shared by then.
+  const whileLocked = `mount --make-rshared root; mount --make-private root/usr/local
+    (cd root/var/lib; mkdir cloud ssd; mount -t tmpfs ssd ssd; echo early | tee cloud/a >ssd/a)`
+  const show = 'cat cloud/a ssd/a | xargs; ! grep " $OLDPWD/usr/local/\\| /run/slots-" /proc/mounts'
+  expect(await boot('v1', show, whileLocked)).toBe('early early')
 })
 
 it('a directory that the image lists gets the image’s files only once', async () => {
