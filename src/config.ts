@@ -52,6 +52,7 @@ export {
   readMachineOutline,
   revertEmbeddedSettings,
 } from './config/machine/embedded-settings.ts'
+export { withFailurePolicy } from './config/manifest/failure-policy.ts'
 export { manifestObjects } from './config/manifest/manifest-objects.ts'
 export type { NodeConfig } from './config/node-config.ts'
 export { printableConfig, printablePlan, settingsAsFiles } from './config/print.ts'

@@ -79,54 +79,62 @@ export function rewriteForK3s(text: string): string {
     .join('')
 }
 
-/**
- * Adds `metadata.namespace` to the selected objects of a valid manifest, unless they have one. The text is edited in
- * place, because parsing and re-serialising it would change values on which YAML versions disagree, such as 0644.
- */
-export function insertNamespace(
+/** Edits each document's text, and keeps the separators. */
+export const editDocuments = (text: string, edit: (document: string) => string): string =>
+  splitDocuments(text)
+    .map((part) => part.separator + edit(part.text))
+    .join('')
+
+/** Adds `metadata.namespace` to the selected objects of a valid manifest, unless they have one. */
+export const insertNamespace = (
   text: string,
   namespace: string,
   isSelected: (object: unknown) => boolean,
+): string =>
+  splitDocuments(text)
+    .map((part) => insertField(part.text, ['metadata', 'namespace'], namespace, isSelected))
+    .join('---')
+
+/**
+ * Adds a string field to the selected objects of a valid document, unless they have it. The text is edited in place,
+ * because parsing and re-serialising it would change values on which YAML versions disagree, such as 0644.
+ */
+export function insertField(
+  original: string,
+  [parentKey, key]: readonly [string, string],
+  value: string,
+  isSelected: (object: unknown) => boolean,
 ): string {
-  const editDocument = (original: string): string => {
-    const { document, originalOffset } = parseLikeKubernetes(original)
-    const reader = new ValueReader()
-    reader.read(document.contents)
+  const { document, originalOffset } = parseLikeKubernetes(original)
+  const reader = new ValueReader()
+  reader.read(document.contents)
 
-    const items = document.get('items')
-    let source = original
-    for (const object of (isSeq(items) ? items.items : [document.contents]).filter(isMap).reverse()) {
-      const metadata = object.items.findLast(({ key }) => String(key) === 'metadata')?.value
-      if (!isMap(metadata) || !isSelected(reader.valueOfMap(object))) continue
-      const value = reader.valueOfMap(metadata)
-      if (isRecord(value) && !value.namespace) {
-        source = withNamespace(source, metadata, namespace, originalOffset)
-      }
-    }
-
-    return source
+  const items = document.get('items')
+  let source = original
+  for (const object of (isSeq(items) ? items.items : [document.contents]).filter(isMap).reverse()) {
+    const parent = object.items.findLast((item) => String(item.key) === parentKey)?.value
+    if (!isMap(parent) || !isSelected(reader.valueOfMap(object))) continue
+    const fields = reader.valueOfMap(parent)
+    if (isRecord(fields) && !fields[key]) source = withField(source, parent, [key, value], originalOffset)
   }
 
-  return splitDocuments(text)
-    .map((part) => editDocument(part.text))
-    .join('---')
+  return source
 }
 
-function withNamespace(
+function withField(
   source: string,
-  metadata: YAMLMap,
-  namespace: string,
+  parent: YAMLMap,
+  [key, value]: readonly [string, string],
   originalOffset: (offset: number) => number,
 ): string {
-  const [emptyStart, emptyEnd] = metadata.get('namespace', true)?.range?.map(originalOffset) ?? []
-  if (emptyStart !== undefined) {
-    return `${source.slice(0, emptyStart)} "${namespace}" ${source.slice(emptyEnd)}`
-  }
+  const [emptyStart, emptyEnd] = parent.get(key, true)?.range?.map(originalOffset) ?? []
+  if (emptyStart !== undefined) return `${source.slice(0, emptyStart)} "${value}" ${source.slice(emptyEnd)}`
 
-  const metadataOffset = originalOffset(metadata.range?.[0] ?? 0)
-  const start = (metadata.flow ? metadataOffset : source.lastIndexOf('\n', metadataOffset)) + 1
-  const pair = `"namespace": "${namespace}"`
-  const entry = metadata.flow ? `${pair}, ` : `${/^ */.exec(source.slice(start))?.[0]}${pair}\n`
+  const parentOffset = originalOffset(parent.range?.[0] ?? 0)
+  const start = (parent.flow ? parentOffset : source.lastIndexOf('\n', parentOffset)) + 1
+  const pair = `"${key}": "${value}"`
+  const flowEntry = parent.items.length === 0 ? pair : `${pair}, `
+  const entry = parent.flow ? flowEntry : `${/^ */.exec(source.slice(start))?.[0]}${pair}\n`
   return source.slice(0, start) + entry + source.slice(start)
 }
 

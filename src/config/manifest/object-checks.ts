@@ -37,13 +37,10 @@ export function objectWarnings(
     })
   }
 
-  if (
-    apiVersion === 'helm.cattle.io/v1' &&
-    (valueAtPath(value, 'spec', 'failurePolicy') || 'reinstall') === 'reinstall'
-  ) {
+  if (apiVersion === 'helm.cattle.io/v1' && valueAtPath(value, 'spec', 'failurePolicy') === 'reinstall') {
     warnings.push({
       message: `${file} has ${objectLabel} with the failure policy reinstall: after a failed upgrade, k3s uninstalls the release and deletes its volumes`,
-      hint: 'set spec.failurePolicy to abort, or pass the chart itself to `muster app apply`',
+      hint: 'remove spec.failurePolicy, and muster sets a policy that keeps the release',
     })
   }
 

@@ -18,6 +18,8 @@ const FIRST_RELEASES_BY_FEATURE = {
   registry: { kind: 'k3s', minors: { 26: 15, 27: 12, 28: 8, 29: 3 } },
   /** The k3s releases whose embedded registry refuses anonymous clients. Backports to 1.35 and older are not listed. */
   'registry-authentication': { kind: 'k3s', minors: { 36: 5, 37: 1 } },
+  /** The k3s releases whose HelmCharts have the failure policy `retry`. Backports to 1.35 and older are not listed. */
+  'helm-retry': { kind: 'k3s', minors: { 36: 5 } },
   /** The oldest k0s release that muster supports. Older ones lack `nodeLocalLoadBalancing` or etcd arguments. */
   settings: { kind: 'k0s', minors: { 26: 0 } },
   /** The k0s releases that let muster configure kube-router to send pod traffic over the mesh instead of the LAN. */

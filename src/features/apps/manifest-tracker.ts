@@ -6,6 +6,7 @@ import type { KubernetesKind } from '../../core/base/settings.ts'
 import type { Clock } from '../../host/base/clock.ts'
 import { ChecksumCache } from '../../host/distribution/kubernetes/binary/fetch.ts'
 import type { ApiRequester } from '../../host/distribution/kubernetes/objects.ts'
+import { isEditedFrom } from '../../host/distribution/manifests/chart-policy.ts'
 import type { AppObject, AppState, Stray } from './app-report.ts'
 import type { ManifestCheck, ReadApplyVerdict } from './applier.ts'
 import type { SupplyChart } from './charts/archives.ts'
@@ -70,6 +71,8 @@ const HELM_FAILED: AppVerdict = {
 }
 
 interface TrackedApp extends PlannedManifest {
+  /** The checksum of the file that k3s or k0s reads. It differs from `sha256` if muster has set a failure policy. */
+  fileSha256: string
   verdict: AppVerdict
   dueAt: number
   /** When the manifest file was first seen in the manifest directory without having been applied. */
@@ -88,6 +91,7 @@ interface TrackedApp extends PlannedManifest {
 const startTracking = ({ name, sha256 }: PlannedManifest): TrackedApp => ({
   name,
   sha256,
+  fileSha256: sha256,
   verdict: PENDING,
   dueAt: Number.NEGATIVE_INFINITY,
   missingSince: null,
@@ -138,7 +142,7 @@ export class ManifestTracker {
   readonly #checksums = new ChecksumCache()
   #tracked: readonly TrackedApp[] = []
   /** The manifests that were removed from the plan since the last check. */
-  #removed: readonly PlannedManifest[] = []
+  #removed: readonly TrackedApp[] = []
 
   constructor(options: ManifestTrackerOptions) {
     this.#options = options
@@ -217,8 +221,8 @@ export class ManifestTracker {
     const removedManifests = this.#removed
     this.#removed = []
     if (server.kind === 'k3s') {
-      for (const { name, sha256 } of removedManifests) {
-        await clearAddonChecksum(server.api, locationOf('k3s', name).owner, sha256).catch(recordError)
+      for (const { name, fileSha256 } of removedManifests) {
+        await clearAddonChecksum(server.api, locationOf('k3s', name).owner, fileSha256).catch(recordError)
       }
     }
 
@@ -269,14 +273,19 @@ export class ManifestTracker {
     }
   }
 
-  /** Whether the directory of k3s or k0s has this version of the manifest. */
-  async #isInstalled({ name, sha256 }: TrackedApp, kind: KubernetesKind): Promise<boolean> {
-    return (await this.#checksums.sha256(this.#options.locationOf(kind, name).path)) === sha256
+  /** Whether the directory of k3s or k0s has this version of the manifest. If so, updates `fileSha256`. */
+  async #isInstalled(app: TrackedApp, kind: KubernetesKind): Promise<boolean> {
+    const { path } = this.#options.locationOf(kind, app.name)
+    const sha256 = await this.#checksums.sha256(path)
+    if (sha256 === null || (sha256 !== app.sha256 && !(await isEditedFrom(path, app.sha256)))) return false
+
+    app.fileSha256 = sha256
+    return true
   }
 
   async #triggerApply(app: TrackedApp, { kind, api }: CheckingServer): Promise<void> {
     if (kind === 'k3s') {
-      await clearAddonChecksum(api, this.#options.locationOf(kind, app.name).owner, app.sha256)
+      await clearAddonChecksum(api, this.#options.locationOf(kind, app.name).owner, app.fileSha256)
     }
     await this.#touch(app, kind)
     app.isReapplyRequested = false
@@ -299,7 +308,7 @@ export class ManifestTracker {
     return {
       ...server,
       owner,
-      sha256: app.sha256,
+      sha256: app.fileSha256,
       writtenAt: (await stat(path)).mtimeMs,
       content: () => this.#cachedContent(app, storedPath),
       stalledMs: (stage) => this.#stalledMs(app, stage),

@@ -258,7 +258,7 @@ it('the remote API does not allow a reader key to read a Helm release', () => {
 })
 
 it.for([
-  ['warns', 'sets no failurePolicy', '{}', 1],
+  ['does not warn', 'sets no failurePolicy', '{}', 0],
   ['warns', 'has the failurePolicy "reinstall"', '{failurePolicy: reinstall}', 1],
   ['does not warn', 'has the failurePolicy "abort"', '{failurePolicy: abort}', 0],
 ] as const)(

@@ -9,6 +9,7 @@ import { ManifestTracker } from '../../../src/features/apps/manifest-tracker.ts'
 import { redactApplyError } from '../../../src/features/apps/refusals.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
+import { editedTrailer } from '../../../src/host/distribution/manifests/chart-policy.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 
 const WRITTEN = new Date('2026-01-02T03:00:00.500Z')
@@ -46,6 +47,7 @@ function serverWith(kind: KubernetesKind, text: string | Buffer, given: Record<s
   })
   readBack.track([{ name: 'shop', sha256: createHash('sha256').update(text).digest('hex') }])
   return {
+    path,
     answers,
     applyAgain: () => readBack.applyAgain(readBack.states()[0] ?? expect.fail()),
     strays: () => readBack.straysOf('shop', kind, { request }),
@@ -69,6 +71,18 @@ describe('when muster checks whether k3s has applied an app’s manifest,', () =
 
   it('muster reports the app as refused if k3s emits ApplyManifestFailed for the current manifest file', async () => {
     expect(await serverWith('k3s', MAP, tried('03:00:01', '03:00:01')).at(0)).toEqual(['refused', 'no'])
+  })
+
+  it('a file to which muster has added a failure policy is applied once k3s has that file’s checksum', async () => {
+    const checksum = (text: string): string => createHash('sha256').update(text).digest('hex')
+    const addonOf = (text: string) => ({ metadata: {}, spec: { checksum: checksum(text) } })
+    const server = serverWith('k3s', MAP, { [ADDON]: addonOf(MAP), [EVENTS]: { items: [] } })
+    const edited = MAP + editedTrailer(checksum(MAP))
+    putFile(server.path, edited)
+    expect(await server.at(0)).toEqual(['pending', null])
+
+    server.answers[ADDON] = addonOf(edited)
+    expect(await server.at(1)).toEqual(['applied', null])
   })
 
   it('an earlier failure is cleared, and the app is pending, once muster reapplies the manifest', async () => {

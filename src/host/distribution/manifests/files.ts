@@ -75,6 +75,16 @@ export async function installManifest(
   await rename(stagingDirectory, entry)
 }
 
+/** Installs a k3s manifest whose text differs from the stored file. */
+export async function installEditedManifest(
+  directory: ManifestDirectory,
+  name: string,
+  text: string,
+): Promise<void> {
+  await makeDirectoryDurably(directory.path)
+  await writeDurably(manifestPath(directory, name), text)
+}
+
 /** Withdraws a manifest, so that k3s or k0s neither applies it nor deletes its objects. */
 export async function withdrawManifest(directory: ManifestDirectory, name: string): Promise<void> {
   const path = manifestPath(directory, name)

@@ -11,13 +11,16 @@ import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../
 import type { Manifest } from '../../../core/kubernetes/settings.ts'
 import type { ManifestsSpec } from '../../../core/plan/specs.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
+import { sha256Hex } from '../../base/files/checksum.ts'
 import { detectEncryption } from '../../base/files/encrypted-file.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { Content } from '../../downloads/content.ts'
 import { problemFromError } from '../datastore-problems.ts'
 import { ChecksumCache, fetchArtefact } from '../kubernetes/binary/fetch.ts'
 import { BLOCKED_POLL_INTERVAL_MS } from '../timing.ts'
+import { type ChartPolicy, editedTrailer } from './chart-policy.ts'
 import {
+  installEditedManifest,
   installManifest,
   type ManifestDirectory,
   manifestDirectory,
@@ -37,6 +40,18 @@ export interface ManifestReconcilerOptions {
   readonly dataDirectory: string | null
   readonly content: Pick<Content, 'ensure' | 'find' | 'hideFromAgents'>
   readonly log: WriteLog
+  chartPolicy(): ChartPolicy
+  /** Gives the policy to the manifest's HelmCharts that have none. */
+  withFailurePolicy(bytes: Uint8Array, policy: string): { text: string } | 'unchanged' | 'impossible'
+}
+
+/** A file that this server has handed to k3s or k0s. */
+interface PlacedFile {
+  /** The checksum of the manifest in the plan. */
+  readonly manifest: string
+  readonly sha256: string
+  /** The policy when the file was written, or null if the manifest needs none. */
+  readonly policy: ChartPolicy | null
 }
 
 interface ManifestDownload {
@@ -50,8 +65,9 @@ export class ManifestReconciler {
   readonly #checksums = new ChecksumCache()
   /** The manifest downloads, keyed by checksum and URL. */
   readonly #downloads = new Map<string, ManifestDownload>()
-  /** The planned manifests that are encrypted, by checksum. They are never handed to k3s or k0s. */
-  readonly #encrypted = new Map<string, HostProblem>()
+  readonly #placed = new Map<string, PlacedFile>()
+  /** The planned manifests that must never be handed to k3s or k0s, by checksum. */
+  readonly #refused = new Map<string, HostProblem>()
   readonly #loop = new ControllerLoop({
     reconcile: () => this.#reconcile().then(() => BLOCKED_POLL_INTERVAL_MS),
     isCoalesced: true,
@@ -90,7 +106,7 @@ export class ManifestReconciler {
   problems(): HostProblem[] {
     const candidates = [
       this.#failure,
-      ...this.#encrypted.values(),
+      ...this.#refused.values(),
       ...[...this.#downloads.values()].map(({ problem }) => problem),
     ]
     return candidates.filter((problem) => problem !== null).slice(0, 1)
@@ -126,9 +142,11 @@ export class ManifestReconciler {
     // local k3s or k0s could overwrite that version with the outdated file.
     for (const name of await manifestNames(directory)) {
       const manifest = spec.planned.find((planned) => planned.name === name)
-      const sha256OnDisk = await this.#checksums.sha256(manifestPath(directory, name))
+      const isUpToDate = manifest !== undefined && (await this.#isPlaced(directory, manifest))
+      if (!isUpToDate) this.#placed.delete(name)
+
       if (manifest === undefined && this.#hasLease(spec)) await removeManifest(directory, name)
-      else if (sha256OnDisk === manifest?.sha256 && this.#isDue(manifest)) upToDateNames.add(name)
+      else if (isUpToDate && this.#isDue(manifest)) upToDateNames.add(name)
       else await withdrawManifest(directory, name)
     }
 
@@ -137,30 +155,57 @@ export class ManifestReconciler {
       abort.abort()
       this.#downloads.delete(key)
     }
-    for (const sha256 of this.#encrypted.keys()) {
-      if (!desiredManifests.some((manifest) => manifest.sha256 === sha256)) this.#encrypted.delete(sha256)
+    for (const sha256 of this.#refused.keys()) {
+      if (!desiredManifests.some((manifest) => manifest.sha256 === sha256)) this.#refused.delete(sha256)
     }
 
     for (const [index, manifest] of desiredManifests.entries()) {
       const { name, sha256 } = manifest
-      if (upToDateNames.has(name) || this.#encrypted.has(sha256)) continue
+      if (upToDateNames.has(name) || this.#refused.has(sha256)) continue
 
       const source = await this.#options.content.find(sha256)
       if (source === null) this.#startDownload(spec.kind, manifest, index)
       else this.#downloads.delete(downloadKey(manifest))
       if (source === null || !this.#isDue(manifest)) continue
 
-      const encryptionTool = detectEncryption(await readFile(source))
-      if (encryptionTool !== null) this.#encrypted.set(sha256, encryptedProblem(name, encryptionTool))
-      // Check again that the manifest is due, because the lease may have ended while the file was read.
-      if (encryptionTool !== null || !this.#isDue(manifest)) continue
-
-      this.#ensureGuard(directory)
-      await installManifest(directory, name, source)
-      this.#options.log('info', 'manifest.placed', { name, sha256 })
+      await this.#place(directory, manifest, source)
     }
 
     if (upToDateNames.size > 0) this.#ensureGuard(directory)
+  }
+
+  async #isPlaced(directory: ManifestDirectory, { name, sha256 }: Manifest): Promise<boolean> {
+    const sha256OnDisk = await this.#checksums.sha256(manifestPath(directory, name))
+    if (directory.kind === 'k0s') return sha256OnDisk === sha256
+
+    const placed = this.#placed.get(name)
+    if (placed?.manifest !== sha256) return false
+    if (placed.policy !== null && ![placed.policy, 'unknown'].includes(this.#options.chartPolicy()))
+      return false
+    return sha256OnDisk === placed.sha256
+  }
+
+  async #place(directory: ManifestDirectory, manifest: Manifest, source: string): Promise<void> {
+    const { name, sha256 } = manifest
+    const bytes = await readFile(source)
+    const encryptionTool = detectEncryption(bytes)
+    if (encryptionTool !== null) return void this.#refused.set(sha256, encryptedProblem(name, encryptionTool))
+
+    const currentPolicy = this.#options.chartPolicy()
+    const edit =
+      directory.kind === 'k3s' ? this.#options.withFailurePolicy(bytes, currentPolicy) : 'unchanged'
+    const policy = edit === 'unchanged' ? null : currentPolicy
+    if (edit === 'impossible') return void this.#refused.set(sha256, noPolicyProblem(name))
+    // Check again that the manifest is due, because the lease may have ended while the file was read.
+    if (policy === 'unknown' || !this.#isDue(manifest)) return
+
+    this.#ensureGuard(directory)
+    const text = edit === 'unchanged' || policy === 'none' ? null : edit.text + editedTrailer(sha256)
+    if (text === null) await installManifest(directory, name, source)
+    else await installEditedManifest(directory, name, text)
+
+    this.#placed.set(name, { manifest: sha256, sha256: text === null ? sha256 : sha256Hex(text), policy })
+    this.#options.log('info', 'manifest.placed', { name, sha256 })
   }
 
   /** Whether this server may still apply these manifests: no newer list has arrived, and its lease is valid. */
@@ -215,6 +260,13 @@ const encryptedProblem = (name: string, encryptionTool: string): HostProblem => 
   severity: 'error',
   message: `the manifest ${name} is encrypted with ${encryptionTool}, so it is not applied`,
   hint: `pass its file or URL to \`muster app apply --name ${name}\` on a computer that can decrypt it`,
+})
+
+const noPolicyProblem = (name: string): HostProblem => ({
+  code: 'config.manifest',
+  severity: 'error',
+  message: `the manifest ${name} is not applied, because muster cannot add a failure policy to its HelmChart, and k3s’ default deletes claims`,
+  hint: 'set spec.failurePolicy to retry or abort in each HelmChart and HelmChartConfig, and apply the manifest again',
 })
 
 const downloadKey = ({ sha256, url }: Manifest): string => `${sha256} ${url}`

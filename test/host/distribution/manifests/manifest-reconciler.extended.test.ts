@@ -4,9 +4,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { objectsIn } from '../../../../lab/kubernetes/deploy.ts'
+import { withFailurePolicy } from '../../../../src/config/manifest/failure-policy.ts'
 import { millis } from '../../../../src/core/base/ids.ts'
 import type { KubernetesKind } from '../../../../src/core/base/settings.ts'
 import type { ManifestsSpec } from '../../../../src/core/plan/specs.ts'
+import type { ChartPolicy } from '../../../../src/host/distribution/manifests/chart-policy.ts'
 import {
   clearManifests,
   manifestDirectory,
@@ -16,6 +18,8 @@ import { startManifestGuard } from '../../../../src/host/distribution/manifests/
 import { ManifestReconciler } from '../../../../src/host/distribution/manifests/manifest-reconciler.ts'
 import { type Content, startContent } from '../../../../src/host/downloads/content.ts'
 import { putFile } from '../../../directories.ts'
+
+const CHARTS = { withFailurePolicy, chartPolicy: (): ChartPolicy => 'retry' }
 
 function disk(kind: KubernetesKind) {
   const root = mkdtempSync(join(tmpdir(), 'muster manifests '))
@@ -48,7 +52,10 @@ async function server(
     ...{ bytesPerSecond: null, origin: { caFile: null, env: {} } },
   })
   const logged: string[] = []
+  const charts: { policy: ChartPolicy } = { policy: 'retry' }
   const reconciler = new ManifestReconciler({
+    ...CHARTS,
+    chartPolicy: () => charts.policy,
     log: (_, event) => logged.push(event),
     expectedKind: kind,
     dataDirectory: made.root,
@@ -72,7 +79,7 @@ async function server(
     renewing = setInterval(renew, 1_000)
     renew()
   }
-  return { ...made, reconciler, content, order, logged }
+  return { ...made, reconciler, content, order, logged, charts }
 }
 
 const [ONE, TWO] = ['kind: One', 'kind: Two']
@@ -93,6 +100,7 @@ describe('the manifest reconciler', () => {
       ensure: vi.fn<Content['ensure']>(() => new Promise(() => undefined)),
     }
     const reconciler = new ManifestReconciler({
+      ...CHARTS,
       log: () => undefined,
       expectedKind: 'k0s',
       dataDirectory: root,
@@ -308,6 +316,7 @@ test('the manifest reconciler leaves existing manifest files untouched on a mach
   const { root, write, seen } = disk('k0s')
   write('shop', ONE)
   const reconciler = new ManifestReconciler({
+    ...CHARTS,
     log: () => undefined,
     expectedKind: 'etcd',
     dataDirectory: root,
@@ -320,6 +329,7 @@ test('the manifest reconciler leaves existing manifest files untouched on a mach
 test('the manifest reconciler stops cleanly if the distribution has no manifest directory', async () => {
   const { content } = await server('k3s')
   const reconciler = new ManifestReconciler({
+    ...CHARTS,
     log: () => undefined,
     expectedKind: 'none',
     dataDirectory: null,
@@ -337,4 +347,35 @@ test('the manifest reconciler reports a manifest that SOPS has encrypted, and ap
   expect(reconciler.problems()).toMatchObject([
     { message: expect.stringContaining('db is encrypted with SOPS') },
   ])
+})
+
+describe('a HelmChart without a failure policy', () => {
+  const CHART =
+    'apiVersion: helm.cattle.io/v1\nkind: HelmChart\nmetadata: {name: till}\nspec: {chart: till}\n'
+
+  test('waits for the version of k3s, stays unedited beside an old server, and then gets the policy', async () => {
+    const { order, seen, charts, logged } = await server('k3s')
+    charts.policy = 'unknown'
+    await order({ till: CHART, shop: ONE })
+    await expect.poll(() => seen('shop')).toBe(ONE)
+    expect(seen('till')).toBe('left alone')
+
+    charts.policy = 'none'
+    await expect.poll(() => seen('till')).toBe(CHART)
+    charts.policy = 'retry'
+    await expect.poll(() => seen('till')).toContain('retry')
+    expect(objectsIn(seen('till'))).toMatchObject([{ spec: { chart: 'till', failurePolicy: 'retry' } }])
+
+    // A later pass leaves both files in place.
+    await order({ till: CHART, shop: ONE, bar: TWO })
+    await expect.poll(() => logged.length).toBe(4)
+    expect(seen('bar')).toBe(TWO)
+  })
+
+  test('is reported and withheld from k3s if the policy cannot be inserted', async () => {
+    const { order, seen, reconciler } = await server('k3s')
+    await order({ till: CHART.replace('spec: {chart: till}', 'x: &spec {chart: till}\nspec: *spec') })
+    await expect.poll(() => reconciler.problems()).toMatchObject([{ code: 'config.manifest' }])
+    expect(seen('till')).toBe('left alone')
+  })
 })
