@@ -101,7 +101,7 @@ muster:
     # default the state directory).
     # bin: /usr/local/bin/k3s
     # bin_dir: /usr/local/bin
-    # The data directory of k3s on this machine. The default for k0s is /var/lib/k0s.
+    # The data directory of k3s on this machine, which must survive a reboot. The default for k0s is /var/lib/k0s.
     # data_dir: /var/lib/rancher/k3s
     # Container image archives for machines without a registry. Each entry has a url, a checksum and an optional name.
     images: []
@@ -170,7 +170,7 @@ muster:
     # kept.
     keep: 8
     # An existing directory, such as on a USB disk or NFS share, that receives a copy of each backup. muster never
-    # creates the directory, so nothing is written while the disk or share is not mounted.
+    # creates the directory, so nothing is written while the disk or share is not mounted. A directory in RAM is refused.
     # folder: /mnt/share/backups
     # This server's own S3 bucket, which overrides the one from `muster snapshot bucket set`:
     # https://HOST/BUCKET/PREFIX or https://BUCKET.HOST/PREFIX. The region is detected from AWS URLs. Put the credentials
@@ -272,7 +272,8 @@ muster:
   # This machine's priority when servers are chosen: prefer, neutral or avoid.
   server_preference: neutral
 
-  # Allows a state directory that is lost at reboot. Use this only for tests: the machine forgets its consensus votes.
+  # Allows directories that are lost at reboot for muster's state, the datastore, local volumes and backups. Use this
+  # only for tests: the machine forgets its consensus votes and its data.
   allow_ephemeral: false
 
   # How long to wait for more machines before forming the cluster with fewer than expected. If the token expects one

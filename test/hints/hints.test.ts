@@ -52,6 +52,7 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
     'node.no-daemon.NAME',
   ],
   'test/host/observe/preflight/storage.test.ts': ['disk.noexec'],
+  'test/host/observe/preflight/volatile-data.test.ts': ['disk.ephemeral'],
   'test/core/in-recovery.test.ts': ['boot.passive', 'boot.recovery', 'node.recovery.NAME'],
   'test/core/gossip/release-compatibility.test.ts': ['release.below-level'],
   'test/core/generations/enter-generation.test.ts': ['era.conflict', 'era.leaving'],

@@ -23,6 +23,8 @@ export interface BackupSettings {
   readonly isDrill: boolean
   /** A directory that receives a copy of each backup, such as a network mount. */
   readonly folder: string | null
+  /** Whether nothing is written to a folder that a reboot would erase. `allow_ephemeral` turns this off. */
+  readonly refusesVolatileFolder?: boolean
   readonly s3: { readonly address: string; readonly region: string; readonly credentialsFile: string } | null
 }
 
@@ -94,6 +96,7 @@ export function readBackupSettings({ muster, errors, optionalFiles }: FileInputs
     usesDefault: configuredIntervalMs === undefined && timeOfDayMs === undefined,
     keep: keep ?? DEFAULT_RETENTION_COUNT,
     isDrill: drill ?? false,
+    ...(folder !== undefined && { refusesVolatileFolder: muster.values.allow_ephemeral !== true }),
     folder: folder ?? null,
     s3:
       s3 === undefined || credentialsFile === undefined

@@ -161,6 +161,7 @@ export const PROBLEMS = {
   'datastore.stale-member': 'The datastore counts this machine as a voter, but its data is gone.',
   'datastore.wrong-cluster': 'etcd’s cluster ID differs from the one recorded for the cluster.',
 
+  'disk.ephemeral': 'A directory for the datastore, local volumes or backups does not survive a reboot.',
   'disk.filling': 'A disk that the cluster uses is nearly full.',
   'disk.keeper-fails.NAME': 'One unlock server cannot unlock a machine’s encrypted disk, but another can.',
   'disk.keys-failed': 'This machine cannot update its disk encryption keys, or its keys as an unlock server.',

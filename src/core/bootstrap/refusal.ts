@@ -10,10 +10,11 @@ export type BootstrapRefusal = MessageOf<'founding.refused'>['reason']
 
 /**
  * Whether a problem must be fixed before the cluster forms. Overlapping address ranges are hard to change later. A port
- * conflict or an existing Kubernetes on one server would block the other servers.
+ * conflict, an existing Kubernetes or a volatile data directory on one server would block the other servers.
  */
 export const blocksBootstrap = (code: string): boolean =>
-  code.endsWith('.range-overlap') || code === 'datastore.port-taken' || code === 'datastore.foreign-data'
+  code.endsWith('.range-overlap') ||
+  ['datastore.port-taken', 'datastore.foreign-data', 'disk.ephemeral'].includes(code)
 
 /** Returns the reason that keeps this node from taking part in bootstrap, or null if there is none. */
 export function bootstrapRefusal(state: NodeState, now: Millis): BootstrapRefusal | null {

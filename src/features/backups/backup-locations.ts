@@ -3,6 +3,7 @@
 import { join } from 'node:path'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { Streams } from '../../host/net/p2p/streams/streams.ts'
+import { volatileFolderProblems } from '../../host/observe/preflight/volatile-data.ts'
 import { BackupError } from './backup-errors.ts'
 import { NameReservations } from './backup-names.ts'
 import { type BackupDestination, BackupFolder } from './destination.ts'
@@ -33,7 +34,14 @@ export class BackupLocations {
     // The last argument says whether muster may create the directory. It never creates a configured folder.
     this.local = new BackupFolder('here', directory, true)
     this.workDirectory = join(directory, 'work')
-    const folder = settings.folder === null ? null : new BackupFolder(settings.folder, settings.folder, false)
+    const refuseVolatile = async (): Promise<void> => {
+      for (const { message, hint } of await volatileFolderProblems(settings))
+        throw new BackupError(message, hint)
+    }
+    const folder =
+      settings.folder === null
+        ? null
+        : new BackupFolder(settings.folder, settings.folder, false, '/', refuseVolatile)
     this.images = new ImageCopies(options)
     this.names = new NameReservations(this, options.clock)
 

@@ -42,16 +42,25 @@ export class BackupFolder implements BackupDestination {
   readonly #directory: string
   readonly #isManaged: boolean
   readonly #root: string
+  readonly #checkWritable: (() => Promise<void>) | undefined
 
   /**
    * @param isManaged true for muster's own backup directory, which is created if missing. A user-configured directory
    * is never created, because it may be an unmounted share, and backups would then fill the local disk.
+   * @param checkWritable throws if no backup may be stored in the directory
    */
-  constructor(name: string, directory: string, isManaged: boolean, root = '/') {
+  constructor(
+    name: string,
+    directory: string,
+    isManaged: boolean,
+    root = '/',
+    checkWritable?: () => Promise<void>,
+  ) {
     this.name = name
     this.#directory = directory
     this.#isManaged = isManaged
     this.#root = root
+    this.#checkWritable = checkWritable
   }
 
   path(name: string): string {
@@ -68,6 +77,7 @@ export class BackupFolder implements BackupDestination {
       put: async (backup, from) => {
         // Throws if the parent directory is missing or its disk is not mounted.
         await this.#listFiles()
+        await this.#checkWritable?.()
         await makeDirectoryDurably(directory)
         await folder.put(backup, from)
       },
@@ -96,6 +106,7 @@ export class BackupFolder implements BackupDestination {
     const { name } = backup.about
     // Throws if the directory is missing or its disk is not mounted.
     await this.#listFiles()
+    await this.#checkWritable?.()
 
     const partialPath = `${this.path(name)}.part`
     try {

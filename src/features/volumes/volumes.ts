@@ -40,7 +40,7 @@ import { findBackups, listLocalBackups } from './backup-server/find-backups.ts'
 import { replicateHandler } from './backup-server/receive-backups.ts'
 import { BUSY_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS, Scheduler } from './backup-server/scheduler.ts'
 import { storedBackupHandlers } from './backup-server/stored-backups.ts'
-import { bucketStore, directoryStore } from './backup-server/stores.ts'
+import { bucketStore, directoryStore, folderStores } from './backup-server/stores.ts'
 import { submitVolumeRequest } from './backup-server/submit-request.ts'
 import { volumeCaller, volumeCallHandlers } from './calls.ts'
 import { removedMachines } from './core/claims.ts'
@@ -71,7 +71,7 @@ export interface VolumesOptions
     Pick<FeatureContext, 'ask' | 'clock' | 'driver' | 'members' | 'send'> {
   readonly self: string
   readonly stateDirectory: string
-  readonly settings: Pick<BackupSettings, 'folder'>
+  readonly settings: Pick<BackupSettings, 'folder' | 'refusesVolatileFolder'>
   /** Returns the bucket in effect, which can change while the daemon runs. */
   bucket(): S3Target | null
   readonly origin: OriginOptions
@@ -101,13 +101,7 @@ export class Volumes {
 
   constructor(options: VolumesOptions) {
     this.#options = options
-    const {
-      stateDirectory,
-      settings: { folder },
-      origin,
-      status,
-      log,
-    } = options
+    const { stateDirectory, settings, origin, status, log } = options
     this.machine = new VolumeMachine(join(stateDirectory, 'volumes'), cgroupRoot('freezer'), options.clock)
     this.placements = new PlacementController({
       ...options,
@@ -156,7 +150,7 @@ export class Volumes {
     ]
 
     const localStore = directoryStore('server', stateDirectory, () => status().self.name)
-    const folders = folder === null ? [] : [directoryStore('folder', folder, () => folder)]
+    const folders = folderStores(settings)
     this.#stores = cachePerTarget(options.bucket, (target) => {
       const buckets =
         target === null ? [] : [bucketStore({ ...target, origin, signal: schedulerLoop.stopped })]

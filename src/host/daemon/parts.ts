@@ -8,6 +8,7 @@ import {
   embeddedNetworkError,
   revertEmbeddedSettings,
   updateUnencryptedCopy,
+  withFailurePolicy,
 } from '../../config.ts'
 import { levelOf } from '../../core/base/levels.ts'
 import { withNoexecCause } from '../../core/status/known-causes.ts'
@@ -21,6 +22,7 @@ import { shortenConntrackTimeout } from '../distribution/failover/unanswered-con
 import { requestBinaryFromServers } from '../distribution/kubernetes/binary/from-servers.ts'
 import { k3sVersionQuerier } from '../distribution/kubernetes/binary/version-query.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
+import { chooseChartPolicy } from '../distribution/manifests/chart-policy.ts'
 import { ManifestReconciler } from '../distribution/manifests/manifest-reconciler.ts'
 import { startPodNames } from '../distribution/names/coredns.ts'
 import { type MachineNames, startMachineNames } from '../distribution/names/machine-names.ts'
@@ -134,6 +136,8 @@ export async function startFileComponents(context: DaemonContext): Promise<FileC
     log: report.log,
     expectedKind: context.cluster.distribution,
     dataDirectory: config.k3s.dataDirectory,
+    chartPolicy: () => chooseChartPolicy(core.driver.status()),
+    withFailurePolicy,
   })
   cleanup.defer(() => manifests.stop())
   context.problemSources.push(() => manifests.problems())
@@ -167,6 +171,7 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
         evictionHolds: (signal) => queryDrainHolds(cluster, signal),
         setStatusNote: (note) => core.report({ kind: 'serving.drain', note }),
       },
+      refusesVolatileData: !config.settings.allowEphemeral,
       clusterName: config.settings.network,
       requestBinary: async (request, signal) =>
         peerClient.ask &&

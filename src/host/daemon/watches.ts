@@ -7,6 +7,7 @@ import { daemonSecrets } from '../observe/journal/daemon-secrets.ts'
 import { checkFirewalls } from '../observe/preflight/firewall/firewall.ts'
 import { checkDuplicateAddresses, checkRoutes } from '../observe/preflight/lan.ts'
 import { noexecProblems, usedDisks } from '../observe/preflight/storage.ts'
+import { volatileDataProblems } from '../observe/preflight/volatile-data.ts'
 import { stoppedDaemonProblems } from '../observe/stopped-daemons.ts'
 import type { DaemonContext } from './context.ts'
 
@@ -42,6 +43,10 @@ export function startWatches(context: DaemonContext): void {
   const checkDisks: Check = async (previous) =>
     fillingDiskProblems(await usedDisks(machineConfig()), core.settings().distribution, previous)
 
+  // Until the cluster has formed, the preflight checks report these directories.
+  const checkVolatileData: Check = async () =>
+    core.committedSettings() === null ? [] : await volatileDataProblems(machineConfig())
+
   const checkAddresses: Check = async () => firstProblem(await checkDuplicateAddresses(listen))
 
   const checkFirewallRules: Check = async () => {
@@ -60,6 +65,7 @@ export function startWatches(context: DaemonContext): void {
 
   context.problemSources.push(
     repeatCheck(context, POLL_INTERVAL_MS, checkDisks),
+    repeatCheck(context, SLOW_POLL_INTERVAL_MS, checkVolatileData),
     repeatCheck(context, SLOW_POLL_INTERVAL_MS, async () => noexecProblems(machineConfig())),
     repeatCheck(context, SLOW_POLL_INTERVAL_MS, async () => firstProblem(await checkRoutes(listen))),
     // RFC 5227 forbids routine ARP probes.

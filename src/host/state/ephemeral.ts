@@ -1,6 +1,6 @@
 /**
- * Detects a state directory that a reboot would erase. Such a node would forget its consensus votes, so it must not
- * bootstrap, vote or join (rule 2 of docs/protocol.md).
+ * Detects directories that a reboot would erase. A node with such a state directory would forget its consensus votes, so
+ * it must not bootstrap, vote or join (rule 2 of docs/protocol.md).
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -25,11 +25,16 @@ const VOLATILE_FILE_SYSTEMS: ReadonlySet<string> = new Set([
 const LIVE_BOOT = /(^|\s)(boot=(live|casper)|rd\.live\.image|rd\.live\.dir=\S+|root=live:\S+)(\s|$)/
 
 /** Returns why a reboot would erase the directory, or null if it is on persistent storage. */
-export function ephemeralReason(directory: string, root = '/'): string | null {
-  for (const [file, reason] of EPHEMERAL_BOOT_MODES) if (existsSync(join(root, file))) return reason
+export const ephemeralReason = (directory: string, root = '/'): string | null =>
+  ephemeralBootReason(root) ?? volatileMountReason(resolveSymlinks(directory), root)
 
+export const ephemeralBootReason = (root: string): string | null =>
+  EPHEMERAL_BOOT_MODES.find(([file]) => existsSync(join(root, file)))?.[1] ?? null
+
+/** Returns why the file system of a path without symlinks loses its data at a reboot, or null. */
+export function volatileMountReason(path: string, root = '/'): string | null {
   const mounts = parseMountInfo(readTextOrNull(join(root, 'proc/self/mountinfo')) ?? '')
-  const mount = findMount(mounts, resolveSymlinks(directory))
+  const mount = findMount(mounts, path)
   if (mount === null) return null
   if (VOLATILE_FILE_SYSTEMS.has(mount.type)) return `${mount.mountPoint} is a ${mount.type}`
 

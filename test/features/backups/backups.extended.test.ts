@@ -5,6 +5,7 @@ import {
   existsSync,
   globSync,
   mkdirSync,
+  mkdtempSync,
   readdirSync,
   readFileSync,
   rmSync,
@@ -408,6 +409,17 @@ describe('backups of uploaded container images', () => {
     expect((await setUp({ folder }).backups.openWithImages('a', null)).lostImages).toMatchObject([
       { why: expect.stringContaining('wrong checksum') },
     ])
+  })
+
+  it('is not copied to a backup folder that a reboot would erase', async () => {
+    const folder = mkdtempSync('/dev/shm/muster-backups-')
+    onTestFinished(() => rmSync(folder, { recursive: true }))
+    const { backups } = setUp({ folder, refusesVolatileFolder: true }, 'k3s', testDirectory(), {
+      images: ['image: one'],
+    })
+    const { missing } = await backups.save('a')
+    expect(missing).toMatchObject([{ why: expect.stringContaining('does not survive a reboot') }])
+    expect(globSync(`${folder}/*`)).toEqual([])
   })
 
   it('can be restored in a disaster recovery drill without any write to the backup folder', async () => {

@@ -11,6 +11,7 @@ import { findUnmountedDisk } from '../../../host/base/files/declared-disks.ts'
 import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { goOutboundVariables } from '../../../host/base/outbound/proxies.ts'
+import { type FolderSettings, volatileFolderProblems } from '../../../host/observe/preflight/volatile-data.ts'
 import { S3Destination, type S3Options } from '../../backups/s3-destination.ts'
 import { loadS3Keys } from '../../backups/s3-target.ts'
 import type { LocatedSnapshot } from '../core/snapshots.ts'
@@ -128,6 +129,20 @@ export function directoryStore(
       return repository
     },
   }
+}
+
+/** Returns the store of `backups.folder`, if one is configured. It can be read even if a reboot would erase it. */
+export function folderStores(settings: FolderSettings, systemRoot = '/'): BackupStore[] {
+  const { folder } = settings
+  if (folder === null) return []
+
+  const store = directoryStore('folder', folder, () => folder, systemRoot)
+  const findOrCreate: BackupStore['findOrCreate'] = async (...args) => {
+    const [problem] = await volatileFolderProblems(settings, systemRoot)
+    if (problem !== undefined) throw new VolumeError(problem.message, problem.hint)
+    return await store.findOrCreate(...args)
+  }
+  return [{ ...store, findOrCreate }]
 }
 
 export function bucketStore(options: S3Options): BackupStore {

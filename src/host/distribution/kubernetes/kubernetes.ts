@@ -77,6 +77,7 @@ import { type DesiredStart, restartReason } from './start/restart-reason.ts'
 import { proxyNotApplied, runtimeProxyDigest, runtimeVariables } from './start/runtime-proxy.ts'
 import { ServerToJoin } from './start/server-to-join.ts'
 import { TokenChoice } from './start/token-choice.ts'
+import { VolatileDirectoryGuard } from './start/volatile-directories.ts'
 
 export interface KubernetesOptions {
   /** The root directory for configuration files and service units. It is `/`, except in tests. */
@@ -90,6 +91,8 @@ export interface KubernetesOptions {
   readonly drainTimeoutMs: number
   readonly drainGuard?: DrainGuard
   readonly clusterName: string
+  /** Whether to refuse data directories that a reboot would erase. */
+  readonly refusesVolatileData?: boolean
   readonly requestBinary?: RequestBinary | undefined
   /** Enables downloads of official k3s releases. Otherwise, muster downloads only files listed in the settings. */
   readonly releases?: SupplyOptions
@@ -159,6 +162,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   /** Records whether the node has been ready since k3s or k0s last started. */
   readonly #wasReady: ReadyMarker
   readonly #stalePods: StalePods
+  readonly #volatile: VolatileDirectoryGuard
   readonly #restoredNodes: RestoredNodes
   readonly #heartbeat: RestartHeartbeat
 
@@ -175,6 +179,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
     this.#certificates = new InvalidCertificateWatch(paths.data)
     this.#wasReady = new ReadyMarker(paths.run)
+    this.#volatile = new VolatileDirectoryGuard(paths, root, options.refusesVolatileData === true)
     this.#stalePods = new StalePods(paths.state)
     this.#restoredNodes = new RestoredNodes(distro.hasNode)
     this.#heartbeat = new RestartHeartbeat({
@@ -290,6 +295,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     const installedBinary = this.#binaryFor(spec)
     if (installedBinary === null || (await this.#forgetIfReplaced(installedBinary))) return
 
+    this.#volatile.check(spec)
     await this.#reconciler.stopService('the datastore is reset to this one member')
     await this.#clearManifests()
     await recordReset(spec, this.readData(), this.#paths.state, installedBinary.version)
@@ -314,6 +320,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   async desired(spec: KubernetesSpec): Promise<DesiredBinaryStart> {
     const { role, revision, self } = spec
     await this.#stalePods.adopt(spec)
+    await this.#volatile.adopt(spec)
 
     const installedBinary = this.#binaryFor(spec)
     const isSubstitute = this.#replacementFor(spec, spec)?.substitute != null
@@ -376,6 +383,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     })
     if (reason === null) return null
 
+    this.#volatile.check(spec)
     await this.#distro.check(spec, machine)
     await checkCgroups(spec, previousStart.lastStart, installedBinary, this.#distro)
     if (spec.role === 'server') await this.#distro.renewToken(spec)
@@ -388,6 +396,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     const { loop } = this.#reconciler
     if (installedBinary === null || (await this.#forgetIfReplaced(installedBinary))) return null
 
+    const volatile = this.#volatile.check(spec)
     await this.#distro.check(spec, machine)
     if (machine.interface === null) throw addressMissing(this.kind, spec.self.address)
     const { hasLog } = this.readData()
@@ -432,6 +441,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
       ...started,
       ...artefacts,
       ...substitute,
+      volatile,
       proxy,
       k3s: installedBinary.version,
     })

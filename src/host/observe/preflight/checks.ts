@@ -30,6 +30,7 @@ import { type CheckResult, notChecked, type PreflightConfig } from './environmen
 import { isKernelWireguardMissing, modulesHint } from './kernel-module.ts'
 import { findUnmanagedKubernetes } from './kubernetes-binary.ts'
 import { networkFingerprint, newClusterRangeProblems } from './ranges.ts'
+import { volatileDataProblems } from './volatile-data.ts'
 
 type Check = (config: PreflightConfig) => Promise<readonly HostProblem[]>
 
@@ -41,7 +42,7 @@ const CHECKS = {
   ],
   ranges: newClusterRangeProblems,
   ports: async (config) => [...(await checkMeshPort(config)), ...(await checkDatastorePorts(config))],
-  disk: checkDiskSpace,
+  disk: async (config) => [...(await volatileDataProblems(config)), ...(await checkDiskSpace(config))],
 } satisfies Readonly<Record<string, Check>>
 export type CheckName = keyof typeof CHECKS
 export const CHECK_NAMES = Object.keys(CHECKS) as readonly CheckName[]

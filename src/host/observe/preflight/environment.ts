@@ -253,6 +253,8 @@ export interface PreflightConfig {
   /** The UDP port of the WireGuard mesh. */
   readonly meshPort: number
   readonly mayServe: boolean
+  readonly settings?: { readonly allowEphemeral: boolean }
+  readonly backups?: { readonly folder: string | null; readonly refusesVolatileFolder?: boolean }
   /** The hosts that muster's configuration names, which the cluster's IP ranges must not contain. */
   readonly hosts?: readonly KnownHost[]
   readonly root?: string

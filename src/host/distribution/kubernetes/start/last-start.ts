@@ -27,6 +27,8 @@ const startedSchema = z.object({
   isSubstitute: z.literal(true).optional(),
   /** The version that began to restore a backup or snapshot since that start, and the epoch of the restored data. */
   restored: z.object({ epoch: z.number().int().min(1), version: z.string().max(128) }).optional(),
+  /** The data directories in use that a reboot erases. 0.9.0 did not record them. */
+  volatile: z.array(z.string()).optional(),
   /** The address of the control plane server that k3s or k0s was told to join at its last start. */
   target: z.string().max(64).nullable(),
   /** The checksums of the binaries and image archives with which k3s or k0s was last started. */

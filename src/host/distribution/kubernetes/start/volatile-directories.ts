@@ -1,0 +1,99 @@
+/** Keeps k3s and k0s from storing the datastore, its snapshots or volumes where a reboot would erase them. */
+import { join } from 'node:path'
+import type { HostProblem } from '../../../../core/base/problem.ts'
+import type { KubernetesKind } from '../../../../core/base/settings.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
+import { resolveSymlinks } from '../../../base/files/mounts.ts'
+import { volatileMountReason } from '../../../state/ephemeral.ts'
+import { DatastoreError } from '../../datastore-problems.ts'
+import { dropInValues } from '../../k3s/drop-ins.ts'
+import { flagValues } from '../../k3s/user-flags.ts'
+import type { KubernetesPaths } from '../paths.ts'
+import { readLastStart, writeLastStart } from './last-start.ts'
+
+interface VolatileDirectory {
+  readonly path: string
+  readonly contents: string
+  /** The configuration key or flag that selects the directory. */
+  readonly setting: string
+  readonly reason: string
+}
+
+/** These parts of the data directory may be mounts or symlinks of their own. */
+const DATA_PARTS = { k3s: ['.', 'server/db/etcd', 'storage'], k0s: ['.', 'etcd'] }
+const K3S_FLAGS = { 'default-local-storage-path': 'local volumes', 'etcd-snapshot-dir': 'etcd snapshots' }
+
+export function volatileDirectories(
+  kind: KubernetesKind,
+  dataDirectory: string,
+  serverArguments: readonly string[],
+  root: string,
+): VolatileDirectory[] {
+  const directories = DATA_PARTS[kind].map((part) => ({
+    path: join(dataDirectory, part),
+    contents: `the data of ${kind}`,
+    setting: 'distribution.data_dir',
+  }))
+
+  for (const [flag, contents] of kind === 'k3s' ? Object.entries(K3S_FLAGS) : []) {
+    // k3s uses the last value, and its arguments override its files.
+    const values = [
+      ...dropInValues(join(root, 'etc/rancher/k3s/config.yaml'), flag),
+      ...flagValues(serverArguments, flag),
+    ]
+    const path = values.at(-1)
+    if (path !== undefined) directories.push({ path, contents, setting: `--${flag}` })
+  }
+
+  return directories.flatMap((directory) => {
+    const reason = volatileMountReason(resolveSymlinks(directory.path), root)
+    return reason === null ? [] : { ...directory, reason }
+  })
+}
+
+export const volatileProblem = ({ path, contents, setting, reason }: VolatileDirectory): HostProblem => ({
+  code: 'disk.ephemeral',
+  severity: 'error',
+  message: `${path} is for ${contents}, but does not survive a reboot: ${reason}`,
+  hint: `mount a disk there, or change ${setting}, and move any existing data before the next reboot. In a lab, set \`muster.allow_ephemeral: true\``,
+})
+
+/** Refuses a volatile directory that the last start did not use. A machine that already runs that way keeps running. */
+export class VolatileDirectoryGuard {
+  readonly #paths: Pick<KubernetesPaths, 'data' | 'state'>
+  readonly #root: string
+  readonly #isEnabled: boolean
+
+  constructor(paths: Pick<KubernetesPaths, 'data' | 'state'>, root: string, isEnabled: boolean) {
+    this.#paths = paths
+    this.#root = root
+    this.#isEnabled = isEnabled
+  }
+
+  /** Adds the directories that are in use to a record of 0.9.0, so that later changes are noticed. */
+  async adopt(spec: GuardedSpec): Promise<void> {
+    const lastStart = readLastStart(this.#paths.state)
+    if (lastStart === null || lastStart.volatile !== undefined) return
+
+    const volatile = this.#directories(spec).map(({ path }) => path)
+    // A full disk must not stop the machine. The next pass tries again.
+    await writeLastStart(this.#paths.state, { ...lastStart, volatile }).catch(() => undefined)
+  }
+
+  /** Throws if the spec has a new volatile directory. Returns the paths to record with the start. */
+  check(spec: GuardedSpec): string[] {
+    const directories = this.#directories(spec)
+    const lastStart = readLastStart(this.#paths.state)
+    const usedPaths = lastStart === null ? [] : lastStart.volatile
+
+    const newDirectory = usedPaths && directories.find(({ path }) => !usedPaths.includes(path))
+    if (this.#isEnabled && newDirectory !== undefined) throw new DatastoreError(volatileProblem(newDirectory))
+    return directories.map(({ path }) => path)
+  }
+
+  #directories({ kind, settings }: GuardedSpec): VolatileDirectory[] {
+    return volatileDirectories(kind, this.#paths.data, settings.server.args, this.#root)
+  }
+}
+
+type GuardedSpec = Pick<KubernetesSpec, 'kind' | 'settings'>
