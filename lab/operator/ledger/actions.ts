@@ -5,8 +5,7 @@ import type { StatusDocument } from '../../../src/core/status/status.ts'
 import type { ExecResult, LabHost } from '../../machines/host.ts'
 import type { LabView } from '../../machines/view.ts'
 import { APP, CLAIM } from './app.ts'
-import type { Audit } from './audit.ts'
-import { retained, timeText } from './oracle.ts'
+import type { Audit, Copy } from './audit.ts'
 import type { Session } from './session.ts'
 import type { Action } from './steps.ts'
 
@@ -60,12 +59,12 @@ export async function perform(action: Action, scene: Scene): Promise<boolean> {
       if (scene.isInstalled) session.record({ kind: 'rewind-allowed', keeps: session.ledger.saved })
       return succeeds('volume', 'restore', CLAIM, '--yes')
     case 'volume-restore-older': {
-      const at = random.pick(retained(audit.backups))
-      if (scene.isInstalled) session.record({ kind: 'rewind-allowed', keeps: audit.savedRows.get(at) ?? [] })
-      return succeeds('volume', 'restore', CLAIM, '--at', timeText(at), '--yes')
+      const { flags, rows } = await pickCopy(scene)
+      if (scene.isInstalled) session.record({ kind: 'rewind-allowed', keeps: rows })
+      return succeeds('volume', 'restore', CLAIM, ...flags, '--yes')
     }
     case 'volume-get':
-      return audit.download(scene.terminal, random.pick(retained(audit.backups)), scene.timeoutMs)
+      return audit.download(scene.terminal, await pickCopy(scene), scene.timeoutMs)
     case 'volume-list':
       return (await succeeds('volume', 'list', '--set-aside')) && succeeds('volume', 'list', '--deleted')
 
@@ -122,18 +121,20 @@ async function saveVolume(scene: Scene): Promise<boolean> {
   return true
 }
 
-const SetAside = z.object({ copies: z.array(z.object({ machine: z.string(), path: z.string() })) })
+/** Picks one of the newest backups, or a set-aside directory. */
+async function pickCopy({ audit, random }: Scene): Promise<Copy> {
+  const directories = await audit.setAside()
+  return random.pick(directories.length > 0 && random.perMille(500) ? directories : audit.retainedBackups())
+}
 
 /**
  * Discards the target's set-aside copies, because they block a factory reset. While the app is installed, the last audit
  * has shown that its own volume has all rows. Returns whether there were any copies.
  */
 async function discardSetAside(scene: Scene): Promise<boolean> {
-  const { exitCode, stdout } = await type(scene, 'volume', 'list', '--set-aside', '--json')
-  if (exitCode !== 0 || !scene.isInstalled) return false
-
+  if (!scene.isInstalled) return false
   const { name } = selfOf(scene, scene.target)
-  const copies = SetAside.parse(JSON.parse(stdout)).copies.filter(({ machine }) => machine === name)
+  const copies = (await scene.audit.setAside()).filter(({ machine }) => machine === name)
   for (const { path } of copies) await type(scene, 'volume', 'discard', name, path, '--yes')
   return copies.length > 0
 }

@@ -1,11 +1,13 @@
 /** Reads the volume, its backups and the status after each step, and gives them to the oracle. */
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { readTextOrNull } from '../../../src/host/base/files/read.ts'
 import { getText } from '../../machines/api.ts'
 import { type LabHost, pathOn } from '../../machines/host.ts'
+import { DISK_PATH } from '../../machines/lab-machine.ts'
 import { WaitTimeoutError } from '../../machines/until.ts'
+import type { LabView } from '../../machines/view.ts'
 import { APP, CLAIM, parseRows, ROWS_FILE } from './app.ts'
 import { falseStatus, missingHistory, missingRows, type Row, retained, timeText } from './oracle.ts'
 import type { Session } from './session.ts'
@@ -26,8 +28,17 @@ const Listed = z.object({
   order: z.unknown().nullable(),
 })
 const Volumes = z.object({ volumes: z.array(Listed) })
+const SetAside = z.object({ copies: z.array(z.object({ machine: z.string(), path: z.string() })) })
 const Saved = z.object({ oldest: z.array(z.object({ claim: z.string(), at: z.number() })) })
 const Health = z.object({ remarks: z.object({ saved: Saved.optional() }).optional() })
+
+/** A backup or a set-aside directory. */
+export interface Copy {
+  /** The flags that select the copy in `volume restore` and `volume get`. */
+  readonly flags: readonly string[]
+  /** The rows that the copy must contain. */
+  readonly rows: readonly Row[]
+}
 
 export interface VolumeState {
   readonly isBusy: boolean
@@ -55,16 +66,10 @@ export class Audit {
 
   /** Returns null if the claim has no volume. */
   async volume(): Promise<VolumeState | null> {
-    const session = this.#session
     const listed = (await this.#ask(Volumes, 'volume', 'list')).volumes.find(({ claim }) => claim === CLAIM)
     if (listed === undefined) return null
-
-    const [host] = session.hostsWhere(await session.site.view(), ({ self }) => self.name === listed.machine)
-    const directory = host === undefined ? null : pathOn(host, listed.path)
-    return {
-      isBusy: listed.order !== null,
-      directory: directory !== null && existsSync(directory) ? directory : null,
-    }
+    const directory = this.#directoryOn(await this.#session.site.view(), listed.machine, listed.path)
+    return { isBusy: listed.order !== null, directory }
   }
 
   /** Checks the directory itself, because an app that has not restarted may be writing to another copy. */
@@ -72,8 +77,7 @@ export class Audit {
     const session = this.#session
     // Reads the app's logs first, so that the file is newer than every acknowledged row.
     session.check()
-    const rows = parseRows(readTextOrNull(join(directory, ROWS_FILE)) ?? '')
-    session.record({ kind: 'read', where: 'the volume’s directory', rows })
+    session.record({ kind: 'read', where: 'the volume’s directory', rows: rowsIn(directory) })
     session.record({ kind: 'settled' })
     session.check()
   }
@@ -83,14 +87,14 @@ export class Audit {
     const session = this.#session
     const savedAt = await this.#savedAt()
     const before = this.backups
-    await this.listBackups()
+    await this.#listBackups()
     const violations = missingHistory(before, this.backups)
 
     if (falseStatus(savedAt, this.backups).length > 0) violations.push(...(await this.#lastingFalseStatus()))
     session.check(violations)
   }
 
-  async listBackups(): Promise<void> {
+  async #listBackups(): Promise<void> {
     const { backups } = await this.#session.until('all machines list their backups', async () => {
       const found = await this.#ask(Backups, 'volume', 'list', CLAIM)
       if (found.silent.length > 0) throw new Error(JSON.stringify(found.silent))
@@ -101,24 +105,45 @@ export class Audit {
     this.backupPlaces = backups.filter(({ at }) => at === newest).map(({ place }) => place)
   }
 
-  /** Downloads a backup with `volume get`, and checks its rows. Returns whether the command has succeeded. */
-  async download(host: LabHost, at: number, timeoutMs?: number): Promise<boolean> {
-    const output = `/tmp/rows-${++this.#downloads}`
-    const words = ['volume', 'get', CLAIM, '.', '--at', timeText(at), '--output', output]
+  retainedBackups(): Copy[] {
+    return retained(this.backups).map((at) => ({
+      flags: ['--at', timeText(at)],
+      rows: this.savedRows.get(at) ?? [],
+    }))
+  }
+
+  /** Lists the set-aside directories of the machines that answer. */
+  async setAside(): Promise<(Copy & { readonly machine: string; readonly path: string })[]> {
+    const { copies } = await this.#ask(SetAside, 'volume', 'list', '--set-aside')
+    const view = await this.#session.site.view()
+    return copies.flatMap(({ machine, path }) => {
+      const directory = this.#directoryOn(view, machine, path)
+      if (directory === null) return []
+      return { machine, path, flags: ['--from', `${machine}:${path}`], rows: rowsIn(directory) }
+    })
+  }
+
+  /** Downloads a copy with `volume get`, and checks its rows. Returns whether the command has succeeded. */
+  async download(host: LabHost, { flags, rows }: Copy, timeoutMs?: number): Promise<boolean> {
+    const output = `${DISK_PATH}/download-${++this.#downloads}`
+    const words = ['volume', 'get', CLAIM, '.', ...flags, '--output', output]
     if ((await this.#session.type(host, words, timeoutMs)).exitCode !== 0) return false
 
-    const required = this.savedRows.get(at) ?? []
-    const rows =
-      required.length === 0 ? [] : parseRows(readFileSync(pathOn(host, join(output, ROWS_FILE)), 'utf8'))
-    this.#session.check(missingRows(`the backup of ${timeText(at)}`, required, rows))
+    this.#session.check(missingRows(`the download of ${flags.join(' ')}`, rows, rowsIn(pathOn(host, output))))
     return true
+  }
+
+  #directoryOn(view: LabView, machine: string, path: string): string | null {
+    const [host] = this.#session.hostsWhere(view, ({ self }) => self.name === machine)
+    const directory = host === undefined || !this.#session.site.isOn(host) ? null : pathOn(host, path)
+    return directory !== null && existsSync(directory) ? directory : null
   }
 
   async #lastingFalseStatus(): Promise<string[]> {
     let violations: string[] = []
     const isTrue = async (): Promise<boolean> => {
       const savedAt = await this.#savedAt()
-      await this.listBackups()
+      await this.#listBackups()
       violations = falseStatus(savedAt, this.backups)
       return violations.length === 0
     }
@@ -143,3 +168,5 @@ export class Audit {
     return schema.parse(JSON.parse(await this.#session.ask([...words, '--json'])))
   }
 }
+
+const rowsIn = (directory: string): Row[] => parseRows(readTextOrNull(join(directory, ROWS_FILE)) ?? '')

@@ -8,10 +8,18 @@ import type { LabHost } from '../../machines/host.ts'
 import { WaitTimeoutError } from '../../machines/until.ts'
 import type { LabView } from '../../machines/view.ts'
 import { hintsFor, isHealthy, isIdle } from '../clean-up.ts'
-import { isMember, perform, pinnedToken, recordLoss, replaceFormerSelf, type Scene, selfOf, untilUnreachable } from './actions.ts'
+import {
+  isMember,
+  perform,
+  pinnedToken,
+  recordLoss,
+  replaceFormerSelf,
+  type Scene,
+  selfOf,
+  untilUnreachable,
+} from './actions.ts'
 import { APP, CLAIM, MANIFEST } from './app.ts'
 import { Audit } from './audit.ts'
-import { retained, timeText } from './oracle.ts'
 import { Session, TIMEOUT_MS } from './session.ts'
 import type { LedgerSite } from './site.ts'
 import { type Action, type LedgerStep, ledgerStepText, needsThreeServers, type Role } from './steps.ts'
@@ -78,9 +86,9 @@ export class LedgerOperator {
   }
 
   async #readHistory(): Promise<void> {
-    for (const at of retained(this.#audit.backups)) {
-      const isRead = await this.#audit.download(await this.session.server(), at)
-      this.session.check(isRead ? [] : [`the backup of ${timeText(at)} is listed, but cannot be read`])
+    for (const backup of this.#audit.retainedBackups()) {
+      const isRead = await this.#audit.download(await this.session.server(), backup)
+      this.session.check(isRead ? [] : [`the backup ${backup.flags.join(' ')} is listed, but cannot be read`])
     }
   }
 
