@@ -1,5 +1,5 @@
 /**
- * Runs one seed and checks rules 18 to 21, and 25. A run has faults and commands, then usually a fault-free phase, and finally
+ * Runs one seed and checks rules 18 to 21, 25 and 33. A run has faults and commands, then usually a fault-free phase, and finally
  * the loss of all machines.
  */
 import { errorText } from '../../src/core/base/error-text.ts'
@@ -8,6 +8,7 @@ import { requestSchema, toListedVolume, type VolumeRequest } from '../../src/fea
 import { recordName } from '../../src/features/volumes/kubernetes/records.ts'
 import { randomFrom } from '../engine/random.ts'
 import { ClaimDeletion } from './claim-deletion.ts'
+import { Departures } from './departure.ts'
 import { NEW_CLAIM_MS, RestoreChoice } from './restore-choice.ts'
 import { SimulatedServer } from './server.ts'
 import {
@@ -37,6 +38,7 @@ export const FAULTS = [
   'delete',
   'replace',
   'damage',
+  'depart',
 ] as const
 export type Fault = (typeof FAULTS)[number]
 
@@ -52,6 +54,7 @@ export class Scenario {
   readonly #events = new Set<string>()
   readonly #choice: RestoreChoice
   readonly #deletion: ClaimDeletion
+  readonly #departures: Departures
   readonly #servers = new Map<Host, SimulatedServer>()
   readonly #orders = new Map<string, { readonly kind: string; readonly at: number }>()
   /** The backup that the status last reported as off site with its app. */
@@ -62,11 +65,12 @@ export class Scenario {
     this.faults = faults ?? FAULTS.filter(() => this.world.random.perMille(300))
     this.#choice = new RestoreChoice(this.world)
     this.#deletion = new ClaimDeletion(this.world, this.#servers)
+    this.#departures = new Departures(this.world, this.#servers)
   }
 
   /** The events that occurred in this run, which show what a campaign has covered. */
   get events(): string[] {
-    return [...this.#events, ...this.#choice.events, ...this.#deletion.events]
+    return [...this.#events, ...this.#choice.events, ...this.#deletion.events, ...this.#departures.events]
   }
 
   /** Returns the first violation of a rule, or null. */
@@ -80,7 +84,8 @@ export class Scenario {
     world.every(1_000, () => world.runApp())
     world.every(1_000, () => world.releaseStaleVolumes())
     world.every(1_000, () => this.#deletion.runKubernetes())
-    world.every(5_000, () => void this.#deletion.checkServers())
+    world.every(5_000, () => this.#deletion.checkServers())
+    world.every(5_000, () => this.#departures.checkStatus())
     world.every(2_000, () => this.#checkOrders())
     world.every(5_000, () => this.#checkStatus())
     for (const fault of [...this.faults, ...this.faults])
@@ -200,6 +205,13 @@ export class Scenario {
       delete: () => this.#deleteClaim(host),
       replace: () => this.#replace(host, ms),
       damage: () => this.#damage(random.pick([backupServer.name, BUCKET])),
+      depart: () =>
+        this.#departures.attempt(
+          random.pick([host, backupServer, world.boundTo ?? host]),
+          other,
+          random.pick(['remove', 'remove', 'demote'] as const),
+          random.perMille(800),
+        ),
       'old-release': () =>
         record &&
         world.kubernetes.put('configmaps', {
@@ -299,6 +311,7 @@ export class Scenario {
     const newest = world.snapshots.findLast(({ at }) => at === world.record?.backup?.at)
     await world.run(7 * MINUTE)
     this.#deletion.checkSettled()
+    this.#departures.checkSettled(FAULT_PHASE_MS)
     if (!world.isInstalled) return
     world.require(
       21,

@@ -49,6 +49,8 @@ export class Host {
   epoch = 1
   /** The placements on this machine's disk, by claim. */
   readonly placements = new Map<string, Placement>()
+  /** The drains in progress. While there is one, no pod starts on the machine. */
+  readonly drains = new Set<object>()
   readonly cutFrom = new Set<Host>()
   readonly directories = new Map<string, Data>()
   /** Data that waits to be swapped in, by job ID. It is null after the swap. */
@@ -203,7 +205,12 @@ export class World {
   /** Starts the app's pod if its volume is bound, and lets a running pod write. */
   runApp(): void {
     const metadata = { name: 'till', namespace: 'shop', ownerReferences: [{ kind: 'ReplicaSet' }] }
-    if (this.podHost === undefined && this.isInstalled && this.boundTo?.isUp)
+    if (
+      this.podHost === undefined &&
+      this.isInstalled &&
+      this.boundTo?.isUp &&
+      this.boundTo.drains.size === 0
+    )
       this.kubernetes.put('pods', { metadata, spec: { ...POD, nodeName: this.boundTo.name } })
     const host = this.podHost
     if (!host?.isUp) return

@@ -130,8 +130,11 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
       await expect
         .poll(async () => (await till()).order?.progress, SOON)
         .toContain(`the pod till on ${server.name}`)
-      for (const host of [server, agent])
-        expect(await host.muster(['node', 'remove', agent.name, '--yes'])).toMatchObject({
+      for (const command of [
+        () => tryMuster(`node remove ${agent.name} --yes`),
+        () => agent.muster(['reset', '--yes']),
+      ])
+        expect(await command()).toMatchObject({
           exitCode: 1,
           stderr: expect.stringContaining(`needs the disk of ${agent.name}`),
         })

@@ -86,7 +86,7 @@ function bucketOutage(): void {
     await expect.poll(() => problemsOn(server), SOON).toContain(NOT_COPIED)
     expect(await tryMuster(server, 'reset --yes --allow-unchecked')).toMatchObject({
       exitCode: 1,
-      stderr: expect.stringContaining(`stores the last backup of the deleted claim ${CLAIM}`),
+      stderr: expect.stringContaining(`only ${server.name} has the backup of ${CLAIM}`),
     })
   })
 
@@ -152,20 +152,17 @@ describeNeeds([], 'if a claim is deleted after muster has replaced the volume’
     expect(await sh(server, `cat ${DISK_PATH}/books`)).toBe('last')
   })
 
-  it('`node remove` refuses the server with the only copy, until the backup folder has that backup', async () => {
-    const { backups } = JSON.parse(await succeeds(tryMuster(server, `volume list ${CLAIM} --json`)))
-    const { place } = backups.toSorted((a: { at: number }, b: { at: number }) => b.at - a.at)[0]
-    expect(await tryMuster(server, `node remove ${place} --yes --allow-unchecked`)).toMatchObject({
-      exitCode: 1,
-      stderr: expect.stringContaining(`${place} stores the last backup of the deleted claim ${CLAIM}`),
-    })
+  it('the last backup still reaches the folder after `node remove` of a server that stores it', async () => {
+    const times = async (): Promise<{ at: number; place: string }[]> =>
+      JSON.parse(await succeeds(tryMuster(server, `volume list ${CLAIM} --json`))).backups
     await expect.poll(() => problemsOn(server), SOON).toContain(NOT_COPIED)
+    const [last, ...others] = (await times()).toSorted((a, b) => b.at - a.at)
+    const holders = [last, ...others].flatMap((backup) => (backup?.at === last?.at ? backup?.place : []))
+    const leaving = defined(holders.find((name) => name !== server.name))
+
+    expect(await succeeds(tryMuster(server, `node remove ${leaving} --yes`))).toContain('were handed over')
     for (const host of cluster.lab.hosts) await sh(host, `mkdir ${FOLDER}`)
     await expect.poll(() => problemsOn(server), SOON).not.toContain(NOT_COPIED)
-    const node = (await statusOf(server)).nodes.find(({ name }) => name === place)?.id
-    const check = `curl -s --unix-socket /run/muster.sock --json '${JSON.stringify({ kind: 'remove', node })}'`
-    expect(JSON.parse(await sh(server, `${check} http://muster/v1/departures/check`))).toMatchObject({
-      ok: true,
-    })
+    expect(await times()).toContainEqual(expect.objectContaining({ at: last?.at, place: FOLDER }))
   })
 })

@@ -236,6 +236,13 @@ describe('the backups that the leaving machine stores', () => {
   })
 })
 
+it('a directory is at risk while a restore reads it', () => {
+  const order = { kind: 'restore', step: 'prepare', to: 'c', source: { machine: 'a', path: '/till.aside-1' } }
+  expect(verdict({ volumes: [till('c', { order: order as StoredVolumeRequest })] })).toMatch(
+    /^at-risk: the restore/,
+  )
+})
+
 it('data that muster cannot back up is at risk', () => {
   expect(verdict({ unsupported: [{ name: 'pvc-0', why: 'no claim uses it' }] })).toMatch(
     /^at-risk: only a has the volume pvc-0/,

@@ -1,6 +1,7 @@
 /** A cluster with one app in the simulated world of sim/volumes, for fixed scenarios. */
 import { randomFrom } from '../../../sim/engine/random.ts'
 import { ClaimDeletion } from '../../../sim/volumes/claim-deletion.ts'
+import { Departures } from '../../../sim/volumes/departure.ts'
 import { SimulatedServer } from '../../../sim/volumes/server.ts'
 import { FULL_BYTES, Host, MINUTE, World } from '../../../sim/volumes/world.ts'
 import { deletedVolumeProblems } from '../../../src/features/volumes/core/deleted-volumes.ts'
@@ -28,6 +29,13 @@ export async function clusterWithApp(machine: string, view: Partial<ClusterView>
   const { server, scheduler } = defined(servers.get(defined(world.host('b'))))
   return {
     world,
+    departures: new Departures(world, servers),
+    /** Takes a machine out of the cluster, with its disk. */
+    destroy(name: string): void {
+      const host = Object.assign(defined(world.host(name)), { isUp: false, isReplaced: true, boot: 1 })
+      servers.delete(host)
+      world.repositories.delete(name)
+    },
     /** The server b. */
     server,
     servers: [...servers.values()].map((simulated) => simulated.server),

@@ -35,20 +35,16 @@ import { changeRecord, existingKey, readRecords } from '../kubernetes/records.ts
 import { type BackupServer, type JobContext, requireAliveMachine, wakeServers } from './backup-server.ts'
 import { transferTimeoutMs, withDeadline } from './deadlines.ts'
 import { findBackups } from './find-backups.ts'
+import { copyLister } from './find-copies.ts'
 import { buildSaveOrder } from './held-claims.ts'
 import { withSnapshotsOf } from './second-copy.ts'
-
-export interface DepartureServer extends BackupServer {
-  /** Lists the paths of the set-aside and unclaimed directories on a machine. */
-  listDirectories(machine: Machine): Promise<string[]>
-}
 
 /** Work can cause more work, for example if a scheduled backup lands on the leaving server meanwhile. */
 const ROUNDS_MAX = 3
 const ORDER_POLL_INTERVAL_MS = 1_000
 
 export async function describeDepartingVolumes(
-  server: DepartureServer,
+  server: BackupServer,
   departure: Departure,
   signal: AbortSignal,
 ): Promise<DepartingData[]> {
@@ -56,7 +52,7 @@ export async function describeDepartingVolumes(
 }
 
 export async function saveDepartingVolumes(
-  server: DepartureServer,
+  server: BackupServer,
   departure: Departure,
   job: JobContext,
 ): Promise<DepartingData[]> {
@@ -81,7 +77,7 @@ export async function saveDepartingVolumes(
 }
 
 async function readState(
-  server: DepartureServer,
+  server: BackupServer,
   departure: Departure,
   signal: AbortSignal,
 ): Promise<DepartureState> {
@@ -95,9 +91,14 @@ async function readState(
       error instanceof OlderReleaseError && (await existingKey(api)) === null ? [] : toErrorReason(error),
     )
 
+  const listDirectories = async (leaving: Machine): Promise<string[]> => {
+    const listCopies = await copyLister(server)
+    const { copies, unclaimed } = await listCopies(leaving, true, signal)
+    return [...copies, ...unclaimed].map(({ path }) => path)
+  }
+
   const repositories = machine ? await listRepositories(machine) : []
-  const directories =
-    machine && kind === 'erase' ? await server.listDirectories(machine).catch(toErrorReason) : []
+  const directories = machine && kind === 'erase' ? await listDirectories(machine).catch(toErrorReason) : []
   const inventory = await readInventory(api)
 
   const pods = new Map<string, string>()
@@ -127,8 +128,11 @@ async function readUnsupportedVolumes(
     const volume = persistentVolumeSchema.parse(object)
     const { spec, status } = reclaimPolicySchema.parse(object)
     const skipped = skippedVolumes.find(({ name }) => name === volume.name || name === volume.claim)
-    const isDeleted = skipped?.name === volume.name && spec.persistentVolumeReclaimPolicy === 'Delete'
-    return skipped && volume.machine === machine && status.phase !== 'Available' && !isDeleted ? skipped : []
+    // A volume that is reserved for a claim is `Available` too, but has data.
+    const isDispensable =
+      volume.claim === null &&
+      (status.phase === 'Available' || spec.persistentVolumeReclaimPolicy === 'Delete')
+    return skipped && volume.machine === machine && !isDispensable ? skipped : []
   })
 }
 

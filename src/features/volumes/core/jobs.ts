@@ -166,7 +166,8 @@ export function jobsNeedingDisk(node: string, volumes: readonly LocalVolume[], v
     if (!leaving.alive && !isCancellable(request)) return []
     // The volume's current machine also counts for a restore, because a failed restore returns to its data.
     const hasData = machine === leaving.name && (leaving.alive || request.kind === 'move')
-    if (!hasData && request.to !== leaving.name && request.snapshot?.server !== node) return []
+    const isSource = request.snapshot?.server === node || request.source?.machine === leaving.name
+    if (!hasData && !isSource && request.to !== leaving.name) return []
     return {
       message: `the ${request.kind} of the volume ${claim} to ${request.to} needs the disk of ${leaving.name} (${request.progress})`,
       hint: `wait until \`muster volume list\` shows that the ${request.kind} has ended${isCancellable(request) ? `, or run \`muster volume cancel ${claim}\`` : ''}`,
