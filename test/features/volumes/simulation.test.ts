@@ -14,6 +14,8 @@ it.each([
   [2, DELETION_FAULTS, 'claim deleted before its backup was off site'],
   [2, ['reinstall', 'bucket'], 'recovered'],
   [5, ['delete', 'damage'], 'final backup met damage'],
+  [1, ['depart'], 'history on two servers'],
+  [2, ['depart'], 'departure saved a volume'],
   [1, ['bucket'], 'recovery waited for a store'],
 ] as const)(
   'simulated volume backups, restores and disaster recovery violate no data safety invariant under injected faults (random seed %d, faults %s)',
