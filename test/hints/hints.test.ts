@@ -83,6 +83,7 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   ],
   'test/features/longhorn/longhorn.extended.test.ts': ['volume.longhorn-unsynced'],
   'test/e2e/volume-completeness.test.ts': ['volume.sparse.NAME'],
+  'test/features/volumes/rewound-datastore.extended.test.ts': ['volume.not-placed.NAME'],
   'test/e2e/volume-disk-usage.test.ts': ['volume.fills-disk.NAME'],
   'test/features/volumes/machine-faults.machine.test.ts': ['volume.old-mount'],
   'test/e2e/volume-commands.test.ts': ['volume.set-aside.NAME'],

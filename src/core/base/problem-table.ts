@@ -359,6 +359,8 @@ export const PROBLEMS = {
     'The deleted claim NAME still exists, because its final backup has failed or waits for a pod.',
   'volume.not-off-site.NAME':
     'The folder or bucket has no recent backup of the volume NAME together with its app.',
+  'volume.not-placed.NAME':
+    'muster cannot record, or rebind the volume NAME to, the directory with its newest data.',
   'volume.not-restored.NAME': 'After disaster recovery, the volume NAME has not been restored yet.',
   'volume.old-mount': 'The old directory of a moved volume is a mount point, so it cannot be set aside.',
   'volume.same-machine.NAME': 'The newest backup of the volume NAME is on the same machine as the volume.',

@@ -57,6 +57,7 @@ export function volumesFeature(
     },
     previewVolumes: (index, signal) => volumes.withServer((server) => previewVolumes(server, index, signal)),
     ...departingVolumes(context, volumes),
+    beforePodsRestart: () => volumes.placements.withdrawOutdatedCopies(),
     holdClaimsOf: (deleted) => finalBackups.holdClaimsOf(deleted),
     problems: () => [
       ...volumes.problems(),
@@ -68,7 +69,8 @@ export function volumesFeature(
       volumeBackups: ({ claim }, signal) => volumeAnswer(volumes.backups(claim, signal)),
       volumeFile: (request, signal) => jsonLines(getFile(volumes, ask, request, signal)),
       deletedClaims: () => volumeAnswer(volumes.withServer((server) => deletedClaims(server, ask))),
-      setAsideCopies: () => volumeAnswer(volumes.withServer((server) => listQuarantinedCopies(server, ask))),
+      setAsideCopies: ({ brief }) =>
+        volumeAnswer(volumes.withServer((server) => listQuarantinedCopies(server, ask, brief === '1'))),
       discardCopy: (copy, signal) =>
         volumeAnswer(volumes.withServer((server) => discardCopy(server, ask, copy, signal))),
       orderVolume: (request, signal) => volumeAnswer(volumes.submitRequest(request, signal)),

@@ -26,9 +26,9 @@ import type { Distribution } from '../distribution/reconciler/reconciler.ts'
 import type { Content } from '../downloads/content.ts'
 import type { OriginOptions } from '../downloads/origin.ts'
 import type { Mesh } from '../net/mesh/mesh.ts'
+import type { IsClusterInternal } from '../net/p2p/addresses/cluster-internal.ts'
 import type { TokenHistory } from '../net/p2p/admission/token-history.ts'
 import type { Network } from '../net/p2p/types.ts'
-import type { IsClusterInternal } from '../net/p2p/addresses/cluster-internal.ts'
 import type { PeerCallHandler } from '../net/rpc/call.ts'
 import type { PeerClient } from '../net/rpc/peers.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
@@ -100,6 +100,8 @@ interface FeatureHooks {
   departureWarnings?(leaving: readonly string[]): Promise<string[]>
   /** Called before this machine's rollout step, so that a feature can make a backup. A DatastoreError stops the step. */
   beforeRollout?(kind: 'settings' | 'image'): Promise<void>
+  /** Called on every machine before its pods restart on a restored datastore. An error delays the restart. */
+  beforePodsRestart?(): Promise<void>
   /** Throws a SlotError to reject an OS image before it is installed for an upgrade. */
   checkImage?(system: string): void
   /** Lists the k3s binaries in the offline installation bundles on this machine, newest first. */

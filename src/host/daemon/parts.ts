@@ -187,6 +187,9 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
       skewContext: () => core.driver.skewContext(),
       isAway: () =>
         network.current !== null && remoteServers.allServersRemote(network.current, core.driver.status()),
+      beforePodsRestart: async () => {
+        for (const feature of context.features) await feature.beforePodsRestart?.()
+      },
       backUp: () => prepareRolloutStep(context.features, 'settings'),
     },
     onObservedState: (observed) => {

@@ -101,7 +101,7 @@ it('no job starts on the restored state, and a failing repair is reported until 
 
   const passes: unknown[] = []
   for (let i = 0; i < 5; i++) passes.push(await during(reconcilePlacements(server), 5_000))
-  expect(JSON.stringify(passes)).toContain('denied by a webhook')
+  expect(JSON.stringify(passes)).toMatch(/volume.not-placed.*denied by a webhook/)
 
   isRefusing = false
   await world.run(10_000)

@@ -106,6 +106,8 @@ export interface KubernetesOptions {
   memberAddresses?(): readonly string[]
   /** Makes a full cluster backup before a settings rollout. Throws if the rollout must not start without one. */
   backUp?(): Promise<void>
+  /** Prepares this machine's disk for the pods of a restored datastore. An error delays the start. */
+  beforePodsRestart?(): Promise<void>
   readonly log: WriteLog
   count(counter: string): void
 }
@@ -409,6 +411,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     await this.#clearManifests()
     await this.#writeFiles(spec, desired)
     const binary = await this.#repairAndInstall(spec, installedBinary)
+    if (this.#stalePods.exist(spec)) await this.#options.beforePodsRestart?.()
     await this.#stalePods.clear(spec, () => this.#stopPods(spec, desired))
 
     const isJoiningWithoutData = spec.action === 'join' && !hasLog && target !== null

@@ -35,6 +35,7 @@ const root = useSharedDirectory()
 function interruptedMachine(
   name: string,
   more: Partial<Distro> = {},
+  beforePodsRestart = async (): Promise<void> => undefined,
 ): { distribution: Distribution; starts: () => string[]; data: string } {
   const directory = join(root, name)
   const data = join(directory, 'data')
@@ -60,6 +61,7 @@ function interruptedMachine(
     serviceManager: 'own' as const,
     drainTimeoutMs: 0,
     clusterName: name,
+    beforePodsRestart,
     onObservedState: () => undefined,
     log: () => undefined,
     count: () => undefined,
@@ -175,4 +177,15 @@ it('the data of an established cluster is never moved aside because of a k3s err
   expect(starts().join()).not.toContain('--cluster-init')
   expect(existsSync(join(data, 'server/db/etcd/member/wal'))).toBe(true)
   await distribution.stop()
+})
+
+it('k3s does not start on a restored datastore until the features have prepared the disk', async () => {
+  const startsAtEachCall: number[] = []
+  const { distribution, starts } = interruptedMachine('restored', {}, async () => {
+    if (startsAtEachCall.push(starts().length) === 1) throw new Error('too few servers respond')
+  })
+  onTestFinished(() => distribution.stop())
+  distribution.apply(order({ action: 'initialise', made: k3sOrder().epoch - 1 }))
+  await until('k3s starts', () => starts().length > 0)
+  expect(startsAtEachCall).toEqual([0, 0])
 })
