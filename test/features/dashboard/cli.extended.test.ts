@@ -131,16 +131,22 @@ describe('muster dashboard', () => {
     expect(visibleText(await (await send(path)).text())).toContain('warning: it drops /data')
   })
 
-  it('sends the --allow-unchecked option with a node removal only if the user ticks that option’s checkbox', async () => {
-    const { home, get, send } = await open()
-    const path = `${home}do/node-remove?node=rack-4`
-    expect(await (await get(path)).text()).toContain('name="allow-unchecked" value="on">')
-    await send(path)
-    await send(path, { 'allow-unchecked': 'on' })
-    const [unticked, ticked] = lab().daemon.orders
-    expect(unticked?.by).not.toHaveProperty('allowUnchecked')
-    expect(ticked?.by).toHaveProperty('allowUnchecked', true)
-  })
+  it.each([
+    ['allow-unchecked', 'allowUnchecked'],
+    ['accept-data-loss', 'acceptDataLoss'],
+  ])(
+    'sends the --%s option with a node removal only if the user ticks that option’s checkbox',
+    async (flag, field) => {
+      const { home, get, send } = await open()
+      const path = `${home}do/node-remove?node=rack-4`
+      expect(await (await get(path)).text()).toContain(`name="${flag}" value="on">`)
+      await send(path)
+      await send(path, { [flag]: 'on' })
+      const [unticked, ticked] = lab().daemon.orders
+      expect(unticked?.by).not.toHaveProperty(field)
+      expect(ticked?.by).toHaveProperty(field, true)
+    },
+  )
 
   it('sends only one command to the daemon if a form is submitted twice by a double click', async () => {
     const { home, fill } = await open()

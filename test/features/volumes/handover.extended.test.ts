@@ -6,10 +6,12 @@ import type { DepartureKind } from '../../../src/core/membership/vetoes.ts'
 import { describeDepartingVolumes } from '../../../src/features/volumes/backup-server/departure.ts'
 import { submitVolumeRequest } from '../../../src/features/volumes/backup-server/submit-request.ts'
 import { NoResponseError, OlderReleaseError } from '../../../src/features/volumes/calls.ts'
+import { mayDropRecord } from '../../../src/features/volumes/core/deleted-volumes.ts'
 import { requestSchema, toListedVolume } from '../../../src/features/volumes/core/listing.ts'
-import type { ClusterView } from '../../../src/features/volumes/core/record.ts'
+import type { ClusterView, VolumeRecord } from '../../../src/features/volumes/core/record.ts'
 import { departingVolumes } from '../../../src/features/volumes/departing-volumes.ts'
 import { readInventory } from '../../../src/features/volumes/kubernetes/inventory.ts'
+import { CONFIG_MAPS, recordName } from '../../../src/features/volumes/kubernetes/records.ts'
 import { defined } from '../../defined.ts'
 import { localVolume } from '../../host/observe/health/kubernetes.ts'
 import { clusterWithApp } from './simulated-cluster.ts'
@@ -55,6 +57,23 @@ async function startCluster(view: Partial<ClusterView> = { offSiteLocations: [] 
       (await during(describeDepartingVolumes(server, departureOf(name, kind), signal))).map(
         ({ state, message }) => `${state}: ${message}`,
       ),
+
+    /** Runs `step` before each call with this name. */
+    onCall(name: string, step: (machine: string) => unknown): void {
+      for (const each of servers) {
+        const original = each.call
+        const call = async (...args: Parameters<typeof original>) => {
+          if (args[1] === name) await step(args[0].name)
+          return await original(...args)
+        }
+        Object.assign(each, { call })
+      }
+    },
+
+    setRecord(fields: Partial<VolumeRecord>): void {
+      const data = { record: JSON.stringify({ ...world.record, ...fields }) }
+      world.kubernetes.handle('PATCH', `${CONFIG_MAPS}/${recordName(world.volume)}`, { data })
+    },
 
     /** Makes these calls fail on these machines. */
     fail(
@@ -117,6 +136,57 @@ describe('a volume’s history', () => {
     expect([counts(), problems()]).toEqual([[4, 2, 4], []])
   })
 
+  it('goes to a third server if the second one’s repository is damaged', async () => {
+    const { world, counts, save, setRecord } = await startCluster()
+    world.damagedAt.set('b', 0)
+    setRecord({ secondCopy: { place: 'b', fault: null, checkedAt: 0, damage: 'it has errors' } })
+    await save()
+    expect([world.record?.secondCopy?.place, counts()[2]]).toEqual(['c', 3])
+  })
+
+  it('is restored from the second server if the backup server’s repository is damaged', async () => {
+    const { server, during, setRecord } = await startCluster()
+    setRecord({ copies: [{ place: 'a', fault: null, checkedAt: 0, damage: 'it has errors' }] })
+    const request = requestSchema.parse({ kind: 'restore', claim: CLAIM, dryRun: true })
+    expect((await during(submitVolumeRequest(server, request, signal))).backup?.place).toBe('b')
+  })
+
+  it('still counts on a server that cannot be listed for a moment', async () => {
+    const { fail, save, listed } = await startCluster()
+    fail('backups', 'a')
+    await save()
+    expect((await listed()).places).toContain('a')
+  })
+
+  it('is written by one job at a time, and gives way to a command for that server', async () => {
+    const { world, server, scheduler, during } = await startCluster()
+    const holding = scheduler
+      .withRepository(CLAIM, 0, signal, (aborted) => server.clock.sleep(60 * MINUTE, aborted))
+      .catch((error: Error) => error.message)
+    await expect(scheduler.withRepository(CLAIM, 0, signal, async () => null)).rejects.toThrow(
+      'another job is using',
+    )
+
+    world.repositories.delete('a')
+    await during(
+      submitVolumeRequest(server, requestSchema.parse({ kind: 'restore', claim: CLAIM }), signal),
+      2,
+    )
+    expect(world.record?.outcome).toMatchObject({
+      ok: true,
+      message: expect.stringContaining('its app is starting'),
+    })
+    expect(await holding).toContain('cancelled')
+  })
+
+  it('of a claim that was deleted without a final backup is tracked until a second server has it', async () => {
+    const { world, server } = await startCluster()
+    const record = defined(world.record)
+    const view = { ...server.view(), self: 'a' }
+    const onlyOnA = { ...record, storedOn: { at: defined(record.backup).at, servers: ['a'] } }
+    expect([mayDropRecord(record, view), mayDropRecord(onlyOnA, view)]).toEqual([true, false])
+  })
+
   it('raises no problem while the other servers run 0.9.0', async () => {
     const { fail, save, problems, listed } = await startCluster()
     fail('replicate', 'bc', (machine) => new OlderReleaseError(machine))
@@ -163,6 +233,41 @@ describe('before a machine leaves, muster', () => {
       notes: [expect.stringContaining('is on a, b')],
     })
     expect([counts(), [...departures.events]]).toEqual([[3, 3, 0], ['departure saved a volume']])
+  })
+
+  it('reads the files of a stopped app directly, because a dump command would find no pod', async () => {
+    const { world, depart } = await startCluster()
+    const annotations = { 'muster.dev/backup-command': 'pg_dumpall' }
+    world.kubernetes.handle('PATCH', '/api/v1/persistentvolumeclaims/till', { metadata: { annotations } })
+    expect((await depart('d')).refusal).toBeNull()
+  })
+
+  it('keeps the machine if a pod starts on it after the last backup', async () => {
+    const { world, depart, onCall } = await startCluster()
+    onCall('snapshots', () => world.host('d')?.drains.clear())
+    expect((await depart('d')).refusal?.message).toContain('can still write')
+  })
+
+  it('keeps the machine if a restore takes the place of the last backup', async () => {
+    const { server, depart, onCall } = await startCluster()
+    const restore = requestSchema.parse({ kind: 'restore', claim: CLAIM })
+    let restoring: Promise<unknown> | undefined
+    onCall('save', () => {
+      restoring ??= submitVolumeRequest(server, restore, signal)
+      return restoring
+    })
+    expect((await depart('d')).refusal?.message).toContain('cancelled by a restore')
+  })
+
+  it('lets it go if a move has taken the volume away in place of the last backup', async () => {
+    const { world, server, depart, onCall } = await startCluster()
+    let isMoving = false
+    onCall('wake', () => {
+      if (isMoving) return null
+      isMoving = true
+      return submitVolumeRequest(server, requestSchema.parse({ kind: 'move', claim: CLAIM }), signal)
+    })
+    expect([await depart('d'), world.boundTo?.name]).toEqual([{ refusal: null, notes: [] }, 'a'])
   })
 
   it('backs up a volume that is still in use, but keeps the machine', async () => {
@@ -230,8 +335,9 @@ describe('before a machine leaves, muster', () => {
     ['the bucket has the backups', {}, true],
     ['there is no off-site location', { offSiteLocations: [] }, false],
   ])('lets it go without a copy on another server only if one is off site: %s', async (_, view, mayLeave) => {
-    const { depart, fail } = await startCluster(view)
-    fail('replicate', 'bc')
+    const { world, depart, fail } = await startCluster(view)
+    world.repositories.delete('b')
+    fail('upload', 'a')
     expect((await depart('a')).refusal === null).toBe(mayLeave)
   })
 

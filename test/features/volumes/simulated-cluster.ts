@@ -38,6 +38,7 @@ export async function clusterWithApp(machine: string, view: Partial<ClusterView>
     },
     /** The server b. */
     server,
+    scheduler,
     servers: [...servers.values()].map((simulated) => simulated.server),
     async deleteClaim(): Promise<void> {
       await deletion.begin()

@@ -137,6 +137,14 @@ it('a veto stops a removal even with --accept-data-loss, but no demotion', async
   expect((await departures.submitCommand({ verb: 'demote', node: 'rack-2' }, ISSUER)).ok).toBe(true)
 })
 
+it('a machine that resets itself is reachable, even if the server has lost sight of it', async () => {
+  const { saver } = guardDepartures(lab().daemon, [])
+  changeNode(1, { alive: false })
+  expect(await saver.handleRequest({ kind: 'reset', node: ID(1), save: null }, ID(1))).toMatchObject({
+    isReachable: true,
+  })
+})
+
 it('a command that the plan refuses saves no data, and gets the plan’s refusal', async () => {
   const owner = ownerOf('pending', 'safe')
   const { departures, driver, executed } = guardDepartures(lab().daemon, [owner])
@@ -226,6 +234,14 @@ describe('saving that takes long', () => {
     const { poll, signals } = slowSaver()
     for (const drain of ['first', 'first', 'second']) await poll(drain)
     expect(signals.map(({ aborted }) => aborted)).toEqual([true, false])
+  })
+
+  it('gives no result to a request whose drain has been superseded', async () => {
+    const { poll } = slowSaver()
+    expect(await Promise.all([poll('first'), poll('second')])).toMatchObject([
+      { state: 'running' },
+      { state: 'running' },
+    ])
   })
 
   it('counts for one command only', async () => {

@@ -66,7 +66,7 @@ export async function saveDepartingVolumes(
 
     for (const volume of toBackUp) {
       const making = withDeadline(server, transferTimeoutMs(volume), job.signal, (signal) =>
-        makeLastBackup(server, volume, state, { ...job, signal }),
+        makeLastBackup(server, volume, { ...job, signal }),
       )
       lastBackups.set(volume.name, await making.catch(toErrorReason))
       job.signal.throwIfAborted()
@@ -136,11 +136,10 @@ async function readUnsupportedVolumes(
   })
 }
 
-/** Has a server that stays back up the volume, and waits for the result. */
+/** Has the volume's backup server back it up, and waits for the result. */
 async function makeLastBackup(
   server: BackupServer,
   volume: LocalVolume,
-  state: DepartureState,
   { signal, report }: JobContext,
 ): Promise<LastBackup> {
   const { api, clock } = server
@@ -152,9 +151,7 @@ async function makeLastBackup(
   while ((await readRecord())?.order?.kind === 'save') await clock.sleep(ORDER_POLL_INTERVAL_MS, signal)
 
   const view = server.view()
-  const executor =
-    selectBackupServer(volume, { ...view, machines: stayingServers({ ...state, view }) }) ??
-    selectBackupServer(volume, view)
+  const executor = selectBackupServer(volume, view)
   if (executor === null) throw new VolumeError('no server is ready to back it up', 'see `muster status`')
 
   // If the drain has left a pod running, back up as usual. That is the best backup for an operator who goes on anyway.

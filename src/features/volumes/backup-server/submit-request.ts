@@ -18,6 +18,7 @@ import {
   type StoredVolumeRequest,
   type VolumeRecord,
 } from '../core/record.ts'
+import { undamagedFirst } from '../core/server-copies.ts'
 import { alternativesTo, chooseSnapshot, hasShrunk, type Snapshot } from '../core/snapshots.ts'
 import { VolumeError } from '../errors.ts'
 import { type Inventory, readInventory } from '../kubernetes/inventory.ts'
@@ -339,7 +340,7 @@ async function chooseBackupToRestore(
   const { cluster, now } = server.view()
 
   const choose = ({ backups }: FoundBackups, live = request.live) =>
-    chooseSnapshot(backups, { at: request.at, live }, record?.cluster ?? cluster, now)
+    chooseSnapshot(undamagedFirst(backups, record), { at: request.at, live }, record?.cluster ?? cluster, now)
 
   // If a server's disk has exactly the requested backup, use it without waiting for the S3 bucket to be listed.
   const local = request.at === null ? null : await findBackups(server, claim, signal, true)

@@ -37,6 +37,17 @@ export function serversWithNewestBackup(record: VolumeRecord | null, { machines 
 export const copyOnServer = (record: VolumeRecord | null, { name }: Machine): BackupCopy | undefined =>
   [record?.copies[0], record?.secondCopy].find((copy) => copy?.place === name)
 
+/** Moves the copies in repositories that are known to be damaged to the end, so that a restore takes another copy. */
+export function undamagedFirst(
+  backups: readonly LocatedSnapshot[],
+  record: VolumeRecord | null,
+): LocatedSnapshot[] {
+  const states = [...(record?.copies ?? []), record?.secondCopy]
+  const isDamaged = ({ place }: LocatedSnapshot): boolean =>
+    states.some((copy) => copy?.place === place && copy.damage !== null)
+  return backups.toSorted((a, b) => Number(isDamaged(a)) - Number(isDamaged(b)))
+}
+
 /** Whether this server should copy a volume's backups to a second server, or should take over from a former server. */
 export function needsServerCopy(record: VolumeRecord | null, view: ClusterView): boolean {
   const servers = serversWithNewestBackup(record, view)
