@@ -153,6 +153,19 @@ describe('a server', () => {
       facts(renamed, ON_A),
       { object: { metadata: { name: 'pvc-9' } } },
     ],
+    [
+      'a hand-written volume that a claim chose instead of the reserved one',
+      facts(volumeOn('a', 'pvc-1', {}), RECREATED_ON_C, { objects: bothVolumes }),
+      { machine: 'a' },
+    ],
+    [
+      'the volume of a terminating claim, if its earlier volume is reserved for another claim',
+      facts(volumeOn('a'), RECREATED_ON_C, {
+        claim: { volumeName: 'pvc-1', isDeleted: true },
+        objects: new Map([['pvc-2', { ...RESERVED, claim: 'shop/other' }]]),
+      }),
+      { machine: 'a' },
+    ],
     ['a deleted claim', facts(null, ON_A), { isDeleted: true, generation: 2 }],
     ['a claim that was created again', facts(volumeOn('a'), deleted(ON_A)), { isDeleted: false }],
     [

@@ -1,13 +1,19 @@
 /** Takes the datastore of the simulated cluster back, and checks what the real servers do about the volume. */
-import { expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import type { Objects } from '../../../sim/volumes/kubernetes.ts'
-import { CLAIM, MINUTE } from '../../../sim/volumes/world.ts'
+import { simulatedReplicas } from '../../../sim/volumes/placement-peers.ts'
+import { CLAIM, MINUTE, type World } from '../../../sim/volumes/world.ts'
 import { requireCopy } from '../../../src/features/volumes/backup-server/find-copies.ts'
 import { runJob } from '../../../src/features/volumes/backup-server/run-job.ts'
 import { submitVolumeRequest } from '../../../src/features/volumes/backup-server/submit-request.ts'
 import { requestSchema, type VolumeRequest } from '../../../src/features/volumes/core/listing.ts'
+import { withDirectory } from '../../../src/features/volumes/core/placement.ts'
+import { epochOf } from '../../../src/features/volumes/core/record.ts'
+import { bindVolume } from '../../../src/features/volumes/kubernetes/binding.ts'
 import { readInventory } from '../../../src/features/volumes/kubernetes/inventory.ts'
-import { reconcilePlacements } from '../../../src/features/volumes/placement/reconcile.ts'
+import { readPlacement } from '../../../src/features/volumes/kubernetes/placements.ts'
+import { changeRecord } from '../../../src/features/volumes/kubernetes/records.ts'
+import { commitPlacement, reconcilePlacements } from '../../../src/features/volumes/placement/reconcile.ts'
 import { defined } from '../../defined.ts'
 import { clusterWithApp } from './simulated-cluster.ts'
 
@@ -36,6 +42,26 @@ async function startCluster() {
     servers,
     during,
     submit,
+
+    /** Freezes the servers' own loops, and returns a server whose calls take no time. */
+    takeOver(): typeof server {
+      for (const host of world.hosts) host.boot += 1
+      const clock = { ...server.clock, sleep: () => new Promise<void>(() => undefined) }
+      return {
+        ...server,
+        clock,
+        api: {
+          ...server.api,
+          request: async (...call) => JSON.stringify(kubernetes.handle(call[0], call[1], call[2])),
+        },
+        call: async () => 'unknown' as never,
+        placements: simulatedReplicas(world, defined(world.host('b')), {
+          ...clock,
+          sleep: async () => undefined,
+        }),
+      }
+    },
+
     /** The snapshot has no pod, because the simulated app would count a pod without its directory as a violation. */
     snapshot: (): Objects => new Map([...kubernetes.objects].filter(([key]) => key !== 'pods/till')),
 
@@ -115,7 +141,10 @@ it('a restored pod on the old machine is deleted, and a new backup is made altho
   const before = new Map(world.kubernetes.objects)
   await during(submit({ kind: 'move', to: 'c' }))
   const startPods = rewind(before)
+  const restoredEpoch = epochOf(world.record)
   await world.run(10_000)
+  // A backup that began on the restored state can no longer commit.
+  expect(epochOf(world.record)).not.toBe(restoredEpoch)
   startPods()
   await during(Promise.resolve())
   expect([world.podHost?.name, world.snapshots.at(-1)?.machine]).toEqual(['c', 'c'])
@@ -183,7 +212,9 @@ it('a claim that got an empty volume although one was reserved for it is pointed
   await world.run(10_000)
 
   const reserved = defined(kubernetes.objects.get(`persistentvolumes/${volume}`))
-  world.install(defined(world.host('a')), 0)
+  world.install(defined(world.host('d')), 0)
+  const pod = { nodeName: 'd', volumes: [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }] }
+  kubernetes.put('pods', { metadata: { name: 'till', namespace: 'shop' }, spec: pod })
   provision(world.volume)
   kubernetes.put('persistentvolumes', reserved)
   kubernetes.handle('PATCH', '/api/v1/persistentvolumeclaims/till', { spec: { volumeName: world.volume } })
@@ -191,7 +222,8 @@ it('a claim that got an empty volume although one was reserved for it is pointed
 
   const volumes = [...kubernetes.objects].filter(([key]) => key.startsWith('persistentvolumes/'))
   expect(volumes).toMatchObject([[`persistentvolumes/${world.volume}`, { spec: { local: { path } } }]])
-  expect(world.boundTo?.name).toBe('d')
+  // The pod has the empty directory mounted, on the same machine.
+  expect(world.podHost).toBeUndefined()
 })
 
 it('a snapshot from before a disaster recovery does not start the automatic restore again', async () => {
@@ -229,4 +261,119 @@ it('a restore from a directory is refused together with a time, and fails if an 
   })
   await during(submit({ kind: 'restore', from }))
   expect(world.record?.outcome).toMatchObject({ ok: false, message: expect.stringContaining('older muster') })
+})
+
+describe('a single server', () => {
+  /** Moves the volume from d to c, and restores the earlier objects. `onWrite` runs before each write of the server. */
+  async function rewoundMove(onWrite: (request: string, world: World) => unknown = () => undefined) {
+    const { world, during, submit, snapshot, rewind, takeOver } = await startCluster()
+    const before = snapshot()
+    await during(submit({ kind: 'move', to: 'c' }))
+    rewind(before)
+
+    const direct = takeOver()
+    const request: typeof direct.api.request = async (method, path, body) => {
+      if (method !== 'GET') await onWrite(`${method} ${path}`, world)
+      return await direct.api.request(method, path, body)
+    }
+    return { world, direct, server: { ...direct, api: { ...direct.api, request } } }
+  }
+
+  it('asks the others before it records a restored volume, although no new epoch has begun', async () => {
+    const { world, server } = await rewoundMove()
+    await server.placements.local()
+    world.host('b')?.placements.clear()
+    for (const key of world.kubernetes.objects.keys())
+      if (key.includes('placement')) world.kubernetes.objects.delete(key)
+    await reconcilePlacements(server)
+    expect([world.boundTo?.name, world.record?.left]).toEqual(['c', ['d']])
+  })
+
+  it('stops its repair when another server has taken it over', async () => {
+    const { world, server } = await rewoundMove((request, { kubernetes }) => {
+      if (!request.includes('muster-volume-')) return
+      for (const [key, object] of kubernetes.objects)
+        if (key.includes('placement')) kubernetes.put('configmaps', object)
+    })
+    expect(await reconcilePlacements(server)).toEqual({ isBusy: true, problems: [] })
+    expect(world.boundTo?.name).toBe('d')
+  })
+
+  it('deletes a pod that the scheduler has placed on the old machine during the repair', async () => {
+    const spec = { nodeName: 'd', volumes: [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }] }
+    const { world, server } = await rewoundMove((request, { kubernetes }) => {
+      if (request === 'POST /api/v1/persistentvolumes')
+        kubernetes.put('pods', { metadata: { name: 'till' }, spec })
+    })
+    await reconcilePlacements(server)
+    expect([world.boundTo?.name, world.podHost]).toEqual(['c', undefined])
+  })
+
+  it('does not end a job that was requested after it had read the volume', async () => {
+    const id = '00000000-0000-4000-8000-000000000001'
+    const { world, direct, server } = await rewoundMove(async (request) => {
+      if (!request.includes('muster-placement-')) return
+      const volume = defined((await readInventory(direct.api)).volumes[0])
+      const order = {
+        id,
+        kind: 'save',
+        step: 'ordered',
+        by: 'a',
+        at: 0,
+        cluster: '',
+        to: 'c',
+        snapshot: null,
+        progress: '',
+      } as const
+      if (world.record?.outcome === null)
+        await changeRecord(direct, volume, () => ({ order: { ...order, object: volume.object } }))
+    })
+    await reconcilePlacements(server)
+    expect([world.record?.order?.id, world.record?.outcome]).toEqual([id, null])
+  })
+
+  it('forgets the restored record’s backup if the claim’s newest data is in another directory', async () => {
+    const { world, server } = await rewoundMove()
+    for (const { placements } of world.hosts.slice(0, 3))
+      placements.set(CLAIM, { ...defined(placements.get(CLAIM)), path: '/other' })
+    expect(world.record?.backup).not.toBeNull()
+    await reconcilePlacements(server)
+    expect(world.record?.backup).toBeNull()
+  })
+
+  it('reserves a volume whose directory was never backed up', async () => {
+    const { world, server } = await rewoundMove()
+    world.kubernetes.objects.clear()
+    await reconcilePlacements(server)
+    expect(world.boundTo?.name).toBe('c')
+  })
+
+  it('stores no placement for a job whose lease it has lost, and ignores the placements of another cluster', async () => {
+    const server = (await startCluster()).takeOver()
+    const volume = defined((await readInventory(server.api)).volumes[0])
+    await expect(
+      commitPlacement(server, volume, 'c', () => Promise.reject(new Error('lost'))),
+    ).rejects.toThrow('lost')
+    expect((await readPlacement(server.api, 'first', CLAIM)).placement?.machine).toBe('d')
+    expect((await readPlacement(server.api, 'second', CLAIM)).placement).toBeNull()
+  })
+
+  it('recreates a PersistentVolume that names another path on the right machine', async () => {
+    const { api } = (await startCluster()).takeOver()
+    const { object } = defined((await readInventory(api)).volumes[0])
+    await bindVolume(
+      api,
+      withDirectory(object, 'd', { machine: 'd', path: '/other' }),
+      'd',
+      'd',
+      async () => undefined,
+    )
+    expect((await readInventory(api)).volumes).toMatchObject([{ path: '/other' }])
+  })
+
+  it('does not list a PersistentVolume whose claim is bound to another one', async () => {
+    const { api } = (await startCluster()).takeOver()
+    await api.request('PATCH', '/api/v1/persistentvolumeclaims/till', { spec: { volumeName: 'other' } })
+    expect((await readInventory(api)).volumes).toEqual([])
+  })
 })
