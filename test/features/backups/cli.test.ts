@@ -80,6 +80,13 @@ describe('the `muster snapshot` subcommand', () => {
     )
   })
 
+  it('`list` shows the IDs of backups that share a name', async () => {
+    const backups = [BACKUP, { ...BACKUP, id: digest('e'.repeat(64)) }]
+    lab().daemon.found = { backups, silent: [], unreadable: [] }
+    const { stdout } = await run(at('list'))
+    for (const { id } of backups) expect(stdout).toContain(`first (ID ${id.slice(0, 12)})`)
+  })
+
   it('`restore` shows which data would be lost, and requires confirmation', async () => {
     lab().daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     const declined = await run(at('restore', 'first'), { isInteractive: true, stdin: 'n\n' })
