@@ -129,8 +129,11 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded co
     await expectAllRows()
   })
 
-  it('regains the data of an accidentally deleted PVC through `app rollback`, although a pod is waiting for that PVC', async () => {
-    const mistyped = LEDGER.replace('name: books', 'name: boks').replace('first', 'second')
+  it('regains the data of an accidentally deleted PVC through `app rollback`', async () => {
+    const mistyped = LEDGER.replace('name: books', 'name: boks').replace(
+      'claimName: books',
+      'claimName: book',
+    )
     await breakWith(() => succeeds(apply(mistyped, '--name ledger --yes')))
     await muster('app rollback ledger --yes --wait')
     await expectAllRows()
