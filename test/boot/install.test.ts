@@ -254,13 +254,14 @@ it('`image serve --dhcp` installs the OS only on machines that are named with --
   await using blank = await switchedOn(lan, empty, lan.machine(2, 'UEFI'))
   await using unlisted = await switchedOn(lan, empty, lan.machine(4, 'BIOS'))
   await using member = await switchedOn(lan, earlier, lan.machine(3, 'BIOS'))
+  await laptop.until(`--allow ${InstallLan.interfaceOf(4)}`)
+  await unlisted.cutPower()
+  expect(await unlisted.isUntouched(empty)).toBe(true)
+
   await Promise.all([named, blank, member].map((machine) => onScreen(machine, IS_UP)))
   for (const machine of [named, blank]) expect(machine.console.match(/Installed\./g)).toHaveLength(1)
   expect(member.console).not.toContain('Installing')
   expect(laptop.text).toContain(`--wipe ${InstallLan.interfaceOf(3)}`)
-  await laptop.until(`--allow ${InstallLan.interfaceOf(4)}`)
-  await unlisted.cutPower()
-  expect(await unlisted.isUntouched(empty)).toBe(true)
 })
 
 it('`image stick` writes the installer to a blank USB stick, requires --overwrite for a non-blank stick, and refuses a mounted stick', async () => {

@@ -7,10 +7,10 @@ import { createReadStream } from 'node:fs'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { pipeline } from 'node:stream/promises'
 import { errorCode } from '../../core/base/error-text.ts'
+import { findMacAddress } from './arp-table.ts'
 import type { DiskAccess } from './disk-access.ts'
 import { type DiskImage, MIB } from './disk-image.ts'
 import { ServeError } from './errors.ts'
-import { findMacAddress } from './machines.ts'
 import type { Answer, Question, Requester } from './questions.ts'
 
 /** The HTTP port of `muster image serve`. It is fixed, so that installers can reconnect after the server restarts. */

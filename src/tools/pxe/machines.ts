@@ -1,5 +1,5 @@
 /** Tracks the boot and installation progress of each machine during `muster image serve`. */
-import { readFileSync } from 'node:fs'
+import { findMacAddress } from './arp-table.ts'
 import type { BootEvent } from './dnsmasq.ts'
 import type { InstallerReport } from './image-server.ts'
 import type { ClusterMembership } from './members.ts'
@@ -256,13 +256,4 @@ export class MachineTracker {
     })
     this.#onChange(machine)
   }
-}
-
-/** Looks up the MAC address of a recently contacted IP address in the ARP table. */
-export function findMacAddress(address: string | null): string | null {
-  const rows = readFileSync('/proc/net/arp', 'utf8')
-    .split('\n')
-    .map((line) => line.split(/\s+/))
-  // The fourth column is the hardware address.
-  return rows.find(([ip]) => ip === address)?.[3] ?? null
 }
