@@ -397,6 +397,7 @@ describe('muster bundle fetch', () => {
       run(['bundle', 'fetch', what, '--output', file, '--socket', lab().socket])
     expect(await get(name)).toEqual({ code: 0, stdout: `${file}\n`, stderr: '' })
     expect(readFileSync(file, 'utf8')).toBe('muster itself')
+    expect(statSync(file).mode & 0o077).toBe(0)
     expect(await get(word)).toMatchObject({ code: 0 })
     writeFileSync(file, 'something else')
     expect((await get(word)).stderr).toContain('already exists')

@@ -60,7 +60,9 @@ export async function makeBundle(
   const workDirectory = `${output}.parts`
   const obtainedFiles = new Map<BundlePart, LocalFile>()
   const missing: string[] = []
-  await withDiskErrors(`cannot write beside ${output}`, () => mkdir(workDirectory, { recursive: true }))
+  await withDiskErrors(`cannot write beside ${output}`, () =>
+    mkdir(workDirectory, { recursive: true, mode: 0o700 }),
+  )
   const content = await withDiskErrors(`cannot write in ${workDirectory}`, () =>
     startContent({
       directory: join(workDirectory, 'files'),

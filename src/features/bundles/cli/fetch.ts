@@ -93,7 +93,8 @@ async function download(
   const partialPath = `${file}.part`
   const interrupted = io.stopSignal()
   try {
-    const { mode } = await stat(answer.path)
+    // Only the owner gets access, because a manifest can contain Secrets, and an OS image the network token.
+    const mode = (await stat(answer.path)).mode & 0o700
     await pipeline(createReadStream(answer.path), createWriteStream(partialPath, { mode }), {
       signal: interrupted,
     })
