@@ -13,12 +13,16 @@ interface UserDataOptions extends JsonOption {
   readonly url: string
   readonly checksum: string
   readonly retryFor?: string
+  readonly allowMetadata?: true
 }
 
 const HELP = `
 The output is the same for every machine, and contains the network token. If the file is a cloud-config, its other keys
 and its placeholders stay as they are, and muster's entries go first in \`write_files\`. A machine retries the
 installation in the background until it succeeds, also after a reboot. The command itself downloads nothing.
+
+Clouds serve the user data from their metadata service, so each machine blocks that service for its pods. Pods that get
+cloud credentials there need --allow-metadata.
 
 Exit codes: 0 the user data was printed, 2 usage or configuration error. JSON output: {"userData"}.
 
@@ -39,6 +43,7 @@ export function addUserData(program: Command, context: Context): void {
       '--retry-for <duration>',
       'how long cloud-init waits for the installation before it reports an error and runs your commands (default: one attempt)',
     )
+    .option('--allow-metadata', 'let pods reach the cloud’s metadata service, where they can read the token')
     .addHelpText('after', HELP)
     .action((file: string, options: UserDataOptions) => printUserData(file, options, context))
 }
@@ -65,7 +70,8 @@ function printUserData(file: string, options: UserDataOptions, context: Context)
   )
   if (sha256 === null) throw new ConfigError(errors)
 
-  const { text, notes } = makeUserData(file, { url, sha256, retrySeconds })
+  const allowsMetadata = options.allowMetadata === true
+  const { text, notes } = makeUserData(file, { url, sha256, retrySeconds, allowsMetadata })
   context.printSecret(options.json ? { userData: text } : text)
   for (const note of notes) context.printNote(note)
 }

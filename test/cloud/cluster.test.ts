@@ -2,7 +2,7 @@
 import { copyFileSync, cpSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { expect, it } from 'vitest'
-import { parse, stringify } from 'yaml'
+import { stringify } from 'yaml'
 import { installK3s } from '../../lab/k3s/install.ts'
 import { k3sVersion } from '../../lab/k3s/release.ts'
 import {
@@ -30,6 +30,7 @@ import {
   shell,
   useCloud,
   WAIT,
+  withMetadataAt,
 } from './helpers.ts'
 
 const cloud = useCloud()
@@ -51,22 +52,18 @@ async function publishK3s(): Promise<string> {
   return variables.map(([name, value]) => `${name}="${value}"\n`).join('')
 }
 
-/** Builds a cloud-config with the manual's firewall rules. The lab's web server acts as the metadata service. */
+/** Builds a cloud-config with the manual's firewall rules. */
 async function cloudConfig(): Promise<string> {
   const { address } = cloud().origin.host
-  const manual: Record<'packages' | 'write_files' | 'runcmd', unknown[]> = parse(
-    fillPlaceholders(shownFile(PAGE, 'block-metadata'), { '169.254.169.254': address }),
-  )
   return `#cloud-config\n${stringify({
-    packages: [...manual.packages, 'ufw'],
+    packages: ['ufw'],
     write_files: [
-      ...manual.write_files,
       { path: '/etc/default/muster', content: await publishK3s() },
       { path: CONTAINERD_PATH, content: CONTAINERD },
       // Without this, k3s would make CoreDNS forward to a public name server.
       { path: '/etc/resolv.conf', content: `nameserver ${address}\n` },
     ],
-    runcmd: ['set -e', ...UFW_RULES, 'ufw --force enable', ...manual.runcmd],
+    runcmd: ['set -e', ...UFW_RULES, 'ufw --force enable'],
     muster: { token: TOKEN, distribution: { args: [WITHOUT_METRICS, '--kubelet-arg=fail-cgroupv1=false'] } },
   })}`
 }
@@ -108,8 +105,8 @@ async function expectFirewall(machine: DebianMachine): Promise<void> {
 }
 
 /**
- * Checks that a pod reaches pods on all machines and a Service by name, and that the manual's firewall rule blocks its
- * access to the metadata service.
+ * Checks that a pod reaches pods on all machines and a Service by name, but not the lab's web server, which
+ * stands in for the metadata service.
  */
 async function expectPodNetwork(machine: DebianMachine): Promise<void> {
   const pods = 'get pods -l app=shop --field-selector status.phase=Running'
@@ -127,15 +124,16 @@ async function expectPodNetwork(machine: DebianMachine): Promise<void> {
   }
   await until('pods reach each other', reachesAll, { ...WAIT, everyMs: 3_000 })
   const url = new URL('Packages', cloud().debianPackage.url).href
-  await expect(get(url)).rejects.toThrow('exit code 143')
-  await shell(machine, 'iptables -t mangle -D FORWARD 1')
+  await expect(get(url)).rejects.toThrow()
+  await shell(machine, '/usr/local/sbin/install-muster rules delete')
   expect(await get(url)).toContain('Package: ')
 }
 
 it('three machines with the ufw firewall form a k3s cluster that keeps its identity after a reboot', async () => {
   // The fake k3s runs a real etcd.
   const customize = testedK3s.binary === null ? `ln -s ${SHARED_PATH}/etcd* /usr/bin` : ''
-  const instance = { userData: await cloud().userData(await cloudConfig()), machineId: '', customize }
+  const userData = withMetadataAt(await cloud().userData(await cloudConfig()), cloud().origin.host.address)
+  const instance = { userData, machineId: '', customize }
   const machines = await Promise.all([
     cloud().create(instance),
     cloud().create(instance),

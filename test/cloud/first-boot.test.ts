@@ -22,6 +22,7 @@ it('a VM booted with the output of `muster user-data` forms a cluster, and liste
   expect(await shell(machine, 'cloud-init schema -c /var/lib/cloud/seed/nocloud/user-data')).toMatch(/^Valid/)
   expect(await shell(machine, 'ls -d /srv/shop; cat /etc/motd')).toBe('/srv/shop\nShop 12')
   expect(await shell(machine, 'stat -c %a /etc/muster/muster.yaml')).toBe('600')
+  expect(await unitState(machine, 'muster-block-metadata')).toBe('enabled active')
   expect(await listeningPorts(machine)).toEqual(MUSTER_PORTS)
 
   await shell(machine, 'systemctl preset muster muster-rendezvous')

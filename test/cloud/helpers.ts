@@ -92,3 +92,10 @@ export async function untilLogged(machine: DebianMachine, pattern: RegExp): Prom
 
 export const kubectl = (machine: DebianMachine, words: string, input?: string): Promise<string> =>
   shell(machine, `PATH=/var/lib/muster/k3s/bin:$PATH; k3s kubectl ${words}`, input)
+
+/** Makes the output of `muster user-data` block these addresses of the lab instead of the clouds' metadata services. */
+export function withMetadataAt(userData: string, ...addresses: string[]): string {
+  const list = /(?<=^ *metadata=')[^']+/m
+  expect(userData).toMatch(list)
+  return userData.replace(list, addresses.join(' '))
+}

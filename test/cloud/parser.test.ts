@@ -59,6 +59,7 @@ const generate = (text: string): string =>
     url: 'http://files.example/m.deb',
     sha256: 'a'.repeat(64),
     retrySeconds: 0,
+    allowsMetadata: false,
   }).text
 
 /** In these fragments, `→` stands for a deep indentation. */

@@ -3,24 +3,33 @@
  * user's commands can use muster. muster-install.service retries after those commands, and starts muster.
  */
 import { shellQuoted } from '../../core/base/shell-quoted.ts'
+import { METADATA_BLOCK_SCRIPT } from './metadata-block.ts'
 import { PROXY_SETTINGS_SCRIPT } from './proxy-settings-script.ts'
 
-export interface PackageSource {
+export interface InstallOptions {
   readonly url: string
   readonly sha256: string
   /** How long cloud-init waits for the installation. With 0, a temporary failure is no error for cloud-init. */
   readonly retrySeconds: number
+  /** Whether pods may reach the cloud's metadata service, and so read the user data. */
+  readonly allowsMetadata: boolean
 }
 
 /** cloud-init runs the scripts in this directory before `runcmd`, and reports each failure. */
 export const INSTALL_SCRIPT_PATH = '/var/lib/cloud/scripts/per-instance/install-muster'
 
 /** Omits the script's comments, because clouds limit the size of user data. */
-export const installScript = ({ url, sha256, retrySeconds }: PackageSource): string => `#!/bin/bash
+export const installScript = ({
+  url,
+  sha256,
+  retrySeconds,
+  allowsMetadata,
+}: InstallOptions): string => `#!/bin/bash
 url=${shellQuoted(url)}
 host=${shellQuoted(new URL(url).hostname)}
 sha256=${sha256}
 retry_seconds=${retrySeconds}
+allow_metadata=${allowsMetadata}
 ${SCRIPT_BODY.replace(/^ *#.*\n/gm, '')}`
 
 const SCRIPT_BODY = `
@@ -28,10 +37,11 @@ export LC_ALL=C DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 instance=/var/lib/cloud/instance
 copy=/usr/local/sbin/install-muster
 work=/var/cache/muster-install
-
+${METADATA_BLOCK_SCRIPT}
 # The service outlives a reboot, and commands that disable or remove cloud-init.
 schedule() {
   install -D -m 700 "$0" $copy
+  schedule_metadata_block
   printf '%s\\n' '[Unit]' 'Description=Install and start muster' '[Service]' "ExecStart=$copy service" \\
     Restart=on-failure RestartSec=30 '[Install]' WantedBy=multi-user.target >/etc/systemd/system/muster-install.service
   systemctl enable --quiet --now --no-block muster-install && touch $instance/muster-scheduled

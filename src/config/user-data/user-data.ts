@@ -25,7 +25,7 @@ import {
   replaceWithItems,
   resolveAlias,
 } from './edits.ts'
-import { INSTALL_SCRIPT_PATH, installScript, type PackageSource } from './install-script.ts'
+import { INSTALL_SCRIPT_PATH, type InstallOptions, installScript } from './install-script.ts'
 import { checkMusterBlock } from './muster-block.ts'
 import { hasPlaceholder, PLACEHOLDER } from './placeholders.ts'
 
@@ -52,7 +52,7 @@ const BOOT_COMMAND = `systemd-run --quiet --no-block --property=After=cloud-fina
 const USER_DATA_BYTES_MAX = { 'Amazon EC2': 16_384, Hetzner: 32_768, OpenStack: 49_149, Azure: 65_535 }
 
 /** Generates cloud-init user data from a file with a `muster:` block. The rest of the file stays as it is. */
-export function makeUserData(path: string, packageSource: PackageSource): UserData {
+export function makeUserData(path: string, installOptions: InstallOptions): UserData {
   const errors: ConfigIssue[] = []
   const source = readConfigFile(path, false, errors)
   if (source === null) throw new ConfigError(errors)
@@ -76,7 +76,7 @@ export function makeUserData(path: string, packageSource: PackageSource): UserDa
   })
 
   // A template engine would take the script's variables for placeholders.
-  const script = installScript(packageSource)
+  const script = installScript(installOptions)
   const scriptContent: ListItem = hasPlaceholder(input.text)
     ? { encoding: 'gz+b64', content: gzipSync(script).toString('base64') }
     : { content: script }
