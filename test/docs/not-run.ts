@@ -49,6 +49,10 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'muster sites apply',
     'muster sites init',
   ],
+  'test/features/fleet/old-files.extended.test.ts runs it': [
+    'muster config set admission open',
+    'muster config set promote any',
+  ],
   'it needs cloud images: test/cloud/first-boot.test.ts': ['muster user-data ', 'sha256sum dist/'],
   'it needs the Helm controller of the real k3s: test/pods/charts.test.ts': ['muster app apply ./pihole-'],
   'it needs a real containerd: test/pods/app-images.test.ts': ['muster app apply shop.yaml --image'],

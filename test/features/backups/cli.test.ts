@@ -78,6 +78,7 @@ describe('the `muster snapshot` subcommand', () => {
     expect((await run(at('list'))).stdout.replaceAll(/\s+/g, ' ').trim()).toMatch(
       /an agent.*`muster snapshot list` on rack-1 or rack-2$/,
     )
+    expect((await run(at('list', '--json'))).code).toBe(1)
   })
 
   it('`list` shows the IDs of backups that share a name', async () => {

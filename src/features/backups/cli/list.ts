@@ -8,6 +8,7 @@ import {
   withJson,
   withSocket,
 } from '../../../cli/framework/context.ts'
+import { EXIT } from '../../../cli/framework/errors.ts'
 import { sanitizeDeep, sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { tableText } from '../../../cli/terminal/table.ts'
@@ -22,8 +23,8 @@ const HELP = `
 The \`verified\` column shows when a copy was last read back and checked. Unreachable servers and backup destinations
 are listed below the table, and under "silent" in the JSON output.
 
-Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"apiVersion", "backups": […],
-"silent": […], "unreadable": [{"name", "place"}]}.`
+Exit codes: 0 success, 1 failure or this machine is an agent, 2 usage error, 3 daemon unreachable. JSON output:
+{"apiVersion", "backups": […], "silent": […], "unreadable": [{"name", "place"}]}.`
 
 export function addSnapshotList(snapshot: Command, context: Context): void {
   withSocket(withJson(snapshot.command('list')))
@@ -35,6 +36,10 @@ export function addSnapshotList(snapshot: Command, context: Context): void {
 
 async function printBackupList(options: JsonOption & SocketOption, context: Context): Promise<void> {
   const listing = await context.connect(options).routes(BACKUP_ROUTES).backups()
+  const forbidden = listing.silent.filter(
+    ({ isForbidden, why: reason }) => isForbidden ?? isOldOnlyServersReason(reason),
+  )
+  if (forbidden.length > 0) context.setExitCode(EXIT.failed)
   if (options.json) return context.printJson(listing)
 
   const { terminal, io } = context
@@ -47,9 +52,6 @@ async function printBackupList(options: JsonOption & SocketOption, context: Cont
   })
   const header = ['name', 'made', 'size', 'of', 'verified', 'on', 'cluster']
 
-  const forbidden = listing.silent.filter(
-    ({ isForbidden, why: reason }) => isForbidden ?? isOldOnlyServersReason(reason),
-  )
   const forbiddenServers = forbidden.map(({ name }) => name)
   const unreachable = listing.silent.filter((source) => !forbidden.includes(source))
 
