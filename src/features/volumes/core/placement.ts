@@ -6,7 +6,6 @@
  * the PersistentVolume is rebound. Otherwise Kubernetes is right, and the placement follows it.
  */
 
-import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { type Directory, directorySchema, isSameDirectory } from './copies.ts'
 import { claimSchema, type LocalVolume } from './record.ts'
@@ -196,7 +195,7 @@ function observeVolume(facts: ClaimFacts): PlacementAction | null {
   const isUnchanged =
     newest?.isDeleted === false &&
     newest.object.metadata.name === volume.name &&
-    isDeepStrictEqual(newest.object.spec, placement.object.spec)
+    JSON.stringify(newest.object.spec) === JSON.stringify(placement.object.spec)
   return isUnchanged ? null : { kind: 'record', placement }
 }
 

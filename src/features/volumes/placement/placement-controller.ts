@@ -1,9 +1,9 @@
 /** Runs the daemon's loops that keep apps on their volumes' newest data when the datastore goes back. */
 
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import type { HostProblem } from '../../../core/base/problem.ts'
+import type { Clock } from '../../../host/base/clock.ts'
 import { ControllerLoop } from '../../../host/base/controller-loop.ts'
 import type { WriteLog } from '../../../host/base/log/log.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
@@ -35,6 +35,7 @@ export interface PlacementControllerOptions extends Pick<LocalControlPlane, 'kub
   readonly stateDirectory: string
   readonly machine: Pick<VolumeMachine, 'withdraw'>
   readonly send: PeerClient['send']
+  readonly clock: Clock
   readonly log: WriteLog
   datastoreEpoch(): number
   view(): ClusterView
@@ -132,7 +133,7 @@ export class PlacementController {
       const { stopped } = this.#serverLoop
       for await (const _ of api.watch(VOLUMES_PATH, version, stopped, WATCH_TIMEOUT_MS)) return
       // Wait before the next attempt, in case the API refuses watches.
-      await sleep(RETRY_DELAY_MS, null, { ref: false })
+      await this.#options.clock.sleep(RETRY_DELAY_MS, stopped).catch(() => undefined)
     }
 
     this.#isWatching = true
