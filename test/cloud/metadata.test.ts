@@ -50,11 +50,12 @@ plug() {
 plug provider 198.51.100 2001:db8:1; plug pod 203.0.113 2001:db8:2
 for setting in ipv4/ip_forward ipv6/conf/all/forwarding ipv4/conf/all/rp_filter; do echo 1 >/proc/sys/net/$setting; done
 cat >/run/provider.py; systemd-run --quiet ip netns exec provider python3 /run/provider.py`
-/** Without udev, systemd-networkd manages interfaces only if /sys is read-only. */
+/** Without udev, systemd-networkd manages interfaces only if /sys is read-only, and knows the rules only once it is ready. */
 const START_NETWORKD = `
-ip rule add pref 60 to 192.0.2.9 prohibit; ip link add spare type veth peer name spare-peer
+ip rule add pref 60 to 192.0.2.9 prohibit
 printf '[Match]\\nName=spare*\\n[Network]\\nLinkLocalAddressing=no\\n' >/etc/systemd/network/spare.network
-systemd-run --quiet -p ReadOnlyPaths=/sys -p RuntimeDirectory=systemd/netif /lib/systemd/systemd-networkd`
+systemd-run --quiet -p Type=notify -p ReadOnlyPaths=/sys -p RuntimeDirectory=systemd/netif /lib/systemd/systemd-networkd
+ip link add spare type veth peer name spare-peer`
 
 const OTHER_PORTS = '53/tcp 40000/tcp 53/udp 123/udp'
 const ALL_PORTS = `80/tcp ${OTHER_PORTS}`
