@@ -48,15 +48,16 @@ export function checkDepartingData({ createCluster, manifest, acknowledgedOn }: 
     await startAll(cluster.lab.hosts)
     await serversOf(cluster, cluster.lab.hosts)
     server = cluster.host(1)
+  })
+  afterAll(() => cluster?.lab.destroy())
+
+  it('two servers other than the volume’s machine keep every backup', async () => {
     await muster(`app apply ${cluster.lab.share('ledger.yaml', manifest)} --yes`)
     const machineName = () => listedOn(server, CLAIM).then((volume) => volume.machine)
     await expect.poll(machineName, SOON).toBeDefined()
     machine = hostNamed(await machineName())
     await writesOn(machine)
-  })
-  afterAll(() => cluster?.lab.destroy())
 
-  it('two servers other than the volume’s machine keep every backup', async () => {
     await muster(`volume save ${CLAIM}`)
     firstBackupAt = defined((await listedOn(server, CLAIM)).backup).at
     await muster(`volume save ${CLAIM}`)
