@@ -4,7 +4,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
 import { backupsSchema } from '../../src/features/volumes/core/listing.ts'
 import { defined } from '../defined.ts'
-import { type Cluster, startAll } from '../e2e/cluster.ts'
+import { type Cluster, startAll, statusOf } from '../e2e/cluster.ts'
 import { serversOf } from './clusters.ts'
 import { TIMEOUT_MS } from './machines.ts'
 import { listedOn, SOON, succeeds } from './volume-checks.ts'
@@ -43,6 +43,11 @@ export function checkDepartingData({ createCluster, manifest, acknowledgedOn }: 
     await expect.poll(async () => (await acknowledgedOn(host)).length, SOON).toBeGreaterThan(before)
   }
 
+  async function hasLeft({ name }: LabHost): Promise<void> {
+    const memberNames = async () => (await statusOf(server)).nodes.map((node) => node.name)
+    await expect.poll(memberNames, SOON).not.toContain(name)
+  }
+
   beforeAll(async () => {
     cluster = await createCluster()
     await startAll(cluster.lab.hosts)
@@ -76,7 +81,7 @@ export function checkDepartingData({ createCluster, manifest, acknowledgedOn }: 
     expect(await muster(`node remove ${backupServer.name} --yes`)).toContain(
       `the backups of ${CLAIM} were handed over`,
     )
-    await serversOf(cluster, [server, machine])
+    await hasLeft(backupServer)
 
     expect([await backupTimesOn(server), await backupTimesOn(machine)]).toEqual([history, history])
     expect((await listedOn(server, CLAIM)).places.toSorted()).toEqual([server.name, machine.name].sort())
@@ -104,7 +109,7 @@ export function checkDepartingData({ createCluster, manifest, acknowledgedOn }: 
     expect(await muster(`node remove ${machine.name} --yes`)).toContain(
       `the last backup of ${CLAIM} is on ${server.name}`,
     )
-    await serversOf(cluster, [server])
+    await hasLeft(machine)
     await muster(`volume restore ${CLAIM} --yes`)
     await writesOn(server)
 

@@ -20,7 +20,7 @@ First, muster backs up the machine's volumes, and hands the backups that it stor
 is impossible, the command stops and names the data that would be lost. An unreachable machine leaves at once.
 `
 
-export const DATA_UNKNOWN =
+const DATA_UNKNOWN =
   'The daemon cannot tell which data exists only on this machine. Up to muster 0.9.0, it does not save that data either.'
 
 const WARNINGS_UNKNOWN =

@@ -354,7 +354,8 @@ export const PROBLEMS = {
     'The last backup of the deleted claim NAME is missing from the folder or bucket.',
   'volume.late.NAME': 'A backup of the volume NAME is overdue.',
   'volume.longhorn-unsynced': 'Longhorn’s replicas on this machine may lose confirmed writes in a power cut.',
-  'volume.not-copied.NAME': 'The newest backup of the volume NAME is missing from the folder or bucket.',
+  'volume.not-copied.NAME':
+    'A backup of the volume NAME is missing from the second server, the folder or the bucket.',
   'volume.not-deleted.NAME':
     'The deleted claim NAME still exists, because its final backup has failed or waits for a pod.',
   'volume.not-off-site.NAME':

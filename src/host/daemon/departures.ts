@@ -14,7 +14,7 @@ import { type DepartureKind, departureKindOf } from '../../core/membership/vetoe
 import { acceptedAnswer, type Command, type CommandAnswer, refusedAnswer } from '../../core/plan/commands.ts'
 import { memberOf } from '../../core/plan/plan.ts'
 import type { ApiIssuer, DepartureOptions } from '../api/request-schemas.ts'
-import { askAboutData, type DataRequest } from '../departure/data-call.ts'
+import { askAboutData, type DataReport, type DataRequest } from '../departure/data-call.ts'
 import { uncheckedData } from '../departure/data-saver.ts'
 import { type DrainCaller, drainThenExecute, signedRequest } from '../departure/drain-first.ts'
 import type { QueryPeer } from '../net/rpc/peers.ts'
@@ -42,6 +42,8 @@ export class Departures {
   readonly #self: NodeId
   readonly #driver: DeparturesDriver
   readonly #cluster: DrainCaller
+  /** The results for machines whose command still waits for the data of a second machine. */
+  readonly #saved = new Map<NodeId, { readonly purpose: string; readonly report: DataReport }>()
 
   constructor(features: readonly Feature[], self: NodeId, driver: DeparturesDriver, ask: QueryPeer) {
     this.#features = features
@@ -76,8 +78,16 @@ export class Departures {
     const leaving = { kind, node, allowUnchecked, acceptDataLoss }
     const signed = signedRequest(command, operator)
     const preview = this.#driver.previewDeparture({ command, origin: this.#self, operator, basis })
+    // An agent that takes over the machine's name loses its own Node, and with it the volumes under its former name.
+    const renamed = preview.machines
+      .filter(({ id }) => id !== node)
+      .map(({ id }) => ({ ...leaving, kind: 'replace' as const, node: id }))
+
     // Copy no data for a command that will be refused.
-    const maySave = preview.machines.some(({ id }) => id === node)
+    const saveAll = (drainId: string): Promise<DepartureDecision> =>
+      this.#save([leaving, ...renamed], drain, (id) =>
+        preview.machines.some((machine) => machine.id === id) ? { drain: drainId, signed } : null,
+      )
 
     return drainThenExecute(this.#cluster, {
       ...preview,
@@ -85,14 +95,11 @@ export class Departures {
       mode: drain,
       signed,
       veto: () => this.#refusalBeforeDrain(leaving),
-      execute: (drainId) =>
-        this.#saveThenExecute(
-          leaving,
-          maySave ? { drain: drainId, signed } : null,
-          drain,
-          send,
-          preview.refusal,
-        ),
+      execute: async (drainId) => {
+        const decision = await saveAll(drainId)
+        // Why the plan refuses the command is more useful than an objection about data.
+        return (decision.refusal && preview.refusal) ?? (await this.#execute(leaving, decision, send))
+      },
     })
   }
 
@@ -110,7 +117,10 @@ export class Departures {
       mode: drain,
       signed: null,
       veto: () => this.#refusalBeforeDrain(leaving),
-      execute: (drainId) => this.#saveThenExecute(leaving, { drain: drainId, signed: null }, drain, execute),
+      execute: async (drainId) => {
+        const decision = await this.#save([leaving], drain, () => ({ drain: drainId, signed: null }))
+        return await this.#execute(leaving, decision, execute)
+      },
     })
   }
 
@@ -125,22 +135,38 @@ export class Departures {
     return answer.ok ? null : answer
   }
 
-  /** @param commandRefusal why the plan would refuse the command, which is more useful than an objection about data */
-  async #saveThenExecute(
-    leaving: LeavingMachine,
-    save: DataRequest['save'],
+  /** Has the machines' data saved, one machine after the other. Returns a `copying` refusal if that needs more time. */
+  async #save(
+    machines: readonly LeavingMachine[],
     mode: DrainMode,
-    execute: () => Promise<CommandAnswer>,
-    commandRefusal?: CommandAnswer,
-  ): Promise<CommandAnswer> {
+    requestFor: (node: NodeId) => DataRequest['save'],
+  ): Promise<DepartureDecision> {
     const deadline = performance.now() + SAVE_WAIT_TIMEOUT_MS[mode]
-    let decision: DepartureDecision
-    do decision = await this.#decide(leaving, 'final', save)
-    while (decision.refusal?.copying && performance.now() < deadline)
-    if (decision.refusal !== null) return commandRefusal ?? decision.refusal
+    const notes: string[] = []
+    let refusal: CommandAnswer | null = null
 
-    const answer = (await this.#veto(leaving)) ?? (await execute())
-    return answer.ok ? { ...answer, message: [answer.message, ...decision.notes].join('; ') } : answer
+    for (const leaving of machines) {
+      let decision: DepartureDecision
+      do decision = await this.#decide(leaving, 'final', requestFor(leaving.node))
+      while (decision.refusal?.copying && performance.now() < deadline)
+      if (decision.refusal?.copying) return decision
+
+      notes.push(...decision.notes)
+      refusal = decision.refusal
+      if (refusal !== null) break
+    }
+
+    for (const { node } of machines) this.#saved.delete(node)
+    return { refusal, notes }
+  }
+
+  async #execute(
+    leaving: LeavingMachine,
+    { refusal, notes }: DepartureDecision,
+    execute: () => Promise<CommandAnswer>,
+  ): Promise<CommandAnswer> {
+    const answer = refusal ?? (await this.#veto(leaving)) ?? (await execute())
+    return answer.ok ? { ...answer, message: [answer.message, ...notes].join('; ') } : answer
   }
 
   async #veto({ kind, node, allowUnchecked, acceptDataLoss }: LeavingMachine): Promise<CommandAnswer | null> {
@@ -157,7 +183,11 @@ export class Departures {
     const name = this.#nameIfHasData(leaving)
     if (name === null) return NO_DATA
 
-    const report = await askAboutData(this.#cluster, { kind, node, save })
+    const purpose = save && `${kind} ${save.drain}`
+    const saved = this.#saved.get(node)
+    const report =
+      saved?.purpose === purpose ? saved.report : await askAboutData(this.#cluster, { kind, node, save })
+    if (purpose !== null && report?.state === 'ended') this.#saved.set(node, { purpose, report })
     if (report?.state === 'running') {
       const answer = refusedAnswer(`muster is ${report.progress}`, 'repeat the request', true)
       return { refusal: { ...answer, draining: true, copying: true }, notes: [] }

@@ -244,6 +244,31 @@ describe('saving that takes long', () => {
     ])
   })
 
+  it('covers an agent that takes over the name, without repeating the work for the first machine', async () => {
+    useFakeClock()
+    const saved: string[] = []
+    const finished = Promise.withResolvers<void>()
+    const saveDepartingData: Feature['saveDepartingData'] = async ({ name }) => {
+      saved.push(name)
+      if (name === 'rack-3') await finished.promise
+      return [item(name === 'rack-3' ? 'at-risk' : 'safe')]
+    }
+    const { departures, driver } = guardDepartures(lab().daemon, [{ saveDepartingData }])
+    driver.previewDeparture = () => ({ machines: [{ id: ID(1) }, { id: ID(2) }] as never, busyAnswer: null })
+
+    const poll = async () => {
+      const answer = departures.submitCommand(REMOVE, { ...ISSUER, drain: 'poll' })
+      await vi.advanceTimersByTimeAsync(3_000)
+      return await answer
+    }
+    expect([await poll(), await poll()]).toMatchObject([{ copying: true }, { copying: true }])
+    finished.resolve()
+    expect([(await poll()).message, saved]).toEqual([
+      'shop/till is at-risk; nothing was changed',
+      ['rack-2', 'rack-3'],
+    ])
+  })
+
   it('counts for one command only', async () => {
     const { poll, signals, finish } = slowSaver()
     finish()
