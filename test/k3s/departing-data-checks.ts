@@ -109,8 +109,9 @@ export function checkDepartingData({ createCluster, manifest, acknowledgedOn }: 
     expect(await muster(`node remove ${machine.name} --yes`)).toContain(
       `the last backup of ${CLAIM} is on ${server.name}`,
     )
-    await hasLeft(machine)
+    // The machine is still leaving, and must not be the target.
     await muster(`volume restore ${CLAIM} --yes`)
+    await hasLeft(machine)
     await writesOn(server)
 
     const { path } = await listedOn(server, CLAIM)

@@ -10,7 +10,7 @@ import type { FeatureGauge } from '../../host/observe/metrics/state-metrics.ts'
 import { CLAIM_ROUTES, VOLUME_ROUTES } from './api.ts'
 import type { DatastoreBackups } from './backup-server/app-backups.ts'
 import { reserveVolume } from './backup-server/reserve-volume.ts'
-import { departingVolumes } from './departing-volumes.ts'
+import { departingVolumes, membersAfterDeparture } from './departing-volumes.ts'
 import { toErrorReason } from './errors.ts'
 import { CLAIMS_CALL, FinalBackups } from './final-backups.ts'
 import { getFile, serveRepositoryHandler } from './get-file.ts'
@@ -29,6 +29,7 @@ export function volumesFeature(
     settings: context.config.backups,
     bucket: backups.bucket,
     datastore: { ...backups, settings: () => savedSettings(context) },
+    members: () => membersAfterDeparture(context.members(), context.driver.plan()?.act ?? null),
     nodeRules: () => context.settings().k3s?.rules ?? [],
     departedMembers: () => context.driver.plan()?.departed ?? [],
     backupIntervalMs: () => context.settings().volumeBackupsMs ?? null,

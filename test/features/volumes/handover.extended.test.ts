@@ -9,7 +9,7 @@ import { NoResponseError, OlderReleaseError } from '../../../src/features/volume
 import { mayDropRecord } from '../../../src/features/volumes/core/deleted-volumes.ts'
 import { requestSchema, toListedVolume } from '../../../src/features/volumes/core/listing.ts'
 import type { ClusterView, VolumeRecord } from '../../../src/features/volumes/core/record.ts'
-import { departingVolumes } from '../../../src/features/volumes/departing-volumes.ts'
+import { departingVolumes, membersAfterDeparture } from '../../../src/features/volumes/departing-volumes.ts'
 import { readInventory } from '../../../src/features/volumes/kubernetes/inventory.ts'
 import { CONFIG_MAPS, recordName } from '../../../src/features/volumes/kubernetes/records.ts'
 import { defined } from '../../defined.ts'
@@ -393,24 +393,6 @@ describe('before a machine leaves, muster', () => {
       expect(await describe('c')).toHaveLength(count)
     },
   )
-
-  it('does not count on a server that is leaving too', async () => {
-    const { world, server, during } = await startCluster()
-    const plan = {
-      settings: { distribution: 'k3s' },
-      datastore: { clusterId: '1' },
-      act: { kind: 'remove', node: 'b' },
-    }
-    const context = { settings: () => plan.settings, driver: { plan: () => plan } }
-    const owner = departingVolumes(context as never, {
-      withServer: (use) => use(server),
-      lastSeen: null,
-      hadNoVolumes: false,
-    })
-    defined(world.host('c')).isFull = true
-    const saving = defined(owner.saveDepartingData)(departureOf('a'), signal, () => undefined)
-    expect(await during(saving)).toMatchObject([{ state: 'at-risk' }])
-  })
 })
 
 it.each([
@@ -428,4 +410,19 @@ it.each([
     signal,
   )
   expect(await data.catch(() => null)).toEqual(isAllowed ? [] : null)
+})
+
+it.each([
+  ['omit a server that is being removed', { kind: 'remove', node: 'a', why: 'removed' }, ['server b']],
+  [
+    'have a server that is being demoted as an agent',
+    { kind: 'remove', node: 'a', why: 'demoted' },
+    ['agent a', 'server b'],
+  ],
+  ['include a server that reboots', { kind: 'reboot', node: 'a' }, ['server a', 'server b']],
+])('the machines for volume jobs %s', (_, lock, expected) => {
+  const members = [...'ab'].map((id) => ({ id, role: 'server' }))
+  expect(
+    membersAfterDeparture(members as never, lock as never).map(({ id, role }) => `${role} ${id}`),
+  ).toEqual(expected)
 })

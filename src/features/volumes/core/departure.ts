@@ -22,7 +22,6 @@ import type { LocatedSnapshot, Snapshot } from './snapshots.ts'
 
 export interface DepartureState {
   readonly departure: Departure
-  /** The cluster without any other machine that is leaving. */
   readonly view: ClusterView
   readonly volumes: readonly LocalVolume[]
   readonly deleted: readonly DeletedVolume[]
