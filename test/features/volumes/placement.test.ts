@@ -166,6 +166,16 @@ describe('a server', () => {
       }),
       { machine: 'a' },
     ],
+    [
+      'a claim that was deleted just before a new epoch',
+      facts(null, ON_A, { epoch: 2 }),
+      { isDeleted: true },
+    ],
+    [
+      'the new epoch of a deleted volume for which a new claim waits',
+      facts(null, deleted(ON_A), { epoch: 2, claim: { volumeName: 'pvc-1', isDeleted: false } }),
+      { epoch: 2, isDeleted: true },
+    ],
     ['a deleted claim', facts(null, ON_A), { isDeleted: true, generation: 2 }],
     ['a claim that was created again', facts(volumeOn('a'), deleted(ON_A)), { isDeleted: false }],
     [
@@ -193,6 +203,11 @@ describe('a server', () => {
       deleted(MOVED_TO_B),
     ],
     ['a repair was interrupted', facts(volumeOn('a'), MOVED_TO_B, { isRepairing: true }), MOVED_TO_B],
+    [
+      'a job of an earlier epoch has ended without its PersistentVolume',
+      facts(null, ON_A, { epoch: 2, claim: { volumeName: 'pvc-1', isDeleted: false } }),
+      ON_A,
+    ],
     ['a job is from an earlier epoch', facts(moving, ON_A, { epoch: 2 }), ON_A],
     [
       'the claim got an empty volume instead of the reserved one',

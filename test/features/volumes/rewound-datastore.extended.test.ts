@@ -140,6 +140,7 @@ it('a restored pod on the old machine is deleted, and a new backup is made altho
   const { world, during, submit, rewind } = await startCluster()
   const before = new Map(world.kubernetes.objects)
   await during(submit({ kind: 'move', to: 'c' }))
+  const backupCount = world.snapshots.length
   const startPods = rewind(before)
   const restoredEpoch = epochOf(world.record)
   await world.run(10_000)
@@ -147,7 +148,7 @@ it('a restored pod on the old machine is deleted, and a new backup is made altho
   expect(epochOf(world.record)).not.toBe(restoredEpoch)
   startPods()
   await during(Promise.resolve())
-  expect([world.podHost?.name, world.snapshots.at(-1)?.machine]).toEqual(['c', 'c'])
+  expect([world.podHost?.name, world.snapshots[backupCount]?.machine]).toEqual(['c', 'c'])
 })
 
 it('a restored move that was rolled back in the meantime is not finished with its outdated data', async () => {
@@ -311,8 +312,10 @@ describe('a single server', () => {
 
   it('does not end a job that was requested after it had read the volume', async () => {
     const id = '00000000-0000-4000-8000-000000000001'
+    let isRequested = false
     const { world, direct, server } = await rewoundMove(async (request) => {
-      if (!request.includes('muster-placement-')) return
+      if (!request.includes('muster-placement-') || isRequested) return
+      isRequested = true
       const volume = defined((await readInventory(direct.api)).volumes[0])
       const order = {
         id,
@@ -325,8 +328,7 @@ describe('a single server', () => {
         snapshot: null,
         progress: '',
       } as const
-      if (world.record?.outcome === null)
-        await changeRecord(direct, volume, () => ({ order: { ...order, object: volume.object } }))
+      await changeRecord(direct, volume, () => ({ order: { ...order, object: volume.object } }))
     })
     await reconcilePlacements(server)
     expect([world.record?.order?.id, world.record?.outcome]).toEqual([id, null])

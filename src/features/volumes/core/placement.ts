@@ -158,11 +158,14 @@ export function nextPlacementAction(facts: ClaimFacts): PlacementAction | null {
   const newest = newestPlacement(facts)
   if (newest === null) return observeVolume(facts)
 
-  // A job from an earlier epoch may have been undone since, so it must not be finished.
-  const hasOldJob = isOfEarlierEpoch(facts) && Boolean(volume?.record?.order)
+  // A job from an earlier epoch may have been undone since, so it must not be finished. A delayed write can also end
+  // that job in the restored datastore, where it has not yet recreated the PersistentVolume.
+  const object = objects.get(newest.object.metadata.name)
+  const isWithdrawn =
+    object === undefined && claim?.volumeName === newest.object.metadata.name && !newest.isDeleted
+  const hasOldJob = isOfEarlierEpoch(facts) && (Boolean(volume?.record?.order) || isWithdrawn)
   if (facts.isRepairing || isRewound(facts) || hasOldJob) return { kind: 'repair', placement: newest }
 
-  const object = objects.get(newest.object.metadata.name)
   const isReserved = object?.claim === newest.claim && object.isReserved
   // The provisioner can be faster than the reservation, or the claim can ask for more space than is reserved.
   if (
