@@ -5,7 +5,7 @@
 import { errorText } from '../../src/core/base/error-text.ts'
 import { submitVolumeRequest } from '../../src/features/volumes/backup-server/submit-request.ts'
 import { requestSchema } from '../../src/features/volumes/core/listing.ts'
-import { obsoletePaths } from '../../src/features/volumes/core/placement.ts'
+import { COMMIT_GRACE_MS, obsoletePaths } from '../../src/features/volumes/core/placement.ts'
 import { persistentVolumeSchema } from '../../src/host/observe/health/workload-schemas.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { Objects } from './kubernetes.ts'
@@ -31,6 +31,8 @@ export class RewindScenario {
   readonly #snapshots: Objects[] = []
   /** The epoch for which each machine has set its outdated directories aside, which lets its kubelet start. */
   readonly #withdrawnIn = new Map<Host, number>()
+  /** When each job's data was put in place, by job ID. */
+  readonly #swappedAt = new Map<string, number>()
   #epoch = 1
   #isRestoring = false
   #activeFaults = 0
@@ -195,7 +197,7 @@ export class RewindScenario {
       if (host.epoch !== epoch)
         this.#servers.get(host)?.scheduler.abortJobs('the datastore is being restored')
       host.epoch = epoch
-      if (this.#withdrawnIn.get(host) === epoch) continue
+      if (this.#hasJustSwapped(host) || this.#withdrawnIn.get(host) === epoch) continue
 
       simulatedReplicas(world, host, clockOf(world, host))
         .collect()
@@ -207,6 +209,13 @@ export class RewindScenario {
         })
         .catch(() => undefined)
     }
+  }
+
+  #hasJustSwapped({ incoming }: Host): boolean {
+    const { now } = this.world
+    const jobs = [...incoming].flatMap(([id, data]) => (data === null ? id : []))
+    for (const id of jobs) this.#swappedAt.set(id, this.#swappedAt.get(id) ?? now)
+    return jobs.some((id) => now - (this.#swappedAt.get(id) ?? now) < COMMIT_GRACE_MS)
   }
 
   /** Plays the operator who applies the app again, Kubernetes' controllers, the kubelet, and the app. */

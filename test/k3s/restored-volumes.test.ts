@@ -43,7 +43,10 @@ describeNeeds(['node'], 'after a datastore restore during which an agent is off,
     server = (await serversOf(cluster, hosts))[0]?.host ?? expect.fail('one is a server')
     agent = hosts.find((host) => host !== server) ?? expect.fail('one is an agent')
     for (const host of hosts) await cluster.lab.sync(host)
+  })
+  afterAll(() => cluster?.lab.destroy())
 
+  it('a volume that was restored elsewhere since the snapshot stays there', async () => {
     await createVolume('till', 'monday')
     await muster('snapshot save before')
     await createVolume('newer', 'news')
@@ -55,10 +58,6 @@ describeNeeds(['node'], 'after a datastore restore during which an agent is off,
 
     await muster('snapshot restore before --yes')
     await expect.poll(async () => (await statusOf(server)).restore, SOON).toBeUndefined()
-  })
-  afterAll(() => cluster?.lab.destroy())
-
-  it('a volume that was restored elsewhere since the snapshot stays there', async () => {
     await expect.poll(() => listedOn(server, 'default/till'), SOON).toMatchObject({ machine: server.name })
     expect(await sh(server, `cat ${pathOf('till')}/books`)).toBe('tuesday')
     expect((await listed()).silent).toEqual([{ name: agent.name, why: 'it is unreachable' }])

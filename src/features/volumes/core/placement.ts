@@ -12,6 +12,11 @@ import { claimSchema, type LocalVolume } from './record.ts'
 
 /** The number of a claim's former directories that are remembered. */
 const FORMER_MAX = 16
+/**
+ * How long a job gets to store its placement after it has put new data in place. A machine that looked for outdated
+ * directories within that time could set the new data aside.
+ */
+export const COMMIT_GRACE_MS = 5_000
 
 const textMapSchema = z.record(z.string(), z.string()).default({})
 /** The parts of a PersistentVolume from which it can be created again, for any claim. */

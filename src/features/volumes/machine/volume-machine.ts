@@ -47,6 +47,8 @@ const workPathOf = (path: string, ...parts: string[]): string =>
 
 export class VolumeMachine {
   readonly quarantined: QuarantinedCopies
+  /** When a restore or move last put its data in place, in monotonic milliseconds. */
+  swappedAt = Number.NEGATIVE_INFINITY
   /**
    * When a server last checked each volume's directory. A server does so just before it runs the app's dump command, so
    * a file that is older than this time cannot be the new dump.
@@ -104,7 +106,11 @@ export class VolumeMachine {
       this.#transfers.seal(workPathOf(request.path, 'incoming'), request, signal),
     ),
     fetch: this.#queued(downloadSnapshot),
-    swap: this.#queued((request) => this.#swap(request)),
+    swap: this.#queued((request) =>
+      this.#swap(request).finally(() => {
+        this.swappedAt = this.#clock.monotonic()
+      }),
+    ),
     retire: this.#queued(async ({ path, isCreatedOnMount, keepsWorkFiles }) => {
       await this.#transfers.stopReceiving(workPathOf(path, 'incoming'))
       await this.#requireUnused(path)

@@ -14,7 +14,7 @@ import type { PeerCallHandler } from '../../../host/net/rpc/call.ts'
 import type { PeerClient } from '../../../host/net/rpc/peers.ts'
 import type { BackupServer } from '../backup-server/backup-server.ts'
 import { BUSY_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS } from '../backup-server/scheduler.ts'
-import { obsoletePaths } from '../core/placement.ts'
+import { COMMIT_GRACE_MS, obsoletePaths } from '../core/placement.ts'
 import type { ClusterView } from '../core/record.ts'
 import { toErrorReason } from '../errors.ts'
 import { VOLUMES_PATH } from '../kubernetes/binding.ts'
@@ -33,7 +33,7 @@ const NO_FIELDS = z.object({})
 
 export interface PlacementControllerOptions extends Pick<LocalControlPlane, 'kubeconfig'> {
   readonly stateDirectory: string
-  readonly machine: Pick<VolumeMachine, 'withdraw'>
+  readonly machine: Pick<VolumeMachine, 'withdraw' | 'swappedAt'>
   readonly send: PeerClient['send']
   readonly clock: Clock
   readonly log: WriteLog
@@ -77,10 +77,12 @@ export class PlacementController {
    * few servers respond.
    */
   withdrawOutdatedCopies(): Promise<void> {
-    const { datastoreEpoch, view, machine, log } = this.#options
+    const { datastoreEpoch, view, machine, clock, log } = this.#options
     return this.#withdrawals.run(async () => {
       const epoch = datastoreEpoch()
       if (this.#withdrawnIn === epoch) return
+
+      await clock.sleep(Math.max(0, machine.swappedAt + COMMIT_GRACE_MS - clock.monotonic()))
 
       const { machines, self } = view()
       const name = machines.find(({ id }) => id === self)?.name ?? ''
