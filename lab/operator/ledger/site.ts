@@ -43,9 +43,12 @@ touch /etc/initramfs-tools/scripts/reset
 rm -f /etc/resolv.conf
 echo 'nameserver 127.0.0.1' >/etc/resolv.conf`
 
-/** Erases what the data partition holds, as the initrd of muster's image does for a factory reset. */
+/**
+ * Erases what the data partition holds, as the initrd of muster's image does for a factory reset. It must run in one
+ * script with BOOT, and must not name /usr/local, which belongs to this computer in a machine that has just restarted.
+ */
 const ERASE = `
-find /usr/local /var/lib /var/log -mindepth 1 -delete
+find ${DISK_PATH}/local /var/lib /var/log -mindepth 1 -delete
 rm -rf /etc/rancher /etc/muster/.muster-state-disk /oem/factory-reset
 sync -f /var/lib`
 
@@ -148,12 +151,12 @@ export class LedgerSite {
   }
 
   async #prepareBoot(host: LabHost, disk: string): Promise<void> {
-    await succeeded(host.exec(['sh', '-ec', BOOT, 'boot', join(import.meta.dirname, '../../..')]))
-
     const token = this.#installing.get(host)
     this.#installing.delete(host)
-    if (token !== undefined || existsSync(join(disk, 'oem/factory-reset')))
-      await succeeded(host.exec(['sh', '-ec', ERASE]))
+    const isErased = token !== undefined || existsSync(join(disk, 'oem/factory-reset'))
+    const script = isErased ? `${BOOT}${ERASE}` : BOOT
+    await succeeded(host.exec(['sh', '-ec', script, 'boot', join(import.meta.dirname, '../../..')]))
+
     if (token !== undefined) await this.configure(host, token)
   }
 }
