@@ -54,7 +54,7 @@ export async function perform(action: Action, scene: Scene): Promise<boolean> {
     case 'volume-save':
       return saveVolume(scene)
     case 'volume-move':
-      return succeeds('volume', 'move', CLAIM, '--to', selfOf(scene, random.pick(others)).name, '--yes')
+      return succeeds('volume', 'move', CLAIM, '--to', name, '--yes')
     case 'volume-restore':
       if (scene.isInstalled) session.record({ kind: 'rewind-allowed', keeps: session.ledger.saved })
       return succeeds('volume', 'restore', CLAIM, '--yes')

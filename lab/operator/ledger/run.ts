@@ -116,7 +116,7 @@ export class LedgerOperator {
   }
 
   /** Finds the machines that have the step's roles. `victim` is the machine that loses its power. */
-  async #scene({ target = 'volume', outage }: LedgerStep): Promise<Scene & { victim: LabHost | undefined }> {
+  async #scene({ target: role, outage }: LedgerStep): Promise<Scene & { victim: LabHost | undefined }> {
     const { session } = this
     const { hosts } = session.site
     const view = await session.until('all machines answer', (seen) => seen.size === hosts.length && seen)
@@ -126,16 +126,18 @@ export class LedgerOperator {
     const lacksBackup = (host: LabHost): number =>
       Number(!this.#audit.backupPlaces.includes(selfOf({ view }, host).name))
     const [backup = volume, , other = volume] = rest.toSorted((a, b) => lacksBackup(a) - lacksBackup(b))
-    const cast: Record<Role, LabHost> = { volume, backup, other }
+    const [agent = other] = session.hostsWhere(view, ({ self }) => self.role === 'agent')
+    const cast: Record<Role, LabHost> = { volume, backup, other, agent }
 
+    const target = role === undefined ? this.#random.pick(rest) : cast[role]
     const victim = outage && cast[outage.role]
     return {
       session,
       audit: this.#audit,
       random: this.#random,
       view,
-      terminal: await session.server([cast[target], victim]),
-      target: cast[target],
+      terminal: await session.server([target, victim]),
+      target,
       victim,
       isInstalled: this.#isInstalled,
       snapshots: this.#snapshots,

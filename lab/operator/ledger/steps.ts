@@ -5,8 +5,8 @@
 import * as z from 'zod'
 import { type Random, randomFrom } from '../../../sim/engine/random.ts'
 
-/** The machine that has the volume, a different machine that has its newest backup, and one that has neither. */
-const ROLES = ['volume', 'backup', 'other'] as const
+/** The machine that has the volume, another that has its newest backup, one that has neither, and any agent. */
+const ROLES = ['volume', 'backup', 'other', 'agent'] as const
 export type Role = (typeof ROLES)[number]
 
 /** The actions that take a machine out of the cluster or of the datastore. */
@@ -36,6 +36,7 @@ export type Action = (typeof ACTIONS)[number]
 
 const stepSchema = z.object({
   action: z.enum(ACTIONS),
+  /** The machine that leaves, or to which the volume moves. The default is any machine but the volume's. */
   target: z.enum(ROLES).optional(),
   /** A machine loses its power before the command (`off`) or while it runs (`cut`), and returns afterwards. */
   outage: z.object({ kind: z.enum(['off', 'cut']), role: z.enum(ROLES) }).optional(),
