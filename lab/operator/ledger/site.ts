@@ -12,6 +12,7 @@ import { createLab, type Lab } from '../../machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../machines/lab-machine.ts'
 import { OriginServer } from '../../machines/origin.ts'
 import type { MusterProgram } from '../../machines/program.ts'
+import { until } from '../../machines/until.ts'
 import type { LabView } from '../../machines/view.ts'
 import { SLOTS_SETTINGS, type SlotMachines, slotMachines } from '../../slots/slot-machines.ts'
 import { makeSystem } from '../../slots/system-image.ts'
@@ -61,6 +62,9 @@ export class LedgerSite {
   readonly #machines: SlotMachines
   /** The machines that boot with an empty disk, and the token that each then has. */
   readonly #installing = new Map<LabHost, string>()
+  readonly #poweredOff = new Set<LabHost>()
+  /** The machines that are rebooting at muster's request. */
+  readonly #rebooting = new Set<LabHost>()
   #origin: OriginServer | null = null
   #releases = 0
 
@@ -72,6 +76,8 @@ export class LedgerSite {
       system: makeSystem(join(lab.directory, 'os-0.img'), { version: 'os-0', diesOn: [] }),
       upArguments: () => [],
       installFiles: (disk, _version, host) => this.#prepareBoot(host, disk),
+      onReboot: (host) => this.#rebooting.add(host),
+      onBoot: (host) => this.#rebooting.delete(host),
     })
   }
 
@@ -115,11 +121,14 @@ export class LedgerSite {
   }
 
   async powerOff(host: LabHost): Promise<void> {
-    if (this.isOn(host)) await this.#machines.cutPower(host)
+    if (this.#poweredOff.has(host)) return
+    while (this.#rebooting.has(host)) await until(`${host.name} has rebooted`, () => !this.#rebooting.has(host))
+    this.#poweredOff.add(host)
+    await this.#machines.cutPower(host)
   }
 
   async powerOn(host: LabHost): Promise<void> {
-    if (!this.isOn(host)) await this.#machines.restorePower(host)
+    if (this.#poweredOff.delete(host)) await this.#machines.restorePower(host)
   }
 
   /** Reboots the machine with an empty disk, so that it joins as a new machine. */
