@@ -35,6 +35,7 @@ export class RewindScenario {
   readonly #swappedAt = new Map<string, number>()
   #epoch = 1
   #isRestoring = false
+  #restoredAt = Number.NEGATIVE_INFINITY
   #activeFaults = 0
   #quietUntil = 0
   /** The directory that the running container has mounted. */
@@ -151,9 +152,14 @@ export class RewindScenario {
       until(() => host.cutFrom.delete(other))
     } else if (fault === 'skew') {
       host.clockOffset = random.pick([-365, 365]) * 1_440 * MINUTE
-    } else if (this.#activeFaults === 0 && !this.#isRestoring && this.#container && !world.record?.order) {
+    } else if (this.#isCalm && this.#container && !world.record?.order) {
       this.#install()
     }
+  }
+
+  /** A claim that is replaced just after a restore gets its earlier data back, like one that the restore has removed. */
+  get #isCalm(): boolean {
+    return this.#activeFaults === 0 && !this.#isRestoring && this.world.now >= this.#restoredAt + NOTICE_MS
   }
 
   async #command(kind: 'move' | 'restore'): Promise<void> {
@@ -184,6 +190,7 @@ export class RewindScenario {
       world.log('the API answers again')
       this.#container = null
       this.#isRestoring = false
+      this.#restoredAt = world.now
       if (world.hosts.some(({ isUp }) => !isUp)) this.#events.add('restore with a machine off')
       if (world.record?.order) this.#events.add('restore of a running job')
     })

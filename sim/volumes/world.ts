@@ -196,7 +196,9 @@ export class World {
   /** Like Kubernetes, releases a PersistentVolume that a job has recreated after its claim was replaced. */
   releaseStaleVolumes(): void {
     for (const [key, object] of this.kubernetes.objects) {
-      const isStale = key.startsWith('persistentvolumes/') && object.metadata.name !== this.volume
+      // A PersistentVolume whose claim has no UID is only reserved.
+      const wasBound = key.startsWith('persistentvolumes/') && 'uid' in Object(object.spec?.claimRef)
+      const isStale = wasBound && object.metadata.name !== this.volume
       if (isStale && object.status === undefined)
         this.kubernetes.put('persistentvolumes', { ...object, status: { phase: 'Released' } })
     }

@@ -343,6 +343,19 @@ describe('a single server', () => {
     expect(world.record?.backup).toBeNull()
   })
 
+  it('finishes an interrupted repair, although the directory has turned out to be missing since', async () => {
+    let hasFailed = false
+    const { world, server } = await rewoundMove((request) => {
+      if (hasFailed || request !== 'POST /api/v1/persistentvolumes') return
+      hasFailed = true
+      throw new Error('the API is down')
+    })
+    world.kubernetes.objects.clear()
+    await reconcilePlacements(server)
+    await reconcilePlacements({ ...server, call: async () => 'missing' as never })
+    expect(world.boundTo?.name).toBe('c')
+  })
+
   it('reserves a volume whose directory was never backed up', async () => {
     const { world, server } = await rewoundMove()
     world.kubernetes.objects.clear()

@@ -31,11 +31,14 @@ export async function repairPlacement(
 ): Promise<{ placement: Placement; version: string }> {
   const { api, log } = server
   const { claim, machine, path } = newest
-  // The claim may have been deleted just before the datastore stopped.
-  const placement = { ...newest, isDeleted: newest.isDeleted || (await isMissing(server, newest)) }
+  // The claim may have been deleted just before the datastore stopped. An interrupted repair keeps its first answer,
+  // because it may already have deleted the PersistentVolume.
+  const isResumed = facts.isRepairing && newest === facts.placement
+  const isDeleted = newest.isDeleted || (!isResumed && (await isMissing(server, newest)))
+  const placement = { ...newest, isDeleted }
   const repair = chooseRepair(placement, facts)
 
-  const version = await writePlacement(api, facts.version, newest, { isRepairing: true })
+  const version = await writePlacement(api, facts.version, placement, { isRepairing: true })
   const confirmLease = async (): Promise<void> => {
     if ((await readPlacement(api, facts.cluster, claim)).version === version) return
     throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'another server has taken over', 409)
