@@ -16,6 +16,7 @@ import {
   recordSchema,
   type VolumeRecord,
 } from '../../../src/features/volumes/core/record.ts'
+import { RESERVED_ANNOTATION } from '../../../src/features/volumes/core/reservation.ts'
 import { localVolume } from '../../host/observe/health/kubernetes.ts'
 
 const CLAIM = 'shop/till'
@@ -86,6 +87,20 @@ it.each<[string, Partial<ClaimFacts>, boolean]>([
   ['a new epoch has begun', { epoch: 2 }, false],
 ])('if %s, whether jobs may run is decided correctly', (_, more, expected) => {
   expect(isSettled(facts(volumeOn('a'), ON_A, more))).toBe(expected)
+})
+
+describe('a volume that a rollback has reserved', () => {
+  const reserved = volumeOn('a', 'pvc-2', { ...PROVISIONED, [RESERVED_ANNOTATION]: 'digest' })
+  const waiting = { claim: null, objects: new Map([['pvc-2', RESERVED]]) }
+
+  it('does not count as the claim’s newest data before it is restored', () => {
+    expect(nextPlacementAction(facts(reserved, null, { ...waiting, onDisk: deleted(ON_A) }))).toBeNull()
+  })
+
+  it('is placed without its reservation, so that no rollback restores over it after a datastore restore', () => {
+    expect(successor(deleted(ON_A), reserved).object.metadata.annotations).toEqual(PROVISIONED)
+    expect(nextPlacementAction(facts(reserved, deleted(ON_A)))).toMatchObject({ kind: 'record' })
+  })
 })
 
 describe('a server', () => {

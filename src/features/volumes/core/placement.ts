@@ -9,6 +9,7 @@
 import * as z from 'zod'
 import { type Directory, directorySchema, isSameDirectory } from './copies.ts'
 import { claimSchema, type LocalVolume } from './record.ts'
+import { RESERVED_ANNOTATION } from './reservation.ts'
 
 /** The number of a claim's former directories that are remembered. */
 const FORMER_MAX = 16
@@ -105,6 +106,9 @@ const isProvisioned = (object: object): boolean =>
 /** The kubelet creates the missing directory of a hostPath volume, but refuses to mount a missing `local` volume. */
 export const isCreatedOnMount = (object: object): boolean => 'hostPath' in templateSchema.parse(object).spec
 
+const isReservedByRollback = (object: object): boolean =>
+  RESERVED_ANNOTATION in templateSchema.parse(object).metadata.annotations
+
 const isForeign = ({ record }: LocalVolume, cluster: string): boolean =>
   record !== null && record.cluster !== cluster
 
@@ -124,6 +128,8 @@ export function placedOn(
   const { claim, path } = volume
   const previous = newestPlacement(facts)
   const object = templateSchema.parse(withDirectory(volume.object, volume.machine, { machine, path }))
+  // A PersistentVolume that is created again with this mark would count as empty, and a rollback would restore over it.
+  delete object.metadata.annotations[RESERVED_ANNOTATION]
 
   const inherited =
     previous !== null && mayReplace(previous.object, object) ? [...previous.former, previous] : []
@@ -197,6 +203,8 @@ function observeVolume(facts: ClaimFacts): PlacementAction | null {
   const { volume, cluster } = facts
   if (volume === null || isForeign(volume, cluster)) return null
   if (volume.record?.order && volume.record.order.kind !== 'save') return null
+  // Such a volume is empty until its restore, which records the placement.
+  if (facts.claim === null && isReservedByRollback(volume.object)) return null
 
   const newest = newestPlacement(facts)
   const placement = placedOn(volume.machine, volume, facts)
