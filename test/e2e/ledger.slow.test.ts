@@ -55,6 +55,11 @@ it.for([
   ['the removal and the demotion of a backup server', 'volume-save node-remove:backup node-demote:backup'],
   ['a factory reset of the volume’s machine and of its backup server', 'node-reset:volume node-reset:backup'],
   ['the rollback of a removed app', 'app-remove app-rollback'],
+  [
+    // A restore picks one of the last two snapshots.
+    'a second rollback, after a datastore restore has undone the first',
+    'app-remove snapshot-save snapshot-save app-rollback snapshot-restore app-rollback',
+  ],
   ['the loss of a backup server', 'volume-save destroy-and-remove:backup'],
 ] as const)('every row and backup survives %s', async ([, text]) => {
   const steps = parseLedgerSteps(text)

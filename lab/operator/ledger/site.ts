@@ -2,8 +2,8 @@
  * The machines of a ledger run: real daemons with the fake k3s, A/B slots, and the layout that a factory reset expects of
  * muster's OS image. They have no route out of the lab and no name server, and this computer's root is read-only for them.
  */
-import { existsSync } from 'node:fs'
-import { join } from 'node:path'
+import { existsSync, globSync, rmSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 import { stringify } from 'yaml'
 import { installK3s } from '../../k3s/install.ts'
 import { newToken } from '../../machines/configuration.ts'
@@ -44,14 +44,13 @@ touch /etc/initramfs-tools/scripts/reset
 rm -f /etc/resolv.conf
 echo 'nameserver 127.0.0.1' >/etc/resolv.conf`
 
-/**
- * Erases what the data partition holds, as the initrd of muster's image does for a factory reset. It must run in one
- * script with BOOT, and must not name /usr/local, which belongs to this computer in a machine that has just restarted.
- */
-const ERASE = `
-find ${DISK_PATH}/local /var/lib /var/log -mindepth 1 -delete
-rm -rf /etc/rancher /etc/muster/.muster-state-disk /oem/factory-reset
-sync -f /var/lib`
+/** What a factory reset erases, as patterns in the machine's directory in the lab. No path of this computer can match. */
+const ERASED = [
+  'disk/local',
+  'disk/oem/factory-reset',
+  'own/_var_{lib,log}/upper/*',
+  'own/_etc/upper/{rancher,muster/.muster-state-disk}',
+]
 
 const k3sVersion = (patch: number): string => `v1.33.${10 + patch}+k3s1`
 
@@ -122,7 +121,8 @@ export class LedgerSite {
 
   async powerOff(host: LabHost): Promise<void> {
     if (this.#poweredOff.has(host)) return
-    while (this.#rebooting.has(host)) await until(`${host.name} has rebooted`, () => !this.#rebooting.has(host))
+    while (this.#rebooting.has(host))
+      await until(`${host.name} has rebooted`, () => !this.#rebooting.has(host))
     this.#poweredOff.add(host)
     await this.#machines.cutPower(host)
   }
@@ -162,9 +162,13 @@ export class LedgerSite {
   async #prepareBoot(host: LabHost, disk: string): Promise<void> {
     const token = this.#installing.get(host)
     this.#installing.delete(host)
-    const isErased = token !== undefined || existsSync(join(disk, 'oem/factory-reset'))
-    const script = isErased ? `${BOOT}${ERASE}` : BOOT
-    await succeeded(host.exec(['sh', '-ec', script, 'boot', join(import.meta.dirname, '../../..')]))
+    if (token !== undefined || existsSync(join(disk, 'oem/factory-reset'))) {
+      const home = dirname(disk)
+      for (const path of globSync(ERASED, { cwd: home })) rmSync(join(home, path), { recursive: true })
+      await this.lab.sync(host)
+    }
+
+    await succeeded(host.exec(['sh', '-ec', BOOT, 'boot', join(import.meta.dirname, '../../..')]))
 
     if (token !== undefined) await this.configure(host, token)
   }
