@@ -414,27 +414,11 @@ describe('running volume jobs:', () => {
   }
 
   it.each([
-    ['a volume move blocks the removal of its source and target machines', 'move', 'stop', '', 'cd'],
-    ['a volume move blocks the removal of an unreachable source machine', 'move', 'stop', 'd', 'cd'],
-    [
-      'a volume move in its data swap step allows the removal of an unreachable target machine',
-      'move',
-      'swap',
-      'c',
-      'd',
-    ],
-    ['a volume restore blocks the removal of the machines involved', 'restore', 'prepare', '', 'bcd'],
-    [
-      'a volume restore allows the removal of the volume’s old machine if that machine is unreachable',
-      'restore',
-      'prepare',
-      'd',
-      'bc',
-    ],
-    ['a volume backup does not block the removal of any machine', 'save', 'prepare', '', ''],
-  ] as const)('%s', (_, kind, step, off, blocked) => {
-    const isBlocked = (node: string) =>
-      jobsNeedingDisk(node, [running(kind, step)], view('a', off)).length > 0
+    ['a volume move blocks the removal of its source and target machines', 'move', 'stop', 'cd'],
+    ['a volume restore blocks the removal of the machines involved', 'restore', 'prepare', 'bcd'],
+    ['a volume backup does not block the removal of any machine', 'save', 'prepare', ''],
+  ] as const)('%s', (_, kind, step, blocked) => {
+    const isBlocked = (node: string) => jobsNeedingDisk(node, [running(kind, step)], view('a')).length > 0
     expect([...'abcd'].filter(isBlocked).join('')).toBe(blocked)
   })
 

@@ -253,6 +253,11 @@ it('data that muster cannot back up is at risk', () => {
   expect(verdict({ directories: FAILURE })).toMatch(/^unknown: muster cannot list the set-aside directories/)
 })
 
+it('`volume discard` is recommended only for a set-aside directory, because it refuses an unclaimed one', () => {
+  const { data } = plan({ directories: ['/till.aside-20261220T073018.000Z', '/till'] })
+  expect(data.map(({ hint }) => hint.includes('volume discard'))).toEqual([true, false])
+})
+
 describe('an unreachable machine', () => {
   const lost = (volume: LocalVolume): string => verdict({ isReachable: false, volumes: [volume] })
 
@@ -269,6 +274,16 @@ describe('an unreachable machine', () => {
     )
     expect(lost(till('d', savedOn('a', 1)))).toBe('at-risk: only a has the newest backup of shop/till')
     expect([lost(till('d', savedOn('ab', 1))), lost(till('d', savedOn('x', 1)))]).toEqual(['', ''])
+  })
+
+  it('is not erased unchecked, because no record lists all its backups and directories', () => {
+    expect(verdict({ kind: 'erase', isReachable: false })).toMatch(/^unknown: muster cannot list/)
+  })
+
+  it('needs no restore, which would lose writes, if the machine that replaces it has its disk', () => {
+    expect(verdict({ kind: 'replace', isReachable: false, volumes: [till('a', savedOn('b', 5_000))] })).toBe(
+      'at-risk: shop/till keeps its data if the new machine has the old disk. Otherwise only a has the writes to shop/till since 1970-01-01T00:00:05Z, and `muster volume restore shop/till` restores the backup of that time',
+    )
   })
 
   it('is reported with the last backup of a deleted claim', () => {

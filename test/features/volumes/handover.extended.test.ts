@@ -347,6 +347,18 @@ describe('before a machine leaves, muster', () => {
     expect((await depart('a')).refusal?.message).toMatch(/^muster cannot list the .*backups/)
   })
 
+  it.each(['repositories', 'snapshots'])('stops waiting for its %s if its disk hangs', async (name) => {
+    const { world, server, departures } = await startCluster()
+    const { call } = server
+    Object.assign(server, {
+      call: (...args: Parameters<typeof call>) =>
+        args[1] === name ? server.clock.sleep(600 * MINUTE, args[3]) : call(...args),
+    })
+    const attempt = departures.attempt(defined(world.host('a')), defined(world.host('b')), 'remove', true)
+    await world.run(10 * MINUTE)
+    expect((await Promise.race([attempt, null]))?.refusal?.message).toMatch(/^muster cannot list .*timed out/)
+  })
+
   it('needs a list of repositories from 0.9.0 only if the cluster has ever had a backup key', async () => {
     const { world, fail, describe } = await startCluster()
     fail('repositories', 'c', (machine) => new OlderReleaseError(machine))

@@ -29,6 +29,7 @@ import {
 } from '../core/server-copies.ts'
 import type { LocatedSnapshot } from '../core/snapshots.ts'
 import { toErrorReason, VolumeError } from '../errors.ts'
+import { VOLUMES_PATH } from '../kubernetes/binding.ts'
 import { type Inventory, readInventory } from '../kubernetes/inventory.ts'
 import { podsUsing, scheduledPodNames } from '../kubernetes/pods.ts'
 import { changeRecord, existingKey, readRecords } from '../kubernetes/records.ts'
@@ -42,6 +43,8 @@ import { withSnapshotsOf } from './second-copy.ts'
 /** Work can cause more work, for example if a scheduled backup lands on the leaving server meanwhile. */
 const ROUNDS_MAX = 3
 const ORDER_POLL_INTERVAL_MS = 1_000
+/** A machine whose disk hangs still sends keepalives, so its RPCs never time out by themselves. */
+const LIST_TIMEOUT_MS = 2 * 60_000
 
 export async function describeDepartingVolumes(
   server: BackupServer,
@@ -86,14 +89,18 @@ async function readState(
   const machine = isReachable ? view().machines.find(({ id }) => id === node) : undefined
 
   const listRepositories = (leaving: Machine): Promise<readonly string[] | Reason> =>
-    server.call(leaving, 'repositories', null, signal).catch(async (error: unknown) =>
+    withDeadline(server, LIST_TIMEOUT_MS, signal, (deadline) =>
+      server.call(leaving, 'repositories', null, deadline),
+    ).catch(async (error: unknown) =>
       // A cluster that has never had a backup key has no repositories.
       error instanceof OlderReleaseError && (await existingKey(api)) === null ? [] : toErrorReason(error),
     )
 
   const listDirectories = async (leaving: Machine): Promise<string[]> => {
     const listCopies = await copyLister(server)
-    const { copies, unclaimed } = await listCopies(leaving, true, signal)
+    const { copies, unclaimed } = await withDeadline(server, LIST_TIMEOUT_MS, signal, (deadline) =>
+      listCopies(leaving, true, deadline),
+    )
     return [...copies, ...unclaimed].map(({ path }) => path)
   }
 
@@ -124,7 +131,7 @@ async function readUnsupportedVolumes(
 ): Promise<NamedReason[]> {
   if (skippedVolumes.length === 0) return []
 
-  return (await listObjects(api, '/api/v1/persistentvolumes', wholeObjectSchema)).flatMap((object) => {
+  return (await listObjects(api, VOLUMES_PATH, wholeObjectSchema)).flatMap((object) => {
     const volume = persistentVolumeSchema.parse(object)
     const { spec, status } = reclaimPolicySchema.parse(object)
     const skipped = skippedVolumes.find(({ name }) => name === volume.name || name === volume.claim)
@@ -189,7 +196,9 @@ async function handOver(
   const [record = null] = recordsOfClaim(state, claim)
   report(`handing over the backups of ${claim}`)
 
-  const stored = await server.call(leaving, 'snapshots', { claim }, signal).catch(toErrorReason)
+  const stored = await withDeadline(server, LIST_TIMEOUT_MS, signal, (deadline) =>
+    server.call(leaving, 'snapshots', { claim }, deadline),
+  ).catch(toErrorReason)
   let failure = 'message' in stored ? stored : null
   const snapshots = 'message' in stored ? null : stored
   let backups = withSnapshotsOf(

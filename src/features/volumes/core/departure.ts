@@ -4,6 +4,7 @@
  */
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { DepartingData, Departure } from '../../../core/membership/departure-data.ts'
+import { QUARANTINE_SUFFIX } from './copies.ts'
 import type { DeletedVolume } from './deleted-volumes.ts'
 import { jobsNeedingDisk } from './jobs.ts'
 import type { NamedReason } from './listing.ts'
@@ -254,7 +255,7 @@ function hasBackupSince(claim: string, { stored }: Handover, state: DepartureSta
 /** Says from the volumes' records what exists only on a machine that muster cannot ask. */
 function describeUnreachable(state: DepartureState, ownVolumes: readonly LocalVolume[]): DepartingData[] {
   const { departure, view, volumes, deleted } = state
-  const { name, node } = departure
+  const { kind, name, node } = departure
   const viewAfterwards = { ...view, machines: view.machines.filter(({ id }) => id !== node) }
   const hint = `bring ${name} back`
 
@@ -264,7 +265,9 @@ function describeUnreachable(state: DepartureState, ownVolumes: readonly LocalVo
       at === null
         ? `only ${name} has the data of ${claim}, which has no recent backup elsewhere`
         : `only ${name} has the writes to ${claim} since ${timeText(at)}, and \`muster volume restore ${claim}\` restores the backup of that time`
-    return atRisk(message, hint)
+    // A reinstalled machine may still have the directory, and a restore would then discard its newest writes.
+    const sameDiskText = `${claim} keeps its data if the new machine has the old disk. Otherwise `
+    return atRisk(kind === 'replace' ? sameDiskText + message : message, hint)
   })
 
   const lostBackups = [...volumes, ...deleted].flatMap(({ claim, record }) =>
@@ -272,7 +275,12 @@ function describeUnreachable(state: DepartureState, ownVolumes: readonly LocalVo
       ? atRisk(`only ${name} has the newest backup of ${claim}`, hint)
       : [],
   )
-  return [...lostWrites, ...lostBackups]
+  const unlisted = kind === 'erase' ? { message: 'it is unreachable', hint } : []
+  return [
+    ...lostWrites,
+    ...lostBackups,
+    ...describeUnknown(`the backups and directories on ${name}`, unlisted),
+  ]
 }
 
 /** Describes the data on the machine that muster cannot back up. */
@@ -292,7 +300,9 @@ function describeOtherData({
     ...erased.map((path) =>
       atRisk(
         `the reset would erase ${path} on ${name}, which may have data that was never backed up`,
-        `see \`muster volume list --set-aside\`, and delete it with \`muster volume discard ${name} ${path}\``,
+        QUARANTINE_SUFFIX.test(path)
+          ? `see \`muster volume list --set-aside\`, and delete it with \`muster volume discard ${name} ${path}\``
+          : `copy what you need with \`muster volume restore CLAIM --from ${name}:${path}\`, and delete the directory on ${name}`,
       ),
     ),
     ...describeUnknown(`the set-aside directories on ${name}`, directories),

@@ -162,10 +162,8 @@ export function jobsNeedingDisk(node: string, volumes: readonly LocalVolume[], v
   return volumes.flatMap(({ claim, machine, record }) => {
     const request = record?.order
     if (!leaving || !request || request.kind === 'save') return []
-    // A job that cannot be cancelled waits for an unreachable machine until that machine is removed.
-    if (!leaving.alive && !isCancellable(request)) return []
     // The volume's current machine also counts for a restore, because a failed restore returns to its data.
-    const hasData = machine === leaving.name && (leaving.alive || request.kind === 'move')
+    const hasData = machine === leaving.name
     const isSource = request.snapshot?.server === node || request.source?.machine === leaving.name
     if (!hasData && !isSource && request.to !== leaving.name) return []
     return {
