@@ -77,6 +77,11 @@ describe('the claims that a rollback may create', () => {
     expect(names(objects)).toEqual(['default/till', 'shop/data-db-1', 'shop/data-db-2'])
   })
 
+  it('keep their selector, so that no other hand-written volume is restored into', () => {
+    const spec = { ...SPEC, selector: { matchLabels: { disk: 'till' } } }
+    expect(find([{ ...pvc('till'), spec }]).claims).toMatchObject([{ spec }])
+  })
+
   it('exclude those of existing objects, unless a StatefulSet deletes claims when it is scaled down', () => {
     const added = [{ group: '', kind: 'PersistentVolumeClaim', namespace: 'default', name: 'new' }]
     expect(names([pvc('till'), pvc('new'), statefulSet()], added)).toEqual(['default/new'])
@@ -201,6 +206,13 @@ describe('the restore before a rollback', () => {
       await restore({ allowEmptyVolumes: true })
       expect(notes.at(-1)).toMatch(new RegExp(`^warning: .*${reason}`))
     })
+  })
+
+  it('needs no backup of a volume that the app defines itself, such as an NFS share', async () => {
+    found = { backups: [], silent: [] }
+    const claims = [{ claim: CLAIM, spec: { ...SPEC, volumeName: 'share' } }]
+    await restore({}, { ...RETURNING, claims, definedVolumes: ['share'] })
+    expect([state, orders]).toEqual(['no-volume', []])
   })
 
   it('fails if an operator may recreate another deleted claim of the namespace', async () => {

@@ -17,11 +17,11 @@ import {
   type ReservationState,
 } from '../core/reservation.ts'
 import { VolumeError } from '../errors.ts'
+import { VOLUMES_PATH } from '../kubernetes/binding.ts'
 import { readClaims } from '../kubernetes/claims.ts'
 import { readRecords } from '../kubernetes/records.ts'
 import type { BackupServer } from './backup-server.ts'
 
-const VOLUMES_PATH = '/api/v1/persistentvolumes'
 const TEMPORARY_CLAIMS_PATH = '/api/v1/namespaces/kube-system/persistentvolumeclaims'
 /** Makes a storage class that waits for the first pod provision the volume at once. The scheduler usually sets it. */
 const SELECTED_NODE_ANNOTATION = 'volume.kubernetes.io/selected-node'

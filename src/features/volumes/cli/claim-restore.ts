@@ -47,6 +47,7 @@ export async function planClaimRestores(
   const restores: ClaimRestore[] = []
 
   for (const returning of claims) {
+    if (definedVolumes.includes(returning.spec.volumeName ?? '')) continue
     await guard(returning.claim, options, context, async () => {
       const restore = await planRestore(returning, options, client)
       if (restore !== null && !definedVolumes.includes(restore.backup.volume)) restores.push(restore)

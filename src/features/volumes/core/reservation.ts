@@ -18,6 +18,7 @@ const nameSchema = z.string().max(253)
 export const claimSpecSchema = z.object({
   accessModes: z.array(nameSchema).max(4),
   resources: z.object({ requests: z.object({ storage: nameSchema.or(z.number()) }) }),
+  selector: z.record(z.string(), z.unknown()).nullish(),
   storageClassName: nameSchema.nullish(),
   volumeMode: nameSchema.nullish(),
   volumeName: nameSchema.nullish(),
