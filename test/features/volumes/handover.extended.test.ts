@@ -152,10 +152,11 @@ describe('a volume’s history', () => {
   })
 
   it('still counts on a server that cannot be listed for a moment', async () => {
-    const { fail, save, listed } = await startCluster()
+    const { world, fail, save, listed } = await startCluster()
+    world.repositories.delete('b')
     fail('backups', 'a')
     await save()
-    expect((await listed()).places).toContain('a')
+    expect([(await listed()).places, world.snapshots.length]).toEqual([['a'], 3])
   })
 
   it('is written by one job at a time, and gives way to a command for that server', async () => {
