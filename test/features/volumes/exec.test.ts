@@ -18,7 +18,7 @@ const { crt, key } = await sign(authority, {
 async function exec(
   serve: (socket: WebSocket, url: string) => void,
   { name = 'db', signal = new AbortController().signal } = {},
-): Promise<number> {
+): Promise<void> {
   const server = createServer({ ca: authority.crt, cert: crt, key, requestCert: true }).listen(0, '127.0.0.1')
   // The server closes only after the client has disconnected.
   onTestFinished(async () => void (await once(server.close(), 'close')))
