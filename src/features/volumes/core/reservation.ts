@@ -13,12 +13,18 @@ export const RESERVED_ANNOTATION = 'muster.dev/reserved-for-restore'
 export const PROVISION_TIMEOUT_MS = 3 * 60_000
 
 const nameSchema = z.string().max(253)
+const selectorSchema = z.object({
+  matchLabels: z.record(z.string(), nameSchema).nullish(),
+  matchExpressions: z
+    .array(z.object({ key: z.string(), operator: nameSchema, values: z.array(nameSchema).nullish() }))
+    .nullish(),
+})
 
 /** The fields of a PersistentVolumeClaim's spec that determine its volume. */
 export const claimSpecSchema = z.object({
   accessModes: z.array(nameSchema).max(4),
   resources: z.object({ requests: z.object({ storage: nameSchema.or(z.number()) }) }),
-  selector: z.record(z.string(), z.unknown()).nullish(),
+  selector: selectorSchema.nullish(),
   storageClassName: nameSchema.nullish(),
   volumeMode: nameSchema.nullish(),
   volumeName: nameSchema.nullish(),
