@@ -1,6 +1,6 @@
 /** Tests the last step of a restore on a failing disk. The fsync is mocked, because no real disk fails at a chosen call. */
 import { randomUUID } from 'node:crypto'
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import { VolumeMachine } from '../../../src/features/volumes/machine/volume-machine.ts'
@@ -47,4 +47,22 @@ it('the error of a swap says where the previous data is if it cannot be moved ba
   const message = await swap.catch((error: Error) => error.message)
   const aside = /is now in (\S+), .*EIO/.exec(message ?? '')?.[1]
   expect(existsSync(join(aside ?? expect.fail(`${message}`), 'books'))).toBe(true)
+})
+
+it.for([
+  ['sets aside a directory with data', ['books'], 1],
+  ['keeps no copy of an empty directory', [], 0],
+] as const)('a swap %s', async ([, files, copies]) => {
+  vi.mocked(syncDirectory).mockResolvedValue()
+  const [disk, order] = [testDirectory(), randomUUID()]
+  const path = join(disk, 'till')
+  mkdirSync(path)
+  for (const name of files) putFile(join(path, name), 'previous')
+  putFile(join(disk, '.muster/till/incoming', order, 'till/books'), 'restored')
+
+  const machine = new VolumeMachine(testDirectory(), testDirectory(), SYSTEM_CLOCK)
+  const aside = await machine.handlers.swap({ path, order }, new AbortController().signal)
+
+  expect(readdirSync(disk).filter((name) => name.includes('.aside-'))).toHaveLength(copies)
+  expect(aside !== null).toBe(copies > 0)
 })

@@ -12,7 +12,7 @@
  */
 
 import { existsSync } from 'node:fs'
-import { readdir, realpath, rename, rm, stat } from 'node:fs/promises'
+import { readdir, realpath, rename, rm, rmdir, stat } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { Clock } from '../../../host/base/clock.ts'
@@ -333,7 +333,13 @@ export class VolumeMachine {
       if (previousDataPath !== null) await restoreQuarantinedCopy(previousDataPath, path, error)
       throw error
     }
-    return previousDataPath
+    if (previousDataPath === null) return null
+
+    // An empty directory, as that of a new volume, is not worth keeping. rmdir fails on any other.
+    return await rmdir(previousDataPath).then(
+      () => null,
+      () => previousDataPath,
+    )
   }
 
   async #requireUnused(path: string): Promise<void> {
