@@ -200,7 +200,9 @@ export class ManifestReconciler {
     if (policy === 'unknown' || !this.#isDue(manifest)) return
 
     this.#ensureGuard(directory)
-    const text = edit === 'unchanged' || policy === 'none' ? null : edit.text + editedTrailer(sha256)
+    // The trailer begins with a line break, and a second one would become part of a final block scalar.
+    const text =
+      edit === 'unchanged' || policy === 'none' ? null : edit.text.replace(/\n$/, '') + editedTrailer(sha256)
     if (text === null) await installManifest(directory, name, source)
     else await installEditedManifest(directory, name, text)
 

@@ -372,6 +372,13 @@ describe('a HelmChart without a failure policy', () => {
     expect(seen('bar')).toBe(TWO)
   })
 
+  test('changes no value at the end of the manifest', async () => {
+    const { order, seen } = await server('k3s')
+    await order({ till: `${CHART}---\nkind: Secret\nstringData:\n  key: |+\n    abc\n\n` })
+    await expect.poll(() => seen('till')).toContain('retry')
+    expect(objectsIn(seen('till'))[1]).toMatchObject({ stringData: { key: 'abc\n\n' } })
+  })
+
   test('is reported and withheld from k3s if the policy cannot be inserted', async () => {
     const { order, seen, reconciler } = await server('k3s')
     await order({ till: CHART.replace('spec: {chart: till}', 'x: &spec {chart: till}\nspec: *spec') })
