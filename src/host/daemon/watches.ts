@@ -44,8 +44,10 @@ export function startWatches(context: DaemonContext): void {
     fillingDiskProblems(await usedDisks(machineConfig()), core.settings().distribution, previous)
 
   // Until the cluster has formed, the preflight checks report these directories.
-  const checkVolatileData: Check = async () =>
-    core.committedSettings() === null ? [] : await volatileDataProblems(machineConfig())
+  const checkVolatileData: Check = async () => {
+    if (core.committedSettings() === null) return []
+    return volatileDataProblems({ ...machineConfig(), mayServe: core.driver.status().self.role === 'server' })
+  }
 
   const checkAddresses: Check = async () => firstProblem(await checkDuplicateAddresses(listen))
 

@@ -12,12 +12,13 @@ import type { PreflightConfig } from './environment.ts'
 
 export type FolderSettings = NonNullable<PreflightConfig['backups']>
 
-type DataConfig = Pick<PreflightConfig, 'cluster' | 'k3s' | 'settings' | 'backups' | 'root'>
+type DataConfig = Pick<PreflightConfig, 'cluster' | 'k3s' | 'mayServe' | 'settings' | 'backups' | 'root'>
 
 /** Reports the first such directory. */
 export async function volatileDataProblems({
   cluster,
   k3s,
+  mayServe,
   settings,
   backups,
   root = '/',
@@ -28,14 +29,14 @@ export async function volatileDataProblems({
   const kind = cluster.distribution
   const [directory] = isKubernetes(kind)
     ? volatileDirectories(
-        kind,
+        { kind, role: mayServe ? 'server' : 'agent' },
         k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind],
         cluster.k3s?.server.args ?? [],
         root,
       )
     : []
   if (directory !== undefined) return [volatileProblem(directory)]
-  return backups === undefined ? [] : await volatileFolderProblems(backups, root)
+  return backups === undefined || !mayServe ? [] : await volatileFolderProblems(backups, root)
 }
 
 export async function volatileFolderProblems(

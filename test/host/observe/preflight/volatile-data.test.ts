@@ -17,9 +17,14 @@ function machineFiles() {
   return files
 }
 
-function problemsWith(keys: string, files = machineFiles()): Promise<HostProblem[]> {
+function problemsWith(keys: string, files = machineFiles(), mayServe = true): Promise<HostProblem[]> {
   const config = read([files.write('muster.yaml', `muster: {token: ${TOKEN}, ${keys}}`)])
-  return volatileDataProblems({ ...config, cluster: config.settings.cluster, root: files.directory })
+  return volatileDataProblems({
+    ...config,
+    cluster: config.settings.cluster,
+    mayServe,
+    root: files.directory,
+  })
 }
 
 it.for([
@@ -34,6 +39,13 @@ it.for([
   expect(problems).toMatchObject([{ code: 'disk.ephemeral', hint: expect.stringContaining(setting) }])
   expect(problems.every(({ code }) => blocksBootstrap(code))).toBe(true)
   expect(await problemsWith(`${keys}, allow_ephemeral: true`)).toEqual([])
+})
+
+it('an agent reports a volatile directory for volumes, but none that only servers write to', async () => {
+  const agentProblems = (keys: string) => problemsWith(keys, machineFiles(), false)
+  expect(await agentProblems('distribution: {args: [--default-local-storage-path=/usr/v]}')).toHaveLength(1)
+  expect(await agentProblems('distribution: {args: [--etcd-snapshot-dir=/usr/snapshots]}')).toEqual([])
+  expect(await agentProblems('backups: {folder: /usr}')).toEqual([])
 })
 
 it('directories on a disk are accepted', async () => {
@@ -61,7 +73,7 @@ it('a volatile folder gets no volume backups, but can be searched', async () => 
 
 const DEFAULTS = defaultKubernetesSettings()
 const specWith = (...args: string[]) =>
-  ({ kind: 'k3s', settings: { ...DEFAULTS, server: { ...DEFAULTS.server, args } } }) as const
+  ({ kind: 'k3s', role: 'server', settings: { ...DEFAULTS, server: { ...DEFAULTS.server, args } } }) as const
 
 it('k3s does not start for the first time with a volatile data directory, unless that is allowed', () => {
   const { directory } = machineFiles()
@@ -69,6 +81,14 @@ it('k3s does not start for the first time with a volatile data directory, unless
     new VolatileDirectoryGuard({ data: '/ssd', state: directory }, directory, isEnabled)
   expect(() => guard(true).check(specWith())).toThrow('/ssd/storage is a tmpfs')
   expect(guard(false).check(specWith())).toEqual(['/ssd/storage'])
+})
+
+it('an agent starts although the servers’ snapshot directory is volatile on that agent', () => {
+  const { directory } = machineFiles()
+  const guard = new VolatileDirectoryGuard({ data: '/data', state: directory }, directory, true)
+  const spec = specWith('--etcd-snapshot-dir=/usr/snapshots')
+  expect(() => guard.check(spec)).toThrow('etcd snapshots')
+  expect(guard.check({ ...spec, role: 'agent' })).toEqual([])
 })
 
 it('k3s still starts with the volatile directory that it had under 0.9.0, but not with another', async () => {

@@ -1,7 +1,6 @@
 /** Keeps k3s and k0s from storing the datastore, its snapshots or volumes where a reboot would erase them. */
 import { join } from 'node:path'
 import type { HostProblem } from '../../../../core/base/problem.ts'
-import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { resolveSymlinks } from '../../../base/files/mounts.ts'
 import { volatileMountReason } from '../../../state/ephemeral.ts'
@@ -21,10 +20,12 @@ interface VolatileDirectory {
 
 /** These parts of the data directory may be mounts or symlinks of their own. */
 const DATA_PARTS = { k3s: ['.', 'server/db/etcd', 'storage'], k0s: ['.', 'etcd'] }
-const K3S_FLAGS = { 'default-local-storage-path': 'local volumes', 'etcd-snapshot-dir': 'etcd snapshots' }
+/** The arguments of k3s servers that name a directory, by the role of the machines that write to it. */
+const AGENT_FLAGS = { 'default-local-storage-path': 'local volumes' }
+const K3S_FLAGS = { agent: AGENT_FLAGS, server: { ...AGENT_FLAGS, 'etcd-snapshot-dir': 'etcd snapshots' } }
 
 export function volatileDirectories(
-  kind: KubernetesKind,
+  { kind, role }: Pick<KubernetesSpec, 'kind' | 'role'>,
   dataDirectory: string,
   serverArguments: readonly string[],
   root: string,
@@ -35,7 +36,7 @@ export function volatileDirectories(
     setting: 'distribution.data_dir',
   }))
 
-  for (const [flag, contents] of kind === 'k3s' ? Object.entries(K3S_FLAGS) : []) {
+  for (const [flag, contents] of kind === 'k3s' ? Object.entries(K3S_FLAGS[role]) : []) {
     // k3s uses the last value, and its arguments override its files.
     const values = [
       ...dropInValues(join(root, 'etc/rancher/k3s/config.yaml'), flag),
@@ -91,9 +92,9 @@ export class VolatileDirectoryGuard {
     return directories.map(({ path }) => path)
   }
 
-  #directories({ kind, settings }: GuardedSpec): VolatileDirectory[] {
-    return volatileDirectories(kind, this.#paths.data, settings.server.args, this.#root)
+  #directories(spec: GuardedSpec): VolatileDirectory[] {
+    return volatileDirectories(spec, this.#paths.data, spec.settings.server.args, this.#root)
   }
 }
 
-type GuardedSpec = Pick<KubernetesSpec, 'kind' | 'settings'>
+type GuardedSpec = Pick<KubernetesSpec, 'kind' | 'role' | 'settings'>
