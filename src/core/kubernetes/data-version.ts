@@ -7,6 +7,8 @@ export interface DataVersion {
   readonly version: string
   /** Whether the data is a backup or snapshot that is about to replace the server's own data. */
   readonly isBackup: boolean
+  /** Whether the data is in an external datastore, for which the bundled etcd does not matter. */
+  readonly isExternal?: boolean
 }
 
 export interface VersionConflict {
@@ -36,7 +38,7 @@ export function findVersionConflict(
   const isStillInUse = serverVersions.some((serverVersion) => minorsAhead(version, serverVersion) === 0)
   if (isStillInUse && minorsAhead(version, data.version) === -1) return null
 
-  const etcdError = etcdUpgradeError(data.version, version)
+  const etcdError = data.isExternal === true ? null : etcdUpgradeError(data.version, version)
   return (
     minorConflict(version, data.version) ??
     (etcdError === null ? null : { dataVersion: data.version, reason: etcdError })

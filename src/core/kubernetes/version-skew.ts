@@ -18,7 +18,7 @@ export interface SkewContext {
   readonly serverVersions: readonly string[]
   /** Set if a server whose own binary is too old for its data must not run a newer one in its place. */
   readonly forbidsSubstitute?: true
-  /** The version that made the snapshot that an OS rollback is restoring. */
+  /** While an OS rollback restores a snapshot, the version from before the upgrade. It counts for snapshots of 0.9.0. */
   readonly snapshotVersion?: string
 }
 

@@ -640,7 +640,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     await this.#sharedFiles.offer(this.#distro.sharedFiles(spec))
     if (this.isReady(spec, observed)) await runHooks('after', this.#options.hooks, spec, this.#paths.state)
     if (spec.role === 'server' && observed.apiReady) {
-      await this.#maintainCluster(spec, observed, installedBinary)
+      await this.#maintainCluster(spec, observed)
     }
     return spec.evict.length > 0 || spec.gone.length > 0
   }
@@ -712,7 +712,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   async save(spec: KubernetesSpec, directory: string): Promise<DatastoreSnapshot> {
-    const installedBinary = spec.settings.external ? null : this.#binaryFor(spec)
+    const installedBinary = this.#binaryForSaving(spec)
     if (installedBinary === null) throw nothingToSave()
     return this.#distro.save(spec, installedBinary, directory, SEARCH_PATH)
   }
@@ -809,6 +809,17 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     return this.#preparationsFor(spec)[0]?.installedBinary ?? null
   }
 
+  /**
+   * Returns the binary that saves the datastore, with the version that runs on the data. The file may have been
+   * replaced since the start, even by a version that must not start, and backups must continue then.
+   */
+  #binaryForSaving(spec: KubernetesSpec): InstalledBinary | null {
+    if (spec.settings.external) return null
+
+    const binary = this.#binaryFor(spec) ?? this.#preparations.result(spec.settings).installedBinary
+    return binary && { ...binary, version: this.version() ?? binary.version }
+  }
+
   #checksumsToKeep(spec: KubernetesSpec): string[] {
     const sharedChecksums = this.#distro.sharedFiles(spec).map(({ sha256 }) => sha256)
     const offeredChecksums = this.#offeredSha256 === null ? [] : [this.#offeredSha256]
@@ -891,11 +902,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   /** Does a server's periodic work: removes departed Nodes, updates labels, and takes a rollout's snapshot. */
-  async #maintainCluster(
-    spec: KubernetesSpec,
-    observed: ClusterObservation,
-    installedBinary: InstalledBinary | null,
-  ): Promise<void> {
+  async #maintainCluster(spec: KubernetesSpec, observed: ClusterObservation): Promise<void> {
     const { logEvent } = this.#reconciler
 
     const api = this.#distro.currentApi()
@@ -909,8 +916,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
     for (const name of await this.#distro.syncLabels(spec, observed)) logEvent('node.marked', { name })
 
-    const { snapshot, settings } = spec
-    if (snapshot === null || settings.external || installedBinary === null) return
+    const { snapshot } = spec
+    const installedBinary = snapshot === null ? null : this.#binaryForSaving(spec)
+    if (snapshot === null || installedBinary === null) return
+
     // The snapshot lets the rollout step start, so the backup must come first (rule 35 of docs/protocol.md).
     if (readSnapshotName(this.#paths.state) !== snapshot) await this.#options.backUp?.()
     await this.#distro.ensureSnapshot(snapshot, installedBinary, SEARCH_PATH)

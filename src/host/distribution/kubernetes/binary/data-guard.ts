@@ -13,7 +13,7 @@ import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { datastoreError } from '../../datastore-problems.ts'
 import { type DataState, sameDatastore } from '../../marker.ts'
 import { readOpenedVersion } from '../../opened-backup.ts'
-import { readLastStart, writeLastStart } from '../start/last-start.ts'
+import { readLastStart, readSnapshotVersion, writeLastStart } from '../start/last-start.ts'
 import type { PreparedBinary } from './preparation.ts'
 
 /** Whether the next step replaces the server's data with a backup or a snapshot. */
@@ -33,7 +33,9 @@ export function readDataVersion(
 
   if (replacesData(spec, data)) {
     const version =
-      spec.backup === undefined ? snapshotVersion : readOpenedVersion(stateDirectory, spec.backup)
+      spec.backup === undefined
+        ? (readSnapshotVersion(stateDirectory, spec.source) ?? snapshotVersion)
+        : readOpenedVersion(stateDirectory, spec.backup)
     if (version != null) return { version, isBackup: true }
   }
 
@@ -44,7 +46,8 @@ export function readDataVersion(
 
   const { restored, k3s: startedVersion } = lastStart
   const isRestored = restored !== undefined && restored.epoch === data.marker?.epoch
-  return { version: isRestored ? restored.version : startedVersion, isBackup: false }
+  const version = isRestored ? restored.version : startedVersion
+  return { version, isBackup: false, isExternal: spec.settings.external }
 }
 
 const usesDatastore = ({ role, action }: KubernetesSpec): boolean => role === 'server' && action !== 'stop'
@@ -65,15 +68,21 @@ export function guardData(
   const { problem } = datastoreError(
     `${spec.kind}.wrong-version`,
     `muster does not start ${binary.path}: ${conflict.reason}`,
-    data?.isBackup === true ? BACKUP_HINT : binaryHint(spec.kind, conflict.dataVersion),
+    data?.isBackup === true ? restoreHint(spec) : binaryHint(spec.kind, conflict.dataVersion),
   )
   return { installedBinary: null, problem, isRefused: true }
 }
 
-const BACKUP_HINT = 'cancel the restore with `muster lock break`, or restore another backup'
+function restoreHint({ kind, source }: KubernetesSpec): string {
+  if (source !== null) return 'cancel the restore with `muster rollout abort --os`'
+  // `muster lock break` repeats a restore with k0s, instead of cancelling it.
+  return kind === 'k0s'
+    ? 'install a k0s that can read the backup on this server, and restart muster'
+    : 'cancel the restore with `muster lock break`, or restore another backup'
+}
 
 const binaryHint = (kind: KubernetesKind, version: string): string =>
-  `return to ${kind} ${version}: put that binary back and restart muster, boot the OS image that has it, or run \`muster ${kind} upgrade ${version}\`. Then upgrade one minor version at a time`
+  `return to ${kind} ${version}: put that binary back and restart muster, or boot the OS image that has it. If Kubernetes still runs, \`muster ${kind} upgrade ${version}\` works too. Then upgrade one minor version at a time`
 
 /**
  * Records that `version` is about to rebuild the datastore. A restore may be rolled back, so its version counts only

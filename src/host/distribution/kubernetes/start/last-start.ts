@@ -80,8 +80,27 @@ export function readSnapshotName(stateDirectory: string): string | null {
   return snapshot !== null && existsSync(snapshot.file) ? snapshot.name : null
 }
 
+/** This record has a file of its own, because 0.9.0 rejects unknown fields in snapshot.json. */
+const snapshotVersionSchema = z.object({ version: z.literal(1), name: z.string(), k3s: z.string().max(128) })
+const snapshotVersionPath = (stateDirectory: string): string => join(stateDirectory, 'snapshot-version.json')
+
+/**
+ * Returns the version that made the snapshot of an OS rollout, or null if it is not recorded. A retried upgrade takes a
+ * new snapshot, when the servers may already run the new image's version.
+ */
+export function readSnapshotVersion(stateDirectory: string, name: string | null): string | null {
+  const record = readJsonFile(snapshotVersionPath(stateDirectory), snapshotVersionSchema)
+  return record !== null && record.name === name ? record.k3s : null
+}
+
 export async function recordSnapshot(stateDirectory: string, name: string, file: string): Promise<void> {
   await syncFiles([file])
+
+  const k3s = readLastStart(stateDirectory)?.k3s
+  if (k3s !== undefined && name.startsWith('muster-os-')) {
+    await writeDurably(snapshotVersionPath(stateDirectory), `${JSON.stringify({ version: 1, name, k3s })}\n`)
+  }
+
   await writeDurably(join(stateDirectory, 'snapshot.json'), `${JSON.stringify({ version: 1, name, file })}\n`)
   await deleteOldSnapshots(dirname(file))
 }

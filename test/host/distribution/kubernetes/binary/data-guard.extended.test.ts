@@ -1,5 +1,5 @@
 /** Tests which binaries the reconciler starts on existing data, with shell scripts as k3s. */
-import { existsSync, readdirSync, renameSync, rmSync } from 'node:fs'
+import { existsSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { until } from '../../../../../lab/machines/until.ts'
@@ -8,7 +8,10 @@ import type { SkewContext } from '../../../../../src/core/kubernetes/version-ske
 import type { KubernetesSpec } from '../../../../../src/core/plan/specs.ts'
 import { k3sDistro } from '../../../../../src/host/distribution/k3s/k3s.ts'
 import { KubernetesBackend } from '../../../../../src/host/distribution/kubernetes/kubernetes.ts'
-import { readLastStart } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
+import {
+  readLastStart,
+  recordSnapshot,
+} from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { writeMarker } from '../../../../../src/host/distribution/marker.ts'
 import { writeOpenedVersion } from '../../../../../src/host/distribution/opened-backup.ts'
 import {
@@ -52,6 +55,7 @@ const BOOTSTRAP = { action: 'initialise', clusterId: null } as const
 const HEALTHY = { memberState: 'voter', hasQuorum: true, apiReady: true, clusterId: 'c4'.repeat(32) } as const
 
 let daemon: Distribution | null = null
+let backend: KubernetesBackend
 let observed: Partial<ClusterObservation>
 let resets: string[]
 
@@ -71,6 +75,7 @@ async function boot(
     checkPorts: nothing,
     renewToken: async () => true,
     observe: async () => ({ ...NOTHING_OBSERVED, ...observed }),
+    save: async (_: KubernetesSpec, { version }: { version: string }) => ({ version }),
     async reset({ genesis, epoch }: KubernetesSpec, { version }: { version: string | null }) {
       await writeMarker(paths.marker, { genesis, epoch })
       resets.push(`${version}`)
@@ -90,10 +95,10 @@ async function boot(
     clusterName: 'shop',
     skewContext: (): SkewContext => ({ membership: 'member', serverVersions: [], ...context }),
   }
-  daemon = new DatastoreReconciler(
-    { ...quiet, directory: paths.state, pollFastMs: 50 },
-    (handle) => new KubernetesBackend(options, distro, handle),
-  )
+  daemon = new DatastoreReconciler({ ...quiet, directory: paths.state, pollFastMs: 50 }, (handle) => {
+    backend = new KubernetesBackend(options, distro, handle)
+    return backend
+  })
   daemon.apply(specWith(spec))
 }
 
@@ -150,6 +155,15 @@ describe('a server whose data was last used by k3s 1.36', () => {
     expect(await outcomeOfBoot(35, { settings })).toContain('older minor version')
   })
 
+  it.each([37, 38])(
+    'makes backups of 1.36 while that runs, although 1.%i has been installed',
+    async (minor) => {
+      await boot(minor, { action: 'stop' })
+      await until('the binary is checked', () => daemon?.observedState().prepared === 1, { everyMs: 20 })
+      expect((await backend.save(specWith({}), root)).version).toBe(release(36))
+    },
+  )
+
   it('refuses to rebuild the datastore with an older version', async () => {
     expect(await outcomeOfBoot(35, { action: 'reset', epoch: 2 })).toContain('older minor version')
     expect(resets).toEqual([])
@@ -203,6 +217,20 @@ describe('a server whose data was last used by k3s 1.36', () => {
       expect(await outcomeOfBoot(36, {}, { serverVersions: [release(36)] })).toBe('36')
     })
 
+    it('does not restore the snapshot of a retried upgrade with 1.36, because 1.37 has made it', async () => {
+      writeFileSync(join(root, 'snapshot'), '')
+      await recordSnapshot(paths.state, 'muster-os-2', join(root, 'snapshot'))
+      const restore = { action: 'reset', epoch: 2, source: 'muster-os-2' } as const
+      expect(await outcomeOfBoot(36, restore, { snapshotVersion: release(36) })).toContain('older minor')
+      expect(daemon?.observedState().problems[0]?.hint).toContain('muster rollout abort')
+
+      // A server that has fallen back already runs its copy of 1.37, and restores with that.
+      await outcomeOfBoot(36)
+      await boot(36, restore, { snapshotVersion: release(36) })
+      await until('it is restored', () => resets.length > 0, { everyMs: 20 })
+      expect(resets).toEqual([release(37)])
+    })
+
     it('restores the snapshot of an OS rollback with 1.36, and stays on 1.36 after a reboot', async () => {
       await outcomeOfBoot(36)
       await boot(36, { action: 'reset', epoch: 2, source: 'muster-os-1' }, { snapshotVersion: release(36) })
@@ -242,6 +270,12 @@ describe('a server whose data was last used by k3s 1.36', () => {
       )
     })
   })
+})
+
+it('an upgrade with an external datastore may skip a release that only the embedded etcd needs', async () => {
+  const settings = { ...defaultKubernetesSettings(), external: true }
+  await outcomeOfBoot(33, { ...BOOTSTRAP, settings })
+  expect(await outcomeOfBoot(34, { settings })).toBe('34')
 })
 
 it('a bootstrap that has never been healthy starts over if the settings change to an older version', async () => {

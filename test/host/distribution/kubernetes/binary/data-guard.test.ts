@@ -34,3 +34,13 @@ it('a restore is compared with the backup’s version, or with the last start if
   cpSync(join(FIXTURES, 'data-version/version.json'), join(root, 'backups/open', BACKUP, 'version.json'))
   expect(versionOf(state, restore, 1)).toBe('v1.33.10+k3s1')
 })
+
+it('the restore of a rollout’s snapshot is compared with the version that made that snapshot', () => {
+  const state = testDirectory()
+  cpSync(join(FIXTURES, 'data-version/snapshot-version.json'), join(state, 'snapshot-version.json'))
+  const versionFor = (source: string) => versionOf(state, { action: 'reset', epoch: 2, source }, 1)
+  expect(['muster-os-2-0123abcd', 'muster-os-1-0123abcd'].map(versionFor)).toEqual([
+    'v1.34.1+k3s1',
+    undefined,
+  ])
+})
