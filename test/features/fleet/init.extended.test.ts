@@ -5,7 +5,7 @@ import { execaSync } from 'execa'
 import { expect, it } from 'vitest'
 import { chartManifest } from '../../../src/config/manifest/chart-manifest.ts'
 import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
-import { findSecretInManifest } from '../../../src/features/fleet/cli/secret-scan.ts'
+import { findSecretInManifest, isSecretSetting } from '../../../src/features/fleet/cli/secret-scan.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 import { exits, prints, setUp } from './fake-fleet.ts'
 
@@ -29,14 +29,23 @@ it.for([
   ['a URL', podWith(`env: [{name: DB, value: "postgres://till:${PASSWORD}@db"}]`)],
   ['a configuration file', objectOf('ConfigMap', `data: {app.ini: "api_key = ${PASSWORD}"}`)],
   ['the values of a HelmChart', objectOf('HelmChart', `spec: {valuesContent: "licence: ${PASSWORD}"}`)],
+  ['the single values of a HelmChart', objectOf('HelmChart', `spec: {set: {licence: ${PASSWORD}}}`)],
+  ['the values of a k0s Chart', objectOf('Chart', `spec: {values: "licence: ${PASSWORD}"}`)],
+  ['binary data', objectOf('ConfigMap', 'binaryData: {till.p12: YQ==}')],
+  ['a proxy without a scheme', podWith(`env: [{name: HTTP_PROXY, value: "till:${PASSWORD}@proxy:3128"}]`)],
   ['a comment', `# password: ${PASSWORD}\n${podWith('image: till')}`],
 ])('a manifest is left out for a secret in %s', ([, text = '']) => {
   expect(findSecretInManifest(text)).toEqual(expect.not.stringContaining(PASSWORD))
   expect(findSecretInManifest(text)).not.toBeNull()
 })
 
+it('the environment of k3s is left out for a proxy login without a scheme', () => {
+  expect(isSecretSetting('env', { HTTP_PROXY: `till:${PASSWORD}@proxy:3128` })).toBe(true)
+  expect(isSecretSetting('env', { HTTP_PROXY: 'proxy:3128' })).toBe(false)
+})
+
 it('a manifest that only refers to Secrets is written', () => {
-  const container = `{name: x, env: [{name: PASSWORD, valueFrom: {secretKeyRef: {name: db-secret, key: password}}}]}`
+  const container = `{name: x, image: 'till:1@sha256:${'a'.repeat(64)}', env: [{name: PASSWORD, valueFrom: {secretKeyRef: {name: db-secret, key: password}}}]}`
   const spec = `containers: [${container}], automountServiceAccountToken: false, tolerations: [{key: gpu}], volumes: [{name: tls, secret: {secretName: tls, defaultMode: 256}}]`
   expect(findSecretInManifest(objectOf('Pod', `spec: {${spec}}`))).toBeNull()
 })

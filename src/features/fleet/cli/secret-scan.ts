@@ -16,10 +16,12 @@ const REFERENCE_PATH = new RegExp(
     String.raw`\.(tolerations|matchExpressions|items)\.\d+\.(key|path)$`,
   ].join('|'),
 )
+/** Matches the paths of Helm values, which may be secret under any name, and of data that is not text. */
+const OPAQUE_PATH = /^\.(spec\.(set|values)|binaryData)(\.|$)/
 /** Matches the JSON of a value that cannot be a secret. */
 const EMPTY_VALUE = /^(true|false|null|""|\{\}|\[\])$/
-/** Matches a URL with a login or a query, which signed URLs have. */
-const URL_WITH_CREDENTIALS = /:\/\/[^\s/@]{1,256}@|:\/\/[^\s?]{1,2048}\?\S/
+/** Matches a URL with a login, also without a scheme, or with a query, which signed URLs have. */
+const URL_WITH_CREDENTIALS = /:(\/\/)?[^\s/@]{1,256}@(?!sha\d+:)|:\/\/[^\s?]{1,2048}\?\S/
 
 const looksLikeSecret = (text: string): boolean =>
   redactSecrets(text) !== text || URL_WITH_CREDENTIALS.test(text)
@@ -32,7 +34,7 @@ function findSecretField(document: unknown): string | null {
 
     const text = [JSON.parse(json)].flat().join(' ')
     const isMentioned = !REFERENCE_PATH.test(path) && [path, text].some(mentionsSecret)
-    if (isMentioned || looksLikeSecret(text)) return path.slice(1)
+    if (isMentioned || OPAQUE_PATH.test(path) || looksLikeSecret(text)) return path.slice(1)
   }
   return null
 }
