@@ -206,6 +206,7 @@ export function refuseLockout(
   after: readonly NodeId[],
   options: OwnKeyOptions,
   context: Context,
+  ownKeyHint = 'keep the key in `operators`, or add --remove-own-key to give up your access',
 ): void {
   if (context.cluster() !== null && before.length > 0 && after.length === 0) {
     throw new CliError(
@@ -215,15 +216,19 @@ export function refuseLockout(
     )
   }
 
-  // With --key, one key signs the command and the context's key opens the connection.
-  const userKeys = [context.keyFor(options)?.operator, context.keyFor({})?.operator]
-  const lostKey = before.find((key) => userKeys.includes(key) && !after.includes(key))
+  const lostKey = ownKeysAmong(before, options, context).find((key) => !after.includes(key))
   if (lostKey === undefined || options.removeOwnKey) return
   throw new CliError(
     'MUSTER_E_REFUSED',
     `this would remove your own key ${lostKey} from the operators; nothing was changed`,
-    'keep the key in `operators`, or add --remove-own-key to give up your access',
+    ownKeyHint,
   )
+}
+
+/** With --key, the user has two keys: one signs the command, and the context's key opens the connection. */
+export function ownKeysAmong(keys: readonly NodeId[], options: CommandOptions, context: Context): NodeId[] {
+  const userKeys = [context.keyFor(options)?.operator, context.keyFor({})?.operator]
+  return keys.filter((key) => userKeys.includes(key))
 }
 
 interface KeyChange {

@@ -1,5 +1,8 @@
+import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
+import { makeOperatorKey } from '../../../src/cli/operator/operator-key.ts'
+import { nodeId } from '../../../src/core/base/ids.ts'
 import { toBackupDocument } from '../../../src/features/backups/backup-routes.ts'
 import { RECOVERY_ROUTES, type RecoveryPreview } from '../../../src/features/recovery/api.ts'
 import { RecoveryProgress, UNKNOWN_VOLUMES } from '../../../src/features/recovery/cli/progress.ts'
@@ -53,6 +56,29 @@ it('before it asks for confirmation, `snapshot recover` lists which settings and
   running('v1.33.10+k3s1')
   expect(await recover(await preview(), { stdin: 'n\n' })).toMatch(
     /address: not set → 192\.0\.2\.10.*shop:1.*Will not come back:.*till:1.*Continue\?/s,
+  )
+})
+
+/** Returns a preview in which the user's own key stops being an operator, and the flags that name that key. */
+async function withOwnKeyLost(isReadOnly: boolean): Promise<[RecoveryPreview, string[]]> {
+  running('v1.33.10+k3s1')
+  const file = join(testDirectory(), 'me.pem')
+  const ownKeys = [makeOperatorKey(file).operator]
+  const wanted = { ...CLUSTER, operators: [nodeId('anna')], ...(isReadOnly && { readers: ownKeys }) }
+  return [{ ...(await preview()), current: { ...CLUSTER, operators: ownKeys }, wanted }, ['--key', file]]
+}
+
+it('`snapshot recover` keeps the key that runs it as an operator, although the backup has it as a read-only key', async () => {
+  const [shown, keyFlags] = await withOwnKeyLost(true)
+  const text = await recover(shown, {}, [...keyFlags, '--dry-run'])
+  expect(text).toMatch(/operators: with anna\n.*warning: your key \w+ stays an operator/s)
+  expect(text).not.toContain('reader:')
+})
+
+it('`snapshot recover` refuses to run with a key that the lost cluster has removed, and says how to continue', async () => {
+  const [shown, keyFlags] = await withOwnKeyLost(false)
+  expect(await recover(shown, {}, keyFlags)).toMatch(
+    /remove your own key.*hint: .*`muster operator add KEY`/s,
   )
 })
 

@@ -12,12 +12,13 @@ import {
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { sendWhenPossible } from '../../../cli/framework/send-when-possible.ts'
-import { refuseLockout } from '../../../cli/operator/allowed-keys.ts'
+import { ownKeysAmong, refuseLockout } from '../../../cli/operator/allowed-keys.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { tokenOfFile } from '../../../cli/token/read-token.ts'
 import { encodeToken } from '../../../core/base/token.ts'
+import { withoutKeys } from '../../../core/plan/revoked-keys.ts'
 import { durationText } from '../../../host/api/status-text.ts'
 import { manifestsText } from '../../backups/cli/manifests-text.ts'
 import {
@@ -90,7 +91,7 @@ async function recover(from: string | undefined, options: Options, context: Cont
   })
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
 
-  const { preview } = answer
+  const preview = answer.preview && withOwnAccess(answer.preview, options, context)
   if (preview === null) {
     context.printNote('This cluster has already begun a restore, so no backup is restored again.')
   } else {
@@ -127,6 +128,29 @@ async function recover(from: string | undefined, options: Options, context: Cont
   context.printNote('This cluster may not have backups of its own yet. `muster status` shows when it does.')
 }
 
+/** Keeps the user's key from becoming read-only as in the lost cluster, because the recovery needs an operator. */
+function withOwnAccess(preview: RecoveryPreview, options: Options, context: Context): RecoveryPreview {
+  const { current, wanted, warnings } = preview
+  const demoted = ownKeysAmong(current.operators, options, context).filter((key) =>
+    wanted.readers?.includes(key),
+  )
+  if (demoted.length === 0) return preview
+
+  return {
+    ...preview,
+    wanted: { ...withoutKeys(wanted, demoted), operators: [...wanted.operators, ...demoted] },
+    warnings: [
+      ...warnings,
+      ...demoted.map(
+        (key) => `your key ${key} stays an operator, although it was read-only in the lost cluster`,
+      ),
+    ],
+  }
+}
+
+const REMOVED_KEY_HINT =
+  'the lost cluster had removed that key. Authorize a new key with `muster operator add KEY` and recover with it, or run the command on a server without a key'
+
 async function previewAndConfirm(
   {
     backup,
@@ -146,7 +170,7 @@ async function previewAndConfirm(
   const status = await client.status()
   const { distribution, cluster, nodes } = status
   requireReadable(backup.version, distribution.version, 'nothing was changed')
-  refuseLockout(current.operators, desired.operators, options, context)
+  refuseLockout(current.operators, desired.operators, options, context, REMOVED_KEY_HINT)
 
   const section = (title: string, lines: readonly string[]): string[] =>
     lines.length === 0 ? [] : [title, ...lines]
