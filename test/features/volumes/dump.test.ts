@@ -8,6 +8,8 @@ import {
   PAUSE_ANNOTATION,
   parseBackupPolicy,
 } from '../../../src/features/volumes/core/policy.ts'
+import { volumeProblems } from '../../../src/features/volumes/core/problems.ts'
+import { type ClusterView, recordSchema } from '../../../src/features/volumes/core/record.ts'
 
 const POD = {
   metadata: { name: 'till-1', namespace: 'shop' },
@@ -56,4 +58,36 @@ it.each([
   ['does not pause an app that asks for live backups', { [BACKUP_ANNOTATION]: 'live' }, { kind: 'live' }],
 ])('after the dump command, a volume backup %s', async (_, annotations, method) => {
   expect(await dumpWith(annotations)).toMatchObject(method)
+})
+
+it.each([
+  ['names its file', { [DUMP_FILE_ANNOTATION]: 'dump.sql' }, 'contains no new database dump'],
+  ['names no file, so that the pause has failed', {}, 'was backed up while its app was running'],
+])('the warning about an unfit backup gives the cause if the dump command %s', (_, annotations, cause) => {
+  const backup = { at: 0, kind: 'unfit', bytes: 1, pausedMs: 0, misfit: 'it failed' }
+  const volume = {
+    name: 'pvc-1',
+    claim: 'shop/till',
+    machine: 'a',
+    path: '/storage/till',
+    policy: parseBackupPolicy({ [COMMAND_ANNOTATION]: 'pg_dump', ...annotations }),
+    object: {},
+    record: recordSchema.parse({ volume: 'pvc-1', claim: 'shop/till', cluster: 'ours', since: 0, backup }),
+  }
+  const view: ClusterView = {
+    cluster: 'ours',
+    self: 'a',
+    isLeader: true,
+    machines: [{ id: 'a', name: 'a', address: 'a', isServer: true, isReady: true, alive: true }],
+    removed: [],
+    backupIntervalMs: 3_600_000,
+    now: 0,
+    offSiteLocations: [],
+    destinationsWithApp: () => null,
+  }
+
+  expect(volumeProblems([volume], view).find(({ code }) => code === 'volume.unfit.shop/till')).toMatchObject({
+    message: expect.stringContaining(cause),
+    hint: expect.stringContaining(DUMP_FILE_ANNOTATION),
+  })
 })

@@ -140,19 +140,19 @@ function checkBackupContents(
     )
   }
 
-  if (backup?.misfit && method.kind === 'dump') {
+  // A dump command that names no file is followed by a pause.
+  const reliesOnDump = method.kind === 'dump' && method.file !== undefined
+  if (backup?.misfit && reliesOnDump) {
     warn(
       `volume.unfit.${claim}`,
       `the backup of ${claim} contains no new database dump: ${backup.misfit}`,
       `make ${COMMAND_ANNOTATION} write a file in the volume, and set ${DUMP_FILE_ANNOTATION} to its path relative to the volume`,
     )
-  }
-
-  if (backup?.misfit && method.kind === 'paused') {
+  } else if (backup?.misfit && (method.kind === 'paused' || method.kind === 'dump')) {
     warn(
       `volume.unfit.${claim}`,
       `${claim} was backed up while its app was running, so a database in the backup may be inconsistent: ${backup.misfit}`,
-      `free up space on the volume’s disk, or allow a longer pause with \`${annotateCommand(claim)} ${PAUSE_ANNOTATION}=10s\`. To back up a database dump instead, annotate the claim with ${COMMAND_ANNOTATION}. If the volume has only plain files, use ${BACKUP_ANNOTATION}=live (docs/volumes.md)`,
+      `free up space on the volume’s disk, or allow a longer pause with \`${annotateCommand(claim)} ${PAUSE_ANNOTATION}=10s\`. To back up a database dump instead, annotate the claim with ${COMMAND_ANNOTATION} and ${DUMP_FILE_ANNOTATION}. If the volume has only plain files, use ${BACKUP_ANNOTATION}=live (docs/volumes.md)`,
     )
   }
 
