@@ -318,6 +318,15 @@ describe('before its pods restart, a machine', () => {
     ).toEqual([])
   })
 
+  it('keeps the earlier path of a hand-written volume, which may contain the new one or be a symlink to it', () => {
+    const volume = volumeOn('a', 'data', {})
+    const edited = successor(successor(null, volume), { ...volume, path: `${volume.path}/till` })
+    expect(obsoletePaths([edited], 'a')).toEqual([])
+
+    const moved = successor(successor(null, volume), volumeOn('b', 'data', {}))
+    expect(obsoletePaths([moved], 'a')).toMatchObject([{ path: volume.path }])
+  })
+
   it('keeps the data of a deleted hostPath volume, but does not let the kubelet create its directory again', () => {
     const object = { ...ON_A.object, spec: { hostPath: {} } }
     expect(obsoletePaths([deleted({ ...ON_A, object })], 'a')).toEqual([

@@ -4,16 +4,19 @@ import type { Objects } from '../../../sim/volumes/kubernetes.ts'
 import { simulatedReplicas } from '../../../sim/volumes/placement-peers.ts'
 import { CLAIM, MINUTE, type World } from '../../../sim/volumes/world.ts'
 import { requireCopy } from '../../../src/features/volumes/backup-server/find-copies.ts'
+import { reserveVolume } from '../../../src/features/volumes/backup-server/reserve-volume.ts'
 import { runJob } from '../../../src/features/volumes/backup-server/run-job.ts'
 import { submitVolumeRequest } from '../../../src/features/volumes/backup-server/submit-request.ts'
 import { requestSchema, type VolumeRequest } from '../../../src/features/volumes/core/listing.ts'
 import { withDirectory } from '../../../src/features/volumes/core/placement.ts'
 import { epochOf } from '../../../src/features/volumes/core/record.ts'
+import { RESERVED_ANNOTATION } from '../../../src/features/volumes/core/reservation.ts'
 import { bindVolume } from '../../../src/features/volumes/kubernetes/binding.ts'
 import { readInventory } from '../../../src/features/volumes/kubernetes/inventory.ts'
 import { readPlacement } from '../../../src/features/volumes/kubernetes/placements.ts'
 import { changeRecord } from '../../../src/features/volumes/kubernetes/records.ts'
 import { commitPlacement, reconcilePlacements } from '../../../src/features/volumes/placement/reconcile.ts'
+import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
 import { defined } from '../../defined.ts'
 import { clusterWithApp } from './simulated-cluster.ts'
 
@@ -188,6 +191,47 @@ it('a volume that is newer than the snapshot is reserved for its claim, and list
   })
   const directory = { machine: 'd', path: world.path }
   expect(await during(requireCopy(server, directory, signal))).toEqual({ ...directory, claim: CLAIM })
+})
+
+it('a volume that a rollback had filled is not taken for an empty one after a restore to before that rollback', async () => {
+  const { world, server, during, rewind } = await startCluster()
+  const spec = { accessModes: ['ReadWriteOnce'], resources: { requests: { storage: '1Gi' } } }
+  world.kubernetes.handle('PATCH', `/api/v1/persistentvolumes/${world.volume}`, {
+    metadata: { annotations: { [RESERVED_ANNOTATION]: sha256Hex(JSON.stringify(spec)) } },
+    spec: { capacity: {} },
+  })
+  await world.run(10_000)
+  rewind(new Map())
+  await world.run(10_000)
+  expect(await during(reserveVolume(server, { claim: CLAIM, spec, machine: null }, signal))).toBe('has-data')
+})
+
+it.each([
+  ['after its claim was deleted', true],
+  ['at once', false],
+])('a restore keeps an NFS volume that took the name of a local one %s', async (_, wasDeleted) => {
+  const { world, snapshot, rewind } = await startCluster()
+  const { kubernetes } = world
+  const key = `persistentvolumes/${world.volume}`
+  const { metadata, spec } = defined(kubernetes.objects.get(key))
+  const claim = defined(kubernetes.objects.get('persistentvolumeclaims/till'))
+  rewind(snapshot())
+  if (wasDeleted) {
+    kubernetes.objects.delete(key)
+    kubernetes.objects.delete('persistentvolumeclaims/till')
+    await world.run(MINUTE)
+    kubernetes.put('persistentvolumeclaims', claim)
+  }
+  kubernetes.put('persistentvolumes', { metadata, spec: { claimRef: spec?.claimRef, nfs: {} } } as never)
+  await world.run(MINUTE)
+
+  const withNfs = snapshot()
+  for (const epoch of [2, 3]) {
+    rewind(withNfs)
+    for (const host of world.hosts) host.epoch = epoch
+    await world.run(MINUTE)
+    expect(kubernetes.objects.get(key)?.spec).toHaveProperty('nfs')
+  }
 })
 
 it('no volume is reserved if its directory was deleted just before the restore', async () => {

@@ -112,6 +112,13 @@ const isReservedByRollback = (object: object): boolean =>
 const isForeign = ({ record }: LocalVolume, cluster: string): boolean =>
   record !== null && record.cluster !== cluster
 
+/** Whether the claim is bound to storage that is not local, such as NFS, under the name of the placement's volume. */
+const hasOtherStorage = (
+  { object: { metadata } }: Placement,
+  { claim, volume, objects }: ClaimFacts,
+): boolean =>
+  volume === null && claim?.volumeName === metadata.name && objects.get(metadata.name)?.isReserved === false
+
 /** Returns the successor of a placement. */
 export const renewed = (placement: Placement, epoch: number): Placement => ({
   ...placement,
@@ -131,8 +138,12 @@ export function placedOn(
   // A PersistentVolume that is created again with this mark would count as empty, and a rollback would restore over it.
   delete object.metadata.annotations[RESERVED_ANNOTATION]
 
-  const inherited =
-    previous !== null && mayReplace(previous.object, object) ? [...previous.former, previous] : []
+  // The earlier path of a hand-written volume may contain the new one, or be a symlink to it, so it is never set aside.
+  const isSuccessor =
+    previous !== null &&
+    mayReplace(previous.object, object) &&
+    (isProvisioned(object) || previous.path === path)
+  const inherited = isSuccessor ? [...previous.former, previous] : []
   const former = [...inherited, volume]
     .filter((directory, i, all) => i === all.findLastIndex((other) => isSameDirectory(other, directory)))
     .filter((directory) => !isSameDirectory(directory, { machine, path }))
@@ -191,7 +202,7 @@ export function nextPlacementAction(facts: ClaimFacts): PlacementAction | null {
   if (change !== null) return change
 
   const isInUse = object?.claim === newest.claim || claim?.volumeName === newest.object.metadata.name
-  if (!isInUse && !newest.isDeleted && volume === null) {
+  if ((!isInUse || hasOtherStorage(newest, facts)) && !newest.isDeleted && volume === null) {
     return { kind: 'record', placement: renewed({ ...newest, isDeleted: true }, epoch) }
   }
   if (isOfEarlierEpoch(facts)) return { kind: 'record', placement: renewed(newest, epoch) }
@@ -216,10 +227,12 @@ function observeVolume(facts: ClaimFacts): PlacementAction | null {
 }
 
 /** Decides how a claim gets back the directory of its placement. */
-export function chooseRepair(placement: Placement, { claim, volume, objects, cluster }: ClaimFacts): Repair {
+export function chooseRepair(placement: Placement, facts: ClaimFacts): Repair {
+  const { claim, volume, objects, cluster } = facts
   const { name } = placement.object.metadata
   const owner = objects.get(name)?.claim ?? placement.claim
   if (owner !== placement.claim) return { kind: 'none' }
+  if (placement.isDeleted && hasOtherStorage(placement, facts)) return { kind: 'none' }
   if (claim?.volumeName === name) return { kind: 'rebind', volume: name }
   if (placement.isDeleted) return { kind: 'none' }
 

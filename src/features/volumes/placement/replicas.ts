@@ -1,6 +1,7 @@
 /**
- * Replicates placements to the servers' disks. A write and a read each need half of the servers, so a read finds every
- * completed write. Agents store no placements, because servers do not trust them with PersistentVolumes.
+ * Replicates placements to the servers' disks. A write and a read each go to all reachable servers, and need half of the
+ * servers, so a read from a majority finds every completed write. Agents store no placements, because servers do not
+ * trust them with PersistentVolumes.
  */
 
 import { isNewer, type Placement } from '../core/placement.ts'
