@@ -1,6 +1,6 @@
 /**
  * Creates a context (an entry in contexts.yaml) for the cluster that forms while the user runs `muster image serve`.
- * While the image is served, anyone on the network can read its token and impersonate the cluster. A machine is
+ * Network boot is not encrypted, so someone on the network may get the token and impersonate the cluster. A machine is
  * therefore trusted automatically only if it has the MAC address of a machine that this run installed, and only if the
  * context has no trusted members yet. Otherwise the user is shown the command that adds the context manually.
  *
