@@ -24,7 +24,7 @@ const BLOCKED_PORTS = '80-8080'
 /**
  * The install script's functions for the block. `$copy` is the script's permanent path.
  *
- * Rule 50 lets the machine's own packets skip the block. systemd-networkd deletes the rules of other programs, unless
+ * Priority 50 lets the machine's own packets skip the block. systemd-networkd deletes the rules of other programs, unless
  * they have `protocol kernel`. muster.service requires the unit, so no pod is started if the rules cannot be added.
  */
 export const METADATA_BLOCK_SCRIPT = `
