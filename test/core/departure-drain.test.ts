@@ -66,6 +66,12 @@ describe('the machines that are drained before a command', () => {
     expect(preview({ verb: 'demote', node: agent.id })).toEqual(NOTHING)
   })
 
+  it('are none on a blocked machine, whose plan may be outdated', async () => {
+    const { preview, server, agent } = await cluster()
+    server.state.blocked = { code: 'node.removed', message: '', hint: '' }
+    expect(preview({ verb: 'remove', node: agent.id }, server)).toEqual(NOTHING)
+  })
+
   it('are none if the quorum needs the server', async () => {
     const { world, leader, preview, server } = await cluster()
     world.switchOff(server)
@@ -97,6 +103,14 @@ describe('the machines that are drained before a command', () => {
 })
 
 describe('`muster reset`', () => {
+  it('does not drain without a leader', async () => {
+    const { world, agent } = await cluster()
+    world.pass(DISCOVERY_GRACE_MS)
+    expect(mayDrainForReset(stepOf(world, agent))).toBe(true)
+    Object.assign(agent.state.replication, { leader: null })
+    expect(mayDrainForReset(stepOf(world, agent))).toBe(false)
+  })
+
   it('drains only after the daemon has had time to find a machine with a copy of its disk', async () => {
     const { world, agent } = await cluster()
     world.switchOff(agent)
@@ -117,6 +131,7 @@ describe('a drained server', () => {
     const member = defined(memberOf(plan, server.id))
     expect(staysDrained(plan, member, 0)).toBe(true)
     expect(staysDrained(plan, member, 30_000)).toBe(false)
+    expect(staysDrained(plan, { ...member, name: 'former-name' }, 0)).toBe(false)
 
     runCommand(world, leader, { verb: 'demote', node: server.id })
     expect(staysDrained(planIn(leader).plan, member, 30_000)).toBe(true)

@@ -1,8 +1,14 @@
 import { describe, expect, it } from 'vitest'
-import { copiedTimes } from '../../../src/features/volumes/core/protection.ts'
+import {
+  copiedTimes,
+  existingBackupTime,
+  findOffSiteCopy,
+  findOtherBackupServer,
+  isBackupOnSameMachine,
+} from '../../../src/features/volumes/core/protection.ts'
 import type { BackupCopy, VolumeRecord } from '../../../src/features/volumes/core/record.ts'
 import { defined } from '../../defined.ts'
-import { copyOn, savedOn, till } from './backup-fixtures.ts'
+import { copyOn, savedOn, till, viewOf } from './backup-fixtures.ts'
 
 const EARLIER = 1
 const NEWEST = 2
@@ -27,5 +33,48 @@ describe('the off-site copy of a volume', () => {
     ['is nothing in a damaged repository', {}, { damage: 'a pack is missing' }, {}],
   ])('%s', (_, backup, copy, times) => {
     expect(copiedTimes(defined(copiedOffSite(backup, copy).record))).toEqual(times)
+  })
+})
+
+describe('a volume’s newest backup', () => {
+  const damaged = { ...copyOn('b'), damage: 'a pack is missing' }
+
+  it.each([
+    ['is safe on another server', savedOn('b', NEWEST), '', 'b'],
+    ['is not safe on the volume’s own machine', savedOn('a', NEWEST), '', null],
+    ['is not safe on an unreachable server', savedOn('b', NEWEST), 'b', null],
+    ['is not safe on a former server', savedOn('d', NEWEST), '', null],
+    ['is not safe in a damaged repository', { ...savedOn('b', NEWEST), copies: [damaged] }, '', null],
+    ['is not safe before disaster recovery', { ...savedOn('b', NEWEST), cluster: 'lost' }, '', null],
+  ])('%s', (_, record, unreachable, server) => {
+    expect(findOtherBackupServer(till('a', record), viewOf('a', {}, unreachable))).toBe(server)
+  })
+
+  it('counts as being on the volume’s own machine only if no other server has it', () => {
+    const isOnSameMachine = (servers: string) =>
+      isBackupOnSameMachine(till('a', savedOn(servers, NEWEST)), viewOf('a'))
+    expect(['a', 'ab', 'b'].map(isOnSameMachine)).toEqual([true, false, false])
+  })
+
+  it('counts as off site only beside the app’s datastore backup, and not before disaster recovery', () => {
+    const copyAt = (location: string, cluster: string) =>
+      findOffSiteCopy(copiedOffSite(), viewOf('a', { cluster, destinationsWithApp: () => [location] }))?.at
+    expect([copyAt('bucket', 'ours'), copyAt('folder', 'ours'), copyAt('bucket', 'new')]).toEqual([
+      NEWEST,
+      undefined,
+      undefined,
+    ])
+  })
+
+  it.each([
+    ['while its server is a member', savedOn('b', NEWEST), NEWEST],
+    ['unless its server has left', savedOn('x', NEWEST), null],
+    [
+      'or else gives way to an off-site backup',
+      { ...savedOn('x', NEWEST), copiedAt: { bucket: EARLIER } },
+      EARLIER,
+    ],
+  ])('is reported %s', (_, record, at) => {
+    expect(existingBackupTime(till('a', record).record, viewOf('a'))).toBe(at)
   })
 })

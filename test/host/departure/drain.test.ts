@@ -169,6 +169,17 @@ describe('the removal of a reachable machine', () => {
     expect(await remove()).toEqual(acceptedAnswer(`removed; ${member.name} was not drained: ${reason}`))
   })
 
+  it.each([
+    ['runs an older release', new PeerCallError('MUSTER_E_OLDER', '', ''), true],
+    ['has just failed', new Error('it does not answer'), false],
+  ])('does not keep asking a machine that %s', async (_, failure, alive) => {
+    const { member, status, cluster, remove } = await departingAgent()
+    cluster.failure = failure
+    Object.assign(defined(status.nodes.find(({ id }) => id === member.id)), { alive })
+    await remove()
+    expect(cluster.calls).toBe(2)
+  })
+
   it('asks the machine again after a short interruption, and then has no warning', async () => {
     const { cluster, steps, remove, finishDrain } = await departingAgent()
     cluster.failure = new Error('the connection broke')
@@ -222,6 +233,18 @@ describe('a machine that is asked to drain itself', () => {
     expect(steps).toEqual(['drain'])
     await vi.advanceTimersByTimeAsync(10_000)
     expect(steps).toEqual(['drain', 'uncordon'])
+  })
+
+  it.each([
+    ['it holds the lock for a reboot', 'ready', true],
+    ['Kubernetes is not ready', 'starting', false],
+  ])('stays cordoned after the requests stop if %s', async (_, stage, holdsLock) => {
+    const { member, status, steps, remove } = await departingAgent()
+    await remove({ mode: 'poll' })
+    Object.assign(status.self, { stage })
+    Object.assign(status, { act: holdsLock ? { kind: 'reboot', node: member.name } : null })
+    await vi.advanceTimersByTimeAsync(25_000)
+    expect(steps).toEqual(['drain'])
   })
 
   it('obeys an agent only with an operator’s command that affects this machine', async () => {
