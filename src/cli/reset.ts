@@ -15,7 +15,6 @@ import { type DaemonPaths, stopLeftoverServices } from '../host/observe/leftover
 import { requireMountedDisks } from '../host/observe/preflight/state-disks.ts'
 import { resetDirectory } from '../host/state/reset.ts'
 import { StoreError } from '../host/state/store-errors.ts'
-import { VOLUMES_UNKNOWN } from './framework/affected-volumes.ts'
 import {
   type ConfigOption,
   type Context,
@@ -49,9 +48,11 @@ interface ResetOptions extends ConfigOption, JsonOption, SocketOption {
 
 const HELP = `
 The daemon drains the machine, stops the datastore, moves all state into a subdirectory of its state directory, and
-exits. If no daemon is running, the command stops any leftover processes and moves the state itself, without a drain. It
-uses the directory from --state or from the configuration.
+exits.
 ${DEPARTURE_HELP}
+If no daemon is running, the command stops any leftover processes and moves the state itself, without a drain or a
+backup. It uses the directory from --state or from the configuration.
+
 Nothing is deleted. For a factory reset that erases data, use \`muster node reset\`.
 
 Exit codes: 0 success, 1 failed or cancelled, 2 usage or configuration error, or no terminal and no --yes, 3 daemon unreachable at --socket. JSON output: {"ok": true, "message"}.
@@ -183,11 +184,18 @@ async function resetByDaemon(
   throw new CliError('MUSTER_E_REFUSED', message, hint ?? 'see `muster status` and `muster logs`')
 }
 
-async function resetOffline(paths: DaemonPaths, { yes }: ResetOptions, { io }: Context): Promise<string> {
+const NOT_SAVED_WARNING =
+  'Without its daemon, muster does not back up this machine’s volumes, or hand over the backups that it stores. They stay on this disk.'
+
+async function resetOffline(paths: DaemonPaths, { yes }: ResetOptions, context: Context): Promise<string> {
+  const { io } = context
   const directory = paths.stateDirectory
-  if (!yes) {
+  const warnings = hasRunKubernetes(directory) ? [NOT_SAVED_WARNING] : []
+  if (yes) {
+    for (const line of warnings) context.printNote(line)
+  } else {
     const question = `This machine becomes a new node: everything in ${directory} is moved aside. Nothing is deleted.`
-    await confirm(hasRunKubernetes(directory) ? `${question}\n${VOLUMES_UNKNOWN}` : question, io)
+    await confirm([question, ...warnings].join('\n'), io)
   }
 
   const stoppedProcesses: string[] = []

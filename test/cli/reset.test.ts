@@ -80,8 +80,8 @@ describe('muster reset --socket', () => {
 
 describe('`muster reset` in offline mode (without the daemon)', () => {
   it('moves the state directory’s contents into a timestamped subdirectory, and prints that subdirectory’s path', async () => {
-    const { code, stdout } = await run(['reset', '--yes', '--state', state])
-    expect(code).toBe(0)
+    const { code, stdout, stderr } = await run(['reset', '--yes', '--state', state])
+    expect([code, stderr]).toEqual([0, ''])
     const aside = join(state, 'aside-2026-01-02T03-05-00.000Z')
     expect(stdout).toMatch(new RegExp(`^moved to ${aside}, nothing was deleted: identity; `))
     expect(readFileSync(join(aside, 'identity'), 'utf8')).toBe('precious')
@@ -111,6 +111,12 @@ describe('`muster reset` in offline mode (without the daemon)', () => {
     expect(isUntouched()).toBe(true)
     expect((await run(argv, { stdin: 'Y\n', isInteractive: true })).code).toBe(0)
     expect(isUntouched()).toBe(false)
+  })
+
+  it('says that no last backup is made if Kubernetes has run on the machine, also with --yes', async () => {
+    mkdirSync(join(state, 'k3s'))
+    const { code, stderr } = await run(['reset', '--yes', '--state', state])
+    expect([code, stderr]).toEqual([0, expect.stringContaining('does not back up this machine’s volumes')])
   })
 
   it('exits with 0 and prints "there is no state to reset" if the state directory does not exist', async () => {

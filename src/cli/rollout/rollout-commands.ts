@@ -59,7 +59,7 @@ export const ROLLOUT_COMMANDS: Readonly<Record<string, CommandSpec>> = {
       os: OS_HELP,
       settings: 'select the last settings rollout, even if an operating system rollout is more recent',
       'restore-snapshot': 'also restore the datastore, from the snapshot taken before the upgrade',
-      'keep-datastore': 'keep the datastore, even though a newer Kubernetes minor version has written to it',
+      'keep-datastore': 'roll back only the OS; the servers keep running the newer Kubernetes minor version',
       'accept-downtime': DOWNTIME_HELP,
     },
     help: ROLLBACK_HELP,

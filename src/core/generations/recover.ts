@@ -458,6 +458,11 @@ function buildProposal(
       `${dropped.join(', ')} will leave the cluster: after \`muster reset\`, dropped servers can join again as new nodes${plan.agentGeneration > 0 ? ', once their configuration has the token that `muster token pin` prints here: theirs was replaced' : ''}`,
     )
   }
+  if (dropped.length > 0 && isKubernetes(plan.settings.distribution)) {
+    consequences.push(
+      `any local volumes on ${dropped.join(', ')} lose the writes since their last backup, and backups that only the dropped servers have are lost: see \`muster volume list\` afterwards`,
+    )
+  }
   if (firstSource !== undefined) {
     consequences.push(
       `the datastore continues from the data of ${nameOfNode(firstSource)}: what that server had not received is lost`,

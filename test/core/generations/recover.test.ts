@@ -291,6 +291,16 @@ describe('the preview of a quorum recovery', () => {
     ])
   })
 
+  test('says that the volumes of the dropped servers stay behind, if the cluster runs Kubernetes', async () => {
+    const { world, left, settings } = await etcdWithoutQuorum()
+    reportDatastore(world, left, { healthy: false })
+    expect(proposed(survey(world, left)).consequences.join()).not.toContain('volume')
+
+    settings(EXTERNAL)
+    const { consequences, dropped } = proposed(survey(world, left))
+    expect(consequences.join()).toContain(`local volumes on ${dropped.join(', ')} lose the writes`)
+  })
+
   test('lists unreachable servers, but not unreachable agents, as machines that will be removed', async () => {
     const { world, left, gone } = await lostQuorum()
     const [agent, lost] = gone
