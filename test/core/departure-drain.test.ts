@@ -103,6 +103,12 @@ describe('the machines that are drained before a command', () => {
 })
 
 describe('`muster reset`', () => {
+  it('does not drain the only machine, whose pods have nowhere to go', async () => {
+    const world = await formed({ count: 1 })
+    world.pass(DISCOVERY_GRACE_MS)
+    expect(mayDrainForReset(stepOf(world, leaderOf(world)))).toBe(false)
+  })
+
   it('does not drain without a leader', async () => {
     const { world, agent } = await cluster()
     world.pass(DISCOVERY_GRACE_MS)

@@ -1,12 +1,13 @@
 /** Checks which PersistentVolumes and pods volume jobs may touch. */
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import type { StoredObject } from '../../../sim/volumes/kubernetes.ts'
 import { reserveVolume } from '../../../src/features/volumes/backup-server/reserve-volume.ts'
 import { volumePathSchema } from '../../../src/features/volumes/calls.ts'
 import { RESERVED_ANNOTATION } from '../../../src/features/volumes/core/reservation.ts'
 import { readInventory } from '../../../src/features/volumes/kubernetes/inventory.ts'
-import { podsUsing } from '../../../src/features/volumes/kubernetes/pods.ts'
+import { podsUsing, stopPods } from '../../../src/features/volumes/kubernetes/pods.ts'
 import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
+import { defined } from '../../defined.ts'
 import { specWithClaim } from '../../host/observe/health/kubernetes.ts'
 import { CLAIM } from './backup-fixtures.ts'
 import { type IdleServer, idleServer, orderOf, TILL } from './idle-server.ts'
@@ -128,6 +129,39 @@ describe('a rollback', () => {
     expect(await reserve([withoutClaim, ofOtherClaim], null, { volumeName: 'pvc-till' })).toBe('has-data')
   })
 
+  it.for<[string, string, object, string]>([
+    ['its former machine', 'd', {}, ''],
+    ['another machine if the former one is unreachable', 'a', {}, 'd'],
+    ['another machine if the former one is not ready', 'a', { d: { ready: false } }, ''],
+    ['no cordoned machine', 'b', { a: { isCordoned: true } }, 'd'],
+    ['no tainted machine', 'b', { a: { taints: [{ effect: 'NoSchedule' }] } }, 'd'],
+  ])('reserves a new volume on %s', async ([, node, nodes, unreachable]) => {
+    const cluster = idleServer()
+    const { kubernetes, server, state } = cluster
+    withoutClaim(cluster)
+    volumeWith({ claimRef: { namespace: 'kube-system', name: 'temporary' } })(cluster)
+    cluster.setUnreachable(unreachable)
+    Object.assign(state, { nodes })
+
+    // The provisioner binds the temporary claim at the second poll.
+    let polls = 0
+    vi.spyOn(server.clock, 'sleep').mockImplementation(async () => {
+      const { metadata } = defined(
+        [...kubernetes.objects].find(([key]) => key.includes('muster-restore-')),
+      )[1]
+      expect(metadata.annotations).toMatchObject({ 'volume.kubernetes.io/selected-node': node })
+      if (++polls === 2)
+        kubernetes.put('persistentvolumeclaims', {
+          metadata,
+          spec: { volumeName: 'pvc-till' },
+          status: { phase: 'Bound' },
+        })
+    })
+    const { signal } = new AbortController()
+    expect(await reserveVolume(server, { claim: CLAIM, spec: SPEC, machine: 'd' }, signal)).toBe('empty')
+    expect([...kubernetes.objects.values()]).toMatchObject([{ spec: { claimRef: TILL.spec.claimRef } }])
+  })
+
   it('refuses a volume that was reserved for another size or class', async () => {
     await expect(reserve([reserved({}, 'other')])).rejects.toThrow('an unfinished rollback')
   })
@@ -146,6 +180,39 @@ it.for([
   })
   expect(await podsUsing(server.api, CLAIM)).toHaveLength(count)
 })
+
+it.for([
+  ['gracefully on a reachable machine', true, {}, [{}]],
+  ['only once on a reachable machine', true, { deletionTimestamp: '2026-01-01T00:00:00Z' }, []],
+  ['by force on an unreachable machine', false, {}, [{ gracePeriodSeconds: 0 }]],
+] as const)('a volume job deletes a pod %s', async ([, isAlive, metadata, deletions]) => {
+  const { server, putPod } = idleServer()
+  const request = vi.spyOn(server.api, 'request')
+  putPod('d', metadata)
+  expect(await stopPods(server.api, CLAIM, () => isAlive)).toEqual(['till on d'])
+  expect(request.mock.calls.flatMap(([method, , body]) => (method === 'DELETE' ? [body] : []))).toEqual(
+    deletions,
+  )
+})
+
+it.for([
+  ['mounts it for writing', { name: 'data' }, 'app'],
+  ['mounts it read-only', { name: 'data', readOnly: true }, undefined],
+  ['mounts another volume', { name: 'other' }, undefined],
+] as const)(
+  'a dump runs in a container only if it can write to the volume: it %s',
+  async ([, mount, writer]) => {
+    const { kubernetes, server } = idleServer()
+    const spec = { ...specWithClaim('till'), containers: [{ name: 'app', volumeMounts: [mount] }] }
+    kubernetes.put('pods', {
+      metadata: { name: 'app', namespace: 'shop' },
+      spec,
+      status: { phase: 'Running' },
+    })
+    expect((await podsUsing(server.api, CLAIM))[0]?.writer?.container).toBe(writer)
+    expect((await podsUsing(server.api, CLAIM, 'sidecar'))[0]?.writer).toBeNull()
+  },
+)
 
 it('a machine accepts only an absolute path other than the root as a volume’s directory', () => {
   const paths = ['/storage/till', 'storage/till', '/', '/storage/..']

@@ -4,6 +4,7 @@ import {
   chooseRepair,
   isNewer,
   isSettled,
+  newestPlacement,
   nextPlacementAction,
   obsoletePaths,
   type Placement,
@@ -333,4 +334,26 @@ describe('before its pods restart, a machine', () => {
       { path: '/storage/pvc-1', isOutdated: false, isCreatedOnMount: true },
     ])
   })
+})
+
+it('the placement in Kubernetes counts if this server’s disk is behind', () => {
+  expect(newestPlacement(facts(volumeOn('b'), MOVED_TO_B, { onDisk: ON_A }))).toBe(MOVED_TO_B)
+})
+
+it('a provisioned volume inherits the directory of the claim’s earlier volume as a former one', () => {
+  expect(successor(ON_A, volumeOn('c', 'pvc-2')).former).toEqual([{ machine: 'a', path: '/storage/pvc-1' }])
+})
+
+it('a volume whose claim has disappeared during a backup is still placed', () => {
+  const volume = withRecord(volumeOn('a'), { order: { kind: 'save' } })
+  expect(nextPlacementAction(facts(volume, null, { claim: null }))).toMatchObject({ kind: 'record' })
+})
+
+it('a claim that is bound to other storage gets its directory back only while its placement is not deleted', () => {
+  const bound = facts(volumeOn('a'), ON_A, { volume: null })
+  expect(nextPlacementAction(bound)).toMatchObject({ kind: 'record', placement: { isDeleted: true } })
+  expect([chooseRepair(ON_A, bound).kind, chooseRepair(deleted(ON_A), bound).kind]).toEqual([
+    'rebind',
+    'none',
+  ])
 })

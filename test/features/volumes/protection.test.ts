@@ -1,4 +1,7 @@
 import { describe, expect, it } from 'vitest'
+import { toListedVolume } from '../../../src/features/volumes/core/listing.ts'
+import { BACKUP_ANNOTATION, parseBackupPolicy } from '../../../src/features/volumes/core/policy.ts'
+import { problemsOfVolume } from '../../../src/features/volumes/core/problems.ts'
 import {
   copiedTimes,
   existingBackupTime,
@@ -77,4 +80,41 @@ describe('a volume’s newest backup', () => {
   ])('is reported %s', (_, record, at) => {
     expect(existingBackupTime(till('a', record).record, viewOf('a'))).toBe(at)
   })
+})
+
+describe('the list of volumes', () => {
+  const withoutBackups = { ...till('d'), policy: parseBackupPolicy({ [BACKUP_ANNOTATION]: 'none' }) }
+
+  it.each([
+    [
+      'shows a backup that exists',
+      till('d', savedOn('b', NEWEST)),
+      { backup: { at: NEWEST }, isScheduled: true },
+    ],
+    [
+      'hides a backup that has left with its server',
+      till('d', savedOn('x', NEWEST)),
+      { backup: null, places: [] },
+    ],
+    [
+      'shows the backup that disaster recovery looks for',
+      till('d', { ...savedOn('x', NEWEST), cluster: 'lost' }),
+      { backup: { at: NEWEST } },
+    ],
+    ['shows no protection for a new volume', { ...till('d'), record: null }, { backup: null, offSite: null }],
+    ['shows no protection before the first backup', till('d'), { backup: null, offSite: null }],
+    ['promises no backups if the claim disables them', withoutBackups, { isScheduled: false }],
+  ])('%s', (_, volume, listed) => {
+    expect(toListedVolume(volume, viewOf('a'))).toMatchObject(listed)
+  })
+
+  it('promises no backups if the cluster disables them', () => {
+    expect(toListedVolume(till('d'), viewOf('a', { backupIntervalMs: 0 })).isScheduled).toBe(false)
+  })
+})
+
+it('the status warns of a backup that has shrunk', () => {
+  expect(problemsOfVolume(copiedOffSite({ isShrunk: true }), viewOf('a'))).toMatchObject([
+    { code: 'volume.shrunk.shop/till' },
+  ])
 })

@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import type { StoredObject } from '../../../sim/volumes/kubernetes.ts'
+import { VolumeOperation } from '../../../src/features/volumes/backup-server/execute-request.ts'
 import { bindVolume, deleteVolumeObject } from '../../../src/features/volumes/kubernetes/binding.ts'
 import {
   changeIfCurrent,
@@ -13,7 +14,7 @@ import {
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api-error.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 import { localVolume } from '../../host/observe/health/kubernetes.ts'
-import { CLAIM, savedOn } from './backup-fixtures.ts'
+import { CLAIM, savedOn, till } from './backup-fixtures.ts'
 import { idleServer, orderOf, outcomeOf, TILL } from './idle-server.ts'
 
 const KEY = 'persistentvolumes/pvc-till'
@@ -69,6 +70,24 @@ describe('the PersistentVolume of a move', () => {
     await expect(bindVolume(missing.api, TILL, 'd', 'c', lose)).rejects.toThrow('superseded')
     expect([...existing.writes, ...missing.writes]).toEqual([])
   })
+})
+
+it.for([
+  ['replaced', { id: '00000000-0000-4000-8000-000000000009' }],
+  ['taken over', { by: 'c' }],
+  ['renewed', { at: 1 }],
+  ['advanced', { step: 'swap' }],
+] as const)('a server does not undo a job that was %s since the server read it', async ([, changes]) => {
+  const { server, putRecord, record } = idleServer()
+  putRecord({ order: orderOf(changes) })
+  const operation = new VolumeOperation(
+    server,
+    { ...till('d'), name: 'pvc-till' },
+    orderOf(),
+    AbortSignal.abort(),
+  )
+  await expect(operation.run('undo')).rejects.toThrow('was changed or taken over')
+  expect(record()?.order).toEqual(orderOf(changes))
 })
 
 describe('a volume’s record', () => {

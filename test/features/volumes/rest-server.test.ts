@@ -3,12 +3,26 @@ import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { serveRepository } from '../../../src/features/volumes/backup-server/rest-server.ts'
+import { NoSpaceError } from '../../../src/features/volumes/free-space.ts'
 import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
 import { putFile, testDirectory } from '../../directories.ts'
-import { smallDisk } from '../../host/os/small-disk.ts'
+import { fillDisk, smallDisk } from '../../host/os/small-disk.ts'
 
 const BODY = 'contents'
 const ID = sha256Hex(BODY)
+const OPTIONS = {
+  host: '127.0.0.1',
+  mayAppend: true,
+  signal: new AbortController().signal,
+  onBytes: () => undefined,
+}
+
+function send(address: string, line: string, secret = ''): Promise<Response> {
+  const [method = '', path = ''] = line.split(' ')
+  const { origin, password } = new URL(address.replace('rest:', ''))
+  const headers = { authorization: `Basic ${btoa(`muster:${secret || password}`)}` }
+  return fetch(`${origin}/${path}`, { method, headers, body: method === 'GET' ? null : BODY })
+}
 
 /** Sends one request during a job, and returns the status and the files that the repository has afterwards. */
 async function request(
@@ -16,21 +30,12 @@ async function request(
   line: string,
   { mayAppend = true, secret = '', jobFails = false } = {},
 ) {
-  const [method = '', path = ''] = line.split(' ')
-  const options = {
-    host: '127.0.0.1',
-    mayAppend,
-    signal: new AbortController().signal,
-    onBytes: () => undefined,
-  }
+  const options = { ...OPTIONS, mayAppend }
   putFile(join(directory, 'config'), 'config')
 
   let status = 0
   await serveRepository({ address: directory, password: '' }, options, async ({ address }) => {
-    const { origin, password } = new URL(address.replace('rest:', ''))
-    const headers = { authorization: `Basic ${btoa(`muster:${secret || password}`)}` }
-    status = (await fetch(`${origin}/${path}`, { method, headers, body: method === 'GET' ? null : BODY }))
-      .status
+    status = (await send(address, line, secret)).status
     if (jobFails) throw new Error('the job has failed')
   }).catch((error: unknown) => expect(jobFails, String(error)).toBe(true))
 
@@ -54,6 +59,20 @@ it.for([
   ['a lock', `POST locks/${ID}`, { mayAppend: false }, 200],
 ] as const)('a served repository answers %s, and stays unchanged', async ([, line, options, status]) => {
   expect(await request(testDirectory(), line, options)).toEqual({ status, added: [] })
+})
+
+it('a served repository aborts the job if an upload does not fit the disk', { tags: ['root'] }, async () => {
+  const directory = smallDisk(1)
+  const { given } = await serveRepository(
+    { address: directory, password: '' },
+    OPTIONS,
+    async ({ address }, signal) => {
+      fillDisk(directory)
+      await expect(send(address, `POST data/${ID}`)).rejects.toThrow()
+      return signal.reason
+    },
+  )
+  expect(given).toBeInstanceOf(NoSpaceError)
 })
 
 it.for([

@@ -1,6 +1,6 @@
 /** Checks who may drain a machine, or have its data copied. */
 import { join } from 'node:path'
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import type { DeparturePreview } from '../../../src/core/departure-drain.ts'
 import { refusedAnswer } from '../../../src/core/plan/commands.ts'
@@ -122,6 +122,15 @@ describe('a copy of a leaving machine’s data', () => {
 
   it.each(REFUSED)('is refused to %s', async (_, target) => {
     await expect(save('agent', target)).rejects.toThrow('only a server or an operator’s command')
+  })
+
+  it('is never taken from a machine that is being revoked, which is not trusted', async () => {
+    const saveDepartingData = vi.fn(async () => [])
+    const saver = new DataSaver({ driver: driverFor(null).driver, owners: [{ saveDepartingData }] })
+    onTestFinished(() => saver.stop())
+    const request = { kind: 'revoke', node: ids.itself, save: { drain: '', signed: null } } as const
+    expect(await saver.handleRequest(request, ids.server)).toMatchObject({ isReachable: false })
+    expect(saveDepartingData).not.toHaveBeenCalled()
   })
 
   it('is refused for an unknown machine', async () => {
