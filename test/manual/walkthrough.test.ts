@@ -355,7 +355,7 @@ it('a user who follows the manual restores a snapshot, after which a ConfigMap f
       await shop.typeAsRoot(rack1, command, { fill: { NAME: name } })
     } else {
       const screen = await shop.typeAsRoot(rack1, command)
-      name ||= /shop-12-\d+-\d+/.exec(screen)?.[0] ?? 'a name'
+      name ||= /shop-12-\d+-\d+-\w+/.exec(screen)?.[0] ?? 'a name'
       expect(screen).toContain(name)
     }
   }
