@@ -99,6 +99,30 @@ itNeeds(
   },
 )
 
+itNeeds([], 'while backups fail, a server runs no command with --drain', async ({ onTestFinished }) => {
+  const cluster = await createK3sCluster({ name: 'k3s-run-first', hosts: 1, expect: 1 })
+  const host = cluster.host(1)
+  onTestFinished(() => cluster.lab.destroy())
+  await startAll([host])
+  await serversOf(cluster, [host])
+  await breakBackups(host)
+  const hasRun = async () => (await host.exec(['test', '-e', '/run/upgraded'])).exitCode === 0
+
+  await outputOf(host, 'run --all --accept-downtime --yes -- true')
+  await untilRollout(host, 'done')
+
+  await outputOf(host, 'run --all --drain --accept-downtime --yes -- touch /run/upgraded')
+  const halted = await untilRollout(host, 'halted')
+  expect(halted.rollout?.reason).toMatch(/could not be backed up first: .*read-only.*without --drain/)
+  expect(await hasRun()).toBe(false)
+
+  await repairBackups(host)
+  await outputOf(host, 'rollout resume')
+  await untilRollout(host, 'done')
+  expect(await hasRun()).toBe(true)
+  expect((await backupsOf(host)).filter(({ name }) => name.startsWith('before-change-'))).toHaveLength(1)
+})
+
 itNeeds(
   [],
   'three servers give their backups different names, and have a backup for the new token right after a rotation',

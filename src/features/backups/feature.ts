@@ -12,12 +12,21 @@ import { backupRoutes } from './backup-routes.ts'
 import { type Backups, startBackups } from './backups.ts'
 import { ClusterBucket } from './cluster-bucket.ts'
 import { lastRestore } from './core/last-restore.ts'
-import { backupBeforeImage, backupBeforeSettings } from './core/rollout-backup.ts'
+import { backupBeforeCommand, backupBeforeImage, backupBeforeSettings } from './core/rollout-backup.ts'
 import { departingBackups } from './departing-backups.ts'
 import { explainFailure, sendWithBackup } from './guard-commands.ts'
 import { prepareRestore } from './prepare-restore.ts'
 import { buildClusterSetup, type OtherSettings, type VolumeIndex } from './saved-settings.ts'
+import { requireTrialBackup, serveTrialBackup } from './trial-backup.ts'
 import type { BackupCluster, BackupOptions } from './types.ts'
+
+const BACKUP_BEFORE = {
+  image: backupBeforeImage,
+  settings: backupBeforeSettings,
+  command: backupBeforeCommand,
+}
+/** It comes first in the hint, because the plan stores only the beginning of a long error. */
+const REPAIR_HINT = 'a command without --drain needs no backup, so you can use one for the repair'
 
 export function backupsFeature(
   context: FeatureContext,
@@ -47,23 +56,33 @@ export function backupsFeature(
     cluster: () => driver.plan() && buildBackupCluster(context),
   })
 
+  const tryOnServers = (): Promise<void> =>
+    requireTrialBackup(
+      context.ask,
+      context.members().filter(({ id, role, alive }) => role === 'server' && alive && id !== context.self),
+    )
+
   return {
     ...backups,
     ...departingBackups(context, backups),
     join: ({ streams }) => backups.join(streams),
     bucket: bucket.target,
     routes: [...backupRoutes(backups), ...bucketSetting.routes],
-    peerCalls: bucketSetting.peerCalls,
+    peerCalls: [
+      ...bucketSetting.peerCalls,
+      serveTrialBackup(backups.beforeRotation, (text) => context.withoutSecrets(text)),
+    ],
     problems: () => [...backups.problems(), ...bucket.problems()],
     secrets: () => bucket.secrets(),
     async beforeRollout(kind) {
       const plan = driver.plan()
-      const backup = plan && (kind === 'image' ? backupBeforeImage : backupBeforeSettings)(plan, context.self)
+      const backup = plan && BACKUP_BEFORE[kind](plan, context.self)
       if (backup === null) return
 
       await backups.beforeChange(backup).catch((error: unknown) => {
         const { message, hint } = explainFailure(error)
-        throw datastoreError('backup.before-change', `${NO_BACKUP_REASON}: ${message}`, hint)
+        const fix = kind === 'command' ? `${REPAIR_HINT}; ${hint}` : hint
+        throw datastoreError('backup.before-change', `${NO_BACKUP_REASON}: ${message}`, fix)
       })
     },
     newestBackup: backups.newest,
@@ -81,7 +100,7 @@ export function backupsFeature(
         await backups.beforeRestore(prepared.backup, driver.status().cluster.planIndex ?? 0)
       }
       return await withReminder(prepared, (next) =>
-        sendWithBackup(next, { plan: driver.plan(), self: context.self }, backups, send),
+        sendWithBackup(next, { plan: driver.plan(), self: context.self }, { ...backups, tryOnServers }, send),
       )
     },
   }

@@ -9,17 +9,25 @@ import type { Plan } from '../../core/plan/plan.ts'
 import { type Backups, explainBackupError } from './backups.ts'
 import { backupBeforeReplacingRollout, hasOwnDatastore } from './core/rollout-backup.ts'
 
-type GuardingBackups = Pick<Backups, 'beforeChange' | 'beforeRotation'>
+type GuardingBackups = Pick<Backups, 'beforeChange' | 'beforeRotation'> & {
+  /** Throws unless another machine, which is a server, can make a backup. */
+  tryOnServers(): Promise<void>
+}
 
-/** Sends a command. An agent cannot make a backup, so there only the servers' own checks before their steps apply. */
+const KEEP_OLD_TOKEN = 'Keep the old token until `muster snapshot list` shows a new backup'
+
+/** Sends a command. An agent cannot make a backup, so it asks the servers for the trial before a rotation. */
 export async function sendWithBackup(
   command: Command,
   { plan, self }: { readonly plan: Plan | null; readonly self: NodeId },
   backups: GuardingBackups,
   send: (command: Command) => Promise<CommandAnswer>,
 ): Promise<CommandAnswer> {
-  if (plan === null || !hasOwnDatastore(plan) || !plan.datastore.members.includes(self)) return send(command)
-  if (command.verb === 'rotate') return rotate(plan, backups, () => send(command))
+  if (plan === null || !hasOwnDatastore(plan)) return send(command)
+
+  const hasDatastore = plan.datastore.members.includes(self)
+  if (command.verb === 'rotate') return rotate(plan, hasDatastore, backups, () => send(command))
+  if (!hasDatastore) return send(command)
 
   const next = command.verb === 'config' ? command.settings.k3s : null
   const backup = next ? backupBeforeReplacingRollout(plan, next) : null
@@ -37,6 +45,7 @@ export async function sendWithBackup(
 
 async function rotate(
   plan: Plan,
+  hasDatastore: boolean,
   backups: GuardingBackups,
   send: () => Promise<CommandAnswer>,
 ): Promise<CommandAnswer> {
@@ -44,14 +53,18 @@ async function rotate(
   const isBusy = isKubernetes(plan.settings.distribution) && (plan.act !== null || isSettingsBlocking(plan))
   if (isBusy) return send()
 
-  let saveAndReport: () => Promise<string>
+  let saveAndReport = async (): Promise<string> => KEEP_OLD_TOKEN
   try {
-    saveAndReport = await backups.beforeRotation()
+    if (hasDatastore) saveAndReport = await backups.beforeRotation()
+    else await backups.tryOnServers()
   } catch (error) {
     const { message, hint } = explainFailure(error)
+    const [who, alternative] = hasDatastore
+      ? ['this server', ', or run the command on another server']
+      : ['the servers', '']
     return refusedAnswer(
-      `the tokens were not rotated, because this server cannot back up the datastore: ${message}`,
-      `${hint}, or run the command on another server. If the token was stolen, \`muster config set admission approve\` keeps new machines out meanwhile`,
+      `the tokens were not rotated, because ${who} cannot back up the datastore: ${message}`,
+      `${hint}${alternative}. If the token was stolen, \`muster config set admission approve\` keeps new machines out meanwhile`,
     )
   }
 

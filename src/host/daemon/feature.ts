@@ -72,6 +72,8 @@ export interface FeatureContext extends LocalControlPlane, PeerClient {
   withoutSecrets(text: string): string
 }
 
+type RolloutKind = 'settings' | 'image' | 'command'
+
 /** A running feature. The daemon stops features in reverse order, before it stops its own components. */
 export interface Feature extends FeatureHooks, DataOwner {
   stop?(): unknown
@@ -99,7 +101,7 @@ interface FeatureHooks {
   /** Returns warnings to show before the user confirms that these members leave. */
   departureWarnings?(leaving: readonly string[]): Promise<string[]>
   /** Called before this machine's rollout step, so that a feature can make a backup. A DatastoreError stops the step. */
-  beforeRollout?(kind: 'settings' | 'image'): Promise<void>
+  beforeRollout?(kind: RolloutKind): Promise<void>
   /** Called on every machine before its pods restart on a restored datastore. An error delays the restart. */
   beforePodsRestart?(): Promise<void>
   /** Throws a SlotError to reject an OS image before it is installed for an upgrade. */
@@ -124,9 +126,6 @@ export const createReplicatedVolumesReader =
   async (api) =>
     (await Promise.all(features.map((feature) => feature.replicatedVolumes?.(api) ?? []))).flat()
 
-export async function prepareRolloutStep(
-  features: readonly Feature[],
-  kind: 'settings' | 'image',
-): Promise<void> {
+export async function prepareRolloutStep(features: readonly Feature[], kind: RolloutKind): Promise<void> {
   for (const feature of features) await feature.beforeRollout?.(kind)
 }

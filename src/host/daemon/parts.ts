@@ -298,10 +298,7 @@ export function startSystemComponents(
     findBundledImage: async (name) =>
       (await Promise.all(features.map((feature) => feature.bundledSystem?.(name)))).find(Boolean) ?? null,
     isBroken: serving.wasBroken,
-    backUp: async (signal) => {
-      await Promise.race([prepareRolloutStep(features, 'image'), aborted(signal, signal)])
-      signal.throwIfAborted()
-    },
+    backUp: (signal) => backUpForStep(context, 'image', signal),
     isNew: durable === null && damaged === null,
     formatLevel: () => levelOf(core.driver.status().cluster),
     log: report.log,
@@ -319,6 +316,16 @@ export function startSystemComponents(
   context.problemSources.push(rebooters.problems)
 
   return { serving, slots, rebooters, ...startGuardedCommands(context, drainer, beforeReboot) }
+}
+
+/** Waits for the backup before a rollout step. Throws if the backup fails, or as soon as the step is cancelled. */
+async function backUpForStep(
+  { features }: Pick<DaemonContext, 'features'>,
+  kind: 'image' | 'command',
+  signal: AbortSignal,
+): Promise<void> {
+  await Promise.race([prepareRolloutStep(features, kind), aborted(signal, signal)])
+  signal.throwIfAborted()
 }
 
 /** Returns the hooks with which the OS updater checks, keeps and reverts the cloud-config that an OS image embeds. */
@@ -347,7 +354,7 @@ function embeddedCloudConfigHooks({ config, core, features }: DaemonContext): Em
  * a command an `errand`, and the lock's ID `attempt`.
  */
 function startGuardedCommands(
-  { config, core, redactor, cleanup }: DaemonContext,
+  { config, core, features, redactor, cleanup }: DaemonContext,
   drainer: NodeDrainer,
   beforeReboot: (signal: AbortSignal) => Promise<void>,
 ): Omit<SystemComponents, 'serving' | 'slots' | 'rebooters'> {
@@ -375,6 +382,7 @@ function startGuardedCommands(
     begin: (guardedCommand) => core.driver.beginGuardedCommand(guardedCommand),
     onVerdict: (lockId, error) => core.report({ kind: 'errand.verdict', attempt: lockId, fault: error }),
     withoutSecrets: (text) => redactor.text(text),
+    backUp: (signal) => backUpForStep({ features }, 'command', signal),
     drain: guardedCommandDrain.drain,
     beforeReboot,
     watchHealth: () => startHealthChecks({ ...config.os.health, env: inheritedEnv }),

@@ -5,7 +5,11 @@ import { beginOsRollout } from '../../../src/core/plan/changes/os.ts'
 import { acceptedAnswer, type Command } from '../../../src/core/plan/commands.ts'
 import { DEFAULT_ROLLOUT_POLICY } from '../../../src/core/plan/os.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
-import { backupBeforeImage, backupBeforeSettings } from '../../../src/features/backups/core/rollout-backup.ts'
+import {
+  backupBeforeCommand,
+  backupBeforeImage,
+  backupBeforeSettings,
+} from '../../../src/features/backups/core/rollout-backup.ts'
 import { sendWithBackup } from '../../../src/features/backups/guard-commands.ts'
 import { leaderOf, planIn, runCommand, type TestWorld } from '../../core/harness.ts'
 import { agentsOf, orderOf, reconcileUntil, running, serversOf } from '../../core/k3s-harness.ts'
@@ -105,11 +109,33 @@ it('only a server with an embedded datastore makes a backup before an OS upgrade
   expect(backupBeforeImage(withSettings({ k3s: external }), server)).toBeNull()
 })
 
-describe('if backups fail, a server', () => {
+it('only a server with an embedded datastore makes a backup before a command, and only with --drain', async () => {
+  const world = await cluster(5)
+  const [server, agent] = [defined(serversOf(world)[0]).id, defined(agentsOf(world)[0]).id]
+  const run = { words: ['true'], reboots: false, drains: true, timeoutMs: 60_000, acceptDowntime: false }
+  expect(runCommand(world, leaderOf(world), { verb: 'run-all', ...run })).toMatchObject({ ok: true })
+  const plan = planOf(world)
+  const withCommand = (changes: object): Plan => ({
+    ...plan,
+    errand: { ...defined(plan.errand), ...changes },
+  })
+
+  const backup = backupBeforeCommand(plan, server)
+  expect(backup).toMatchObject({ isRequired: true })
+  expect(backupBeforeCommand(withCommand({ attempt: 999 }), server)).toEqual(backup)
+  expect(backupBeforeCommand(withCommand({ number: 999 }), server)).not.toEqual(backup)
+  expect(backupBeforeCommand(withCommand({ drains: false }), server)).toBeNull()
+  expect(backupBeforeCommand(plan, agent)).toBeNull()
+  expect(
+    backupBeforeCommand({ ...plan, settings: { ...plan.settings, distribution: 'none' } }, server),
+  ).toBeNull()
+})
+
+describe('if backups fail, a machine', () => {
   async function attempt(world: TestWorld, command: Command, self = leaderOf(world).id) {
     const fail = () => Promise.reject(new Error('the disk is full'))
     const send = vi.fn(async () => acceptedAnswer('sent'))
-    const backups = { beforeChange: fail, beforeRotation: fail }
+    const backups = { beforeChange: fail, beforeRotation: fail, tryOnServers: fail }
     const answer = await sendWithBackup(command, { plan: planOf(world), self }, backups, send)
     expect(send).toHaveBeenCalledTimes(answer.ok ? 1 : 0)
     return answer.message
@@ -118,7 +144,9 @@ describe('if backups fail, a server', () => {
   it('refuses a token rotation, unless the leader has a better reason to refuse it', async () => {
     const world = await cluster(5)
     expect(await attempt(world, ROTATE)).toMatch(/not rotated.*the disk is full/)
-    expect(await attempt(world, ROTATE, defined(agentsOf(world)[0]).id)).toBe('sent')
+    expect(await attempt(world, ROTATE, defined(agentsOf(world)[0]).id)).toMatch(
+      /not rotated.*the servers cannot.*the disk is full/,
+    )
     change(world, OTHER_ARGS)
     expect(await attempt(world, ROTATE)).toBe('sent')
   })

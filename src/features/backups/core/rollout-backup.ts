@@ -27,6 +27,17 @@ export function backupBeforeImage(plan: Plan, self: NodeId): RolloutBackup | nul
 }
 
 /**
+ * Returns the backup that a server makes before it runs the command of `muster run --all`, or null if it needs none.
+ * Package upgrades use `--drain`. A command without it needs no backup, because it may be what repairs the backups.
+ */
+export function backupBeforeCommand(plan: Plan, self: NodeId): RolloutBackup | null {
+  const { errand: command } = plan
+  if (command?.drains !== true || !hasOwnDatastore(plan) || !plan.datastore.members.includes(self))
+    return null
+  return { rollout: `muster-run-${command.number}-${plan.era.slice(0, 8)}`, isRequired: true }
+}
+
+/**
  * Returns the backup that the first server makes before it applies new Kubernetes settings, or null if it needs none.
  * Only an upgrade and a token rotation depend on it. Other changes can be undone, and may repair the backups.
  */

@@ -36,6 +36,8 @@ export interface GuardedCommandRunnerOptions {
   /** Reports the result of the rollout step. `failure` is null if the step succeeded. */
   onVerdict(attempt: number, failure: string | null): void
   withoutSecrets(text: string): string
+  /** Throws if the step needs a datastore backup, and that backup fails (rule 35 of docs/protocol.md). */
+  backUp?(signal: AbortSignal): Promise<void>
   drain(signal: AbortSignal): Promise<void>
   /** Throws if this machine would not come back from a reboot by itself. `drain` already includes this check. */
   beforeReboot?(signal: AbortSignal): Promise<void>
@@ -96,7 +98,10 @@ class DetachedCommandRunner implements GuardedCommandRunner {
     const signal = AbortSignal.any([controller.signal, this.#stopController.signal])
     void this.#run(spec, signal).catch((error: unknown) => {
       if (this.#isStopped()) return
-      this.#options.onVerdict(spec.attempt, `the command cannot be started: ${errorText(error)}`)
+      this.#options.onVerdict(
+        spec.attempt,
+        this.#options.withoutSecrets(`the command cannot be started: ${errorText(error)}`),
+      )
     })
   }
 
@@ -124,6 +129,8 @@ class DetachedCommandRunner implements GuardedCommandRunner {
 
     rmSync(options.directory, { recursive: true, force: true })
     mkdirSync(options.directory, { recursive: true, mode: 0o700 })
+
+    if (drains) await options.backUp?.(signal)
     if (drains) await options.drain(signal)
     else if (reboots) await options.beforeReboot?.(signal)
 

@@ -180,6 +180,20 @@ it('a guarded command does not run if the drain fails, and the reason is reporte
   expect(asked).toEqual([])
 })
 
+it('a failed backup stops a command with --drain before the drain, but not a command without it', async () => {
+  const steps: string[] = []
+  const { part, verdicts } = start({
+    backUp: () => Promise.reject(new Error('the disk is full')),
+    drain: async () => void steps.push('drain'),
+  })
+  part.apply(order(`echo ran >${note()}`, { drains: true }))
+  await expect.poll(() => verdicts).toEqual([[7, 'the command cannot be started: the disk is full']])
+  expect([steps, existsSync(note())]).toEqual([[], false])
+
+  part.apply(order('true', { attempt: 8 }))
+  await expect.poll(() => verdicts[1]).toEqual([8, null])
+})
+
 it('muster holds back a guarded command’s result while the machine is shutting down', async () => {
   let isGoingDown = true
   let asked = 0
