@@ -54,6 +54,7 @@ export async function requireTrialBackup(ask: QueryPeer, servers: readonly Named
 
     const answer = await itemFrom(askAndNoteRelease, id, TRIAL_BACKUP_CALL, {})
     if (answer?.failure === null) return
+    // A server with 0.9.0 cannot make the trial, and must not block the rotation. @until 19
     if (isOlder) continue
 
     const { message, hint } = answer?.failure ?? { message: 'it does not answer', hint: STATUS_HINT }
