@@ -1,0 +1,153 @@
+/** Checks the conditions of a leaving machine's last backups and handovers, and of the copies between servers. */
+import { describe, expect, it, vi } from 'vitest'
+import type { Departure } from '../../../src/core/membership/departure-data.ts'
+import {
+  describeDepartingVolumes,
+  saveDepartingVolumes,
+} from '../../../src/features/volumes/backup-server/departure.ts'
+import { copyToSecondServer } from '../../../src/features/volumes/backup-server/second-copy.ts'
+import type { Machine } from '../../../src/features/volumes/core/record.ts'
+import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api-error.ts'
+import { localVolume } from '../../host/observe/health/kubernetes.ts'
+import { backupOn, CLAIM, savedOn } from './backup-fixtures.ts'
+import { idleServer, orderOf, outcomeOf } from './idle-server.ts'
+
+const { signal } = new AbortController()
+const JOB = { signal, isUrgent: true, report: () => undefined }
+const leaving = (name: string, kind = 'remove') =>
+  ({ kind, node: name, name, isReachable: true }) as Departure
+const backup = (server: string, at: number, volume = 'pvc-till') => ({ ...backupOn(server, at), volume })
+
+/** Polls do not wait, and deadlines never expire. */
+function serverWithPeers(replies: Record<string, (peer: Machine) => unknown> = {}) {
+  const cluster = idleServer()
+  const defaults: Record<string, unknown> = {
+    repositories: [],
+    snapshots: [],
+    backups: { backups: [], silent: [] },
+    replicate: { snapshots: [], copy: null, failure: null },
+  }
+  const sleep = vi.fn(async (): Promise<void> => {
+    if (sleep.mock.calls.length > 20) throw new Error('the job never ends')
+  })
+  Object.assign(cluster.server.clock, {
+    sleep: (ms: number) => (ms > 1_000 ? new Promise(() => undefined) : sleep()),
+  })
+  Object.assign(cluster.server, {
+    call: async (peer: Machine, name: string) => replies[name]?.(peer) ?? defaults[name] ?? null,
+  })
+  return cluster
+}
+
+it.for([
+  ['d', 1],
+  ['c', 0],
+] as const)(
+  'a volume on %s that muster cannot back up counts %i times when d leaves',
+  async ([on, count]) => {
+    const { server, kubernetes, putClaim } = serverWithPeers()
+    const volume = localVolume('raw', on)
+    kubernetes.put('persistentvolumes', { ...volume, spec: { ...volume.spec, volumeMode: 'Block' } })
+    putClaim('raw')
+
+    const data = await describeDepartingVolumes(server, leaving('d'), signal)
+    expect(data.filter(({ state }) => state === 'at-risk')).toHaveLength(count)
+  },
+)
+
+describe('the last backup', () => {
+  it('is not attempted if no server is ready', async () => {
+    const { server, state } = serverWithPeers()
+    state.view = { ...state.view, machines: state.view.machines.map((one) => ({ ...one, isReady: false })) }
+    expect(await saveDepartingVolumes(server, leaving('d'), JOB)).toMatchObject([
+      { state: 'at-risk', message: expect.stringContaining('no server is ready') },
+    ])
+  })
+
+  it('does not replace a job that has just started', async () => {
+    const cluster = serverWithPeers({
+      wake: (): void => void (cluster.record() ?? cluster.putRecord({ order: orderOf() })),
+    })
+
+    const data = await saveDepartingVolumes(cluster.server, leaving('d'), JOB)
+    expect(cluster.record()?.order).toMatchObject({ id: orderOf().id })
+    expect(data.at(-1)?.message).toContain('another job took the place')
+  })
+
+  it('is not stored again if it has finished before a lost response is retried', async () => {
+    const { server, putRecord, record } = serverWithPeers()
+    const request = server.api.request.bind(server.api)
+    let isLost = true
+    Object.assign(server.api, {
+      async request(...args: Parameters<typeof request>) {
+        const response = await request(...args)
+        const id = record()?.order?.id
+        if (id === undefined || !isLost) return response
+        isLost = false
+        putRecord({ outcome: outcomeOf(id, false) })
+        throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'conflict', 409)
+      },
+    })
+
+    await saveDepartingVolumes(server, leaving('d'), JOB)
+    expect(record()).toMatchObject({ order: null, outcome: { ok: false } })
+  })
+})
+
+describe('a handover', () => {
+  it.for([
+    ['the newest backup', backup('b', 2), ['c', 'a', 'b']],
+    ['an older backup', backup('b', 1), ['c']],
+    ['a backup of another volume', backup('b', 2, 'pvc-other'), ['c']],
+  ] as const)('of %s updates the record accordingly', async ([, copy, servers]) => {
+    const { server, putRecord, record } = serverWithPeers({
+      repositories: () => [CLAIM],
+      snapshots: () => [backup('c', 2)],
+      replicate: () => ({ snapshots: [copy], copy: null, failure: null }),
+    })
+    putRecord(savedOn('c', 2))
+
+    await saveDepartingVolumes(server, leaving('c', 'demote'), JOB)
+    expect(record()?.storedOn).toEqual({ at: 2, servers })
+  })
+
+  it('does not rewrite a record for which it has no copy', async () => {
+    const { server, putRecord, record } = serverWithPeers({ repositories: () => [CLAIM] })
+    putRecord({ ...savedOn('c', 2), storedOn: undefined })
+    await saveDepartingVolumes(server, leaving('c', 'demote'), JOB)
+    expect(record()?.storedOn).toBeUndefined()
+  })
+
+  it('stays pending after three rounds if the leaving server keeps making backups', async () => {
+    let rounds = 0
+    const cluster = serverWithPeers({
+      repositories: () => (rounds < 10 ? [CLAIM] : []),
+      snapshots: (): void => cluster.putRecord(savedOn('c', ++rounds)),
+    })
+    const data = await saveDepartingVolumes(cluster.server, leaving('c', 'demote'), JOB)
+    expect([rounds, data]).toMatchObject([3, [{ state: 'pending' }]])
+  })
+})
+
+it.for([
+  ['is unreachable and had it', 'b', { at: 2, servers: ['a', 'b'] }, ['a', 'b']],
+  ['is unreachable and had only an older backup', 'b', { at: 1, servers: ['a', 'b'] }, ['a']],
+  ['is unreachable and never had it', 'b', { at: 2, servers: ['a'] }, ['a']],
+  ['no longer lists it', '', { at: 2, servers: ['a', 'b'] }, ['a']],
+] as const)(
+  'the record of the newest backup is right about a server that %s',
+  async ([, off, known, servers]) => {
+    const cluster = serverWithPeers({
+      backups: ({ id }) => (id === 'a' ? { backups: [backup('a', 2)], silent: [] } : undefined),
+    })
+    cluster.setUnreachable(off)
+    cluster.putRecord({ ...savedOn('a', 2), storedOn: { at: known.at, servers: [...known.servers] } })
+
+    await copyToSecondServer(
+      cluster.server,
+      { name: 'pvc-till', claim: CLAIM, record: cluster.record() },
+      JOB,
+    )
+    expect(cluster.record()?.storedOn).toEqual({ at: 2, servers })
+  },
+)

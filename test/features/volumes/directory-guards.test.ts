@@ -1,0 +1,65 @@
+/** Checks when a machine refuses to rename or delete a directory. */
+import { existsSync, mkdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { VolumeMachine } from '../../../src/features/volumes/machine/volume-machine.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
+import { putFile, testDirectory } from '../../directories.ts'
+
+const { signal } = new AbortController()
+const ASIDE = '.aside-20260101T000000.000Z'
+
+async function machineWithVolume() {
+  const root = testDirectory()
+  const path = join(root, 'storage/till')
+  for (const directory of [path, path + ASIDE]) putFile(join(directory, 'books'), 'old')
+  putFile(join(root, 'storage/.muster/till/incoming/1/data/books'), 'new')
+  mkdirSync(join(root, 'cgroups'))
+
+  const machine = new VolumeMachine(join(root, 'state'), join(root, 'cgroups'), SYSTEM_CLOCK)
+  await machine.quarantined.track([path])
+  return { root, path, machine }
+}
+const booksIn = (path: string): string => readFileSync(join(path, 'books'), 'utf8')
+
+it.for<[string, (machine: VolumeMachine, path: string) => Promise<unknown>]>([
+  ['swap', ({ handlers }, path) => handlers.swap({ path, order: '1' }, signal)],
+  ['retire', ({ handlers }, path) => handlers.retire({ path }, signal)],
+  ['discard', (machine, path) => machine.discard(path + ASIDE, signal)],
+])('a machine does not %s a directory if it cannot tell whether a pod uses it', async ([, act]) => {
+  const { root, path, machine } = await machineWithVolume()
+  mkdirSync(join(root, 'cgroups/kubepods/pod00000000-0000-4000-8000-000000000001/cgroup.procs'), {
+    recursive: true,
+  })
+
+  await expect(act(machine, path)).rejects.toThrow('EISDIR')
+  expect([booksIn(path), booksIn(path + ASIDE)]).toEqual(['old', 'old'])
+})
+
+it('a machine discards only a directory that it has set aside', async () => {
+  const { root, path, machine } = await machineWithVolume()
+  const foreign = join(root, `other/till${ASIDE}`)
+  putFile(join(foreign, 'books'), 'old')
+
+  for (const other of [path, foreign]) {
+    await expect(machine.discard(other, signal)).rejects.toThrow('is not an old copy')
+    expect(booksIn(other)).toBe('old')
+  }
+  await machine.discard(path + ASIDE, signal)
+  expect(existsSync(path + ASIDE)).toBe(false)
+})
+
+it('a repeated swap leaves the restored data in place', async () => {
+  const { path, machine } = await machineWithVolume()
+  const swap = () => machine.handlers.swap({ path, order: '1' }, signal)
+  expect([booksIn(`${await swap()}`), await swap(), booksIn(path)]).toEqual(['old', null, 'new'])
+})
+
+it.for([true, false])(
+  'a retired volume keeps its work files only if asked to: %s',
+  async (keepsWorkFiles) => {
+    const { root, path, machine } = await machineWithVolume()
+    await machine.handlers.retire({ path, keepsWorkFiles }, signal)
+    expect(existsSync(join(root, 'storage/.muster/till'))).toBe(keepsWorkFiles)
+  },
+)

@@ -1,0 +1,77 @@
+/** Checks how a server's jobs react to a lost response, a full disk and a repository that already exists. */
+import { join } from 'node:path'
+import { describe, expect, it, vi } from 'vitest'
+import { reassignBackupServer } from '../../../src/features/volumes/backup-server/back-up.ts'
+import { VolumeOperation } from '../../../src/features/volumes/backup-server/execute-request.ts'
+import { receiveBackups } from '../../../src/features/volumes/backup-server/receive-backups.ts'
+import { directoryStore } from '../../../src/features/volumes/backup-server/stores.ts'
+import { NoResponseError } from '../../../src/features/volumes/calls.ts'
+import type { LocalVolume } from '../../../src/features/volumes/core/record.ts'
+import { readInventory } from '../../../src/features/volumes/kubernetes/inventory.ts'
+import { putFile, testDirectory } from '../../directories.ts'
+import { CLAIM } from './backup-fixtures.ts'
+import { type IdleServer, idleServer, orderOf } from './idle-server.ts'
+
+const { signal } = new AbortController()
+const JOB = { signal, isUrgent: true, report: () => undefined }
+const volumeOf = async ({ server }: IdleServer) => (await readInventory(server.api)).volumes[0] as LocalVolume
+
+describe('a job whose swap fails', () => {
+  it.for([
+    ['stays open if a restore in place got no response', 'd', new NoResponseError('d'), true],
+    ['ends if the machine has reported the failure', 'd', new Error('the disk has failed'), false],
+    ['ends if the data was going to another machine', 'c', new NoResponseError('c'), false],
+    ['ends if the machine has left the cluster', 'd', null, false],
+  ] as const)('%s', async ([, to, error, staysOpen]) => {
+    const cluster = idleServer()
+    const { server, state } = cluster
+    const order = orderOf({ step: 'swap', to })
+    cluster.putRecord({ order })
+    if (error === null) state.view = { ...state.view, machines: state.view.machines.slice(0, 3) }
+    state.before = (call) => {
+      if (call === 'swap') throw error
+    }
+    // Only short waits end by themselves, so that no deadline expires.
+    Object.assign(server.clock, {
+      sleep: (ms: number, ended?: AbortSignal) =>
+        new Promise((resolve, reject) => {
+          if (ms <= 1_000) setImmediate(resolve)
+          ended?.addEventListener('abort', reject)
+        }),
+    })
+
+    const running = new VolumeOperation(server, await volumeOf(cluster), order, signal).run('finish')
+    await (staysOpen ? expect(running).rejects.toBe(error) : running)
+    expect(cluster.record()).toMatchObject(
+      staysOpen ? { order: { step: 'swap' } } : { order: null, outcome: { ok: false } },
+    )
+  })
+})
+
+it.for([
+  ['another server has room', '', {}, 'b'],
+  ['every server is full', '', { b: 0, c: 0 }, undefined],
+  ['no server is usable', 'abc', {}, undefined],
+] as const)('a full backup server finds the right successor if %s', async ([, off, full, successor]) => {
+  const cluster = idleServer()
+  cluster.putRecord({ keeper: 'a', full })
+  cluster.setUnreachable(off)
+
+  expect((await reassignBackupServer(cluster.server, await volumeOf(cluster)))?.id).toBe(successor)
+  expect([cluster.record()?.keeper, cluster.record()?.full]).toEqual(successor ? ['b', { a: 0 }] : ['a', {}])
+})
+
+it.for([true, false])('a repository is read back in full only in a handover: %s', async (isHandover) => {
+  const tools = { readBack: vi.fn(), listSnapshots: async () => [] }
+  const server = { key: async () => 'key', localStore: { find: async () => 'repository' }, tools }
+  await receiveBackups(server as never, { claim: CLAIM, missing: [], copy: null, isHandover } as never, JOB)
+  expect(tools.readBack.mock.calls).toEqual(isHandover ? [['repository', 100, JOB]] : [])
+})
+
+it('an existing repository is not created again', async () => {
+  const root = testDirectory()
+  const address = join(root, 'volumes/2c70e12b/shop/till')
+  putFile(join(address, 'config'), 'config')
+  const store = directoryStore('server', root, () => 'a')
+  expect(await store.findOrCreate('key', CLAIM, JOB)).toMatchObject({ address })
+})
