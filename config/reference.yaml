@@ -52,7 +52,8 @@ muster:
   # failover_after: 6s
 
   # How often restic backs up local volumes (docs/volumes.md), from 1m to 168h. New clusters use 1h. If the cluster's
-  # value is `never` or unset, only `muster volume save` creates backups.
+  # value is `never` or unset, muster makes no regular backups. It still backs up a volume before a command deletes
+  # its claim or removes its machine.
   # volume_backups: 1h
 
   # The public keys (from `muster operator new`) of the operators who may manage the cluster from any machine, including

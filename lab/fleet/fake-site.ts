@@ -25,6 +25,7 @@ import { APP_ROUTES, HISTORY_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../
 import type { AppReport } from '../../src/features/apps/app-report.ts'
 import { toAppObject } from '../../src/features/apps/cli/manifest-source.ts'
 import { type Drift, RELEASE_ROUTES, type ReleaseRecord } from '../../src/features/apps/release-api.ts'
+import { CLAIM_ROUTES, VOLUME_ROUTES } from '../../src/features/volumes/api.ts'
 import type { DaemonView } from '../../src/host/api/handlers.ts'
 import { type BoundRoute, bindRoutes } from '../../src/host/api/routing.ts'
 import { sha256Hex } from '../../src/host/base/files/checksum.ts'
@@ -184,6 +185,13 @@ export class FakeSite {
         settingsBasisError(this.settings, basis ?? {}) ?? this.#order(command, why) ?? acceptedAnswer('done'),
       featureRoutes: () => [
         ...(this.extension?.routes ?? []),
+        ...bindRoutes(
+          { claims: CLAIM_ROUTES.claims, localVolumes: VOLUME_ROUTES.localVolumes },
+          {
+            claims: () => ({ ok: true, claims: [] }),
+            localVolumes: () => ({ ok: true, volumes: [], unsaved: [], notCopied: [] }),
+          },
+        ),
         ...bindRoutes(
           {
             apps,

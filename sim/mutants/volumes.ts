@@ -134,7 +134,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
   },
   {
     name: 'volumes: a deleted PVC is released because muster has replaced its machine',
-    rule: 25,
+    rule: 33,
     faults: ['delete', 'replace'],
     file: `${CORE}/claims.ts`,
     from: '!view.removed.includes(machine)',
@@ -142,7 +142,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
   },
   {
     name: 'volumes: a deleted PVC is released because an earlier backup has succeeded',
-    rule: 25,
+    rule: 33,
     faults: ['delete'],
     file: `${CORE}/claims.ts`,
     from: 'record?.outcome?.id === uid && record.outcome.ok',
@@ -150,7 +150,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
   },
   {
     name: 'volumes: the last backup of a deleted PVC is not copied after a bucket outage',
-    rule: 25,
+    rule: 33,
     faults: ['delete', 'bucket'],
     file: `${JOBS}/scheduler.ts`,
     from: 'needsCopy(volume, view)',
@@ -158,7 +158,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
   },
   {
     name: 'volumes: the record of a deleted PVC is dropped before its last backup is off site',
-    rule: 25,
+    rule: 33,
     faults: ['delete', 'bucket'],
     file: `${CORE}/deleted-volumes.ts`,
     from: 'if (dependsOnServer(record, view)) return false',
@@ -166,7 +166,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
   },
   {
     name: 'volumes: a deleted PVC is released although its final backup is known to be damaged',
-    rule: 25,
+    rule: 33,
     faults: ['delete', 'damage'],
     file: `${CORE}/record.ts`,
     from: 'damaged === undefined || copies.some(isHealthyCopy)',
@@ -174,7 +174,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
   },
   {
     name: 'volumes: only a sample of a final backup is read, which misses damaged data',
-    rule: 25,
+    rule: 33,
     faults: ['delete', 'damage'],
     file: `${JOBS}/repositories.ts`,
     from: 'isDamaged || isLastCopy',

@@ -1,4 +1,4 @@
-/** Deletes the claim as muster's commands do, plays Kubernetes' part, and checks rule 25 against the stored data. */
+/** Deletes the claim as muster's commands do, plays Kubernetes' part, and checks rule 33 against the stored data. */
 import { deletedVolumeProblems } from '../../src/features/volumes/core/deleted-volumes.ts'
 import { readClaims, setHeld } from '../../src/features/volumes/kubernetes/claims.ts'
 import type { ApiRequester } from '../../src/host/distribution/kubernetes/objects.ts'
@@ -59,12 +59,12 @@ export class ClaimDeletion {
     this.#released.push(released)
     const places = this.#placesWithLastWrite(released)
     world.log(`the claim is gone, and its last write is on: ${places.join(', ')}`)
-    world.require(25, places.length > 0, 'a claim is released before its last write is backed up')
+    world.require(33, places.length > 0, 'a claim is released before its last write is backed up')
     const isReadable = places.some((place) =>
       this.#lastBackupsIn(place, released).some((backup) => world.isReadable(place, backup)),
     )
     world.require(
-      25,
+      33,
       isReadable,
       'a claim is released although only damaged repositories have its last write',
     )
@@ -90,7 +90,7 @@ export class ClaimDeletion {
         const since = world.now - NOTICE_MS
         if (released.at > since || world.wasHidden(host.name, host, since)) continue
         const isReported = deletedVolumeProblems(scheduler.deleted, view).length > 0
-        world.require(25, isReported, `${host.name} does not report that the bucket lacks a last backup`)
+        world.require(33, isReported, `${host.name} does not report that the bucket lacks a last backup`)
       }
     }
   }
@@ -98,17 +98,17 @@ export class ClaimDeletion {
   /** Checks that all deletions are complete. Call it once the faults have been over for several minutes. */
   checkSettled(): void {
     const world = this.#world
-    world.require(25, !this.isUnderWay, 'a deleted claim is never released')
+    world.require(33, !this.isUnderWay, 'a deleted claim is never released')
     for (const released of this.#released)
       world.require(
-        25,
+        33,
         this.#placesWithLastWrite(released).includes(BUCKET),
         'a last backup never reaches the bucket',
       )
     if (world.damagedAt.has(BUCKET)) return
     for (const { server, scheduler } of this.#servers.values()) {
       const problems = deletedVolumeProblems(scheduler.deleted, server.view())
-      world.require(25, problems.length === 0, 'a problem remains although the bucket has every last backup')
+      world.require(33, problems.length === 0, 'a problem remains although the bucket has every last backup')
     }
   }
 

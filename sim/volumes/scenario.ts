@@ -1,5 +1,5 @@
 /**
- * Runs one seed and checks rules 18 to 21, 25 and 33. A run has faults and commands, then usually a fault-free phase, and finally
+ * Runs one seed and checks rules 18 to 21 and 33. A run has faults and commands, then usually a fault-free phase, and finally
  * the loss of all machines.
  */
 import { errorText } from '../../src/core/base/error-text.ts'

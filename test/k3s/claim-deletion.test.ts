@@ -30,6 +30,12 @@ describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
     await callApi(server, 'POST', '/api/v1/persistentvolumes', { body: volume })
   }
 
+  /** Deletes the app's volume as a provisioner would, and returns what a rollback would then do. */
+  async function previewRollback(name: string): Promise<string> {
+    await callApi(server, 'DELETE', `/api/v1/persistentvolumes/pvc-${name}`)
+    return await muster(`app rollback ${name} --dry-run`)
+  }
+
   beforeAll(async () => {
     cluster = await createK3sCluster({ name: 'claim-deletion', hosts: 1 })
     server = cluster.host(1)
@@ -43,7 +49,7 @@ describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
     expect(await muster('app remove till --dry-run')).toContain('first backs up default/till')
     await muster('app remove till --yes')
     expect(await exists('till')).toBe(false)
-    expect(await muster('app rollback till --dry-run')).toContain('muster first restores default/till from')
+    expect(await previewRollback('till')).toContain('muster first restores default/till from')
   })
 
   it('cannot be deleted by `app remove`, `app apply` or `config set` while the volume’s backup fails, unless --skip-volume-backup is passed', async () => {
@@ -117,10 +123,25 @@ describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
     await expect.poll(() => exists('menu'), SOON).toBe(false)
   })
 
-  it('is deleted without a backup if volume backups are off', async () => {
-    await install('notes', false)
+  it('stops `app remove` if an annotation disables its backups, unless --skip-volume-backup is passed', async () => {
+    await install('cache', true)
+    await callApi(server, 'PATCH', `${CLAIMS}/cache`, {
+      body: { metadata: { annotations: { 'muster.dev/backup': 'none' } } },
+    })
+    expect(await tryMuster('app remove cache --yes')).toMatchObject({
+      exitCode: 1,
+      stderr: expect.stringMatching(/default\/cache: backups are disabled.*--skip-volume-backup/s),
+    })
+    expect(await exists('cache')).toBe(true)
+    await muster('app remove cache --yes --skip-volume-backup')
+    await expect.poll(() => exists('cache'), SOON).toBe(false)
+  })
+
+  it('is backed up before its deletion even if volume_backups is never', async () => {
     await muster('config set volume_backups never --yes')
+    await install('notes', true)
     await muster('app remove notes --yes')
-    await expect.poll(() => exists('notes'), SOON).toBe(false)
+    expect(await exists('notes')).toBe(false)
+    expect(await previewRollback('notes')).toContain('muster first restores default/notes from')
   })
 })

@@ -53,6 +53,16 @@ export async function previewDeparture(
   // A daemon that cannot tell now repeats its own check when it receives the command.
   const answer = reply.kind === 'answered' ? reply.value : null
   if (answer?.ok === false) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint ?? '')
-  if (answer?.effects === undefined) return hasKubernetes(status) ? [DATA_UNKNOWN] : []
-  return answer.effects.map((effect) => `- ${sanitizeText(effect)}`)
+  if (answer?.effects !== undefined) return answer.effects.map((effect) => `- ${sanitizeText(effect)}`)
+  if (!hasKubernetes(status)) return []
+
+  // A daemon up to 0.9.0 would erase the machine without saving its data.
+  if (kind === 'erase' && !acceptDataLoss) {
+    throw new CliError(
+      'MUSTER_E_REFUSED',
+      'the daemon cannot tell which data exists only on this machine; nothing was changed',
+      'update muster on the servers and try again, or add --accept-data-loss to give up this data',
+    )
+  }
+  return [DATA_UNKNOWN]
 }

@@ -38,7 +38,7 @@ export const worstFirst = (data: readonly DepartingData[]): DepartingData[] =>
   departingDataSchema.shape.state.options.flatMap((state) => data.filter((item) => item.state === state))
 
 export interface DataOverrides {
-  /** Continue even if muster cannot tell whether data would be lost. */
+  /** Continue even if muster cannot tell whether data would be lost. It does not apply to a factory reset. */
   readonly allowUnchecked?: boolean | undefined
   /** Continue even if data is lost. */
   readonly acceptDataLoss?: boolean | undefined
@@ -73,13 +73,17 @@ export function decideDeparture(
   if (!isReachable && kind !== 'erase') return allowed
   if (acceptDataLoss) return allowed
 
+  // Erasing unchecked data may destroy its only copy, so that needs the flag that names the loss.
+  const mayStayUnchecked = kind !== 'erase'
   const obstacles = worstFirst(data).filter(
-    ({ state }) => state === 'at-risk' || (state === 'unknown' && !allowUnchecked),
+    ({ state }) => state === 'at-risk' || (state === 'unknown' && !(allowUnchecked && mayStayUnchecked)),
   )
   const [worst] = obstacles
   if (worst !== undefined) {
     const override =
-      worst.state === 'at-risk' ? 'or add --accept-data-loss to give up this data' : UNCHECKED_OVERRIDE_HINT
+      worst.state === 'unknown' && mayStayUnchecked
+        ? UNCHECKED_OVERRIDE_HINT
+        : 'or add --accept-data-loss to give up this data'
     const message = [...listMessages(obstacles), 'nothing was changed'].join('; ')
     return { refusal: refusedAnswer(message, `${worst.hint}; ${override}`), notes }
   }

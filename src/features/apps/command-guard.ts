@@ -164,14 +164,13 @@ async function refusalOfBreakage(
 }
 
 /**
- * Keeps the claims that the changes delete until their volumes are backed up (rule 25 of docs/protocol.md). Returns a
+ * Keeps the claims that the changes delete until their volumes are backed up (rule 33 of docs/protocol.md). Returns a
  * refusal if that fails.
  */
 async function holdClaims(
   dependencies: GuardDependencies,
   changes: readonly ManifestChange[],
 ): Promise<CommandAnswer | null> {
-  if (!dependencies.context.settings().volumeBackupsMs) return null
   try {
     for (const change of changes) {
       const deleted = await objectsDeletedBy(dependencies, change)
@@ -182,7 +181,7 @@ async function holdClaims(
     dependencies.context.log('warn', 'app.not-protected', { message: errorText(error) })
     return refusedAnswer(
       `cannot protect the volumes that this change may delete: ${errorText(error)}`,
-      'nothing was changed. Run the command on a ready server, or pass --skip-volume-backup ("allowUnchecked" in the API) to continue without a backup',
+      'nothing was changed. Fix the cause and run the command on a ready server, or pass --skip-volume-backup ("allowUnchecked" in the API) to continue without a backup',
     )
   }
 }

@@ -5,6 +5,7 @@
  */
 
 import * as z from 'zod'
+import { joinNames } from '../../core/base/join-names.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
@@ -16,7 +17,7 @@ import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
 import { findFinalBackupFailure, HeldClaims } from './backup-server/held-claims.ts'
 import { BUSY_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS } from './backup-server/scheduler.ts'
 import { type ClaimState, claimStateSchema, claimsDeletedWith, type DeletedObject } from './core/claims.ts'
-import { parseBackupPolicy } from './core/policy.ts'
+import { BACKUP_ANNOTATION, parseBackupPolicy } from './core/policy.ts'
 import { toErrorReason } from './errors.ts'
 import { findParents, readAncestors, readClaims, setHeld } from './kubernetes/claims.ts'
 import { readInventory } from './kubernetes/inventory.ts'
@@ -98,20 +99,18 @@ export class FinalBackups {
       const states: ClaimState[] = []
       for (const storedClaim of claims) {
         const { claim, metadata, volumeName, isDeleted } = storedClaim
-        // Skip a claim that has backups disabled, or whose volume is neither local nor erased with the claim.
+        const isBackupDisabled = parseBackupPolicy(metadata.annotations).method === null
+        if (isBackupDisabled && isDeleted) continue
+
         const volume = volumes.find((candidate) => candidate.claim === claim)
-        if (
-          parseBackupPolicy(metadata.annotations).method === null ||
-          !(volume || volumesErasedOnRelease.includes(volumeName))
-        ) {
-          continue
-        }
+        if (volume === undefined && !volumesErasedOnRelease.includes(volumeName)) continue
 
         const pods = isDeleted ? await podsUsing(api, claim) : []
         states.push({
           claim,
           parents: findParents(storedClaim, ancestors),
           isDeleted,
+          isBackupDisabled,
           isInUse: pods.some(({ machine, isLeaving }) => machine !== null && !isLeaving),
           pod: scheduledPodNames(pods)[0],
           error: findFinalBackupFailure(volume, metadata.uid),
@@ -134,7 +133,7 @@ export class FinalBackups {
 
   /**
    * Adds the finalizer to the claims that these deletions destroy. An agent can only confirm that there are none, and
-   * throws otherwise.
+   * throws otherwise. It also throws if the backups of such a claim are disabled.
    */
   async holdClaimsOf(deleted: readonly DeletedObject[]): Promise<void> {
     const allClaims = await this.claims().catch(async (error: unknown) => {
@@ -144,6 +143,15 @@ export class FinalBackups {
       return listed
     })
     const claims = claimsDeletedWith(deleted, allClaims)
+    const disabled = claimsDeletedWith(
+      deleted,
+      allClaims.filter(({ isBackupDisabled }) => isBackupDisabled),
+    )
+    if (disabled.length > 0) {
+      throw new Error(
+        `the annotation ${BACKUP_ANNOTATION}: none disables the backups of ${joinNames(disabled)}`,
+      )
+    }
     if (claims.length > 0) await this.hold(claims, true)
   }
 }

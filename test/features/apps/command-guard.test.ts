@@ -56,7 +56,7 @@ async function change(
           lacksManifest && sha256 !== sha256Hex(after) ? null : join(directory, sha256),
       } as never,
       log: () => undefined,
-      settings: () => ({ ...CLUSTER, maxNodes: 9, distribution: 'k3s', k3s, volumeBackupsMs: 3_600_000 }),
+      settings: () => ({ ...CLUSTER, maxNodes: 9, distribution: 'k3s', k3s }),
     },
     apps: {
       list: async () => [{ name: 'cafe', sha256: '', state: 'applied', reason: null, objects: null, strays }],

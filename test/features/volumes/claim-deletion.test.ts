@@ -72,7 +72,10 @@ beforeEach(() => {
   const { daemon } = lab()
   notes = []
   timeout = new AbortController()
-  daemon.planSettings = { index: 4, settings: { ...CLUSTER, maxNodes: 9, volumeBackupsMs: 3_600_000 } }
+  daemon.planSettings = {
+    index: 4,
+    settings: { ...CLUSTER, maxNodes: 9, distribution: 'k3s', volumeBackupsMs: 0 },
+  }
   daemon.localVolumes = () => ({ ok: true, volumes: [VOLUME], unsaved: [], notCopied: [] })
   daemon.orderVolume = () => ({
     ok: true,

@@ -44,8 +44,13 @@ describe('a claim', () => {
     ['needs a final backup if its driver would erase the volume', ofDriver('Delete'), [CLAIM]],
     ['needs no final backup if its driver retains the volume', ofDriver('Retain'), []],
     [
-      'needs no final backup if its backups are disabled',
+      'needs a final backup even if its backups are disabled',
       (cluster) => cluster.putClaim('till', NO_BACKUPS),
+      [CLAIM],
+    ],
+    [
+      'needs no final backup if it is already deleted and its backups are disabled',
+      (cluster) => cluster.putClaim('till', { ...DELETED, ...NO_BACKUPS }),
       [],
     ],
   ])('%s', async ([, prepare, claims]) => {
@@ -67,6 +72,16 @@ describe('a claim', () => {
       expect(await finalBackupsOn(cluster).claims()).toMatchObject([{ isDeleted: true, isInUse }])
     },
   )
+
+  it('whose backups are disabled stops only a deletion that affects it', async () => {
+    const cluster = idleServer()
+    cluster.putClaim('till', NO_BACKUPS)
+    const backups = finalBackupsOn(cluster)
+    const hold = (name: string) =>
+      backups.holdClaimsOf([{ kind: 'PersistentVolumeClaim', namespace: 'shop', name }])
+    await expect(hold('till')).rejects.toThrow('disables the backups of shop/till')
+    await expect(hold('other')).resolves.toBeUndefined()
+  })
 
   it('is held only if the deletion affects it', async () => {
     const cluster = idleServer()
@@ -151,8 +166,8 @@ describe('a held claim', () => {
     ['its volume is gone', 'is released', (c) => c.kubernetes.objects.delete('persistentvolumes/pvc-till')],
     ['its volume awaits recovery', 'is released', (c) => c.putRecord({ cluster: 'lost' })],
     [
-      'the cluster makes no backups',
-      'is released',
+      'the cluster makes no regular backups',
+      'is backed up',
       (c) => Object.assign(c.state.view, { backupIntervalMs: 0 }),
     ],
   ])('if %s, it %s', async ([, result, prepare]) => {

@@ -261,7 +261,7 @@ export class FakeDaemon implements DaemonView {
   /** The webhook's answer to a test event. */
   receiver: CommandAnswer = { ok: true, message: 'ntfy.sh answers with 200', hint: null, later: false }
 
-  localVolumes: FeatureHandlers['localVolumes'] = () => NO_VOLUMES
+  localVolumes: FeatureHandlers['localVolumes'] = () => ({ ok: true, volumes: [], unsaved: [] })
   volumeBackups: FeatureHandlers['volumeBackups'] = () => NO_VOLUMES
   deletedClaims: FeatureHandlers['deletedClaims'] = () => NO_VOLUMES
   setAsideCopies: FeatureHandlers['setAsideCopies'] = () => NO_VOLUMES

@@ -1,8 +1,9 @@
 /** Tests rule 33 from the CLI to the features' hooks. test/features/volumes/departure.test.ts covers the volumes. */
 import { once } from 'node:events'
 import { beforeEach, describe, expect, it, vi } from 'vitest'
+import { previewDeparture } from '../../../src/cli/framework/departure.ts'
 import type { NodeId } from '../../../src/core/base/ids.ts'
-import type { DepartingData } from '../../../src/core/membership/departure-data.ts'
+import type { DataOverrides, DepartingData } from '../../../src/core/membership/departure-data.ts'
 import { refusedAnswer } from '../../../src/core/plan/commands.ts'
 import type { Feature } from '../../../src/host/daemon/feature.ts'
 import { askAboutData } from '../../../src/host/departure/data-call.ts'
@@ -81,6 +82,24 @@ it.each(['--allow-unchecked', '--accept-data-loss'])(
     expect((await muster(`node remove rack-2 --yes ${flag}`)).code).toBe(0)
   },
 )
+
+it('a check that fails stops a factory reset even with --allow-unchecked, unless --accept-data-loss is given', async () => {
+  const { executed } = guardDepartures(lab().daemon, [ownerOf('unknown')])
+  const refused = await muster('node reset rack-2 --yes --allow-unchecked')
+  expect([refused.code, executed]).toEqual([1, []])
+  expect(refused.stderr).toMatch(/shop\/till is unknown.*--accept-data-loss/s)
+  expect((await muster('node reset rack-2 --yes --accept-data-loss')).code).toBe(0)
+})
+
+it('a factory reset needs --accept-data-loss if the daemon is too old to check the data', async () => {
+  const { daemon } = lab()
+  daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, kind: 'k3s' } }
+  const client = { checkDeparture: async () => ({ ok: true, message: '' }) } as never
+  const preview = (overrides: DataOverrides) =>
+    previewDeparture(client, daemon.current, 'erase', node(1), overrides)
+  await expect(preview({ allowUnchecked: true })).rejects.toThrow('cannot tell which data')
+  expect(await preview({ acceptDataLoss: true })).toHaveLength(1)
+})
 
 it('a removal stops if no machine reports on the data', async () => {
   const { calls, departures } = guardDepartures(lab().daemon, [])

@@ -15,7 +15,6 @@ import {
 import type { Context } from '../../../cli/framework/context.ts'
 import {
   ACCEPT_DATA_LOSS_HELP,
-  ALLOW_UNCHECKED_HELP,
   fetchDepartureWarnings,
   previewDeparture,
 } from '../../../cli/framework/departure.ts'
@@ -37,7 +36,7 @@ servers form a healthy majority. The machine then reboots, ERASES ITS DATA, and 
 and cloud-config are kept.
 
 First, muster backs up the machine's volumes, and hands the backups that it stores over to the servers that stay. If that
-is impossible, the command stops and names the data that would be lost.
+is impossible, or muster cannot check the data, the command stops unless you pass --accept-data-loss.
 
 Factory reset works with muster's own image and with Kairos. To reset an unreachable machine, select the reset entry in
 its boot menu.
@@ -54,7 +53,10 @@ export function addNodeReset(node: CliCommand, context: Context): void {
     )
     .argument('<node>', 'a machine name or ID prefix')
     .option('--accept-data-loss', ACCEPT_DATA_LOSS_HELP)
-    .option('--allow-unchecked', ALLOW_UNCHECKED_HELP)
+    .option(
+      '--allow-unchecked',
+      'continue even if a safety check cannot tell, except the check of the machine’s data',
+    )
     .option('--skip-drain', SKIP_DRAIN_HELP)
     .addHelpText('after', HELP)
     .action((nodeArg: string, options: CommandOptions) => reset(nodeArg, options, context))

@@ -1,6 +1,6 @@
 /**
  * Backs up the deleted claims that muster's finalizer holds, and then releases them. A deleted claim is kept until an
- * undamaged repository has a backup of its last write (rule 25 of docs/protocol.md).
+ * undamaged repository has a backup of its last write (rule 33 of docs/protocol.md).
  */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { awaitsFinalBackup, heldClaimHint } from '../core/claims.ts'

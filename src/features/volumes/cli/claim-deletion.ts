@@ -5,6 +5,7 @@ import { CliError } from '../../../cli/framework/errors.ts'
 import { pollDaemon, queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
+import { isKubernetes } from '../../../core/base/settings.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { CLAIM_ROUTES, VOLUME_ROUTES } from '../api.ts'
 import {
@@ -55,16 +56,14 @@ async function listClaims(
     )
   }
 
-  return volumes
-    .filter(({ isScheduled }) => isScheduled)
-    .map(({ claim }) => ({
-      claim,
-      parents: [
-        `PersistentVolumeClaim ${claim}`,
-        `Namespace ${claim.split('/')[0]}`,
-        ...owners.filter(({ namespace }) => claim.startsWith(`${namespace ?? 'default'}/`)).map(parentKey),
-      ],
-    }))
+  return volumes.map(({ claim }) => ({
+    claim,
+    parents: [
+      `PersistentVolumeClaim ${claim}`,
+      `Namespace ${claim.split('/')[0]}`,
+      ...owners.filter(({ namespace }) => claim.startsWith(`${namespace ?? 'default'}/`)).map(parentKey),
+    ],
+  }))
 }
 
 /** Returns the claims that these deletions destroy, and throws if one cannot be backed up. It changes nothing. */
@@ -73,8 +72,8 @@ export async function claimsToBackUp(
   options: Options,
   context: Context,
 ): Promise<string[]> {
+  if (!deleted.some(mayOwnClaims)) return []
   const client = context.connect(options)
-  if (!deleted.some(mayOwnClaims) || !(await client.settings()).settings.volumeBackupsMs) return []
 
   const allClaims = await listClaims(deleted, client, context).catch((error: unknown) => {
     if (options.skipVolumeBackup) return []
@@ -213,7 +212,7 @@ async function warnIfNotCopied(claims: readonly string[], options: Options, cont
 /** Throws while the final backup of a deleted claim may still need the bucket. */
 export async function requireFinalBackupsCopied(options: Options, context: Context): Promise<void> {
   const client = context.connect(options)
-  if (options.skipVolumeBackup || !(await client.settings()).settings.volumeBackupsMs) return
+  if (options.skipVolumeBackup || !isKubernetes((await client.settings()).settings.distribution)) return
 
   const refusal = (reason: string): CliError =>
     new CliError(

@@ -17,6 +17,8 @@ export const claimStateSchema = z.object({
   isDeleted: z.boolean(),
   /** True if a terminating claim is mounted by a pod that is not terminating. */
   isInUse: z.boolean(),
+  /** True if an annotation disables the claim's backups. */
+  isBackupDisabled: z.boolean().optional(),
   /** A pod that delays the final backup of a terminating claim, as "POD on MACHINE". */
   pod: z.string().optional(),
   /** Why the final backup of a terminating claim has failed. */
@@ -76,7 +78,8 @@ export function removedMachines(
  */
 export function awaitsFinalBackup(volume: LocalVolume, uid: string, view: ClusterView): boolean {
   const { policy, record, machine } = volume
-  if (!view.backupIntervalMs || policy.method === null) return false
+  // No command deletes such a claim without a flag. An operator annotates a held claim to give up its final backup.
+  if (policy.method === null) return false
   if (record?.order) return true
 
   const hasData = !awaitsRecovery(volume, view) && !view.removed.includes(machine)

@@ -1,5 +1,5 @@
 /**
- * Follows the last backup of a deleted claim until every off-site location has it (rule 25 of docs/protocol.md). The
+ * Follows the last backup of a deleted claim until every off-site location has it (rule 33 of docs/protocol.md). The
  * volume's record outlives the volume for as long as that backup depends on one server.
  */
 
