@@ -16,7 +16,13 @@ import { RELEASES } from './versions.ts'
 const CONFIG_MAPS = '/api/v1/namespaces/default/configmaps'
 /** The fake stands in for a release that must never be started. */
 const SKIPPING = await k3sRelease(null, 'v1.99.0+k3s1')
-const IMAGES = { v1: RELEASES.first, v2: RELEASES.minor, v3: SKIPPING, v4: RELEASES.minor, v5: RELEASES.first }
+const IMAGES = {
+  v1: RELEASES.first,
+  v2: RELEASES.minor,
+  v3: SKIPPING,
+  v4: RELEASES.minor,
+  v5: RELEASES.first,
+}
 type Image = keyof typeof IMAGES
 
 describe('an only server whose OS images contain k3s', () => {

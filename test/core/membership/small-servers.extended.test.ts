@@ -69,12 +69,9 @@ describe('a machine below the minimum for a server', () => {
     expect([isFirstServer(world), smallProblem(world)]).toEqual([false, undefined])
   })
 
-  test.each([0, 1, 2, 3])(
-    'also becomes an agent if machine %i runs the previous release',
-    async (old) => {
-      const core = (index: number) => (index === old ? coreOf('previous') : CURRENT_CORE)
-      const world = await running({ count: 4, claim: firstIs(SMALL), core })
-      expect(isFirstServer(world)).toBe(false)
-    },
-  )
+  test.each([0, 1, 2, 3])('also becomes an agent if machine %i runs the previous release', async (old) => {
+    const core = (index: number) => (index === old ? coreOf('previous') : CURRENT_CORE)
+    const world = await running({ count: 4, claim: firstIs(SMALL), core })
+    expect(isFirstServer(world)).toBe(false)
+  })
 })
