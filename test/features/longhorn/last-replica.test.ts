@@ -66,14 +66,18 @@ it.each([
   },
 )
 
-it.each(['remove rack-2', 'replace rack-2 rack-4', 'reset rack-2'])(
-  '`muster node %s` requires --allow-unchecked if Longhorn replicas cannot be checked because Kubernetes does not answer',
-  async (line) => {
+it.each([
+  ['remove rack-2', '--allow-unchecked'],
+  ['replace rack-2 rack-4', '--allow-unchecked'],
+  ['reset rack-2', '--accept-data-loss'],
+])(
+  '`muster node %s` requires %s if Longhorn replicas cannot be checked because Kubernetes does not answer',
+  async (line, flag) => {
     answers.longhorn = [true]
     const words = ['node', ...line.split(' '), '--yes', '--socket', lab().socket]
-    expect(await run(words)).toMatchObject({ code: 1, stderr: expect.stringContaining('--allow-unchecked') })
+    expect(await run(words)).toMatchObject({ code: 1, stderr: expect.stringContaining(flag) })
     expect(sent).toEqual([])
-    expect([(await run([...words, '--allow-unchecked'])).code, sent.length]).toEqual([0, 1])
+    expect([(await run([...words, flag])).code, sent.length]).toEqual([0, 1])
   },
 )
 
