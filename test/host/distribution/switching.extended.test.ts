@@ -18,7 +18,7 @@ async function switchFromK3s(systemctl: string) {
     ...reconcilerFor(null).owner,
     exitProblem: () => null,
   })
-  await service.start({ role: 'server', binary: '/opt/k3s', args: [], oneTimeArgs: [], environment: {} })
+  await service.start({ role: 'server', binary: tool, args: [], oneTimeArgs: [], environment: {} })
   putScript(tool, systemctl)
 
   const distribution = startDistribution({

@@ -10,7 +10,7 @@ import { putFile, useEmptyDirectory } from '../../directories.ts'
 const MAC = '52:54:00:00:00:07'
 const SECTORS = 8_192
 const IMAGE_ID = 'ab'.repeat(16)
-const SETTINGS = `set -f; MIB=1048576 PATIENCE=300 STICK=muster-image image_mib=2 image_id=${IMAGE_ID} efi_at=1048576 mark=1a2b3c4d card=${MAC} named=''`
+const SETTINGS = `set -f; MIB=1048576 PATIENCE=300 STICK=muster-image image_mib=2 image_id=${IMAGE_ID} efi_at=1048576 mark=1a2b3c4d card=${MAC} named=''; read_named() { :; }`
 const installer = readFileSync('config/installer/init.sh', 'utf8')
 const functions = installer
   .slice(installer.indexOf('find_stick() {'), installer.indexOf('# fetch WHERE'))
