@@ -135,6 +135,10 @@ describe('a server', () => {
       facts(null, ON_A, { claim: { volumeName: 'pvc-1', isDeleted: false } }),
     ],
     ['a job that has outlived its claim', facts(moving, ON_A, { claim: null, objects: new Map() })],
+    [
+      'a job whose claim has been recreated with another volume',
+      facts(moving, RECREATED_ON_C, { claim: { volumeName: 'pvc-2', isDeleted: false } }),
+    ],
     ['a deleted claim that only the disks remember', facts(null, null, { onDisk: deleted(ON_A) })],
     [
       'a terminating claim, while its newer volume is reserved',
@@ -153,6 +157,19 @@ describe('a server', () => {
       'a new volume during its backup',
       facts(withRecord(volumeOn('a'), { order: { kind: 'save' } }), null),
       { machine: 'a' },
+    ],
+    ['a new volume whose move has already begun', facts(moving, null), { machine: 'a' }],
+    [
+      'a recreated claim’s volume whose move has already begun',
+      facts(withRecord(volumeOn('c', 'pvc-2'), { order: { kind: 'move' } }), ON_A),
+      { machine: 'c', path: '/storage/pvc-2', former: [{ machine: 'a' }] },
+    ],
+    [
+      'a reused hand-written volume whose restore has already begun',
+      facts(withRecord(volumeOn('a', 'pvc-1', {}), { order: { kind: 'restore' } }), null, {
+        onDisk: deleted(ON_A),
+      }),
+      { machine: 'a', isDeleted: false },
     ],
     [
       'a move that an older muster made',

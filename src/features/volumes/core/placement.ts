@@ -213,16 +213,17 @@ export function nextPlacementAction(facts: ClaimFacts): PlacementAction | null {
 function observeVolume(facts: ClaimFacts): PlacementAction | null {
   const { volume, cluster } = facts
   if (volume === null || isForeign(volume, cluster)) return null
-  if (volume.record?.order && volume.record.order.kind !== 'save') return null
   // Such a volume is empty until its restore, which records the placement.
   if (facts.claim === null && isReservedByRollback(volume.object)) return null
 
   const newest = newestPlacement(facts)
+  const isPlaced = newest?.isDeleted === false && newest.object.metadata.name === volume.name
+  // A job can begin before a new volume has a placement, and the app keeps writing while a move copies its data.
+  const needsFirstPlacement = !isPlaced && facts.claim?.volumeName === volume.name
+  if (volume.record?.order && volume.record.order.kind !== 'save' && !needsFirstPlacement) return null
+
   const placement = placedOn(volume.machine, volume, facts)
-  const isUnchanged =
-    newest?.isDeleted === false &&
-    newest.object.metadata.name === volume.name &&
-    JSON.stringify(newest.object.spec) === JSON.stringify(placement.object.spec)
+  const isUnchanged = isPlaced && JSON.stringify(newest.object.spec) === JSON.stringify(placement.object.spec)
   return isUnchanged ? null : { kind: 'record', placement }
 }
 
