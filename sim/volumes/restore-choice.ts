@@ -30,13 +30,19 @@ export class RestoreChoice {
     const world = this.#world
     const { volume, now: began } = world
     const stored = [...world.repositories].map(([place, backups]) => ({ place, backups: [...backups] }))
+    const replacedBefore = world.hosts.filter(({ isReplaced }) => isReplaced).map(({ name }) => name)
     const isYoung = began - (world.installedAt.get(volume) ?? 0) < NEW_CLAIM_MS
     const isNewClaim = isYoung && (!this.established.has(volume) || this.hasLostHistory)
     return ({ backup, warnings }) => {
       const chosen = world.snapshots.find(({ id }) => id === backup?.id)
       world.require(19, chosen, 'a restore takes a backup that does not exist')
       if (chosen === undefined) return
-      const all = stored.flatMap(({ backups }) => backups)
+      // A move's snapshot on a replaced server is not in the cluster, and the status has never reported it.
+      const all = stored.flatMap(({ place, backups }) =>
+        replacedBefore.includes(place) || world.host(place)?.isReplaced
+          ? backups.filter(({ isForMove }) => !isForMove)
+          : backups,
+      )
       if (!passesOver(chosen, all)) return
       const wrong = `passes over the newest sound backup, and takes that of ${chosen.storedAt} ms`
       world.require(19, warnings.length > 0, `a restore silently ${wrong}`)

@@ -216,9 +216,10 @@ export class SimulatedServer {
       look: async ({ path }) => (host.directories.has(path) ? 'known' : 'missing'),
       save: async ({ path, method, about }, signal) => {
         const [startedAt, data] = [world.now, read(path, method.kind === 'stopped')]
+        const isForMove = world.record?.order?.kind === 'move'
         await this.#transfer(signal)
         const saved = { kind: 'consistent', bytes: data.bytes } as const
-        this.#uploaded = { ...about, ...saved, data, startedAt }
+        this.#uploaded = { ...about, ...saved, data, startedAt, isForMove }
         return { ...saved, pausedMs: 0, misfit: null }
       },
       async clear() {

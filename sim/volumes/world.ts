@@ -25,6 +25,8 @@ export interface StoredSnapshot extends Snapshot {
   readonly data: Data
   readonly startedAt: number
   readonly storedAt: number
+  /** True if a move made the snapshot to carry the data. muster never records it as the volume's newest backup. */
+  readonly isForMove?: boolean
 }
 
 /** A period in which the backups in some places cannot be listed. */
