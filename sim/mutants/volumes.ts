@@ -74,7 +74,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     faults: ['jump', 'reinstall'],
     file: `${CORE}/snapshots.ts`,
     from: 'weeksAfter(snapshot) >= RETAINED_WEEKS',
-    to: 'goodBackups.some(({ at }) => at - snapshot.at > RETAINED_WEEKS * WEEK_MS)',
+    to: 'snapshot.volume !== newestFirst(snapshots)[0]?.volume && goodBackups.some(({ at }) => at - snapshot.at > RETAINED_WEEKS * WEEK_MS)',
   },
   {
     name: 'volumes: a backup server deletes the PersistentVolume after losing the lease on its job',
@@ -241,7 +241,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     rule: 33,
     faults: ['replace', 'bucket'],
     file: `${CORE}/listing.ts`,
-    from: '!isAwaitingRestore && isNewestBackupLost(record, view)',
-    to: 'false',
+    from: ' || isNewestBackupLost(record, view)',
+    to: '',
   },
 ]

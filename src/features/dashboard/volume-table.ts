@@ -28,6 +28,7 @@ export function volumeTable(listing: VolumeListing | null, now: Date): Html {
     const { claim, machine, isScheduled, backup, problems } = volume
     const note = html`on ${machine}${isScheduled ? '' : '; scheduled backups are off'}
 ${problems.map(({ message }) => html`<p class="warn">${renderWithCode(message)}</p>`)}`
+    if (volume.isAwaitingRestore) return renderRow(claim, note, UNKNOWN, UNKNOWN)
     return renderRow(claim, note, backup === null ? NEVER : renderAge(backup.at), renderOffSiteCopy(volume))
   })
   const unmanagedRows = listing.unsaved.map(({ name, why: reason }) =>

@@ -149,6 +149,19 @@ describe('the dashboard', () => {
     expect(String(await renderDashboard(shown, NOW))).not.toMatch(/stock|shop\.example|s3:|5432/)
   })
 
+  it('shows the backups of a volume that awaits disaster recovery as unknown', async () => {
+    const listing = shopVolumes(NOW)
+    const waiting = listing.volumes.map((volume) => ({ ...volume, backup: null, isAwaitingRestore: true }))
+    const shown = {
+      status: shopStatus(),
+      health: null,
+      volumes: { ...listing, volumes: waiting },
+      history: [],
+    }
+    const text = words(String(await renderDashboard(shown, NOW, actionLinks(''))), 'volumes')
+    expect(text).toContain('shop/till on rack-1 unknown unknown')
+  })
+
   it('shows the state of apps and volumes as unknown if no health data is available', async () => {
     const text = String(
       await renderDashboard({ status: shopStatus(), health: null, history: [] }, NOW, actionLinks('')),

@@ -63,6 +63,11 @@ it('`volume list` flags backups that were taken without pausing the app, and nam
   )
 })
 
+it('`volume list` shows the backup of a volume that awaits disaster recovery as unknown', async () => {
+  till = { ...till, backup: null, places: [], isAwaitingRestore: true }
+  expect((await muster('volume list')).stdout).toMatch(/shop\/till +rack-2 +unknown\n/)
+})
+
 it('`volume restore` shows a backup’s age in the confirmation prompt, and restores exactly that backup if the user confirms', async () => {
   expect((await muster('volume restore shop/till', 'n\n')).stderr).toMatch(
     /^The backup is \d+ days old.*\nThe backup is a live copy/,

@@ -97,9 +97,9 @@ describe('the list of volumes', () => {
       { backup: null, places: [] },
     ],
     [
-      'shows the backup that disaster recovery looks for',
-      till('d', { ...savedOn('x', NEWEST), cluster: 'lost' }),
-      { backup: { at: NEWEST } },
+      'hides the lost cluster’s backup, which disaster recovery has not found yet',
+      till('d', { ...savedOn('b', NEWEST), cluster: 'lost' }),
+      { backup: null, isAwaitingRestore: true },
     ],
     ['shows no protection for a new volume', { ...till('d'), record: null }, { backup: null, offSite: null }],
     ['shows no protection before the first backup', till('d'), { backup: null, offSite: null }],

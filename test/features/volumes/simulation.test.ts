@@ -32,6 +32,14 @@ it('the simulated app writes only to its newest data while the datastore goes ba
   expect(scenario.events).toContain('volume.rebound')
 })
 
+it('the simulated app keeps its newest data if the datastore goes back during the move of a new volume', async () => {
+  expect(await new RewindScenario(154).run()).toBeNull()
+})
+
+it('a simulated restore need not mention the snapshots that a move has left on a replaced server', async () => {
+  expect(await new Scenario(1, ['delete', 'replace']).run()).toBeNull()
+})
+
 it.each(volumeMutants.map((mutant) => [mutant.name, mutant] as const))(
   'the patch for the mutation test named "%s" matches exactly one place in the source code',
   (_, { file, from }) => {

@@ -131,6 +131,9 @@ function copyLines(
   ]
 }
 
+const backupText = (backup: ListedVolume['backup'], now: number): string =>
+  backup === null ? 'none' : agoText(now - backup.at)
+
 /** Formats the age of the off-site backup. The text is empty if an older daemon does not report that backup. */
 function offSiteText(offSite: ListedVolume['offSite'], now: number): string {
   if (offSite) return agoText(now - offSite.at)
@@ -143,6 +146,7 @@ function volumeLines({ volumes, unsaved, notCopied = [] }: VolumeListing, now: n
     machine,
     isAlive,
     isScheduled,
+    isAwaitingRestore,
     backup,
     places: locations,
     offSite,
@@ -151,7 +155,7 @@ function volumeLines({ volumes, unsaved, notCopied = [] }: VolumeListing, now: n
     claim,
     isAlive ? machine : `${machine} (unreachable)`,
     backup === null ? '' : sizeText(backup.bytes),
-    `${backup === null ? 'none' : agoText(now - backup.at)}${isScheduled ? '' : ', switched off'}`,
+    `${isAwaitingRestore ? 'unknown' : backupText(backup, now)}${isScheduled ? '' : ', switched off'}`,
     backup === null ? '' : COPY_KIND_TEXT[backup.kind],
     locations.join(', '),
     offSiteText(offSite, now),

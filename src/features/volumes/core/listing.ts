@@ -43,7 +43,7 @@ const listedSchema = z.object({
   otherServer: z.string().nullish(),
   /** The volume's newest usable off-site backup that is stored together with its app's Kubernetes objects, or null. */
   offSite: z.object({ place: z.string(), at: z.number() }).nullish(),
-  /** True after disaster recovery, until the volume's data has been restored. */
+  /** True after disaster recovery, until the volume's data has been restored. Its backups are unknown until then. */
   isAwaitingRestore: z.boolean().optional(),
   /** The error of the volume's last automatic restore. Null while that restore is running or waiting for a machine. */
   restoreError: reasonSchema.nullish(),
@@ -132,8 +132,7 @@ export function toListedVolume(volume: LocalVolume, view: ClusterView): ListedVo
     isAlive: isAlive(view, machine),
     path,
     isScheduled: policy.method !== null && Boolean(view.backupIntervalMs),
-    backup:
-      record === null || (!isAwaitingRestore && isNewestBackupLost(record, view)) ? null : record.backup,
+    backup: record === null || isAwaitingRestore || isNewestBackupLost(record, view) ? null : record.backup,
     places: isAwaitingRestore ? [] : placesWithNewestBackup(record, view),
     damage: findDamage(record),
     otherServer: findOtherBackupServer(volume, view),
