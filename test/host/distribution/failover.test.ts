@@ -293,6 +293,21 @@ describe('the failover of an unreachable machine’s workloads', () => {
     expect(await patchOf('False')).toBeUndefined()
   })
 
+  const SCHEDULED = [{ type: 'PodScheduled', status: 'True' }]
+  const STARTING = [...SCHEDULED, { type: 'Ready', status: 'False' }]
+  const ANY_TAINT = [{ operator: 'Exists', effect: 'NoSchedule' }]
+  it.each([
+    ['leaves a replacement pod alone that sets nodeName', [], [], []],
+    ['leaves a replacement pod alone that tolerates the failover taint', SCHEDULED, ANY_TAINT, []],
+    ['replaces a pod that was scheduled just before the Node was tainted', SCHEDULED, [], ['DELETE pod']],
+    ['replaces a pod that tolerates the taint, but was there before', STARTING, ANY_TAINT, ['DELETE pod']],
+  ])('%s', async (_, conditions, tolerations, changes) => {
+    const pod = { ...podOf('ReplicaSet'), spec: { nodeName: 'rack-1', tolerations }, status: { conditions } }
+    const api = kubernetes({ ...serving(pod, {}), 'rack-1': TAINTED, ...leased('7') })
+    await markAsFailed(api, machine, true, noVolumes)
+    expect(api.changes).toEqual(changes)
+  })
+
   const STEPS = ['DELETE pod', 'PATCH pod/status', 'PATCH rack-1', 'PATCH web']
   it.each(STEPS)(
     'completes its other Kubernetes API requests before failing if an admission webhook rejects one request ("%s")',

@@ -23,7 +23,7 @@ import {
 } from '../kubernetes/schemas.ts'
 import { disableEndpoints, lastServingPodsOn, readEndpointSlices } from './endpoints.ts'
 import { hasHeartbeatSinceTaint, taintAsLost } from './lost-taint.ts'
-import { mayMovePod, mayMoveWithClaims, UNREACHABLE_TAINT } from './movable-pods.ts'
+import { isPinnedReplacement, mayMovePod, mayMoveWithClaims, UNREACHABLE_TAINT } from './movable-pods.ts'
 import { replacePod } from './released-pods.ts'
 
 const LOST_MESSAGE = 'muster: most servers reach neither the daemon nor the kubelet of this machine.'
@@ -63,10 +63,11 @@ async function failOverPods(
 ): Promise<void> {
   const { name } = node.metadata
   const hasKubernetesNoticed = node.spec.taints.some(({ key }) => key === UNREACHABLE_TAINT)
-  const [pods, slices] = await Promise.all([
+  const [listedPods, slices] = await Promise.all([
     listPods(api, { fieldSelector: `spec.nodeName=${name}` }),
     readEndpointSlices(api),
   ])
+  const pods = listedPods.filter((pod) => !isPinnedReplacement(pod))
 
   const lastServingPods = lastServingPodsOn(name, slices)
   const isLastServing = ({ metadata }: Pod): boolean => lastServingPods.has(metadata.uid)

@@ -2,7 +2,8 @@
  * Decides which pods of a failed machine can be replaced immediately. The machine may only be partitioned and still run
  * its pods, so pods that have data or must not run twice are left to Kubernetes and the operator.
  */
-import type { Pod } from '../kubernetes/schemas.ts'
+import { LOST_NODE_TAINT } from '../../../core/kubernetes/tolerations.ts'
+import { findCondition, type Pod } from '../kubernetes/schemas.ts'
 
 export const UNREACHABLE_TAINT = 'node.kubernetes.io/unreachable'
 
@@ -34,6 +35,21 @@ export const mayMoveWithClaims = (pod: Pod): boolean =>
     ...pod.spec,
     volumes: pod.spec.volumes.filter((volume) => !volume.persistentVolumeClaim),
   })
+
+/**
+ * Whether the pod came to a failed machine in a way that the Node's taint cannot prevent: it sets `nodeName`, or it
+ * tolerates the taint. Its own replacement would come back too, and each deletion would leave a Terminating pod behind.
+ */
+export function isPinnedReplacement({ spec, status }: Pod): boolean {
+  // The kubelet adds the Ready condition when it first sees a pod, so this pod was there before the failure.
+  if (findCondition(status.conditions, 'Ready') !== undefined) return false
+
+  const bypassedScheduler = findCondition(status.conditions, 'PodScheduled') === undefined
+  const toleratesTaint = spec.tolerations.some(
+    ({ key, effect }) => ['', LOST_NODE_TAINT].includes(key) && ['', 'NoSchedule'].includes(effect),
+  )
+  return bypassedScheduler || toleratesTaint
+}
 
 export const mayRunElsewhere = (spec: Pod['spec']): boolean =>
   spec.volumes.every((volume) => Object.keys(volume).every((field) => STATELESS_VOLUME_FIELDS.has(field))) &&
