@@ -9,18 +9,18 @@ muster:
   # Any agent may replace a lost server.
   promote: any
   distribution:
-    version: v1.36.5+k3s1
+    version: v1.36.6+k3s1
     download:
       # These checksums are placeholders. Copy the real values from the release's sha256sum-*.txt.
       amd64:
-        url: https://github.com/k3s-io/k3s/releases/download/v1.36.5%2Bk3s1/k3s
+        url: https://github.com/k3s-io/k3s/releases/download/v1.36.6%2Bk3s1/k3s
         checksum: 9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08
       arm64:
-        url: https://github.com/k3s-io/k3s/releases/download/v1.36.5%2Bk3s1/k3s-arm64
+        url: https://github.com/k3s-io/k3s/releases/download/v1.36.6%2Bk3s1/k3s-arm64
         checksum: 60303ae22b998861bce3b28f33eec1be758a213c86c93c076dbe9f558c11c752
     # Container images for machines that cannot reach a registry.
     images:
-      - url: https://github.com/k3s-io/k3s/releases/download/v1.36.5%2Bk3s1/k3s-airgap-images-amd64.tar.zst
+      - url: https://github.com/k3s-io/k3s/releases/download/v1.36.6%2Bk3s1/k3s-airgap-images-amd64.tar.zst
         checksum: fd61a03af4f77d870fc21e05e7e80678095c92d808cfb3b5c279ee04c74aca13
     args: ["--disable=traefik", "--cluster-cidr=10.52.0.0/16", "--service-cidr=10.53.0.0/16"]
     agent:

@@ -39,7 +39,7 @@ A downgrade requires --allow-downgrade. Downgrades to an older minor version are
 Examples:
   muster ${kind} upgrade ./${kind}
   muster ${kind} upgrade ./${kind} ./${kind}-arm64
-  muster ${kind} upgrade ${kind === 'k3s' ? 'v1.36.5+k3s1' : 'v1.36.3+k0s.0'}`
+  muster ${kind} upgrade ${kind === 'k3s' ? 'v1.36.6+k3s1' : 'v1.36.3+k0s.0'}`
 
 const addGroup = (kind: KubernetesKind) => (program: CliCommand, context: Context) => {
   const group = program

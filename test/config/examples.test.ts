@@ -51,7 +51,7 @@ const EXPECTED: Readonly<Record<string, unknown>> = {
         admission: 'approve',
         promote: 'any',
         k3s: {
-          version: 'v1.36.5+k3s1',
+          version: 'v1.36.6+k3s1',
           artefacts: [{ arch: 'amd64' }, { arch: 'arm64' }],
           images: [{ name: 'k3s-airgap-images-amd64.tar.zst' }],
           registry: true,

@@ -36,9 +36,11 @@ it.each([
   expect(read({ [name]: value }).refused).toEqual([name])
 })
 
-it('the default k3s release of muster 0.6.0 keeps its built-in checksums, also with a mirror', () => {
+it('the default k3s releases of earlier muster releases keep their built-in checksums, also with a mirror', () => {
   const source = read({ MUSTER_K3S_MIRROR: 'https://mirror.example' })
   expect(pinnedChecksum(source, 'v1.36.3+k3s1', 'amd64')).toMatch(/^2f98a9f8/)
   expect(pinnedChecksum(source, 'v1.36.3+k3s1', 'arm64')).toMatch(/^c9a20910/)
+  expect(pinnedChecksum(source, 'v1.36.5+k3s1', 'amd64')).toMatch(/^d73847bc/)
+  expect(pinnedChecksum(source, 'v1.36.5+k3s1', 'arm64')).toMatch(/^135e34cb/)
   expect(pinnedChecksum(source, 'v1.36.4+k3s1', 'amd64')).toBeNull()
 })

@@ -33,7 +33,7 @@ Write lists and maps as YAML, such as '[a, b]'. Other values are used literally.
 config add distribution.args --disable=traefik\`.
 
 Examples:
-  muster config set distribution.version v1.36.5+k3s1
+  muster config set distribution.version v1.36.6+k3s1
   muster config set servers 5 replace_after 30m
   muster config set distribution.env.GOGC 50`
 

@@ -18,10 +18,10 @@ type Checksums = Readonly<Partial<Record<ReleaseArchitecture, string>>>
 export const OFFICIAL_K3S: ReleaseSource = {
   address: 'https://github.com/k3s-io/k3s/releases/download',
   tested: {
-    version: 'v1.36.5+k3s1',
+    version: 'v1.36.6+k3s1',
     sha256: {
-      amd64: 'd73847bcd3c5fccef0115b372e2f9a91f3032dc84bbf71518a4617565294d313',
-      arm64: '135e34cb9e8a1cfae3cb55577789e93501efe7edc080a8b2630458a85b07721e',
+      amd64: '66ceb8e67edfa547195135d74783bfadc2ecc04a91059e90ae5f70a3dbc98c15',
+      arm64: '49dcecdb4f64f5e92bdc52d204d407fb39729e492f09074488125ee58b6f2895',
     },
   },
 }
@@ -31,6 +31,10 @@ const FORMER_DEFAULTS: Readonly<Record<string, Checksums>> = {
   'v1.36.3+k3s1': {
     amd64: '2f98a9f8fe5782479ee2d54e70a1b10a7f6fd4cae8d38ed3098452dc6eed76b5',
     arm64: 'c9a209103f480f163b7c6a56f00862b4481927b284dc29a3716bb70d886691a8',
+  },
+  'v1.36.5+k3s1': {
+    amd64: 'd73847bcd3c5fccef0115b372e2f9a91f3032dc84bbf71518a4617565294d313',
+    arm64: '135e34cb9e8a1cfae3cb55577789e93501efe7edc080a8b2630458a85b07721e',
   },
 }
 

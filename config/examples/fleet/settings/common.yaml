@@ -2,4 +2,4 @@
 muster:
   replace_after: 30m
   distribution:
-    version: v1.36.5+k3s1
+    version: v1.36.6+k3s1
