@@ -1,4 +1,6 @@
 /** Reads the entries of `muster.distribution.manifests` that are Helm charts. */
+import type { KubernetesKind } from '../../core/base/settings.ts'
+import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import {
   CHART_ARCHIVE,
   CHARTS_NEED_K3S,
@@ -16,6 +18,12 @@ type ChartEntry = Readonly<
   Partial<Record<(typeof CHART_KEYS)[number] | 'file' | 'url' | 'checksum', string | undefined>>
 >
 
+/** The cluster settings that decide how a chart is installed. */
+export interface ChartCluster {
+  readonly kind: KubernetesKind
+  readonly flannel?: KubernetesSettings['flannel']
+}
+
 export const isChartEntry = (entry: ChartEntry): boolean =>
   CHART_KEYS.some((key) => entry[key] !== undefined) || CHART_ARCHIVE.test(entry.file ?? entry.url ?? '')
 
@@ -27,7 +35,7 @@ export function readChartEntry(
   name: string,
   { chart = '', repo, version = '', namespace = 'default', values, checksum }: ChartEntry,
   archive: Uint8Array | ChartDownload | null,
-  kind: 'k3s' | 'k0s',
+  { kind, flannel }: ChartCluster,
 ): string | ManifestIssue {
   if (kind === 'k0s') return CHARTS_NEED_K3S
   if (/^traefik(-crd)?$/.test(name)) {
@@ -59,7 +67,8 @@ export function readChartEntry(
   // k3s' Helm job replaces %{KUBERNETES_API}% with the address of the Kubernetes API.
   const servedUrl = download && `https://%{KUBERNETES_API}%/${STATIC_CHARTS}/${download.sha256}.tgz`
   const source = bytes ?? { chart: servedUrl ?? chart, repo, version }
-  const chartInput = { source, download, values: values === undefined ? [] : [values] }
+  const valuesFiles = values === undefined ? [] : [values]
+  const chartInput = { source, download, values: valuesFiles, bootstrap: flannel === 'none' }
   return chartError(chartInput) ?? chartManifest(name, namespace, chartInput)
 }
 

@@ -49,7 +49,7 @@ export function readK0sSettings(
     version: distribution.version ?? null,
     artefacts: readArtefacts(inputs, (arch) => `k0s-${distribution.version ?? ''}-${arch}`),
     images: readImageArchives(inputs),
-    ...readManifests(inputs, 'k0s'),
+    ...readManifests(inputs, { kind: 'k0s' }),
     server: { ...mergeRoleArguments(distribution), replaceArgs: false, replaceEnv: false },
     agent: { ...mergeRoleArguments(distribution.agent ?? {}), replaceArgs: false, replaceEnv: false },
     rules: readNodeRules(inputs),

@@ -49,6 +49,7 @@ export function readK3sSettings(
   const { muster, kairos, errors } = inputs
   const distribution = muster.values.distribution ?? {}
   const fromKairos = kairos.draft.k3s
+  const flannel = distribution.flannel ?? fromKairos.flannel ?? DISTRIBUTION_DEFAULTS.flannel
   const errorCountBefore = errors.length
 
   const settings: KubernetesSettings = {
@@ -56,10 +57,10 @@ export function readK3sSettings(
     version: distribution.version ?? null,
     artefacts: readArtefacts(inputs, (arch) => K3S_FILES[arch]),
     images: readImageArchives(inputs),
-    ...readManifests(inputs, 'k3s'),
+    ...readManifests(inputs, { kind: 'k3s', flannel }),
     server: mergeRoleArguments(distribution, fromKairos.server),
     agent: mergeRoleArguments(distribution.agent ?? {}, fromKairos.agent),
-    flannel: distribution.flannel ?? fromKairos.flannel ?? DISTRIBUTION_DEFAULTS.flannel,
+    flannel,
     registry: distribution.registry ?? fromKairos.registry ?? false,
     external:
       distribution.external_db !== undefined ||

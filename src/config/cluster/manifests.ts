@@ -20,7 +20,7 @@ import type { MergedConfig, SectionInputs } from '../merging/merged-config.ts'
 import { fileNameFromUrl, readChecksum } from '../reading/checksums.ts'
 import { readLimitedFile, resolveRelativeToFile } from '../reading/config-files.ts'
 import { decryptedSoFar, decryptIfEncrypted } from '../reading/decrypting.ts'
-import { isChartEntry, readChartEntry } from './charts.ts'
+import { type ChartCluster, isChartEntry, readChartEntry } from './charts.ts'
 
 const MANIFEST_NAME_LENGTH_MAX = 40
 
@@ -53,7 +53,7 @@ interface NamedEntry extends Entry {
 }
 
 /** Reads the manifest list. An empty list yields no `manifests` key, because older releases reject that key. */
-export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { manifests?: Manifests } {
+export function readManifests(inputs: KubernetesInputs, cluster: ChartCluster): { manifests?: Manifests } {
   const { muster, errors } = inputs
   const items = muster.values.distribution?.manifests ?? []
   const manifests = items.flatMap((item, index) => {
@@ -61,7 +61,7 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
     const checksumLocation = muster.locationOf(`distribution.manifests.${index}.checksum`)
     const entry = nameEntry({ item, location, checksumLocation }, errors)
     if (entry === null) return []
-    return readEntry(entry, inputs, kind) ?? []
+    return readEntry(entry, inputs, cluster) ?? []
   })
 
   const duplicate = manifests.find(({ name }, index) =>
@@ -113,14 +113,14 @@ function sourceName({ item }: Entry): string | undefined {
   return path === undefined ? undefined : basename(path)
 }
 
-function readEntry(entry: NamedEntry, inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): Manifest | null {
+function readEntry(entry: NamedEntry, inputs: KubernetesInputs, cluster: ChartCluster): Manifest | null {
   const { item } = entry
   const isDownload = item.file === undefined && item.chart === undefined && item.content === undefined
-  if (isDownload) return readDownload(entry, inputs, kind)
-  return isChartEntry(item) ? readChart(entry, null, inputs, kind) : readLocalManifest(entry, inputs)
+  if (isDownload) return readDownload(entry, inputs, cluster)
+  return isChartEntry(item) ? readChart(entry, null, inputs, cluster) : readLocalManifest(entry, inputs)
 }
 
-function readDownload(entry: NamedEntry, inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): Manifest | null {
+function readDownload(entry: NamedEntry, inputs: KubernetesInputs, cluster: ChartCluster): Manifest | null {
   const { item, location, name } = entry
   const { url, checksum } = item
   if (checksum === undefined) {
@@ -133,14 +133,14 @@ function readDownload(entry: NamedEntry, inputs: KubernetesInputs, kind: 'k3s' |
 
   if (!isChartEntry(item)) return { name, url: url ?? null, sha256 }
   const download = url === undefined ? null : { url, sha256 }
-  return readChart(entry, download, inputs, kind)
+  return readChart(entry, download, inputs, cluster)
 }
 
 function readChart(
   { item, location, name }: NamedEntry,
   download: ChartDownload | null,
   inputs: KubernetesInputs,
-  kind: 'k3s' | 'k0s',
+  cluster: ChartCluster,
 ): Manifest | null {
   const valuesText = item.values ?? ''
   const plaintext = decrypt(
@@ -159,7 +159,7 @@ function readChart(
   if (archive !== undefined) {
     recordAdvice(exposedFilesWarnings(extraValuesFiles(archive.bytes)), location, inputs)
   }
-  const text = readChartEntry(name, { ...item, values }, archive?.bytes ?? download, kind)
+  const text = readChartEntry(name, { ...item, values }, archive?.bytes ?? download, cluster)
   if (typeof text !== 'string') return recordError(inputs.bootstrapErrors, location, text.message, text.hint)
 
   const sha256 = sha256Hex(text)

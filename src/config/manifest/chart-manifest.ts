@@ -47,6 +47,11 @@ export interface Chart {
   readonly values: readonly string[]
   /** How long Helm waits for a hook, as a Go duration. */
   readonly timeout?: string | undefined
+  /**
+   * Whether k3s runs Helm on a server's own network, even while its Node is not ready. A cluster without flannel needs
+   * this, because no ordinary pod starts until a chart has installed the network plugin.
+   */
+  readonly bootstrap?: boolean | undefined
 }
 
 export const isGzip = (bytes: Uint8Array): boolean => bytes[0] === 0x1f && bytes[1] === 0x8b
@@ -87,7 +92,7 @@ export function chartError({ source, values }: Chart, mayPullInCluster = true): 
 export function chartManifest(
   name: string,
   namespace: string,
-  { source, download, values, timeout }: Chart,
+  { source, download, values, timeout, bootstrap }: Chart,
   attempt = '',
 ): string {
   const chart =
@@ -126,6 +131,7 @@ export function chartManifest(
         forceConflicts: true,
         valuesSecrets: [{ name: secretName, keys: Object.keys(data) }],
         timeout,
+        bootstrap: bootstrap || undefined,
         ...chart,
       },
     },
@@ -143,6 +149,7 @@ const wrapperSchema = z.tuple([
     spec: z.object({
       targetNamespace: z.string(),
       timeout: z.string().optional(),
+      bootstrap: z.boolean().optional(),
       chartContent: z.string().optional(),
       chart: z.string().default(''),
       repo: z.string().optional(),
@@ -158,11 +165,12 @@ export function chartOfManifest(name: string, text: string): (Chart & { readonly
 
   try {
     const [{ data }, { metadata, spec }] = wrapperSchema.parse(parseManifestValues(text))
-    const { targetNamespace: namespace, timeout, chartContent, ...reference } = spec
+    const { targetNamespace: namespace, timeout, bootstrap, chartContent, ...reference } = spec
     const download = metadata.annotations[CHART_DOWNLOAD_ANNOTATION]
     const chart = {
       namespace,
       timeout,
+      bootstrap,
       source: chartContent === undefined ? reference : Buffer.from(chartContent, 'base64'),
       download: download
         ? z.object({ url: z.string(), sha256: z.string() }).parse(JSON.parse(download))

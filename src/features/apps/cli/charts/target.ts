@@ -47,14 +47,16 @@ export async function chartTarget(
   context: Context,
 ): Promise<AppTarget> {
   const client = context.connect(options)
-  if ((await client.settings()).settings.distribution === 'k0s') {
+  const { settings } = await client.settings()
+  if (settings.distribution === 'k0s') {
     throw new CliError('MUSTER_E_REFUSED', CHARTS_NEED_K3S.message, CHARTS_NEED_K3S.hint)
   }
 
   const release = await fetchInstallableRelease({ name, namespace: options.namespace }, client)
   const timeoutMs = parseDuration(options.timeout)
   const timeout = timeoutMs > HELM_TIMEOUT_MS ? `${timeoutMs}ms` : loadedChart.timeout
-  const chart = { ...loadedChart, values: await loadChartValues(loadedChart, release), timeout }
+  const values = await loadChartValues(loadedChart, release)
+  const chart = { ...loadedChart, values, timeout, bootstrap: settings.k3s?.flannel === 'none' }
   const needsRetry = installedApp?.state === 'refused' || listStrays(installedApp, 'deleted').length > 0
   const text = chartManifest(
     name,
