@@ -95,6 +95,7 @@ export interface TestWorld {
   shortApps: readonly string[] | null | 'silent'
   startingApps: readonly string[]
   rebuilding: readonly string[]
+  emptyBudgets: readonly string[]
   actor(index: number): Actor
   dispatch(actor: Actor, event: Event): void
   /** Delivers a message to a node. The sender need not exist. */
@@ -195,6 +196,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
                         short: world.shortApps,
                         starting: world.startingApps,
                         rebuilding: world.rebuilding,
+                        emptyBudgets: world.emptyBudgets,
                       },
                     },
             })
@@ -243,6 +245,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
     shortApps: [],
     startingApps: [],
     rebuilding: [],
+    emptyBudgets: [],
     actor: (index) => {
       const actor = actors[index]
       if (actor === undefined) throw new RangeError(`there is no actor ${index}`)

@@ -203,15 +203,15 @@ function abandonOverdue(
   kind: RolloutKind,
   wait: AppsWait,
   apps: readonly string[],
-  { short: degradedApps }: DegradedApps,
+  { short: degradedApps, emptyBudgets = [] }: DegradedApps,
 ): void {
   const isExcusedListLost = wait.excused === null
   // In a rollback, the bad image may be what degraded the apps.
   const isRollback = kind === 'image' && planOf(step.state)?.os?.isBack === true
   if (isExcusedListLost || isRollback) wait.excused = degradedApps
 
-  const excusedApps = apps.filter((app) => isExcused(wait, app))
-  abandonApps(step, wait, excusedApps)
+  const overdueApps = apps.filter((app) => isExcused(wait, app) || emptyBudgets.includes(app))
+  abandonApps(step, wait, overdueApps)
 }
 
 /** Whether the last answer still stands, although the Kubernetes API has not answered this query. */

@@ -11,6 +11,8 @@ export interface DegradedApps {
    * hours. An operator can skip the wait by pausing and resuming the rollout between two machines.
    */
   readonly rebuilding: readonly string[]
+  /** The PodDisruptionBudgets in `short` that have no pods. The wait has a time limit, because none may ever return. */
+  readonly emptyBudgets?: readonly string[]
 }
 
 /** The leader's record of which apps one rollout is waiting for. */

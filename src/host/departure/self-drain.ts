@@ -178,7 +178,7 @@ export class SelfDrain {
       abortController.abort(new Error('Kubernetes is not ready on it'))
     }
 
-    // The drain's own limits apply to each pod. This one also ends a drain whose pods keep returning to the machine.
+    // The drain's own limits apply to each pod. This one bounds the whole drain, because the command waits for it.
     const limitMs =
       Math.max(APPS_OVERDUE_AFTER_MS, drainTimeoutMs) + Math.max(drainTimeoutMs, UNREADY_TIMEOUT_MS)
     if (now - begunAt >= limitMs) {

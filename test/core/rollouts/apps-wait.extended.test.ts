@@ -47,6 +47,15 @@ describe('a rollout', () => {
     reconcileUntil(world, isDone(world))
   })
 
+  test('stops waiting after five minutes for a PodDisruptionBudget whose pods are gone', async () => {
+    const world = await rolling()
+    world.shortApps = world.emptyBudgets = ['default/nightly']
+    workFor(world, 240_000)
+    expect(rolloutIn(world)?.moved).toHaveLength(1)
+    workFor(world, 120_000)
+    expect(rolloutIn(world)?.state).toBe('done')
+  })
+
   test('does not wait for an app that already lacked replicas before the rollout began', async () => {
     const world = await rolling(['default/broken'])
     const startedAt = world.now

@@ -60,6 +60,7 @@ it('a rollout waits for a degraded Longhorn volume that is in use, but not for a
     short: ['the volume shop/till', 'the volume shop/till on rack-2'],
     starting: [],
     rebuilding: ['the volume shop/till (rebuilding on rack-3)'],
+    emptyBudgets: [],
   })
   for (const objects of [
     {},
@@ -70,6 +71,7 @@ it('a rollout waits for a degraded Longhorn volume that is in use, but not for a
       short: [],
       starting: [],
       rebuilding: [],
+      emptyBudgets: [],
     })
 })
 

@@ -1,26 +1,13 @@
 /** Finds the apps that are missing ready replicas. A rollout waits for them (core/rollouts/apps-wait.ts). */
 
-import * as z from 'zod'
 import type { DegradedApps } from '../../../core/rollouts/state.ts'
 import { degradedWorkloads } from '../../../core/status/apps/disruption.ts'
-import { fullName, WorkloadIndex } from '../../../core/status/apps/workloads.ts'
+import { WorkloadIndex } from '../../../core/status/apps/workloads.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
-import { type ApiRequester, listObjects } from '../../distribution/kubernetes/objects.ts'
+import type { ApiRequester } from '../../distribution/kubernetes/objects.ts'
 import type { ReadReplicatedVolumes } from '../../distribution/kubernetes/replicated-volumes.ts'
-import { metadataSchema, section } from '../../distribution/kubernetes/schemas.ts'
 import { readWorkloads } from './read-workloads.ts'
-
-const countSchema = z.number().default(0)
-const budgetSchema = z.object({
-  metadata: metadataSchema,
-  status: section({ currentHealthy: countSchema, desiredHealthy: countSchema, expectedPods: countSchema }),
-})
-
-/** Lists PodDisruptionBudgets that lack healthy pods. This covers operator-managed pods, which have no Deployment. */
-const listUnmetBudgets = async (api: ApiRequester): Promise<string[]> =>
-  (await listObjects(api, '/apis/policy/v1/poddisruptionbudgets', budgetSchema))
-    .filter(({ status }) => status.currentHealthy < Math.max(status.desiredHealthy, status.expectedPods))
-    .map(({ metadata }) => fullName(metadata))
+import { listUnmetBudgets } from './unmet-budgets.ts'
 
 export async function findUnderReplicatedApps(
   api: ApiRequester,
@@ -45,8 +32,11 @@ export async function findUnderReplicatedApps(
   )
 
   return {
-    short: [...new Set([...apps.short, ...budgets, ...degradedNames])],
+    short: [...new Set([...apps.short, ...budgets.map(({ name }) => name), ...degradedNames])],
     starting: apps.starting,
     rebuilding,
+    emptyBudgets: budgets
+      .filter(({ name, isEmpty }) => isEmpty && !apps.short.includes(name))
+      .map(({ name }) => name),
   }
 }

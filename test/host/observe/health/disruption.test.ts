@@ -49,18 +49,46 @@ describe('between two machines, a rollout', () => {
     expect(found.starting).toEqual(['shop/slow'])
   })
 
-  it('waits for an app whose PodDisruptionBudget reports too few healthy pods', async () => {
-    const budget = (name: string, currentHealthy: number, expectedPods: number) => ({
-      metadata: named(name),
-      status: { desiredHealthy: 1, currentHealthy, expectedPods },
-    })
-    const poddisruptionbudgets = [
-      budget('whole', 2, 2),
-      budget('primary', 1, 1),
-      budget('catching-up', 1, 2),
-      budget('evicted', 0, 0),
-    ]
-    expect((await lacking({ poddisruptionbudgets })).short).toEqual(['shop/catching-up', 'shop/evicted'])
+  const budget = (currentHealthy: number, expectedPods: number, spec: object = {}) => ({
+    metadata: named('db'),
+    spec: { minAvailable: 1, selector: { matchLabels: { app: 'db' } }, ...spec },
+    status: { desiredHealthy: 1, currentHealthy, expectedPods },
+  })
+  const READY = pod('db', 'rack-1', { kind: 'Cluster' })
+  const STARTING = pod('db', 'rack-2', { kind: 'Cluster', status: UNREADY })
+  const FAILED = pod('db', 'rack-3', { kind: 'Cluster', status: { phase: 'Failed' } })
+  const JOB = pod('db', 'rack-2', { kind: 'Job', status: UNREADY })
+  const ended = (kind: string) =>
+    pod('db', 'rack-3', { kind, spec: { restartPolicy: 'Never' }, status: { phase: 'Succeeded' } })
+  const JOB_SELECTOR = { selector: { matchLabels: { 'batch.kubernetes.io/job-name': 'db' } } }
+
+  it.each([
+    ['a pod that is not ready', budget(1, 2), [READY, STARTING]],
+    ['a pod that is not ready, beside a failed pod', budget(1, 3), [READY, STARTING, FAILED]],
+    ['fewer pods than its controller wants', budget(1, 2, { minAvailable: '50%' }), [READY, FAILED]],
+  ])('waits for a PodDisruptionBudget with %s', async (_, unmet, pods) => {
+    const found = await lacking({ poddisruptionbudgets: [unmet], pods })
+    expect(found).toMatchObject({ short: ['shop/db'], emptyBudgets: [] })
+  })
+
+  it.each([
+    ['only ready pods', budget(1, 1), [READY]],
+    ['a ready pod and a failed pod', budget(1, 2), [READY, FAILED]],
+    ['a Job that has succeeded', budget(0, 1), [ended('Job')]],
+    ['a Job that is starting again', budget(0, 2), [ended('Job'), JOB]],
+    ['a finished pod of a workflow', budget(0, 1), [ended('Workflow')]],
+    ['a Job that was deleted', budget(0, 0, JOB_SELECTOR), []],
+    ['no selector', budget(0, 0, { selector: null }), []],
+  ])('does not wait for a PodDisruptionBudget with %s', async (_, met, pods) => {
+    expect((await lacking({ poddisruptionbudgets: [met], pods })).short).toEqual([])
+  })
+
+  it.each([
+    ['no pod', []],
+    ['only a failed pod', [FAILED]],
+  ])('waits a limited time for a PodDisruptionBudget with %s', async (_, pods) => {
+    const found = await lacking({ poddisruptionbudgets: [budget(0, pods.length)], pods })
+    expect(found).toMatchObject({ short: ['shop/db'], emptyBudgets: ['shop/db'] })
   })
 })
 

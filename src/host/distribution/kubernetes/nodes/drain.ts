@@ -98,7 +98,11 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
         signal.throwIfAborted()
         try {
           const remainingPods = await withNode(async (api, node) => {
-            await cordon(api, node, log)
+            if (!node.isCordoned) {
+              evictions.forgetPods()
+              await cordon(api, node, log)
+            }
+
             const isCordonOnly = options.timeoutMs === 0 || options.isAlone?.()
             return isCordonOnly ? 0 : await evictions.runPass(api, node.name, signal)
           })
@@ -141,7 +145,6 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
 }
 
 async function cordon(api: KubernetesApi, node: KubernetesNode, log: DrainOptions['log']): Promise<void> {
-  if (node.isCordoned) return
   await api.patchNode(node.name, {
     metadata: { annotations: { [CORDONED_ANNOTATION]: 'for a reboot' }, ...versionPrecondition(node) },
     spec: { unschedulable: true },

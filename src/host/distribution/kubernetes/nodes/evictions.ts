@@ -1,4 +1,9 @@
-/** Evicts the pods of a cordoned Node in repeated passes, as core/rollouts/drain-pass.ts decides. */
+/**
+ * Evicts the pods of a cordoned Node in repeated passes, as core/rollouts/drain-pass.ts decides.
+ *
+ * Like `kubectl drain`, it evicts and awaits only the pods of its first list. A pod that sets `nodeName` or tolerates
+ * the cordon is replaced on the same Node, so a drain that also evicted the replacements would never end.
+ */
 import { DRAIN_ANSWER_TTL_MS } from '../../../../core/base/timing.ts'
 import { type DrainPass, planDrainPass } from '../../../../core/rollouts/drain-pass.ts'
 import type { WriteLog } from '../../../base/log/log.ts'
@@ -42,15 +47,22 @@ export class Evictions {
   readonly #evictionAttempts = new Map<string, { readonly since: number; readonly refusal: string | null }>()
   readonly #warnings = new Set<string>()
   #cordonedAt: number | null = null
+  /** The UIDs of the pods to evict, or null until they are listed. */
+  #listedPods: ReadonlySet<string> | null = null
 
   constructor(options: EvictionOptions) {
     this.#options = options
   }
 
-  /** Returns the number of pods that are still on the Node. @throws PodsRemainError */
+  /** Makes the next pass list the pods again. Call it after a new cordon, because pods may have arrived before it. */
+  forgetPods(): void {
+    this.#listedPods = null
+  }
+
+  /** Returns the number of listed pods that are still on the Node. @throws PodsRemainError */
   async runPass(api: KubernetesApi, machine: string, signal: AbortSignal): Promise<number> {
     const { guard, timeoutMs } = this.#options
-    const pods = (await api.pods(machine)).filter(isDrainable)
+    const pods = await this.#remainingPods(api, machine)
     const passStartedAt = performance.now()
     this.#cordonedAt ??= passStartedAt
     this.#throwIfOverdue(pods, passStartedAt)
@@ -59,7 +71,7 @@ export class Evictions {
     const holds = guard && pods.some(isServing) ? await guard.evictionHolds(signal) : NO_HOLDS
     signal.throwIfAborted()
     const decision = planDrainPass(holds, { machine, waitedMs: passStartedAt - this.#cordonedAt, timeoutMs })
-    this.#report({ ...decision, warnings: [...decision.warnings, ...pods.flatMap(formatJobWarning)] })
+    this.#report(decision)
 
     this.isBlocked = false
     for (const pod of pods) {
@@ -76,12 +88,21 @@ export class Evictions {
         refusal,
       })
       if (refusal !== null) this.isBlocked = true
+
+      const warnings = refusal === null ? formatJobWarning(pod) : []
+      if (warnings.length > 0) this.#report({ ...decision, warnings })
     }
 
     const refusal = this.#firstRefusal(pods)
     const reason = refusal === undefined ? '' : `: ${refusal}`
     this.waiting = decision.waitReason ?? `waits for ${formatPodNames(pods)} to leave${reason}`
     return pods.length
+  }
+
+  async #remainingPods(api: KubernetesApi, machine: string): Promise<Pod[]> {
+    const pods = (await api.pods(machine)).filter(isDrainable)
+    this.#listedPods ??= new Set(pods.map(({ metadata }) => metadata.uid))
+    return pods.filter(({ metadata }) => this.#listedPods?.has(metadata.uid))
   }
 
   #firstRefusal(pods: readonly Pod[]): string | undefined {

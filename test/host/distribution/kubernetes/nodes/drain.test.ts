@@ -52,6 +52,8 @@ class Cluster {
   readonly calls: string[] = []
   /** A concurrent change that is made just before the next patch. */
   beforeNextPatch: (() => void) | null = null
+  /** Runs after each eviction, as a controller or an operator would. */
+  afterEviction: (name: string) => void = () => undefined
   failingRequests = 0
   open = 0
 
@@ -100,6 +102,7 @@ class Cluster {
         this.pods = this.pods.map((each) =>
           each.metadata.name === name ? { ...each, isTerminating: true } : each,
         )
+        this.afterEviction(name)
         return null
       },
       close: () => {
@@ -143,6 +146,47 @@ describe('draining a Node', () => {
     cluster.blockedEvictions.set('web', 3)
     await drainer().drain(signal)
     expect(cluster.calls).toEqual(['cordon', 'evict web'])
+  })
+
+  /** Replaces each evicted pod on the same Node. It stops after a few, so that a drain that chases them fails fast. */
+  function pinPods(): void {
+    cluster.afterEviction = (name) => {
+      if (name.length < 8) cluster.pods.push(pod(`${name}+`))
+    }
+  }
+
+  test('neither evicts nor awaits the replacement of a pod that is pinned to the Node', async () => {
+    cluster.pods = [pod('web')]
+    pinPods()
+    expect(await drainer().drain(signal)).toBe(true)
+    expect(cluster.calls).toEqual(['cordon', 'evict web'])
+  })
+
+  test('lists the pods once more if a restarted daemon repeats the drain', async () => {
+    cluster.pods = [pod('web')]
+    pinPods()
+    await drainer().drain(signal)
+    await drainer().drain(signal)
+    expect(cluster.calls).toEqual(['cordon', 'evict web', 'evict web+'])
+  })
+
+  test('also evicts a pod that arrived while someone had uncordoned the Node', async () => {
+    cluster.pods = [pod('web')]
+    cluster.afterEviction = (name) => {
+      if (name !== 'web') return
+      cluster.node = { version: 9, isCordoned: false, mark: null }
+      cluster.pods.push(pod('late'))
+    }
+    await drainer().drain(signal)
+    expect(cluster.calls).toEqual(['cordon', 'evict web', 'cordon', 'evict late'])
+  })
+
+  test('does not claim to interrupt a Job that a PodDisruptionBudget protects', async () => {
+    cluster.pods = [pod('import-x7k2p', { controller: { kind: 'Job', name: 'import' } })]
+    cluster.blockedEvictions.set('import-x7k2p', Number.POSITIVE_INFINITY)
+    const log = vi.fn()
+    await expect(drainer({ timeoutMs: 5, log }).drain(signal)).rejects.toThrow('violate the budget')
+    expect(log.mock.calls.filter(([level]) => level === 'warn')).toEqual([])
   })
 
   test('fails on timeout with an error that says which pods could not be evicted and why', async () => {
