@@ -267,7 +267,7 @@ function sourceWarnings({ documents, blocks, muster, kairos }: ConfigSources, ro
 
   for (const error of documents.flatMap((document) => remoteConfigError(document) ?? [])) {
     const message = `${formatLocation(error)}: ${error.message}`
-    warnings.push({ code: 'config.ignored', severity: 'warning', message, hint: error.hint })
+    warnings.push({ code: 'config.ignored', message, hint: error.hint })
   }
   return warnings
 }

@@ -74,31 +74,26 @@ const apis = new WeakMap<Datastore, Api>()
 
 const CRASHES: HostProblem = {
   code: 'k3s.keeps-failing',
-  severity: 'error',
   message: 'k3s ends as soon as it is started',
   hint: 'look at its log',
 }
 const BAD_ARTEFACT: HostProblem = {
   code: 'k3s.wrong-checksum',
-  severity: 'error',
   message: 'the binary has another checksum than the configuration says',
   hint: 'fix the checksum',
 }
 const NAME_TAKEN: HostProblem = {
   code: 'k3s.node-password',
-  severity: 'error',
   message: 'another machine has this node’s name',
   hint: 'remove that node first',
 }
 const MISMATCH: HostProblem = {
   code: 'k3s.other-settings',
-  severity: 'error',
   message: 'critical configuration value mismatch between servers',
   hint: 'none: muster joins with the settings of who lets it in',
 }
 const WRONG_TOKEN: HostProblem = {
   code: 'k3s.token-refused',
-  severity: 'error',
   message: 'the servers do not take this node’s token',
   hint: 'none: muster gives it a new one',
 }

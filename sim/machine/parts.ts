@@ -41,7 +41,6 @@ const POLL_INTERVAL_MS = 1_000
 
 const COMMAND_FAILED: HostProblem = {
   code: 'mesh.failed',
-  severity: 'error',
   message: 'wg set muster0 failed',
   hint: 'it is tried again',
 }

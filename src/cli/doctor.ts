@@ -13,7 +13,7 @@ import {
   readConfig,
   refuseWeakToken,
 } from '../config.ts'
-import type { HostProblem, ReportedProblem } from '../core/base/problem.ts'
+import { type HostProblem, isError, type ReportedProblem, withSeverity } from '../core/base/problem.ts'
 import { namesInOldProblem } from '../core/old-formats/legacy-text.ts'
 import { fillingDiskProblems } from '../core/status/filling-disks.ts'
 import { placeholderNameProblems } from '../core/status/name-problems.ts'
@@ -93,9 +93,12 @@ async function doctor(options: ConfigOption & JsonOption & SocketOption, context
   const clusterResults = status === null ? [stoppedDaemonCheck(config)] : await clusterChecks(status)
   const checks = [...configChecks, ...unreadFileChecks, ...hostChecks, ...clusterResults]
 
-  const isOk = !checks.some(({ problems }) => problems.some(({ severity }) => severity === 'error'))
+  const isOk = !checks.some(({ problems }) => problems.some(isError))
   if (options.json) {
-    printJson({ ok: isOk, checks })
+    printJson({
+      ok: isOk,
+      checks: checks.map((check) => ({ ...check, problems: check.problems.map(withSeverity) })),
+    })
   } else {
     print(
       sanitizeDeep(checks)
@@ -123,7 +126,7 @@ function checkConfiguration(
     if (!(error instanceof ConfigError)) throw error
     const problems = error.faults.map((issue): HostProblem => {
       const message = [formatLocation(issue), issue.message].filter((part) => part !== '').join(': ')
-      return { code: 'config.fault', severity: 'error', message, hint: issue.hint }
+      return { code: 'config.fault', message, hint: issue.hint }
     })
     return { config: null, checked: [{ name, about: '', problems }] }
   }
@@ -138,7 +141,6 @@ function changedFilesCheck({ sources, socketPath }: NodeConfig): CheckResult[] {
 
   const problem: HostProblem = {
     code: 'config.unread',
-    severity: 'info',
     message: `${changedFiles.join(', ')} changed after the daemon started, and the daemon has not read the changes yet`,
     hint: 'to apply per-machine settings, run `systemctl restart muster` (Kubernetes keeps running). To apply cluster-wide settings, run `muster config apply FILE`',
   }
@@ -192,7 +194,7 @@ async function machineChecks(config: NodeConfig, isRunning: boolean): Promise<Ch
   checks.push(...(await Promise.all(checkNames.map((name) => reportCheck(name, machine)))))
   if (!isRunning) {
     // A k3s on a noexec mount would be reported as a broken binary.
-    const canRun = noexecProblems(machine).every(({ severity }) => severity !== 'error')
+    const canRun = !noexecProblems(machine).some(isError)
     if (canRun) checks.push(...(await checkKubernetesBinary(config)))
     checks.push(await checkListenAddresses(config.listen), hostNameCheck())
   }
@@ -213,7 +215,6 @@ function stoppedDaemonCheck(config: NodeConfig | null): CheckResult {
 
   const problem: HostProblem = {
     code: `node.no-daemon.${nodeName(hostname())}`,
-    severity: 'warning',
     message: 'muster has run on this machine, but is stopped now',
     hint: 'run `systemctl start muster`',
   }
@@ -262,14 +263,14 @@ function hintLines({ hint, commands }: ReportedProblem, { width }: Terminal): st
 }
 
 function formatCheck({ name, about, problems, untested }: CheckResult, terminal: Terminal): string[] {
-  const isOk = !problems.some(({ severity }) => severity === 'error')
+  const isOk = !problems.some(isError)
   const passMarker = untested ? terminal.warn('??') : terminal.good('ok')
   const heading = `${isOk ? passMarker : terminal.bad('no')}  ${name}`
 
   return [
     about === '' ? heading : `${heading}: ${about}`,
     ...problems.flatMap((problem) => {
-      const { severity, message } = problem
+      const { severity, message } = withSeverity(problem)
       const paint = { error: terminal.bad, warning: terminal.warn, info: terminal.strong }[severity]
       return [
         ...wrapText(`    ${paint(`${severity}:`)} `, message, terminal.width),

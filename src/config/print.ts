@@ -1,6 +1,7 @@
 /** Renders the effective configuration and the cluster's settings as YAML, with secrets redacted. */
 
 import { stringify } from 'yaml'
+import { severityOf } from '../core/base/problem.ts'
 import { exactDurationText } from '../core/base/setting-keys.ts'
 import type { ClusterSettings } from '../core/base/settings.ts'
 import { formatHostPort } from '../host/base/host-port.ts'
@@ -22,7 +23,7 @@ export function printableConfig(config: NodeConfig): string {
   const headerLines = [
     `settings in effect, from ${config.sources.join(', ') || 'no file'}`,
     `network ${settings.network}${pin}`,
-    ...config.warnings.map(({ severity, message }) => `${severity}: ${message}`),
+    ...config.warnings.map((warning) => `${severityOf(warning)}: ${warning.message}`),
   ]
 
   const muster = {

@@ -2,9 +2,22 @@ import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, expectTypeOf, it } from 'vitest'
 import type { ProblemCode } from '../../src/core/base/problem.ts'
+import type { ProblemKind } from '../../src/core/base/problem-kind.ts'
 import { PROBLEMS } from '../../src/core/base/problem-table.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
+
+const ALERT_TEXTS: Readonly<Record<ProblemKind['alert'], string>> = {
+  'if-error': 'if an error',
+  always: 'yes',
+  'at-once': 'at once',
+  'own-event': 'its own event',
+}
+
+function describeKind({ summary, severity, scope, alert }: ProblemKind): string {
+  const alertText = ALERT_TEXTS[alert === 'if-error' && severity === 'error' ? 'always' : alert]
+  return [summary, severity, scope === 'machine' ? scope : 'cluster', alertText].join(' | ')
+}
 
 const page = (): string => `<!-- Generated from src/core/base/problem-table.ts. -->
 # Problems
@@ -15,10 +28,14 @@ only in the response to a command. See also [Troubleshooting](troubleshooting.md
 
 In the codes below, \`KIND\` stands for \`k3s\` or \`k0s\`. Other words in capitals stand for a name.
 
-| Code | Meaning |
-|---|---|
+The severity is the usual one; some problems are milder or worse in particular cases. The scope is \`machine\` if each
+machine reports and alerts for itself. A problem with the scope \`cluster\` is shown once, and sends one
+[alert](monitoring.md#alerts).
+
+| Code | Meaning | Severity | Scope | Alert |
+|---|---|---|---|---|
 ${Object.entries(PROBLEMS)
-  .map(([row, meaning]) => `| \`${row}\` | ${meaning} |\n`)
+  .map(([row, kind]) => `| \`${row}\` | ${describeKind(kind)} |\n`)
   .join('')}`
 
 /**

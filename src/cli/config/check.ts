@@ -13,6 +13,7 @@ import { readMachineFile, reviewMachineConfig } from '../../config/machine/machi
 import { withDecryption } from '../../config/reading/decrypting.ts'
 import { ConfigDocument } from '../../config/reading/document.ts'
 import { ConfigError, readClusterFiles, readConfig, refuseWeakToken } from '../../config.ts'
+import { withSeverity } from '../../core/base/problem.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { sanitizeDeep, sanitizeText } from '../terminal/sanitize.ts'
 
@@ -78,7 +79,6 @@ const BUILD_ONLY_CHECKS =
 
 const NO_TOKEN_WARNING = {
   code: 'config.ignored',
-  severity: 'warning',
   message: 'there is no token, so these settings are valid only for `muster config apply`',
   hint: 'to start a machine with them, add a token from `muster token new`',
 } as const
@@ -107,7 +107,8 @@ async function checkConfig(
   { json }: JsonOption,
   { io, terminal, print, printJson }: Context,
 ): Promise<void> {
-  const { sources, warnings, settings } = readAnyConfig(files, io.env)
+  const { sources, warnings: problems, settings } = readAnyConfig(files, io.env)
+  const warnings = problems.map((problem) => withSeverity(problem))
   const imageConfigFiles = files.filter(hasMachineSettings)
   const imageErrors = imageConfigFiles.flatMap((file) => imageBuildErrors(file, settings?.expect === 1))
   const notChecked =

@@ -1,6 +1,7 @@
 /** Renders the output of `muster rollout status`. Callers must sanitize the status document first. */
 
 import { joinNames } from '../../core/base/join-names.ts'
+import { hasTrait } from '../../core/base/problem.ts'
 import { checkInRolloutReason } from '../../core/plan/rollout-reason.ts'
 import { lockLabel } from '../../core/plan/vocabulary.ts'
 import { SERVING_CHECKS, SKIP_ANNOTATION } from '../../core/serving/verdict.ts'
@@ -40,7 +41,7 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
     .filter(({ code }) => code === 'os.images-differ')
     .flatMap(({ message, hint }) => wrapText('note: ', `${message}. To fix this, ${hint}`, terminal.width))
   const hints = problems
-    .filter(({ code }) => BLOCKED_ROLLOUT_CODES.has(code))
+    .filter((problem) => hasTrait(problem, 'stops-rollout'))
     .flatMap(({ hint }) => wrapText('hint: ', hint, terminal.width))
 
   return [
@@ -105,11 +106,6 @@ function checkNotes(status: StatusDocument, { width }: Terminal): string[] {
     ...wrapText('hint: ', `to accept the change anyway, run \`${command}\`, then resume`, width),
   ]
 }
-
-const BLOCKED_ROLLOUT_CODES: ReadonlySet<string> = new Set([
-  ...['os.halted', 'os.paused', 'rollout.halted', 'rollout.paused'],
-  ...['errand.halted', 'errand.paused'],
-])
 
 function describeRollout({ kind, number, target, command, isBack }: StatusRollout): string {
   if (command !== undefined) return `on every machine, ${command}`

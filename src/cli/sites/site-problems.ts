@@ -1,5 +1,5 @@
 /** Combines a cluster's status and health into the problems that `muster sites` shows. */
-import { DATA_AT_RISK_PATTERN } from '../../core/status/cluster-events.ts'
+import { hasTrait } from '../../core/base/problem.ts'
 import { type ClusterHealth, isAppDown, problemsOfOtherMachines } from '../../core/status/health.ts'
 import { hasKubernetes, type StatusDocument, type StatusProblem } from '../../core/status/status.ts'
 
@@ -21,7 +21,7 @@ export function siteProblems(
   ].flatMap(({ code, severity, message, hint }): SiteProblem | [] =>
     severity === 'info'
       ? []
-      : { severity: DATA_AT_RISK_PATTERN.test(code) ? 'error' : severity, message, hint },
+      : { severity: hasTrait({ code }, 'data-at-risk') ? 'error' : severity, message, hint },
   )
 
   const hint = `see \`muster --cluster ${name} status\``

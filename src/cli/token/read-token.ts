@@ -4,7 +4,7 @@ import { readToken, readTokenFile } from '../../config/cluster/network-token.ts'
 import { ConfigError, type ConfigIssue, type ConfigLocation, NO_LOCATION } from '../../config/config-error.ts'
 import { withoutComments } from '../../config/reading/pasted-text.ts'
 import { readConfig } from '../../config.ts'
-import type { HostProblem } from '../../core/base/problem.ts'
+import { type HostProblem, withSeverity } from '../../core/base/problem.ts'
 import type { Token } from '../../core/base/token.ts'
 import type { Context } from '../framework/context.ts'
 import { readAll, readLine } from '../terminal/stdin.ts'
@@ -47,5 +47,7 @@ function parseTokenText(text: string, location: ConfigLocation, context: Context
 }
 
 function printWarnings(warnings: readonly HostProblem[], { printNote }: Context): void {
-  for (const { severity, message, hint } of warnings) printNote(`${severity}: ${message} (${hint})`)
+  for (const { severity, message, hint } of warnings.map(withSeverity)) {
+    printNote(`${severity}: ${message} (${hint})`)
+  }
 }

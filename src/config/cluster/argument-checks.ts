@@ -110,7 +110,6 @@ export function secretArgumentWarnings(
   const warnings = secretLocations.map(
     (location): HostProblem => ({
       code: 'config.secret-in-plan',
-      severity: 'warning',
       message: `${formatLocation(location)}: this value contains a secret, and every member of the cluster can read it`,
       hint:
         kind === 'k3s'
@@ -123,7 +122,6 @@ export function secretArgumentWarnings(
 
 const proxyPasswordWarning = (name: string, locations: ArgumentLocations): HostProblem => ({
   code: 'config.secret-in-plan',
-  severity: 'warning',
   message: `${formatLocation(locations.variable(name))}: every member can read this proxy password. k3s servers also copy their proxy into Helm jobs, which read-only keys can read`,
   hint: `move ${name} to /etc/default/muster on each machine, where it also applies to image pulls`,
 })

@@ -16,7 +16,6 @@ export function decryptedSettingsAdvice(cluster: ClusterSettings): HostProblem[]
   return [
     {
       code: 'config.secret-readable',
-      severity: 'warning',
       message: `read-only keys can read the cluster’s settings, including the decrypted values of ${exposedKeys.join(', ')}`,
       hint: 'keep secrets in an app’s Secret, and select the values to encrypt with `encrypted_regex` in .sops.yaml',
     },

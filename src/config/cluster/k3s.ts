@@ -91,7 +91,6 @@ function ingressWarnings(listen: readonly string[], { args }: K3sArguments): Hos
   return [
     {
       code: 'listen.ingress',
-      severity: 'warning',
       message: `muster.listen: once k3s runs, its ingress takes the port of ${conflictingAddress}, so muster becomes unreachable on that port`,
       hint: 'set `args: ["--disable=traefik"]` under muster.distribution, or change the port in muster.listen',
     },

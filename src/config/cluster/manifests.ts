@@ -239,7 +239,7 @@ function recordAdvice(
   { advice }: KubernetesInputs,
 ): void {
   for (const { message, hint } of warnings) {
-    advice.push({ code: 'config.manifest', severity: 'warning', message: `${key}: ${message}`, hint })
+    advice.push({ code: 'config.manifest', message: `${key}: ${message}`, hint })
   }
 }
 

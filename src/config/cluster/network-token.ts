@@ -108,7 +108,6 @@ export function publicFileWarnings(
 
 const worldReadableWarning = (file: string): HostProblem => ({
   code: 'config.token-readable',
-  severity: 'warning',
   message: `${file} contains the network token, and every user of this machine can read it`,
   hint: `chmod 600 ${file}`,
 })
@@ -126,7 +125,6 @@ export function readToken(
   const warn: TokenWarn = (code, message, hint, warningLocation = location) => {
     warnings.push({
       code,
-      severity: 'warning',
       message: `${formatLocation(warningLocation)}: ${message}`,
       hint,
     })

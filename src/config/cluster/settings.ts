@@ -51,7 +51,6 @@ export function readSettings(inputs: SettingsInputs): Settings | null {
   if (typeof servers === 'number' && servers > expect) {
     warnings.push({
       code: 'config.servers',
-      severity: 'warning',
       message: `\`servers\` is ${servers}, but the cluster is configured to start with only ${expect} machines, so there will be fewer servers`,
       hint: 'reduce `servers` to at most the number of initial machines, or set it to auto',
     })
@@ -91,7 +90,6 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
   if (!isPrivateRange(vpnCidr)) {
     warnings.push({
       code: 'config.public-range',
-      severity: 'warning',
       message: `${formatLocation(muster.locationOf('vpn.cidr'))}: ${vpnCidr} is not a private range, so internet hosts in that range cannot be reached`,
       hint: 'use a range within 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16 or 100.64.0.0/10',
     })
@@ -209,7 +207,6 @@ function warnIgnoredK3sKeys({ kairos, warnings }: KubernetesInputs, kind: Distri
     if (kairos.hasWarning(key)) continue
     warnings.push({
       code: 'config.ignored',
-      severity: 'warning',
       message: `${formatLocation(kairos.locationOf(key))}: this key is ignored, because distribution.kind is ${kind}`,
       hint: 'remove this key, or write `muster: {distribution: {kind: k3s}}`',
     })
@@ -265,7 +262,6 @@ function readExpectedMachineCount(inputs: SettingsInputs): number | null {
   }[fromKairos.isFrom]
   warnings.push({
     code: 'config.minimum-nodes',
-    severity: 'warning',
     message: `${formatLocation(location)}: ${explanation} ${meaning}`,
     hint: 'set muster.expect to the number of machines that boot together',
   })

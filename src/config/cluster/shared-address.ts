@@ -52,7 +52,6 @@ export function readSharedAddress(
   if (isIP(address) === 6 && isKubernetes(cluster.kind)) {
     advice.push({
       code: 'config.address-ipv6',
-      severity: 'warning',
       message: `${location.key}: an IPv6 shared address works for kubectl but not for apps, because pods and Services have IPv4 only`,
       hint: 'for apps, use an IPv4 address',
     })

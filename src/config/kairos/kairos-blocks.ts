@@ -46,7 +46,7 @@ export function readKairosBlocks(
 
   const warn = (location: ConfigLocation, code: ProblemCode, message: string, hint: string): void => {
     warnedLocations.add(formatLocation(location))
-    warnings.push({ code, severity: 'warning', message: `${formatLocation(location)}: ${message}`, hint })
+    warnings.push({ code, message: `${formatLocation(location)}: ${message}`, hint })
   }
 
   const errorCountBefore = errors.length

@@ -122,7 +122,6 @@ function credentialsFileWarnings(file: string): HostProblem[] {
   if (warning !== null) {
     warnings.push({
       code: 'config.backup-keys',
-      severity: 'warning',
       message: warning,
       hint: 'create a separate file (0600) for muster, with aws_access_key_id = … and aws_secret_access_key = …',
     })

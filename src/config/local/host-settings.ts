@@ -125,7 +125,6 @@ function warnIfLanOnly({ muster, kairos, warnings }: HostInputs): void {
     .find(({ file }) => file !== null)
   warnings.push({
     code: 'config.one-lan',
-    severity: 'warning',
     message: `${formatLocation(location ?? NO_LOCATION)}: Kairos uses the DHT to discover machines across sites, but muster’s automatic discovery works only on one LAN`,
     hint: 'for several sites, set muster.discovery.peers or muster.discovery.rendezvous; for one LAN, remove this key',
   })
@@ -136,7 +135,6 @@ function proxyWarnings({ outbound, locationOf }: MachineEnvironment): HostProble
     const location = locationOf(name)
     return {
       code: 'config.proxy',
-      severity: 'warning',
       message: `${location === null ? '' : `${location.file}:${location.line}: `}${message}. Connections that need the proxy fail`,
       hint: `correct the variable in ${location?.file ?? 'the environment'}, and restart muster`,
     }

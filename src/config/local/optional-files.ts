@@ -76,7 +76,6 @@ export class OptionalFiles {
 
     return {
       code: 'config.file-unusable',
-      severity: 'warning',
       message: messages.join('; '),
       hint: 'restore the file, and muster uses it without a restart. `muster config check` shows the setting that names the file. Files in /run and /tmp do not survive a reboot',
     }

@@ -74,7 +74,6 @@ function readSlots({ muster, errors, optionalFiles }: FileInputs): SlotsSettings
     if (isExecutable(exec)) return
     warnings.push({
       code: 'config.no-program',
-      severity: 'warning',
       message: `${formatLocation(muster.locationOf('os.exec'))}: ${exec} is missing or not executable`,
       hint:
         findNoexecMount(exec)?.hint ??

@@ -34,7 +34,6 @@ export function readRegistryPasswords(
   const warn = (message: string): void =>
     void warnings.push({
       code: 'config.ignored',
-      severity: 'warning',
       message: `${file} ${message}`,
       hint: PASSWORD_FILE_HINT,
     })

@@ -8,7 +8,6 @@ export function templateWarnings(document: ConfigDocument): HostProblem[] {
   if (!document.isTemplate) return []
   return findPlaceholderPaths(document.block('muster', []), ['muster']).map((path) => ({
     code: 'config.template',
-    severity: 'warning',
     message: `${formatLocation(document.locationOf(path))}: this value contains a Jinja template placeholder, which muster does not render`,
     hint: `use a literal value, or ${SEPARATE_FILE_HINT}`,
   }))

@@ -56,7 +56,6 @@ export const containsSecrets = (roleArgs: Pick<K3sArguments, 'args' | 'env'>): b
 /** Builds the warning for a world-readable file that contains a secret. */
 export const readableSecretWarning = (file: string, secret: string): HostProblem => ({
   code: 'config.secret-readable',
-  severity: 'warning',
   message: `${file} contains ${secret}, and every user of this machine can read it`,
   hint: `chmod 600 ${file}`,
 })

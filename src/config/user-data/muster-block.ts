@@ -1,6 +1,8 @@
 /** Checks the `muster:` block of a cloud-config, which may contain placeholders. */
+
 import { isAbsolute } from 'node:path'
 import { readConfig, refuseWeakToken } from '../../config.ts'
+import { withSeverity } from '../../core/base/problem.ts'
 import { ConfigError, type ConfigIssue } from '../config-error.ts'
 import { findFileReferences } from '../image/disk-config.ts'
 import type { ConfigFile } from '../reading/config-files.ts'
@@ -33,7 +35,9 @@ export function checkMusterBlock(source: ConfigFile): string[] {
     })
     refuseWeakToken({ token, weakTokenIssue })
 
-    const notes = warnings.map(({ severity, message, hint }) => `${severity}: ${message}; ${hint}`)
+    const notes = warnings
+      .map(withSeverity)
+      .map(({ severity, message, hint }) => `${severity}: ${message}; ${hint}`)
     if (settings.expect === 1 && token.pin === null) {
       notes.push('warning: the token expects one machine, so give this user data to only one machine.')
     }

@@ -1,5 +1,6 @@
 /** Defines problems: conditions that muster reports to the operator, each with a hint on how to fix it. */
-import type { PROBLEMS } from './problem-table.ts'
+import type { ProblemKind, ProblemTrait, Severity } from './problem-kind.ts'
+import { PROBLEMS } from './problem-table.ts'
 import type { KubernetesKind } from './settings.ts'
 
 export type ProblemRow = keyof typeof PROBLEMS
@@ -26,7 +27,8 @@ export interface Explanation {
 /** A problem received from a daemon or a peer. The code is any string, because the sender may be newer. */
 export interface ReportedProblem {
   readonly code: string
-  readonly severity: 'info' | 'warning' | 'error'
+  /** Overrides the catalogue's severity. Read it with `severityOf`. */
+  readonly severity?: Severity | undefined
   /** What is wrong. The text may quote another program's output. */
   readonly message: string
   /** How to fix the problem. Hints are redacted less strictly, so they must not quote program output. */
@@ -44,9 +46,29 @@ export interface HostProblem extends ReportedProblem {
   readonly code: ProblemCode
 }
 
-/** Whether the problem causes others. It is shown before them, because the console has room for only one. */
-export const isRootCause = ({ code }: ReportedProblem): boolean =>
-  code === 'token.other-cluster' || code === 'cluster.servers-wiped'
+/** Returns the catalogue's row for a code. A code of another release gets `CODE.NAME`, which has no special handling. */
+export function problemRow(code: string): ProblemRow {
+  const [area, topic] = code.split('.')
+  const candidates = [code, code.replace(/^k[03]s\./, 'KIND.'), `${area}.${topic}.NAME`, `${area}.PART`]
+  return candidates.find((row): row is ProblemRow => Object.hasOwn(PROBLEMS, row)) ?? 'CODE.NAME'
+}
+
+type Coded = Pick<ReportedProblem, 'code' | 'severity'>
+
+export const problemKind = ({ code }: Coded): ProblemKind => PROBLEMS[problemRow(code)]
+
+export const severityOf = (problem: Coded): Severity => problem.severity ?? problemKind(problem).severity
+
+export const isError = (problem: Coded): boolean => severityOf(problem) === 'error'
+
+export const hasTrait = (problem: Coded, trait: ProblemTrait): boolean =>
+  problemKind(problem).traits.includes(trait)
+
+/** Fills in the severity, which JSON output always has. */
+export const withSeverity = <Problem extends Coded>(problem: Problem): Problem & { severity: Severity } => ({
+  ...problem,
+  severity: severityOf(problem),
+})
 
 /** Builds the code under which this machine displays a problem reported by the machine `name`. */
 export const peerProblemCode = (code: string, name: string): ProblemCode =>

@@ -70,7 +70,6 @@ function datastoreLostProblems(
   return [
     {
       code: 'datastore-lost',
-      severity: 'error',
       message: `the datastore has no quorum: ${members.length === 1 ? 'its only member is' : `${quorumSize} of its ${members.length} members are`} needed, but ${names.join(', ')} ${auxiliaryVerb} not answer`,
       hint: `power on or reconnect those servers: the datastore cannot accept writes without them. If they are permanently lost, run \`muster recover\` on a server that still works${olderMusterHint(plan)}`,
     },
@@ -100,7 +99,6 @@ function unreachableServerProblems(state: NodeState, plan: Plan, now: Millis): H
   return [
     {
       code: 'distribution.no-server',
-      severity: 'error',
       message: `this agent cannot reach any server: ${members.map((id) => nameOf(plan, id)).join(', ')}`,
       hint: `power the servers on, or check the network between them and this machine, which reconnects automatically${olderMusterHint(plan)}`,
     },
@@ -113,7 +111,6 @@ function blockedRolloutProblems(plan: Plan): HostProblem[] {
   return [
     {
       code: 'rollout.few-servers',
-      severity: 'warning',
       message: `the rollout of ${targetText(plan)} is blocked: ${downtimeReason}`,
       hint: 'allow the downtime with `muster rollout limit --accept-downtime`, or add servers',
     },
@@ -133,7 +130,6 @@ function nodeProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
     if (!ready) {
       problems.push({
         code: `distribution.not-ready.${name}`,
-        severity: 'warning',
         message: `Kubernetes reports that ${name} is not ready`,
         hint: `\`kubectl describe node ${name}\` and \`muster logs ${name} --k3s\` show the cause`,
       })
@@ -143,7 +139,6 @@ function nodeProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
     if (desiredVersion === null || version === null || version === desiredVersion) continue
     problems.push({
       code: `distribution.version.${name}`,
-      severity: 'warning',
       message: `${name} runs ${version}, but the cluster’s settings specify ${desiredVersion}`,
       hint: 'see `muster status` on that machine; to change the version use `muster config apply FILE`',
     })

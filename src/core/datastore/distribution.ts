@@ -5,6 +5,7 @@
  */
 
 import { assertNever, type Digest, type NodeId } from '../base/ids.ts'
+import { isError } from '../base/problem.ts'
 import { isKubernetes } from '../base/settings.ts'
 import type { Step } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
@@ -335,7 +336,7 @@ export function distributionStatus(state: NodeState): NodeStatusReport['distribu
   const { version, revision, prepared, ready, problems } = state.distribution
 
   // Find an error that should halt a settings rollout. A full etcd does not, as the rollout may raise etcd's quota.
-  const error = problems.find((problem) => problem.severity === 'error' && !isSpaceAlarm(problem))
+  const error = problems.find((problem) => isError(problem) && !isSpaceAlarm(problem))
   const problem = error?.message.slice(0, 400) ?? overdueServingFailure(state)
   return { version, revision, prepared, ready: ready && servingFailure(state) === null, problem }
 }

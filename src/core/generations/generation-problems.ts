@@ -56,7 +56,6 @@ function conflictProblems(state: NodeState, now: Millis): HostProblem[] {
   return [
     {
       code: 'era.conflict',
-      severity: 'error',
       message: `this cluster was recovered more than once, and has split into two generations (independent copies): this machine’s is ${localId.slice(0, 12)}, the other ${generationLabels.sort().join(', ')}${peerNames === '' ? '' : `: ${peerNames}`}`,
       hint: conflictHint(state, newerGeneration !== undefined),
     },
@@ -81,7 +80,6 @@ function proposedRecoveryProblems(state: NodeState): HostProblem[] {
   return [
     {
       code: 'era.proposed',
-      severity: 'warning',
       message: `${nameOf(base.plan, by.where)} has proposed to recover the cluster without the lost servers, and waits for this server to confirm the recovery`,
       hint: 'review the proposal with `muster recover --dry-run` here, and confirm it with `muster recover`',
     },
@@ -90,7 +88,6 @@ function proposedRecoveryProblems(state: NodeState): HostProblem[] {
 
 export const GENERATION_FULL: HostProblem = {
   code: 'era.full',
-  severity: 'warning',
   message:
     'the servers of this cluster can no longer be added, removed or replaced, because the maximum number of server changes has been reached',
   hint: 'the cluster otherwise works normally; to reset the limit, run `muster recover` on every server and then on every agent, or once on the leader with an operator’s key',

@@ -7,7 +7,7 @@
 
 import { setBounded } from '../base/bounded-map.ts'
 import { compareText, type Digest, type NodeId } from '../base/ids.ts'
-import type { Explanation } from '../base/problem.ts'
+import { type Explanation, isError } from '../base/problem.ts'
 import { redactedAuthor } from '../base/redact.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { type Deadline, deadlineAfter, log, type Step, send, wallNow } from '../base/step.ts'
@@ -362,7 +362,8 @@ function recoverError(
   }
 
   const otherToken = otherTokenProblem(state)
-  if (otherToken?.severity === 'error') return { message: otherToken.message, hint: otherToken.hint }
+  if (otherToken !== null && isError(otherToken))
+    return { message: otherToken.message, hint: otherToken.hint }
 
   if (!maySurvive(plan, state.id)) {
     const names = plan.voters.map((id) => nameOf(plan, id)).join(', ')

@@ -106,7 +106,6 @@ export function cloneProblems(state: NodeState, now: Millis): HostProblem[] {
     return [
       {
         code: `node.cloned.${name}`,
-        severity: 'error' as const,
         message: `two machines use the node identity of ${name}, because a disk was copied`,
         hint: 'run `muster reset` on the cloned machine to give it a new identity',
       },

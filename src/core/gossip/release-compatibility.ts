@@ -49,7 +49,6 @@ export function levelProblems(state: NodeState, now: Millis): HostProblem[] {
   return [
     {
       code: 'release.below-level',
-      severity: 'warning',
       message: `muster on ${joinNames(names)} is too old for this cluster’s format level ${clusterLevel(state)}, and cannot take part in the cluster`,
       hint: 'update muster there, or boot the OS image with the newer muster; the machine then rejoins automatically',
     },
@@ -67,7 +66,6 @@ export function releaseProblems(state: NodeState, now: Millis): HostProblem[] {
     return [
       {
         code: isOlder ? 'release.too-old' : 'release.too-new',
-        severity: 'error',
         message: `muster on ${joinNames(names)} is too ${isOlder ? 'old' : 'new'} to work with this release`,
         hint: `update muster ${where}; until then everything keeps running, but the two releases cannot agree on cluster changes`,
       },

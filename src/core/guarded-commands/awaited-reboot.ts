@@ -23,7 +23,6 @@ export function missingRebootProblems(state: NodeState, plan: Plan, now: Millis)
   return [
     {
       code: NO_REBOOT_CODE,
-      severity: 'warning',
       message: `the command has ended, but the expected reboot has not happened; other disruptive operations wait for ${name} to reboot`,
       hint: rebootHint(name, exit.attempt),
     },

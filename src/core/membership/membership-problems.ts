@@ -50,7 +50,6 @@ function pendingApprovalProblems(state: NodeState, plan: Plan, now: Millis): Hos
   return [
     {
       code: 'node.pending',
-      severity: 'info',
       message: `${pendingNodes.map(({ name }) => name).join(', ')} ${pendingNodes.length === 1 ? 'waits' : 'wait'} for approval`,
       hint: `run \`muster node approve ${firstNode?.name}\` on a server (add --server if it may become a server)`,
     },
@@ -67,7 +66,7 @@ function lostServerProblems(state: NodeState, plan: Plan, now: Millis): HostProb
   if (replaceAfterMs === 0) {
     const hint = 'bring the server back, or remove it with `muster node remove` and promote another node'
     return [
-      warningProblem(
+      membershipProblem(
         'server.not-replaced',
         `${names}: lost servers are not replaced (replace_after is 0)`,
         hint,
@@ -82,7 +81,7 @@ function lostServerProblems(state: NodeState, plan: Plan, now: Millis): HostProb
       ? 'add a machine that can take its place'
       : `make another node a spare: \`muster node approve ${agent.name} --server\``
   return [
-    warningProblem(
+    membershipProblem(
       'server.no-spare',
       `there is no spare machine to replace ${names}`,
       `bring the server back, or ${spareHint}`,
@@ -101,7 +100,6 @@ function delayedReplacementProblems(plan: Plan, names: string): HostProblem[] {
   return [
     {
       code: 'server.waited-for',
-      severity: 'info',
       message: `${names} will be replaced after ${delayText} of downtime at the earliest: muster waits longer than usual, because servers that it replaced earlier came back online`,
       hint: 'if the server is permanently lost, run `muster node remove NAME`: another machine then replaces it at once',
     },
@@ -132,7 +130,6 @@ function fewServersProblems(state: NodeState, plan: Plan, now: Millis): HostProb
     return [
       {
         code: 'servers.one',
-        severity: 'info',
         message: `${servers[0]?.name} is the only server: the cluster stops without it`,
         hint: 'add two more servers: run `muster node promote NAME` for each',
       },
@@ -143,7 +140,6 @@ function fewServersProblems(state: NodeState, plan: Plan, now: Millis): HostProb
   return [
     {
       code: 'servers.two',
-      severity: 'info',
       message: 'there are only two servers, so the cluster stops if one fails',
       hint:
         members.length > 2
@@ -169,7 +165,7 @@ function longLockProblems(state: NodeState, plan: Plan, now: Millis): HostProble
 
   if (now - since < LOCK_OVERDUE_AFTER_MS) return []
   return [
-    warningProblem(
+    membershipProblem(
       'act.long',
       `disruption lock ${lock.attempt} (${lockLabel(lock.kind)} of ${nameOf(plan, lock.node)}) has been held for ${minutes} minutes, and other disruptive operations are blocked`,
       `check ${nameOf(plan, lock.node)}; if the operation will never finish, run \`muster lock break ${lock.attempt}\``,
@@ -185,7 +181,7 @@ function unreachableInRolloutProblems(state: NodeState, plan: Plan, now: Millis)
 
     const name = nameOf(plan, node)
     const message = `${name} began its rollout step ${Math.floor(ageMs / 60_000)} minutes ago and is unreachable: other upgrades and changes of Kubernetes’ settings wait for it`
-    return [warningProblem('act.ghost', message, breakLockHint(name, lockId))]
+    return [membershipProblem('act.ghost', message, breakLockHint(name, lockId))]
   })
 }
 
@@ -205,7 +201,7 @@ const unreachableHolderProblem = (
   { kind, attempt: lockId }: Pick<DisruptionLock, 'kind' | 'attempt'>,
   minutes: number,
 ): HostProblem =>
-  warningProblem(
+  membershipProblem(
     'act.ghost',
     `${holder} has held disruption lock ${lockId} (${lockLabel(kind)}) for ${minutes} minutes and is unreachable: other disruptive operations are blocked`,
     breakLockHint(holder, lockId),
@@ -260,7 +256,7 @@ function exposedSecretsProblems(plan: Plan): HostProblem[] {
   if (!revokedServers.some((departed) => withCurrentSecrets.includes(departed))) {
     return [
       {
-        ...warningProblem(
+        ...membershipProblem(
           'secrets.exposed',
           `${revokedServers.map(({ name }) => name).join(', ')} had the certificate authorities of ${distribution} when revoked, and may have copied them; all tokens have been rotated since`,
           'if that is a risk, create a new cluster and migrate your apps: muster cannot replace the certificate authorities',
@@ -270,7 +266,7 @@ function exposedSecretsProblems(plan: Plan): HostProblem[] {
     ]
   }
   return [
-    warningProblem(
+    membershipProblem(
       'secrets.exposed',
       `${revokedServers.map(({ name }) => name).join(', ')} had the servers’ secrets when revoked, and may have copied them`,
       'run `muster token rotate`; to replace the certificate authority too, create a new cluster',
@@ -278,9 +274,8 @@ function exposedSecretsProblems(plan: Plan): HostProblem[] {
   ]
 }
 
-const warningProblem = (code: ProblemCode, message: string, hint: string): HostProblem => ({
+const membershipProblem = (code: ProblemCode, message: string, hint: string): HostProblem => ({
   code,
-  severity: 'warning',
   message,
   hint,
 })

@@ -51,7 +51,6 @@ function restoreProblems(plan: Plan, os: OsRollout): HostProblem[] {
     return [
       {
         code,
-        severity: 'info',
         message: `the datastore will be restored from the snapshot ${restore.name} once ${snapshotServer} boots ${osTargetText(os)}; the current datastore works until then`,
         hint: `${imageRolloutCommandText(plan, 'abort')} cancels the restore`,
       },
@@ -76,7 +75,6 @@ function restoreProblems(plan: Plan, os: OsRollout): HostProblem[] {
   return [
     {
       code,
-      severity: 'info',
       message: `${serversLeftBehind.join(', ')} cannot rejoin the restored datastore until ${serversLeftBehind.length === 1 ? 'it boots' : 'they boot'} ${osTargetText(os)}`,
       hint: 'wait: muster rolls the servers back to that OS image automatically, one after another. `muster rollout status` shows the progress',
     },
@@ -91,7 +89,6 @@ function stagingProblems({ os: { observed } }: NodeState, plan: Plan): HostProbl
   return [
     {
       code: 'os.not-staged',
-      severity: 'error',
       message: problem,
       hint: 'fix the cause, or run `muster upgrade` with another image; the running system is not changed',
     },
@@ -108,7 +105,6 @@ function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[]
   if (observed.failedCheck !== null) {
     problems.push({
       code: 'os.unhealthy',
-      severity: 'warning',
       message: `a check in os.health fails: ${observed.failedCheck}`,
       hint:
         observed.trial === null
@@ -121,7 +117,6 @@ function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[]
   if (observed.fallback !== null && observed.trial === null && !runsDesiredImage) {
     problems.push({
       code: 'os.fell-back',
-      severity: 'warning',
       message: `this machine runs ${observed.booted.version ?? observed.booted.digest ?? 'what it ran before'}, not the new image: ${observed.fallback.reason}`,
       hint: 'check the journal of the failed boot for the cause; then upgrade to a corrected image',
     })
@@ -149,7 +144,6 @@ function strayTrialProblems(state: NodeState, plan: Plan, now: Millis): HostProb
   return [
     {
       code: 'os.stray-trial',
-      severity: 'warning',
       message: `this machine still runs a new OS image on trial, although its step in the rollout has ended: ${isRejected ? 'the image has been rejected' : 'the image is kept if it proves healthy'}`,
       hint: 'if the image is rejected, reboot this machine to return to the previous image, but only while the other servers are healthy',
     },
@@ -168,7 +162,6 @@ function blockedRollbackProblems(state: NodeState, plan: Plan, os: OsRollout, no
   return [
     {
       code: 'os.kept-on-trial',
-      severity: 'warning',
       message: `${osTargetText(os)} failed its trial boot on this server; to protect the quorum, the rollback waits until ${awaitedServers} ${unhealthyServers.length === 1 ? 'is' : 'are'} healthy and reachable`,
       hint: 'bring the other servers back online; this server then rolls back automatically. To roll back now, run `reboot` here, which may interrupt Kubernetes in the whole cluster',
     },

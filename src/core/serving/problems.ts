@@ -15,7 +15,6 @@ export function entryPointProblems(state: NodeState): HostProblem[] {
   return [
     {
       code: 'ingress.unreachable',
-      severity: 'error',
       message: `the Ingress does not answer through this server: ${failure}`,
       hint: `check that containers start and that the firewall forwards packets (\`nft list ruleset\`, \`sysctl net.ipv4.ip_forward\`); if this server is not meant to serve Ingress traffic, annotate its Node with ${SKIP_ANNOTATION}=ingress`,
     },

@@ -44,7 +44,6 @@ function dhcpPoolNote(state: NodeState, address: string, now: Millis): HostProbl
   return [
     {
       code: 'address.dhcp',
-      severity: 'info',
       message: `the shared address ${address} lies between ${low} and ${high}, which were leased by a DHCP server: that server may assign the shared address to another machine`,
       hint: 'exclude the address from the DHCP server’s range, or choose another one with `muster config set address IP`',
     },

@@ -7,6 +7,7 @@
  */
 
 import * as z from 'zod'
+import { problemKind } from '../base/problem.ts'
 import { lockKindSchema, restartsHolder } from '../plan/lock-kinds.ts'
 import { majorityOf } from '../plan/quorum.ts'
 import {
@@ -86,22 +87,6 @@ const OPEN_AGENT_EVENTS_MAX = 64
 const REPORTED_ROLLOUTS_MAX = 16
 const SEPARATE_AGENTS_MAX = 4
 const IS_BACK_SUFFIX = ' is back'
-
-/** Problem codes that have their own event type, and so raise no `problem.appeared`. */
-const CODES_WITH_DEDICATED_EVENT: ReadonlySet<string> = new Set([
-  'leader.none',
-  'rollout.halted',
-  'os.halted',
-  'errand.halted',
-])
-
-/** Matches the codes of cluster-wide problems, which every member sees. */
-const CLUSTER_WIDE_PATTERN =
-  /^(?:datastore-lost|backup\.too-old|config\.weak-token|cluster\.limit\..+|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|disk\.locked-out\..+|volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\..+)$/
-
-/** Matches backup problems. They raise events even at warning severity, because they put data at risk. */
-export const DATA_AT_RISK_PATTERN =
-  /^(?:volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\.|backup\.(?:too-old|not-copied))/
 
 export interface ClusterEventUpdate {
   /** The updated record of reported events. */
@@ -461,13 +446,10 @@ function quorumConditions({ cluster, problems }: StatusDocument, wallMs: number)
   ]
 }
 
-const raisesEvent = ({ code, severity }: StatusProblem): boolean =>
-  (severity === 'error' && !CODES_WITH_DEDICATED_EVENT.has(code)) ||
-  DATA_AT_RISK_PATTERN.test(code) ||
-  code === 'config.file-unusable' ||
-  code === 'config.weak-token' ||
-  code === 'disk.filling' ||
-  code.startsWith('volume.set-aside.')
+function raisesEvent(problem: StatusProblem): boolean {
+  const { alert } = problemKind(problem)
+  return alert === 'if-error' ? problem.severity === 'error' : alert !== 'own-event'
+}
 
 function problemCondition(
   problem: StatusProblem,
@@ -475,13 +457,12 @@ function problemCondition(
   wallMs: number,
 ): Condition {
   const { code, since, message, severity } = problem
-  // A disk can fill within minutes, and its two limits already keep the alert from flapping.
-  const isDue =
-    code === 'disk.filling' ? severity !== 'info' : hasLasted(since, PROBLEM_EVENT_DELAY_MS, wallMs)
+  const { alert, scope } = problemKind(problem)
+  const isDue = alert === 'at-once' ? severity !== 'info' : hasLasted(since, PROBLEM_EVENT_DELAY_MS, wallMs)
 
   // Give a cluster-wide problem the same event ID on all members, so that duplicates can be dropped. The ID needs
   // the cluster generation (`era`), so until a cluster has formed, each machine reports separately.
-  if (cluster.era !== null && CLUSTER_WIDE_PATTERN.test(code)) {
+  if (cluster.era !== null && scope !== 'machine') {
     const id = `${cluster.era}:${code}:${minuteOf(since)}`
     const clusterEvent = toClusterEvent(problem, 'problem.appeared', id, true)
     return { key: `cluster ${code}`, about: `${code} is over`, since, isDue, clusterEvent }

@@ -40,8 +40,6 @@ export function configDifferenceProblems({ cluster, omittedKeys = [] }: Settings
   return [
     {
       code: 'config.differs',
-      // Local and cluster settings often differ, because `muster config apply` does not rewrite the machines' files.
-      severity: 'info',
       message: `this machine’s configuration differs from the cluster’s settings: ${differences.join('; ')}`,
       hint: 'the cluster’s settings apply, and nothing needs to be done; to clear this note, remove these keys from this machine’s file and restart muster',
     },

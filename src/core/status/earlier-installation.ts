@@ -5,7 +5,7 @@
 
 import type { Millis } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
-import { type HostProblem, isRootCause } from '../base/problem.ts'
+import { type HostProblem, hasTrait, isError } from '../base/problem.ts'
 import { LEADERLESS_GRACE_MS } from '../base/timing.ts'
 import { otherTokenProblem, startOverHint } from '../bootstrap/starting-over.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
@@ -15,7 +15,6 @@ import { newcomers } from '../membership/membership-problems.ts'
 import { nameOf } from '../plan/plan.ts'
 import { majorityOf } from '../plan/quorum.ts'
 import type { NodeState } from '../state.ts'
-import { QUORUM_PROBLEMS } from './after-shutdown.ts'
 
 export function earlierInstallationProblems(state: NodeState, now: Millis): HostProblem[] {
   const problem = otherTokenProblem(state) ?? wipedServersProblem(state, now)
@@ -46,7 +45,6 @@ function wipedServersProblem(state: NodeState, now: Millis): HostProblem | null 
 
   return {
     code: 'cluster.servers-wiped',
-    severity: 'error',
     message: `the servers may have been wiped: none answers (${joinNames(serverNames)}), and new installations (${joinNames(newcomerNames)}) wait to join their cluster`,
     hint: `if a server still has its data, power it on or reconnect it. Otherwise ${startOverHint(state, now)}`,
   }
@@ -54,9 +52,9 @@ function wipedServersProblem(state: NodeState, now: Millis): HostProblem | null 
 
 /** Replaces the hints that would mislead. The problems themselves stay, because alerts rely on their codes. */
 export function withoutMisleadingHints(problems: HostProblem[]): HostProblem[] {
-  const rootCause = problems.find((problem) => isRootCause(problem) && problem.severity === 'error')
+  const rootCause = problems.find((problem) => hasTrait(problem, 'root-cause') && isError(problem))
   if (rootCause === undefined) return problems
 
   const hint = `first follow the hint of the problem ${rootCause.code}`
-  return problems.map((problem) => (QUORUM_PROBLEMS.has(problem.code) ? { ...problem, hint } : problem))
+  return problems.map((problem) => (hasTrait(problem, 'no-quorum') ? { ...problem, hint } : problem))
 }

@@ -40,7 +40,6 @@ export function bootstrapLatencyProblems(
   return [
     {
       code: 'founding.far',
-      severity: 'info',
       message: `high latency from this machine to: ${joinNames(farMachines.map(({ name, ms: latencyMs }) => `${name} (${latencyMs} ms)`))}`,
       hint: 'nothing needs to be done: muster chooses servers with low latency to each other, where possible. To override the choice, set `server_preference` in a machine’s configuration',
     },
@@ -49,7 +48,6 @@ export function bootstrapLatencyProblems(
 
 const farServersProblem = (plan: Plan, { between: [a, b], ms: latencyMs }: LatencyBetween): HostProblem => ({
   code: 'servers.far',
-  severity: 'info',
   message: `the latency between the servers ${nameOf(plan, a)} and ${nameOf(plan, b)} is ${latencyMs} ms, which can delay every write to Kubernetes`,
   hint: 'the cluster still works. For faster writes, `muster node promote` a nearby machine, then `muster node demote` the distant server',
 })
@@ -61,7 +59,6 @@ function farSparesProblem(plan: Plan, spareLatencies: readonly LatencyBetween[])
   )
   return {
     code: 'spares.far',
-    severity: 'info',
     message: `these agents, which could replace a failed server, have a high latency to the servers: ${joinNames(names)}`,
     hint: 'nothing needs to be done: these machines become servers only if no closer machine is available, or if you run `muster node promote`',
   }

@@ -47,7 +47,6 @@ export function lifetimeLimitProblems(state: NodeState): HostProblem[] {
     .filter(({ used, max }) => used >= max * WARNING_THRESHOLD)
     .map(({ name, used, max, what: description, hint }) => ({
       code: `cluster.limit.${name}`,
-      severity: 'warning',
       message: `the cluster has used ${used} of its ${max} ${description}`,
       hint,
     }))

@@ -36,7 +36,6 @@ export function mixedImageProblems(view: StateAt, plan: Plan): HostProblem[] {
   return [
     {
       code: 'os.images-differ',
-      severity: 'warning',
       message: `after the rollback, the machines report different OS images: ${texts.join('; ')}`,
       hint: 'run `muster upgrade` with the image that all machines should run',
     },

@@ -22,7 +22,6 @@ export function placeholderNameProblems(name: string): HostProblem[] {
   return [
     {
       code: 'name.placeholder',
-      severity: 'warning',
       message: `this machine has a placeholder host name, and keeps the name "${name}" once it has joined`,
       hint: 'set a unique host name now, for example with `hostnamectl set-hostname NAME`',
     },
@@ -45,7 +44,6 @@ export function memberNameProblems(
   return [
     {
       code: 'name.placeholder',
-      severity: 'warning',
       message: `these machines joined with a placeholder host name, and keep it as their name: ${affectedMembers.slice(0, 8).join(', ')}`,
       hint:
         members.length === 1
@@ -67,7 +65,6 @@ export function unmatchedRuleProblems(rules: readonly K3sRule[], members: readon
   return [
     {
       code: 'config.unmatched-rule',
-      severity: 'warning',
       message: `a rule in distribution.rules has no effect, because there is no ${unmatchedRules.join(', and no ')}`,
       hint: 'add the machine, or correct the rule with `muster config edit`. Rules match the names in `muster status`, which do not follow later changes of host names',
     },

@@ -31,7 +31,6 @@ export function podRangeProblems({
   return [
     {
       code: 'members.pods-range',
-      severity: 'warning',
       message: `the cluster has ${members.length} machines, and the pod CIDR has room for ${nodeCapacity}: machines beyond that limit cannot run pods`,
       hint: 'for more machines, create another cluster with a wider range, such as `--cluster-cidr=10.40.0.0/14` for k3s',
     },

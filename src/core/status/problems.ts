@@ -2,7 +2,7 @@
 
 import { type Millis, millis } from '../base/ids.ts'
 import { olderMusterHint } from '../base/older-muster-hint.ts'
-import type { HostProblem } from '../base/problem.ts'
+import { type HostProblem, withSeverity } from '../base/problem.ts'
 import { type Deadline, deadlineAfter, log, type Step } from '../base/step.ts'
 import {
   DISCOVERY_GRACE_MS,
@@ -125,13 +125,12 @@ function onlyForMembers(
 function localProblems(state: NodeState, now: Millis): HostProblem[] {
   const { blocked, genesisId, fingerprint } = state
   const problems: HostProblem[] = []
-  if (blocked !== null) problems.push({ ...blocked, severity: 'error' })
-  if (state.fallbackBoot?.code === 'boot.passive') problems.push({ ...state.fallbackBoot, severity: 'error' })
+  if (blocked !== null) problems.push(blocked)
+  if (state.fallbackBoot?.code === 'boot.passive') problems.push(state.fallbackBoot)
 
   if (fingerprint === null) {
     problems.push({
       code: 'state.no-fingerprint',
-      severity: 'info',
       message: 'this machine has no unique ID, so a copy of its disk cannot be detected as a clone',
       hint: 'give the machine a DMI product UUID or /etc/machine-id',
     })
@@ -148,7 +147,6 @@ function localProblems(state: NodeState, now: Millis): HostProblem[] {
         : 'keep the cluster that has your apps and data'
     problems.push({
       code: 'genesis.conflict',
-      severity: 'error',
       message: `there are two clusters with this token: this one is ${genesisId.slice(0, 12)}, the other ${listText}`,
       hint: `${choice}, and run \`muster token pin\` there. Give that token to the machines of the unwanted cluster, and run \`muster reset\` and \`systemctl restart muster\` on them`,
     })
@@ -158,7 +156,6 @@ function localProblems(state: NodeState, now: Millis): HostProblem[] {
   if (state.distribution.dataPresent && genesisId === null) {
     problems.push({
       code: 'datastore.orphan',
-      severity: 'error',
       message: 'this machine has datastore data, but no record of which cluster the data belongs to',
       hint: `${quarantineHint(state, 'here')}; if the data belongs to a running cluster, restore this machine’s muster state directory instead`,
     })
@@ -211,7 +208,6 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
       .join(', ')
     problems.push({
       code: 'founding.expect-differs',
-      severity: 'error',
       message: `the machines disagree on the initial size of the cluster: this node expects ${expect} machine${expect === 1 ? '' : 's'}, but ${listText}`,
       hint: 'give all machines the same token, and the same `muster.expect` where it is set',
     })
@@ -223,7 +219,6 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
   if (withData.length > 0) {
     problems.push({
       code: 'founding.datastore-found',
-      severity: 'error',
       message: `there is datastore data of an unknown cluster on ${withData.map((record) => record.claim.name).join(', ')}: ${isOrphanDataBelieved(state, now) ? 'bootstrap waits until the machines of that cluster have had time to boot' : 'the other machines form a cluster without that data'}`,
       hint: `${quarantineHint(state, 'there')}; if the data belongs to a running cluster, restore that machine’s muster state directory instead`,
     })
@@ -233,7 +228,6 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
   if (geneses.length > 1) {
     problems.push({
       code: 'genesis.conflict',
-      severity: 'error',
       message: `there are two clusters with this token (${geneses.map((id) => id.slice(0, 12)).join(', ')}), and this node joins neither`,
       hint: 'give this node the token that `muster token pin` prints in the correct cluster, or run `muster reset` on the machines of the other cluster',
     })
@@ -246,7 +240,6 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
   if (unconfirmedClaims.length > 0 && isLate) {
     problems.push({
       code: 'genesis.not-given',
-      severity: 'warning',
       message: `only ${unconfirmedClaims.map(({ id, claim }) => `${claim.name} (${id.slice(-8)})`).join(', ')} reported a cluster with this token, and no other machine confirms the report, so this node does not wait for that cluster, and may form a new one`,
       hint: 'if that cluster exists, allow TCP between its machines and this one; if not, the report is false, so check whether the token has leaked',
     })
@@ -260,7 +253,6 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
 
 const BOOTSTRAP_EXHAUSTED: HostProblem = {
   code: 'founding.exhausted',
-  severity: 'error',
   message: `forming the cluster was interrupted ${GENESIS_ROUNDS_MAX} times in a row, and cannot be attempted again`,
   hint: 'find out why the machines keep restarting or losing their connections. Then run `muster reset` on all machines',
 }
@@ -287,7 +279,6 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
       if (isProposalExhausted(state.durable.founding.accepted)) return BOOTSTRAP_EXHAUSTED
       return {
         code: 'founding.unanswered',
-        severity: 'warning',
         message: 'enough machines were found to form the cluster, but too few of them respond',
         hint: 'check that firewalls allow TCP in both directions between all machines, and that no machine’s MTU is larger than the switches allow (jumbo frames). Then run `muster status` on each machine to look for problems',
       }
@@ -296,28 +287,24 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
       if (state.bootstrap.problems.length > 0) return null
       return {
         code: 'founding.held',
-        severity: 'warning',
         message: `to form the cluster, this machine is still waiting for ${text}`,
         hint: 'run `muster status` on the machine that is blocking bootstrap, and fix the problems it reports; the cluster then forms automatically',
       }
     case 'machines':
       return {
         code: 'founding.machines-missing',
-        severity: 'warning',
         message: `to form the cluster, this machine is still waiting for ${text}`,
         hint: 'power on the missing machines, with the same token. Open 7946/tcp, 51871/udp and 5353/udp in all firewalls, and allow the mesh interface and the pod range (see `muster doctor`). If the network blocks multicast, list one machine under `muster.discovery.peers`. If all machines are behind routers that block incoming connections, list a `muster rendezvous` under `muster.discovery.rendezvous`',
       }
     case 'genesis':
       return {
         code: 'genesis.not-given',
-        severity: 'warning',
         message: 'a cluster with this token exists, but has not admitted this machine',
         hint: 'check that firewalls allow TCP in both directions between this machine and the cluster. Also check that `expect`, the number of machines that form the cluster, is the same on both',
       }
     case 'pin':
       return {
         code: 'genesis.pinned-missing',
-        severity: 'warning',
         message: `this machine’s token can only join one existing cluster, and the machine is still waiting for ${text}`,
         hint: 'check that the cluster’s machines are running and reachable, or give this machine the token of the correct cluster. If all its machines are lost, form a new cluster with a new token. If you typed `erase` in the factory reset of every machine, repeat it with `forget`',
       }
@@ -350,7 +337,6 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
     .filter(({ id }) => !isAlive(state, id, now) && !isInRecovery(state, id, now))
     .map((member) => ({
       code: `node.silent.${member.name}`,
-      severity: 'warning',
       message: `${member.name} (${member.role}, ${member.address}) is unreachable`,
       hint: 'check the machine’s power and network; it rejoins automatically. If the machine was moved to another site, configure `muster.discovery` on all machines',
     }))
@@ -398,7 +384,6 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
     const machines = unreachable.map((id) => memberOf(plan, id)?.name ?? id)
     problems.push({
       code: 'mesh.unreachable',
-      severity: 'warning',
       machines,
       message: `no mesh path to ${machines.join(', ')}`,
       hint: `check that firewalls allow UDP between the machines (${unreachable
@@ -565,7 +550,7 @@ function recordProblems(step: Step, onBug: OnBug): void {
   const { appeared, gone } = recordConditions(state.problemSince, 'core', currentKeys, (key) =>
     beganAt(state, key, now),
   )
-  for (const { code, severity, message } of problems) {
+  for (const { code, severity, message } of problems.map(withSeverity)) {
     if (appeared.includes(code)) {
       log(step, severity === 'info' ? 'info' : 'warn', 'problem.appeared', { code, message })
     }

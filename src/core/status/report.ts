@@ -8,7 +8,7 @@
 
 import { compareText, type Millis, type NodeId } from '../base/ids.ts'
 import { levelOf, MAX_FORMAT_LEVEL } from '../base/levels.ts'
-import type { HostProblem, ProblemCode } from '../base/problem.ts'
+import { type HostProblem, hasTrait, severityOf } from '../base/problem.ts'
 import { redactedAuthor } from '../base/redact.ts'
 import { isAlive, isInRecovery } from '../consensus/heartbeats.ts'
 import { pathTo as meshPathTo, relayTo as meshRelayTo, rttTo } from '../consensus/mesh-paths.ts'
@@ -126,7 +126,7 @@ export const toStatusProblem = (
   onBug: OnBug,
 ): StatusProblem => ({
   code,
-  severity,
+  severity: severityOf({ code, severity }),
   since: sinceText(state, code, now, onBug),
   message,
   hint,
@@ -192,7 +192,7 @@ function clusterState(
   now: Millis,
   problems: readonly StatusProblem[],
 ): StatusDocument['cluster']['state'] {
-  if (problems.some((problem) => CONFLICT_CODES.has(problem.code))) return 'conflict'
+  if (problems.some((problem) => hasTrait(problem, 'conflict'))) return 'conflict'
   const plan = planOf(state)
   if (state.genesisId === null || plan === null) {
     return computeStage(state, now) === 'founding' ? 'founding' : 'discovering'
@@ -212,12 +212,6 @@ function clusterState(
     (isMember && problems.some(({ code, severity }) => severity === 'error' || code === 'datastore-lost'))
   return isDegraded ? 'degraded' : 'formed'
 }
-
-const CONFLICT_CODES: ReadonlySet<string> = new Set<ProblemCode>([
-  'genesis.conflict',
-  'plan.conflict',
-  'era.conflict',
-])
 
 /** A cluster member's identity and role, together with its liveness according to heartbeats. */
 export interface ClusterMember

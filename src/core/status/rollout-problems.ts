@@ -54,7 +54,6 @@ function haltedProblem(
       : 'fix that node and run'
   return {
     code: HALTED_CODES[kind],
-    severity: 'error',
     message: `the rollout of ${contentText(plan, kind)} is halted, and ${remainingCount} ${remainingCount === 1 ? 'node was' : 'nodes were'} not changed: ${reason ?? ''}`,
     hint: `${fix} ${resumeHint(plan, kind)}, or ${cancelHint(plan, kind)}`,
   }
@@ -63,7 +62,6 @@ function haltedProblem(
 function pausedProblem(plan: Plan, { kind, reason }: Rollout, remainingCount: number): HostProblem {
   return {
     code: PAUSED_CODES[kind],
-    severity: 'info',
     message: `the rollout of ${contentText(plan, kind)} is paused, ${remainingCount} ${remainingCount === 1 ? 'node is' : 'nodes are'} left${reason === null ? '' : `: ${reason}`}`,
     hint: `${resumeHint(plan, kind)} continues the rollout`,
   }
@@ -71,14 +69,12 @@ function pausedProblem(plan: Plan, { kind, reason }: Rollout, remainingCount: nu
 
 const awaitedAppsProblem = (plan: Plan, kind: RolloutKind, awaitedApps: string): HostProblem => ({
   code: 'rollout.apps',
-  severity: 'warning',
   message: `the rollout of ${contentText(plan, kind)} is blocked while it waits for ${awaitedApps}`,
   hint: `fix the problems that \`muster status\` shows for these apps. To continue without waiting for them, run \`muster rollout pause\`, then ${resumeHint(plan, kind)}`,
 })
 
 const stoppedWaitingProblem = (plan: Plan, kind: RolloutKind, subject: string): HostProblem => ({
   code: 'rollout.stopped-waiting',
-  severity: 'warning',
   message: `the rollout of ${contentText(plan, kind)} has stopped waiting for ${subject}`,
   hint: 'the rollout goes on, because it may be the repair. If it is not, run `muster rollout pause`',
 })

@@ -7,7 +7,7 @@
 import { setBounded } from '../base/bounded-map.ts'
 import type { Millis, NodeId } from '../base/ids.ts'
 import { levelOf } from '../base/levels.ts'
-import type { HostProblem } from '../base/problem.ts'
+import { type HostProblem, isError } from '../base/problem.ts'
 import { deadlineAfter, type Step, sendAll } from '../base/step.ts'
 import { SHARED_PROBLEM_RESEND_INTERVAL_MS, SHARED_PROBLEM_TTL_MS } from '../base/timing.ts'
 import { isLeader, planOf } from '../consensus/voters.ts'
@@ -39,8 +39,8 @@ function problemToShare(state: NodeState, now: Millis): SharedProblem | null {
 
   const mostSerious =
     blocked ??
-    [...distribution.problems, ...mesh.problems, ...entryPointProblems(state)].find(
-      (candidate) => excusedByShutdown(state, candidate).severity === 'error',
+    [...distribution.problems, ...mesh.problems, ...entryPointProblems(state)].find((candidate) =>
+      isError(excusedByShutdown(state, candidate)),
     ) ??
     (plan === null ? undefined : missingRebootProblems(state, plan, now)[0]) ??
     state.fallbackBoot
@@ -118,9 +118,7 @@ export function problemsOfOthers(state: NodeState, now: Millis): HostProblem[] {
         hint: `on ${name}: ${problem.hint}`,
         ...(problem.isSpaceAlarm && { isSpaceAlarm: true }),
       }
-      return inRecovery
-        ? { ...texts, code: `node.recovery.${name}`, severity: 'error' }
-        : { ...texts, code: `node.stopped.${name}`, severity: 'warning' }
+      return { ...texts, code: inRecovery ? `node.recovery.${name}` : `node.stopped.${name}` }
     },
   )
 }

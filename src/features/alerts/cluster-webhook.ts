@@ -35,7 +35,6 @@ const storedWebhookSchema = z.object({ id: digestSchema, sealed: z.base64() })
 
 const UNREADABLE_SETTING_PROBLEM: HostProblem = {
   code: 'events.untold',
-  severity: 'warning',
   message: 'cannot send events to the cluster’s webhook, because this server cannot decrypt the setting',
   hint: 'set the webhook again with `muster events webhook set`',
 }

@@ -170,7 +170,6 @@ class EventDeliveryLoop implements EventDelivery {
     return [
       {
         code: 'events.untold',
-        severity: 'warning',
         message: `cannot send events to ${receiverHost(webhook)}: ${this.#lastError}`,
         hint: 'check the receiver, and the webhook in `muster events webhook show`; muster queues the events and retries automatically',
       },

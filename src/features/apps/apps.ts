@@ -387,7 +387,6 @@ function reportsFromFrames(frames: readonly ListFrame[]): AppReport[] {
 
 const refusedAppProblem = ({ name, reason, isStalled }: AppState): HostProblem => ({
   code: `app.refused.${name}`,
-  severity: 'error',
   message: `the manifest ${name} is ${isStalled ? 'still not applied' : 'refused by Kubernetes'}: ${reason}`,
   hint: isStalled
     ? STALLED_HINT

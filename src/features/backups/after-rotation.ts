@@ -85,7 +85,6 @@ export class BackupAfterRotation {
     return [
       {
         code: 'backup.token-rotated',
-        severity: 'warning',
         message: `the token was rotated, and the new token opens no backup yet: ${this.#failure}`,
         hint: 'keep the old token. muster retries every minute; `muster snapshot save` makes a backup now, or shows why it fails',
       },

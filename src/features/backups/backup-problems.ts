@@ -5,7 +5,6 @@ import type { BackupError } from './backup-errors.ts'
 /** The note shown in the status if datastore backups are off because an older muster release formed the cluster. */
 export const UNSCHEDULED_PROBLEM: HostProblem = {
   code: 'backup.unscheduled',
-  severity: 'info',
   message:
     'the datastore has no regular backups: this cluster was created before muster enabled them by default',
   hint: 'add `muster: {backups: {every: 24h}}` to the configuration on all servers, or set `every: 0s` to hide this message',
@@ -32,7 +31,6 @@ export function backupProblems(
       : [
           {
             code: 'backup.too-old',
-            severity: 'warning',
             message: `${ageHours === null ? 'there is no backup of the datastore' : `the newest backup of the datastore is ${ageHours} h old`}, and a scheduled backup is overdue${failureSuffix}`,
             hint: '`muster snapshot save` makes a backup now, or shows why it fails',
           } as const,
@@ -45,7 +43,6 @@ export function backupProblems(
         : [
             {
               code: `backup.not-copied.${name}`,
-              severity: 'warning',
               message: `muster cannot copy backups to ${name}, which is missing ${names.length === 1 ? names[0] : `${names.length} of them`}: ${error.message}`,
               hint: `${error.hint}; muster then copies the missing backups automatically`,
             },

@@ -17,7 +17,6 @@ const TEST_TIMEOUT_MS = 60_000
 
 const UNREADABLE_BUCKET_PROBLEM: HostProblem = {
   code: 'backup.not-copied.bucket',
-  severity: 'warning',
   message:
     'muster cannot copy backups to the cluster’s bucket, because this server cannot decrypt the setting',
   hint: 'set the bucket again with `muster snapshot bucket set`',

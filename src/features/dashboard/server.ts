@@ -192,7 +192,6 @@ function addDashboardRoutes(routes: Routes, view: DashboardView, clock: Clock, o
 
 const listenProblem = (address: string, port: number, code: string): HostProblem => ({
   code: 'page.address',
-  severity: 'warning',
   message: `cannot serve the dashboard at ${address}, port ${port}: ${code === 'EADDRINUSE' ? 'the port is already in use' : code}`,
   hint: 'set page.listen to an address of this machine, and page.port to a free port; port 0 disables the dashboard',
 })

@@ -136,7 +136,6 @@ export class EncryptedDisk {
       ...[...this.#errors].slice(0, 1).map(
         ([task, reason]): HostProblem => ({
           code: 'disk.keys-failed',
-          severity: 'error',
           message: `this machine cannot ${task}: ${reason}`,
           hint: 'check `dmesg` for disk errors; muster retries automatically',
         }),

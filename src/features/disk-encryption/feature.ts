@@ -21,7 +21,6 @@ const COPY_INTERVAL_MS = 60_000
 
 const NOT_ENCRYPTED_PROBLEM: HostProblem = {
   code: 'disk.not-encrypted',
-  severity: 'warning',
   message: 'the cloud-config has `disk_encryption`, but this machine was installed without encryption',
   hint: 'to encrypt the disk, remove the machine from the cluster and reinstall it with `muster image serve --wipe`',
 }

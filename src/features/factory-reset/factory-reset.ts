@@ -210,7 +210,6 @@ class FactoryResetController implements FactoryReset {
 
 const resetFailedProblem = (reason: string): HostProblem => ({
   code: 'reset.failed',
-  severity: 'error',
   message: `this machine has left the cluster, but its factory reset failed: ${reason}`,
   hint: 'select the reset entry in the boot menu, or reinstall the machine with `muster image serve --wipe`',
 })

@@ -38,7 +38,6 @@ export function syncLonghornReplicas(
 
   const problem = (): HostProblem => ({
     code: 'volume.longhorn-unsynced',
-    severity: 'warning',
     message: `a power failure can lose writes to Longhorn volumes, because synchronous writes cannot be enabled on ${directory}: ${error}`,
     hint: 'install chattr, which is in e2fsprogs, and keep that directory on ext4 or XFS',
   })

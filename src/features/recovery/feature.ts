@@ -23,7 +23,6 @@ const LIST_INTERVAL_MS = 10 * 60_000
 
 const DRILL_PROBLEM: HostProblem = {
   code: 'backup.drill',
-  severity: 'info',
   message:
     'this machine is part of a disaster recovery drill: it sends no alerts, and writes no backups to the backup folder or S3 bucket',
   hint: 'if this is a production cluster, remove `backups.drill` from the configuration and restart muster',

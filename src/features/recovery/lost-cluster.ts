@@ -67,7 +67,6 @@ export function earlierClusterProblems(
   return [
     {
       code: 'backup.earlier-cluster',
-      severity: 'info',
       message: `${candidate.places[0]?.name} has backups of an earlier cluster: ${[candidate, ...otherCandidates.slice(0, 3)].map(describeCluster).join(' or ')}`,
       hint: `to restore the earlier cluster’s apps, data and settings, run \`${command}\``,
     },

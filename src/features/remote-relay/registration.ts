@@ -66,7 +66,6 @@ export class Registration {
     return [
       {
         code: 'remote.rendezvous',
-        severity: 'warning',
         message: `operators cannot reach this machine through the rendezvous: ${formatHostPort(this.#address)} ${this.#failure.why}`,
         hint: 'check that `muster rendezvous` 0.4.0 or later runs there, and that this machine may connect to its port. If the message names a limit, raise that option of the rendezvous',
       },

@@ -88,7 +88,6 @@ export async function diskUsageProblems(
 
 const buildDiskUsageProblem = ({ claim, machine }: LocalVolume, { diskUsed, share }: Usage): HostProblem => ({
   code: `volume.fills-disk.${claim}`,
-  severity: 'warning',
   message: `the volume ${claim} takes ${percent(share)} of a disk on ${machine} that is ${percent(diskUsed)} full`,
   hint: `delete data from the volume, or move it to a machine with more space: \`muster volume move ${claim} --to NODE\``,
 })

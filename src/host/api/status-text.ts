@@ -1,7 +1,7 @@
 /** Formats parts of the status document for the CLI and the dashboard. */
 
 import { compareText } from '../../core/base/ids.ts'
-import { isRootCause } from '../../core/base/problem.ts'
+import { hasTrait } from '../../core/base/problem.ts'
 import { stageLabel } from '../../core/plan/vocabulary.ts'
 import { type AppWarnings, type ClusterHealth, groupAppsByOwner, isAppUp } from '../../core/status/health.ts'
 import type { StatusDocument, StatusNode, StatusProblem } from '../../core/status/status.ts'
@@ -176,6 +176,6 @@ const SEVERITY_ORDER: readonly StatusProblem['severity'][] = ['error', 'warning'
 /** Sorts problems by severity, then root causes before their symptoms, then oldest first. */
 export const bySeverity = (a: StatusProblem, b: StatusProblem): number =>
   SEVERITY_ORDER.indexOf(a.severity) - SEVERITY_ORDER.indexOf(b.severity) ||
-  Number(isRootCause(b)) - Number(isRootCause(a)) ||
+  Number(hasTrait(b, 'root-cause')) - Number(hasTrait(a, 'root-cause')) ||
   compareText(a.since, b.since) ||
   compareText(a.code, b.code)

@@ -39,7 +39,6 @@ export function createBugReporter(log: WriteLog, withoutSecrets: (text: string) 
       const reason = redactedText(withoutSecrets(errorText(error))).slice(0, REASON_LENGTH_MAX)
       const problem: HostProblem = {
         code: `bug.${part}`,
-        severity: 'warning',
         message: `a bug in muster prevents it from showing part of its ${part.replace(/\.(.*)/, ' ($1)')}: ${reason}`,
         hint: 'the cluster keeps running; please report this bug with the `bug.found` event from `muster logs`',
       }

@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { readMachineOutline, settingsAsFiles } from '../../config.ts'
 import type { NodeId } from '../../core/base/ids.ts'
+import { hasTrait } from '../../core/base/problem.ts'
 import { isKubernetes } from '../../core/base/settings.ts'
 import { isServer } from '../../core/plan/plan.ts'
-import { DATA_AT_RISK_PATTERN } from '../../core/status/cluster-events.ts'
 import {
   type AppHealth,
   BACKUP_PROBLEMS_MAX,
@@ -207,7 +207,7 @@ function createHealthHandlers(
     handleCall(HEALTH_CALL, async () => {
       const { problems } = driver.status()
       const machineProblems = problems.filter(isMachineLocalProblem).slice(0, MACHINE_PROBLEMS_MAX)
-      const backupProblems = problems.filter(({ code }) => DATA_AT_RISK_PATTERN.test(code))
+      const backupProblems = problems.filter((problem) => hasTrait(problem, 'data-at-risk'))
       return [
         {
           ...(await health.machine()),

@@ -1,7 +1,6 @@
 /** Starts the periodic checks that find the causes of problems outside muster. They only report, and change nothing. */
-import type { HostProblem } from '../../core/base/problem.ts'
+import { type HostProblem, hasTrait, isError } from '../../core/base/problem.ts'
 import { fillingDiskProblems } from '../../core/status/filling-disks.ts'
-import { isNetworkSymptom } from '../../core/status/known-causes.ts'
 import { pollEvery } from '../base/shared-timer.ts'
 import { daemonSecrets } from '../observe/journal/daemon-secrets.ts'
 import { checkFirewalls } from '../observe/preflight/firewall/firewall.ts'
@@ -26,7 +25,7 @@ export function startWatches(context: DaemonContext): void {
   const readSymptoms = (): string =>
     core.driver
       .status()
-      .problems.filter(isNetworkSymptom)
+      .problems.filter((problem) => hasTrait(problem, 'network-symptom'))
       .map(({ code }) => code)
       .join()
 
@@ -61,7 +60,7 @@ export function startWatches(context: DaemonContext): void {
     })
     const problems = checks.flatMap((check) => check.problems)
     // A machine that only opens connections itself can partly work, so the cluster is not marked as degraded.
-    const certainBlockage = problems.find(({ severity }) => severity === 'error')
+    const certainBlockage = problems.find(isError)
     return certainBlockage === undefined ? [] : [{ ...certainBlockage, severity: 'warning' }]
   }
 

@@ -21,7 +21,7 @@ export class DatastoreError extends Error {
 }
 
 export const datastoreError = (code: ProblemCode, message: string, hint: string): DatastoreError =>
-  new DatastoreError({ code, severity: 'error', message, hint })
+  new DatastoreError({ code, message, hint })
 
 const describeCluster = (marker: Marker | null): string =>
   marker === null
@@ -182,7 +182,6 @@ const FREE_SPACE_HINT =
 /** Reports etcd's NOSPACE alarm. Only k3s defragments itself and clears the alarm on restart, so its hint differs. */
 export const spaceAlarm = (kind: 'etcd' | KubernetesKind): HostProblem => ({
   code: 'datastore.no-space',
-  severity: 'error',
   message: 'the datastore has reached its quota and refuses writes (alarm NOSPACE)',
   isSpaceAlarm: true,
   hint:
@@ -214,7 +213,6 @@ export const readOnlyEtc = (reason: string): DatastoreError =>
 export const damagedData = (output: string, cluster: ServerAndPeers): DatastoreError =>
   new DatastoreError({
     code: DATA_DAMAGED,
-    severity: 'error',
     message: `the datastore's data on this machine is damaged, perhaps by a power cut, and a restart does not repair it: ${output}`,
     hint:
       rejoinInstructions(cluster) === null
@@ -294,21 +292,18 @@ export const forceNewClusterFailed = (output: string): DatastoreError =>
 
 export const etcdNotAnswering = (): HostProblem => ({
   code: 'datastore.not-answering',
-  severity: 'warning',
   message: 'etcd is running but does not respond',
   hint: 'the disk may be slow, or etcd may be replaying a large write-ahead log; `muster logs --k3s` shows etcd’s full output',
 })
 
 export const noQuorum = (unhealthy: readonly string[]): HostProblem => ({
   code: 'datastore.no-quorum',
-  severity: 'error',
   message: `the datastore has no leader${unhealthy.length > 0 ? `; not healthy: ${unhealthy.join(', ')}` : ''}`,
   hint: 'power on or reconnect the missing servers, and the datastore recovers automatically; if most servers are permanently lost, run `muster recover`',
 })
 
 export const quarantinedDataNote = (paths: readonly string[]): HostProblem => ({
   code: 'datastore.moved-aside',
-  severity: 'info',
   message: `datastore files that are no longer in use were moved aside: ${paths.join(', ')}`,
   hint: 'delete the data when you no longer need it; muster never deletes it',
 })

@@ -25,7 +25,6 @@ const PROBLEM_CODES: Readonly<Record<ContentErrorCode, ProblemCode>> = {
 
 export const contentErrorToProblem = (error: ContentError): HostProblem => ({
   code: PROBLEM_CODES[error.code],
-  severity: 'error',
   message: error.message,
   hint: error.hint,
 })

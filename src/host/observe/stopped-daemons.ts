@@ -36,7 +36,6 @@ export async function stoppedDaemonProblems({
       return [
         {
           code: `node.no-daemon.${name}`,
-          severity: 'warning',
           message: `${name} is on and its ${portStates[0] === 'open' ? 'etcd' : 'kubelet'} answers, but muster there is stopped or unreachable`,
           hint: `run \`systemctl start muster\` on ${name}. If muster already runs or does not start, run \`muster doctor\` there${olderMusterHint(cluster)}`,
         },

@@ -24,7 +24,7 @@ export async function saveUntilDone(
       return await save()
     } catch (error) {
       const hint = error instanceof HintedError ? error.hint : 'check `dmesg` for disk errors'
-      onError({ code: 'store.failed', severity: 'error', message: errorText(error), hint })
+      onError({ code: 'store.failed', message: errorText(error), hint })
       await sleep(SAVE_RETRY_DELAY_MS)
     }
   }

@@ -290,7 +290,7 @@ describe('the shared address', () => {
         ({ code }) => code === 'address.dhcp',
       )
     }
-    expect(await problems('192.168.0.115')).toMatchObject([{ severity: 'info' }])
+    expect(await problems('192.168.0.115')).toMatchObject([{ code: 'address.dhcp' }])
     expect(await problems('192.168.0.10')).toEqual([])
   })
 })

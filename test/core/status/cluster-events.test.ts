@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import type { HostProblem } from '../../../src/core/base/problem.ts'
+import { type HostProblem, withSeverity } from '../../../src/core/base/problem.ts'
 import {
   buildClusterEvents,
   type ClusterEvent,
@@ -413,7 +413,9 @@ describe('a filling disk', () => {
     return steps.flatMap((step) => {
       found = step === 'restart' ? [] : fillingDiskProblems([{ path: '/', used: step / 100 }], kind, found)
       if (step === 'restart') return []
-      watcher.change({ problems: found.map((each) => ({ ...each, since: since(watcher.now) })) })
+      watcher.change({
+        problems: found.map((each) => ({ ...withSeverity(each), since: since(watcher.now) })),
+      })
       return watcher.events(10_000).map((event) => `${step} ${event}`)
     })
   }
@@ -453,7 +455,7 @@ it.each(['server', 'agent'])(
     expect(JSON.stringify(found)).not.toContain('power')
     watcher.change({
       nodes: watcher.status.nodes.map((each) => ({ ...each, alive: each !== lost })),
-      problems: found.map(problem),
+      problems: found.map((each) => problem(withSeverity(each))),
     })
     expect(watcher.poll(UNREACHABLE_EVENT_DELAY_MS)).toMatchObject([stopped])
   },

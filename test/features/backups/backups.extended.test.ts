@@ -216,7 +216,7 @@ describe('a server’s datastore backups', () => {
     expect(missing).toMatchObject([{ name: folder, why: expect.stringContaining('cannot be read') }])
     await first.backups.stop()
     const again = setUp({ folder }, 'k3s', first.directory)
-    await eventually(() => expect(again.backups.problems()).toMatchObject([{ severity: 'warning' }]))
+    await eventually(() => expect(again.backups.problems()).toMatchObject([{ code: 'backup.too-old' }]))
     await again.backups.stop()
     mkdirSync(folder)
     setUp({ folder }, 'k3s', first.directory)
@@ -277,7 +277,7 @@ describe('a server’s datastore backups', () => {
     vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 86_400_000 })
     const { backups } = setUp({ schedule: { everyMs: 60_000, atMs: 0 }, folder })
     vi.useRealTimers()
-    const problem = { code: `backup.not-copied.${folder}`, severity: 'warning' }
+    const problem = { code: `backup.not-copied.${folder}` }
     await eventually(() => expect(backups.problems()).toMatchObject([problem]))
     const [made] = (await backups.list()).backups
     expect(made?.about).toMatchObject({
@@ -304,9 +304,7 @@ it('scheduled datastore backups are on by default only in a new cluster; a clust
   ]
   await eventually(async () => expect((await newCluster.list()).backups).toHaveLength(1))
   expect((await newCluster.list()).backups[0]?.about.isScheduled).toBe(true)
-  await eventually(() =>
-    expect(older.problems()).toMatchObject([{ code: 'backup.unscheduled', severity: 'info' }]),
-  )
+  await eventually(() => expect(older.problems()).toMatchObject([{ code: 'backup.unscheduled' }]))
   for (const backups of others) {
     await eventually(() => expect(backups.newest()).toEqual({ at: null }))
     expect(backups.problems()).toEqual([])

@@ -106,7 +106,6 @@ export class HistoryRecorder {
         : versions.slice(-1).flatMap((version) => missingArchives(version, archives))
       return lostArchives.slice(0, 1).map(({ images }) => ({
         code: `app.no-image.${name}`,
-        severity: 'warning',
         message: `the cluster no longer has the uploaded image ${images[0]} of ${name}, so backups lack it too`,
         hint: `run \`muster app apply FILE --name ${name} --image ARCHIVE\``,
       }))
@@ -116,7 +115,6 @@ export class HistoryRecorder {
     if (trimmedApps.length > 0) {
       problems.push({
         code: 'app.history-trimmed',
-        severity: 'warning',
         message: `muster deleted the oldest versions of ${joinNames(trimmedApps)} with their images, because a disk or the list of uploaded images was nearly full`,
         hint: 'free up disk space; `muster app history NAME` lists the remaining versions. This warning ends after a day, or with the app’s next version',
       })

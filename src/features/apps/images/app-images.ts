@@ -88,7 +88,6 @@ export class AppImages {
     )
     return failing.slice(0, 1).map(({ app, images, sha256 }) => ({
       code: `app.no-image.${app}`,
-      severity: 'warning',
       message: `this machine is missing the image ${images[0]} of ${app}: ${this.#errors.get(sha256)}`,
       hint: `muster keeps trying; if the image archive is lost or damaged, recreate it and run \`muster app apply FILE --name ${app} --image ARCHIVE\``,
     }))

@@ -2,6 +2,7 @@
  * Builds the status, health and history of the unauthenticated dashboard, which every pod can reach, from lists of allowed
  * fields. No message or reason is allowed, because it can quote a command, its output, a manifest or a file name.
  */
+import { problemRow } from '../../../core/base/problem.ts'
 import { PROBLEMS } from '../../../core/base/problem-table.ts'
 import {
   type AppHealth,
@@ -80,18 +81,11 @@ const publicProblem = (problem: StatusProblem): StatusProblem => ({
   hint: SEE_STATUS_HINT,
 })
 
-const PROBLEM_DESCRIPTIONS: ReadonlyMap<string, string> = new Map(Object.entries(PROBLEMS))
-
-/** Returns the fixed text that the problem table has for a code. */
+/** Returns the fixed text that the catalogue has for a code. */
 function describeProblemCode(code: string): string {
-  const [area, topic, ...name] = code.split('.')
-  const candidateCodes = [code, `${area}.${topic}.NAME`, `${area}.${topic}`, `${area}.PART`]
-  if (area === 'k3s' || area === 'k0s') candidateCodes.push(`KIND.${topic}`)
-
-  const [description = 'Something needs attention.'] = candidateCodes.flatMap(
-    (candidate) => PROBLEM_DESCRIPTIONS.get(candidate) ?? [],
-  )
-  return description.replace('NAME', () => name.join('.'))
+  const row = problemRow(code)
+  if (row === 'CODE.NAME') return 'Something needs attention.'
+  return PROBLEMS[row].summary.replace('NAME', () => code.split('.').slice(2).join('.'))
 }
 
 export const publicHealth = (health: ClusterHealth): ClusterHealth => ({

@@ -33,7 +33,6 @@ export const CHECK_UNLOCK_SERVERS_HINT =
 export function diskProblems(name: string, report: DiskReport, aliveIds: ReadonlySet<string>): HostProblem[] {
   const recoverySlotProblem: HostProblem = {
     code: `disk.recovery-fails.${name}`,
-    severity: 'error',
     message: `the recovery key slot on the disk of ${name} failed its test, so the encrypted data may be lost if the servers that unlock the disk at boot fail`,
     hint: 'back up the machine’s volumes, then remove and reinstall the machine; replace the disk if `dmesg` shows errors',
   }
@@ -56,7 +55,6 @@ function unlockServerProblems(
     return [
       {
         code: `disk.unprotected.${name}`,
-        severity: 'warning',
         message: `the disk of ${name} is not yet protected: its key is stored on the disk until it is bound to an unlock server${errorSuffix}`,
         hint: 'check that a Tang server in `disk_encryption.tang` is reachable. If none is configured, add another encrypted machine on the same LAN to act as the unlock server',
       },
@@ -65,7 +63,7 @@ function unlockServerProblems(
 
   if (!unlockServers.some(({ opens }) => opens)) {
     const message = `${name} could not unlock its disk if it rebooted now: it needs one of ${names(unlockServers) || 'its unlock servers'}${errorSuffix}`
-    return [{ code: `disk.locked-out.${name}`, severity: 'error', message, hint: CHECK_UNLOCK_SERVERS_HINT }]
+    return [{ code: `disk.locked-out.${name}`, message, hint: CHECK_UNLOCK_SERVERS_HINT }]
   }
 
   const failing = unlockServers.filter(
@@ -75,7 +73,6 @@ function unlockServerProblems(
   return [
     {
       code: `disk.keeper-fails.${name}`,
-      severity: 'warning',
       message: `the disk of ${name} cannot be unlocked by ${names(failing)}${errorSuffix}`,
       hint: 'other servers can still unlock the encrypted disk at boot. Check that the failing server is running, and that cluster members share a LAN with port 7945 open',
     },

@@ -40,7 +40,6 @@ export function shutdownProblems(record: ShutdownRecord | null, status: RestartV
     return [
       {
         code: 'shutdown.under-way',
-        severity: 'info',
         message: `${record.who} is shutting the cluster down${record.why === null ? '' : `: ${record.why}`}`,
         hint: 'when all machines are off, power them on in any order',
       },
@@ -51,7 +50,6 @@ export function shutdownProblems(record: ShutdownRecord | null, status: RestartV
     return [
       {
         code: 'shutdown.failed',
-        severity: 'warning',
         message: `this machine did not power off with the cluster: ${record.failure}`,
         hint: 'power this machine off manually, or power the other machines back on. If the machine needs a different poweroff command, set MUSTER_POWEROFF',
       },
@@ -65,7 +63,6 @@ export function shutdownProblems(record: ShutdownRecord | null, status: RestartV
   return [
     {
       code: 'shutdown.returning',
-      severity: 'info',
       message: `the cluster is starting after a shutdown${names.length === 0 ? '' : `, and waits for ${joinNames(names)}`}`,
       hint:
         poweredOff?.length === 0

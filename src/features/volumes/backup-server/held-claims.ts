@@ -58,7 +58,6 @@ export class HeldClaims {
       if (failure !== null) {
         problems.push({
           code: `volume.not-deleted.${claim}`,
-          severity: 'warning',
           message: `the deleted claim ${claim} has no final backup: ${failure}`,
           hint: isOverdue
             ? 'delete that pod. If it is already terminating, check its machine with `muster status`'

@@ -116,7 +116,6 @@ export function deletedVolumeProblems(deleted: readonly DeletedVolume[], view: C
     const { message, hint } = notCopiedReason(record, view)
     byClaim.set(claim, {
       code: `volume.last-not-copied.${claim}`,
-      severity: 'warning',
       message: `the last backup of the deleted claim ${claim} is missing from ${joinNames(locations)}: ${message}`,
       hint: `${hint}; muster then copies the backup automatically. ${discardHint([volume])}`,
     })

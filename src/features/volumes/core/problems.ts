@@ -37,7 +37,6 @@ export function volumeProblems(volumes: readonly LocalVolume[], view: ClusterVie
 
 const UNSCHEDULED_PROBLEM: HostProblem = {
   code: 'volume.unscheduled',
-  severity: 'info',
   message: 'volumes have no regular backups: `volume_backups` is not set in this cluster',
   hint: 'run `muster config set volume_backups 1h`, or set it to `never` to hide this message',
 }
@@ -66,7 +65,7 @@ export function problemsOfVolume(volume: LocalVolume, view: ClusterView): HostPr
   const problems: HostProblem[] = []
 
   const warn: AddWarning = (code, message, hint) => {
-    problems.push({ code, severity: 'warning', message, hint })
+    problems.push({ code, message, hint })
   }
 
   if (awaitsRecovery(volume, view)) {
@@ -222,7 +221,6 @@ export function stalledJobProblems(
   return [
     {
       code: `volume.stalled.${claim}`,
-      severity: 'warning',
       message: `the ${request.kind} of ${claim}, which ${server} runs, has been at the same step for over ${minutes} minutes: ${request.progress}`,
       hint: `check the named machines with \`muster status\`${cancelHint}`,
     },

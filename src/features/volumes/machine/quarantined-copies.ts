@@ -74,7 +74,6 @@ export class QuarantinedCopies {
     const problems = this.#paths.slice(-PROBLEMS_MAX).map(
       (path): HostProblem => ({
         code: `volume.set-aside.${timestampOf(path)}`,
-        severity: 'info',
         message: `a volume's previous data was set aside in ${path}; it may contain changes that were never backed up`,
         hint: 'see `muster volume list --set-aside`, and delete the copy with `muster volume discard` when you no longer need it',
       }),
@@ -82,7 +81,6 @@ export class QuarantinedCopies {
     if (this.#mountPoints.size > 0) {
       problems.push({
         code: 'volume.old-mount',
-        severity: 'warning',
         message: `muster cannot set aside a moved volume's old data, because it is a mount point: ${[...this.#mountPoints].join(', ')}`,
         hint: 'unmount that disk and remove it from /etc/fstab; otherwise the app could use the outdated data after a datastore restore',
       })

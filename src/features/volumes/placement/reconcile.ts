@@ -70,7 +70,6 @@ async function carryOut(server: BackupServer, action: PlacementAction, facts: Ob
 function placementProblem({ placement: { claim, machine } }: PlacementAction, error: unknown): HostProblem {
   return {
     code: `volume.not-placed.${claim}`,
-    severity: 'warning',
     message: `muster cannot record that the newest data of ${claim} is on ${machine}: ${toErrorReason(error).message}`,
     hint: 'muster keeps trying. Check the servers with `muster status`, and that no admission policy refuses changes to PersistentVolumes',
   }

@@ -322,7 +322,6 @@ const NO_PLAN_ERROR: AccessDenied = {
 
 const listenProblem = (address: string, port: number, code: string): HostProblem => ({
   code: 'remote.address',
-  severity: 'warning',
   message: `cannot listen for remote commands at ${address}, port ${port}: ${code === 'EADDRINUSE' ? 'another program listens there' : code}`,
   hint: 'set remote.listen to an address of this machine, and remote.port to a free port; port 0 disables the listener',
 })

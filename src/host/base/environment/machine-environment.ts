@@ -103,7 +103,6 @@ function readEnvironmentFile(format: EnvironmentFileFormat, root: string): Envir
 
 const ignoredSettingWarning = (message: string, hint: string): HostProblem => ({
   code: 'config.ignored',
-  severity: 'warning',
   message,
   hint,
 })

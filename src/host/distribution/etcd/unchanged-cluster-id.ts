@@ -33,7 +33,6 @@ export async function unchangedClusterIdWarning(
 
   return {
     code: 'datastore.cluster-id-kept',
-    severity: 'warning',
     message: `muster could not give the restored datastore a new cluster ID (${reason}), so the old data on ${missingServers.join(', ')} could overwrite the restored data`,
     hint: 'wait until all servers have rejoined, which clears this warning. Then check that the cluster has the backup’s data, and repeat the restore if it does not',
   }

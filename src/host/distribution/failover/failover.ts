@@ -83,7 +83,6 @@ class FailoverController implements Failover {
     return [
       {
         code: 'failover.not-told',
-        severity: 'warning',
         message: `cannot mark ${unmarkedNames.join(', ')} as failed in Kubernetes, so traffic is still routed to unreachable pods: ${errorText(this.#mainError())}`,
         hint: 'muster keeps trying; `muster status` shows whether the datastore is healthy',
       },

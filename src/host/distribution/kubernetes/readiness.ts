@@ -1,5 +1,5 @@
 /** Decides whether k3s or k0s is healthy and ready, and explains why if it is not. */
-import type { HostProblem } from '../../../core/base/problem.ts'
+import { type HostProblem, severityOf } from '../../../core/base/problem.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import type { UnreadyPart } from '../../../core/plan/vocabulary.ts'
 import { noQuorum, spaceAlarm } from '../datastore-problems.ts'
@@ -77,7 +77,7 @@ function notReadyProblems(
     ]
   }
 
-  const isExplained = reportedProblems.some(({ severity }) => severity !== 'info')
+  const isExplained = reportedProblems.some((problem) => severityOf(problem) !== 'info')
   if (!isRunning || isExplained || isReady(spec, observed, hasNode)) return []
 
   const { kind, role, members } = spec

@@ -73,7 +73,6 @@ export function startMachineNames({
 
 const unwrittenProblem = (path: string, reason: string): HostProblem => ({
   code: 'names.unwritten',
-  severity: 'info',
   message: `cannot write the machines’ names into ${path}, so this machine cannot resolve them: ${reason}`,
   hint: 'make the file writable, or set muster.vpn.names to false',
 })

@@ -17,7 +17,7 @@ export class MeshError extends Error {
 }
 
 const meshError = (code: ProblemCode, message: string, hint: string): MeshError =>
-  new MeshError({ code, severity: 'error', message, hint })
+  new MeshError({ code, message, hint })
 
 export const rangeOverlapError = (conflict: RangeConflict): MeshError =>
   meshError(
@@ -116,7 +116,6 @@ export const toolFailedError = (command: string, output: string): MeshError =>
 
 export const suboptimalPathsProblem = (paths: readonly string[]): HostProblem => ({
   code: 'mesh.lesser-path',
-  severity: 'warning',
   message: `the mesh is not using the preferred network, and may be slower: it reaches ${paths.join(', ')}`,
   hint: 'check the cables, switch ports and firewalls at both ends; the mesh returns once that network is stable, if both machines run muster 0.8.0 or later. If you disconnected the network on purpose, restart muster on that machine',
 })

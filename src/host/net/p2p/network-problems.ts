@@ -150,7 +150,6 @@ export function peerProblems(
   if (refused.length > 0) {
     problems.push({
       code: 'network.peer-refused',
-      severity: 'warning',
       message: `no machine with this network token responds at ${formatFailures(refused)}`,
       hint: 'configure the machine at that address with the same token, or correct the address under muster.discovery.peers',
     })

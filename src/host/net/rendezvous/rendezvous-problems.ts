@@ -20,12 +20,12 @@ export function rendezvousProblems(
 
   if (unreachable.length === statuses.length) {
     const message = `no rendezvous server answers, so machines at other sites cannot find this one: ${formatFailures(unreachable)}`
-    return [{ code: 'rendezvous.unreached', severity: 'warning', message, hint: ADDRESSES_HINT }]
+    return [{ code: 'rendezvous.unreached', message, hint: ADDRESSES_HINT }]
   }
 
   if (storedCount === 0) {
     const message = `${summary}, but none of them stores the address of this machine`
-    return [{ code: 'rendezvous.unkept', severity: 'warning', message, hint: ADDRESSES_HINT }]
+    return [{ code: 'rendezvous.unkept', message, hint: ADDRESSES_HINT }]
   }
 
   if (hasCluster) return unreachable.length === 0 ? [] : [partialOutageProblem(summary, unreachable)]
@@ -34,7 +34,7 @@ export function rendezvousProblems(
     const hint = statuses.some(({ canRelay }) => canRelay)
       ? 'the other machines registered within the last two days: power them on, and check with `muster status` there whether they reach the rendezvous servers'
       : 'open 7946/tcp between the machines; if their routers block incoming connections, add a server that runs `muster rendezvous` of this release to muster.discovery.rendezvous, so that it relays their traffic'
-    return [{ code: 'rendezvous.unmet', severity: 'warning', message, hint }]
+    return [{ code: 'rendezvous.unmet', message, hint }]
   }
 
   // Count only the machines that answered. An unreachable address in the DHT does not prove that another machine
@@ -42,12 +42,11 @@ export function rendezvousProblems(
   const message = `${summary}, and know ${connectedCount === 0 ? 'no other machine with this token yet' : 'no machines with this token besides the connected ones'}`
   const hint =
     'start the other machines with the same token and the same rendezvous servers, and check that their clocks are correct to within a day'
-  return [{ code: 'rendezvous.alone', severity: 'info', message, hint }]
+  return [{ code: 'rendezvous.alone', message, hint }]
 }
 
 export const limitProblem = (limits: readonly string[]): HostProblem => ({
   code: 'rendezvous.full',
-  severity: 'warning',
   message: `a rendezvous server does not relay traffic for this machine, because it has reached its limit (${limits.join(', ')})`,
   hint: 'restart `muster rendezvous` on that server with a higher limit, or use another rendezvous server',
 })
@@ -55,7 +54,6 @@ export const limitProblem = (limits: readonly string[]): HostProblem => ({
 /** Reports a partial outage of the rendezvous servers, which would otherwise go unnoticed until all have failed. */
 const partialOutageProblem = (summary: string, unreachable: readonly RendezvousStatus[]): HostProblem => ({
   code: 'rendezvous.shut',
-  severity: 'info',
   message: `${summary}, but these rendezvous servers are unreachable: ${formatFailures(unreachable)}`,
   hint: ADDRESSES_HINT,
 })

@@ -8,21 +8,18 @@ const KUBE_VIP_HINT =
 /** Reports that another machine already uses the cluster's virtual IP. `mac` is null if unknown. */
 export const addressTakenProblem = (address: string, mac: string | null): HostProblem => ({
   code: 'address.taken',
-  severity: 'error',
   message: `another machine${mac === null ? '' : ` (${mac})`} already uses the shared address ${address}, so no server claims the address`,
   hint: `find that machine and give it another address, or ${CHOOSE_ANOTHER_HINT}. ${KUBE_VIP_HINT}`,
 })
 
 export const addressContestedProblem = (address: string, mac: string): HostProblem => ({
   code: 'address.contested',
-  severity: 'error',
   message: `another machine (${mac}) also uses the shared address ${address}, so some clients reach that machine instead`,
   hint: `find that machine and give it another address, or ${CHOOSE_ANOTHER_HINT}. ${KUBE_VIP_HINT}`,
 })
 
 export const addressOutsideNetworkProblem = (address: string, route: Explanation | null): HostProblem => ({
   code: 'address.no-network',
-  severity: 'warning',
   message: route
     ? `this server cannot hold the shared address ${address}, because ${route.message}`
     : `this server is not in the network of the shared address ${address}, so it cannot hold that address`,
@@ -33,14 +30,12 @@ export const addressOutsideNetworkProblem = (address: string, route: Explanation
 
 export const addressIsLocalProblem = (address: string, device: string): HostProblem => ({
   code: 'address.own',
-  severity: 'error',
   message: `the shared address ${address} is this machine’s own address (${device})`,
   hint: `give this machine another address, or ${CHOOSE_ANOTHER_HINT}. ${KUBE_VIP_HINT}`,
 })
 
 export const addressNotSetProblem = (address: string, reason: string): HostProblem => ({
   code: 'address.not-set',
-  severity: 'error',
   message: `cannot set or remove the shared address ${address} on this machine: ${reason}`,
   hint: 'fix this error, so that this server can hold the virtual IP address again. Meanwhile, another server takes it over',
 })

@@ -178,7 +178,6 @@ async function checkDiskSpace({ cluster, stateDirectory }: PreflightConfig): Pro
   return [
     {
       code: 'disk.small',
-      severity: 'warning',
       message: `${directory} has only ${formatMebibytes(availableBytes)} free, and distribution.kind ${kind} needs ${formatMebibytes(neededBytes)}`,
       hint: 'free some space on that file system, or set muster.state to a directory on a larger file system',
     },

@@ -103,14 +103,14 @@ function clockProblems(root: string, now: number): HostProblem[] {
     'certificates cannot be validated while the clock is wrong: run `timedatectl set-ntp true`, and allow outgoing 123/udp'
   if (now < EARLIEST_PLAUSIBLE_TIME) {
     const message = `the clock says ${new Date(now).toISOString()}, which is far in the past`
-    return [{ code: 'clock.past', severity: 'error', message, hint }]
+    return [{ code: 'clock.past', message, hint }]
   }
 
   // systemd-timesyncd creates this directory at startup, and the file `synchronized` after the first NTP sync.
   const timesync = join(root, 'run/systemd/timesync')
   if (!existsSync(timesync) || existsSync(join(timesync, 'synchronized'))) return []
   const message = 'no time server has set the clock yet'
-  return [{ code: 'clock.unset', severity: 'warning', message, hint }]
+  return [{ code: 'clock.unset', message, hint }]
 }
 
 function checkSelinux({ distribution: kind, k3s }: ClusterSettings, root: string): CheckResult[] {
@@ -119,7 +119,6 @@ function checkSelinux({ distribution: kind, k3s }: ClusterSettings, root: string
   const isEnabled = k3s !== null && [k3s.server, k3s.agent].every(({ args }) => isFlagSet(args, 'selinux'))
   const problem: HostProblem = {
     code: 'selinux.unconfined',
-    severity: 'warning',
     message: `SELinux is enforcing, but by default ${kind} does not use it to separate pods from each other and from the host`,
     hint:
       kind === 'k3s'
@@ -145,7 +144,6 @@ async function checkBusyBox(root: string): Promise<CheckResult[]> {
 
   const problem: HostProblem = {
     code: 'programs.busybox',
-    severity: 'warning',
     message: `volume backups do not work with BusyBox’s ${[...packageByBinary.keys()].join(', ')}`,
     hint: installHint([...new Set(packageByBinary.values())], root),
   }
@@ -171,13 +169,11 @@ function checkWatchdog(root: string): CheckResult[] {
 
   const noWatchdogProblem: HostProblem = {
     code: 'watchdog.none',
-    severity: 'info',
     message: `this machine has no hardware watchdog: if ${activeWatchdog === undefined ? 'it hangs' : 'its kernel freezes'}, you must power-cycle it`,
     hint: 'look for a watchdog in the firmware’s settings ("TCO", "WDAT"); on a virtual machine, add a watchdog device such as i6300esb',
   }
   const unusedWatchdogProblem: HostProblem = {
     code: 'watchdog.off',
-    severity: 'info',
     message: `nothing uses the watchdog ${hardwareWatchdogs[0]?.name}, so you must power-cycle this machine if it hangs`,
     hint: 'set `RuntimeWatchdogSec=2min` in /etc/systemd/system.conf, then run `systemctl daemon-reexec`',
   }
@@ -204,7 +200,6 @@ async function checkPeer(text: string): Promise<CheckResult> {
 
   const problem: HostProblem = {
     code: 'peer.unanswered',
-    severity: 'warning',
     message: `cannot connect to the peer ${host} on ${port}/tcp`,
     hint: `check that the peer is running; in both machines’ firewalls, open ${port}/tcp and the mesh UDP port (see \`muster --help\`)`,
   }

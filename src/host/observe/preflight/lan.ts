@@ -35,7 +35,7 @@ export const checkRoutes = (listen: readonly string[]): Promise<CheckResult<Host
     const localAddresses = lanAddresses().map((lan) => lan.address)
     const neighbour = nearbyAddresses(address, [cidr]).find((ip) => !localAddresses.includes(ip))
     const route = await findDivertingRoute(neighbour ?? address)
-    return route === null ? [] : [{ code: 'network.policy-route', severity: 'warning', ...route }]
+    return route === null ? [] : [{ code: 'network.policy-route', ...route }]
   })
 
 export const checkDuplicateAddresses = (listen: readonly string[]): Promise<CheckResult<HostProblem>[]> =>
@@ -75,7 +75,6 @@ async function duplicateProblems({ device, address }: LanAddress): Promise<HostP
   return [
     {
       code: 'network.duplicate-address',
-      severity: 'error',
       message: `another machine (${mac}) also uses this machine’s IP address ${address} on ${device}`,
       hint: 'give one of the two machines another address. Clones with the same /etc/machine-id get the same address by DHCP: on each new clone, run `truncate -s 0 /etc/machine-id; rm -f /var/lib/dbus/machine-id`, and reboot',
     },

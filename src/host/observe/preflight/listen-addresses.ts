@@ -31,7 +31,7 @@ async function tryBinding(address: Multiaddr): Promise<HostProblem | null> {
     // Failing to bind `::` on a machine without IPv6 is not a problem, because the daemon then listens only on IPv4.
     if (ip === '::' && !isPortInUse) return null
     const { message, hint } = listenError(error, [address])
-    return { code: isPortInUse ? 'listen.port-taken' : 'listen.failed', severity: 'error', message, hint }
+    return { code: isPortInUse ? 'listen.port-taken' : 'listen.failed', message, hint }
   } finally {
     server.close()
   }

@@ -97,7 +97,6 @@ export class Neighbours {
       if (unreachedNames.length > 0) {
         problems.push({
           code: path === 'udp' ? 'firewall.udp' : 'firewall.mesh',
-          severity: 'warning',
           message: `packets that this machine sends ${pathTexts[path]} do not reach ${unreachedNames.join(', ')}: most likely a firewall drops them`,
           machines: unreachedNames,
           hint: hint(`on ${unreachedNames.join(', ')}`),
@@ -108,7 +107,6 @@ export class Neighbours {
       if (senders.length > 0) {
         problems.push({
           code: path === 'udp' ? 'firewall.udp-here' : 'firewall.mesh-here',
-          severity: 'warning',
           message: `packets sent by ${senders.join(', ')} ${pathTexts[path]} do not arrive here: most likely this machine's firewall drops them`,
           machines: senders,
           hint: hint('on this machine'),
@@ -120,7 +118,6 @@ export class Neighbours {
       if (skewedSince !== null && lastSeenAt - skewedSince >= REPORT_AFTER_MS) {
         problems.push({
           code: `clock.differs.${report.name}`,
-          severity: 'warning',
           message: `the clock of ${report.name} is ${Math.round(Math.abs(aheadMs) / 1_000)} s ${aheadMs > 0 ? 'ahead of' : 'behind'} this machine's`,
           hint: 'certificates issued by one machine may not be valid on the other: synchronise both clocks, for example with `timedatectl set-ntp true`',
         })

@@ -57,7 +57,7 @@ export async function newClusterRangeProblems(config: PreflightConfig): Promise<
     if (!conflict.breaksConnectivity) return conflictWarning(conflict, hint)
 
     const owner = purpose !== 'mesh' && isKubernetes(kind) ? kind : 'mesh'
-    return { code: `${owner}.range-overlap`, severity: 'error', message: formatRangeConflict(conflict), hint }
+    return { code: `${owner}.range-overlap`, message: formatRangeConflict(conflict), hint }
   })
 
   // Keep only the first problem of each code, because the errors for the pod and Service ranges share a code.
@@ -103,7 +103,6 @@ const WARNING_CODES = { mesh: 'range.mesh', pod: 'range.pod', service: 'range.se
 
 const conflictWarning = (conflict: RangeConflict, hint: string): HostProblem => ({
   code: WARNING_CODES[conflict.range.purpose],
-  severity: 'warning',
   message: `${formatRangeConflict(conflict)}, which this machine or its pods may be unable to reach`,
   hint,
 })

@@ -74,7 +74,6 @@ export function missingDiskProblem(config: DiskConfig, root = '/'): HostProblem 
     if (disk === null) continue
     return {
       code: 'state.not-mounted',
-      severity: 'error',
       message: `the disk at ${disk.mountPoint} is not mounted, and muster needs it for ${path}`,
       hint: `mount the disk, and run \`systemctl start muster\`. If you removed the disk on purpose, ${disk.removalHint}`,
     }

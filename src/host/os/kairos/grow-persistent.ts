@@ -74,7 +74,7 @@ export async function growPersistent(
     log('warn', 'disk.not-grown', { message })
     const hint =
       'check that the image includes sfdisk, partx and resize2fs, and check `dmesg` for disk errors; muster retries at its next start'
-    return [{ code: 'disk.not-grown', severity: 'warning', message, hint }]
+    return [{ code: 'disk.not-grown', message, hint }]
   }
 }
 

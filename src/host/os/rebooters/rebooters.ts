@@ -271,7 +271,6 @@ function buildProblem(
 
   return {
     code: 'os.others-reboot',
-    severity: 'warning',
     message: `muster is not the only program that reboots ${affectedMachines}, and the other programs do not check that enough servers stay online: ${descriptions.join('; ')}`,
     hint: hints.join('; '),
   }

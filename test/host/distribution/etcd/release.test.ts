@@ -37,7 +37,7 @@ it.each([
   const release = newRelease()
   await attempt(release)
   expect(release.problem).toMatchObject({
-    severity: 'error',
+    code: 'datastore.not-fetched',
     message: expect.stringContaining('could not unpack'),
   })
   expect(existsSync(dirname(release.binary))).toBe(false)

@@ -56,7 +56,7 @@ it('a peer with a different network token causes the warning network.peer-refuse
   const failure = { kind: 'refused', text: 'it does not know this network’s token' } as const
   expect(problemsOf({}, { failure, forMs: 9_000 })).toEqual([])
   expect(problemsOf({ areAllConnected: () => true }, { failure })).toMatchObject([
-    { code: 'network.peer-refused', severity: 'warning' },
+    { code: 'network.peer-refused' },
   ])
 })
 

@@ -1,6 +1,8 @@
 /** Tests how the rules of ufw and firewalld are judged. test/cloud/firewalls.test.ts reads them from the real programs. */
+
 import { expect, it, vi } from 'vitest'
 import { CLUSTER } from '../../../../sim/engine/defaults.ts'
+import { severityOf } from '../../../../src/core/base/problem.ts'
 import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import { checkFirewalls } from '../../../../src/host/observe/preflight/firewall/firewall.ts'
 import type { Rule } from '../../../../src/host/observe/preflight/firewall/rules.ts'
@@ -36,7 +38,7 @@ const allowingOnly = (...allowed: Partial<Rule>[]): Rule[] =>
 it('a firewall whose rules cannot be read is not checked, and has the note `firewall.unknown`', async () => {
   expect(await checkWith(null)).toMatchObject({
     untested: true,
-    problems: [{ code: 'firewall.unknown', severity: 'info' }],
+    problems: [{ code: 'firewall.unknown' }],
   })
 })
 
@@ -52,5 +54,5 @@ it.each([
   ['a note for pods that are admitted by their bridge', ['info'], [PORTS, MESH, { device: 'cni0' }]],
 ])('the check of a managed firewall reports %s', async (_, severities, allowed) => {
   const check = await checkWith(allowingOnly(...allowed))
-  expect(check?.problems.map(({ severity }) => severity)).toEqual(severities)
+  expect(check?.problems.map(severityOf)).toEqual(severities)
 })

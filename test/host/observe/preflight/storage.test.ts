@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import type { HostProblem } from '../../../../src/core/base/problem.ts'
+import { type HostProblem, isError } from '../../../../src/core/base/problem.ts'
 import { withNoexecCause } from '../../../../src/core/status/known-causes.ts'
 import { problemFromError } from '../../../../src/host/distribution/datastore-problems.ts'
 import { unusableBinary } from '../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
@@ -58,7 +58,7 @@ function withReadOnlyEtc(moreMounts = ''): HostProblem[] {
 it('reports a read-only /etc, unless /etc/rancher is a writable mount', () => {
   expect(withReadOnlyEtc()).toMatchObject([
     {
-      severity: 'error',
+      code: expect.toSatisfy((code: string) => isError({ code })),
       message: 'k3s cannot start unless /etc/rancher is writable: /etc is mounted read-only',
     },
   ])

@@ -225,7 +225,7 @@ describe('a service that reboots the machine on its own', () => {
   it('is reported as the problem os.others-reboot, with a command for disabling the service', async () => {
     const { problems, ran } = await watch(setup, false)
     expect(ran).toEqual([])
-    expect(problems).toMatchObject([{ code: 'os.others-reboot', severity: 'warning' }])
+    expect(problems).toMatchObject([{ code: 'os.others-reboot' }])
     expect(problems[0]?.message).toContain(
       'locksmithd.service reboots as soon as a Flatcar update is installed',
     )

@@ -26,7 +26,6 @@ export function checkClock(kind: KubernetesKind, now = Date.now()): void {
   if (now >= EARLIEST_PLAUSIBLE_TIME) return
   throw new DatastoreError({
     code: `${kind}.clock-past`,
-    severity: 'error',
     message: `this machine’s clock is wrong (${new Date(now).toISOString()}): certificates issued now would expire as soon as the clock is corrected`,
     hint: 'allow outgoing 123/udp, so that a time server can set the clock, or set it with `date -s`; muster then continues automatically',
   })

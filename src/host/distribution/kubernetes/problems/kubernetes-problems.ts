@@ -153,7 +153,6 @@ export const existingInstallation = (
 
   return new DatastoreError({
     code: 'datastore.foreign-data',
-    severity: 'error',
     message: `this machine already has a ${kind} that muster did not set up: ${findings.join(', and ')}. muster does not modify that installation`,
     hint: `\`${steps.join(' && ')}\` hands the machine over to muster, which then continues automatically. This deletes nothing${kind === 'k3s' ? ', while `k3s-uninstall.sh` would delete the data, the volumes and the program. To keep what runs in that cluster, first run `systemctl stop k3s; muster snapshot import`' : ''}`,
   })
@@ -352,7 +351,6 @@ export const legacyIptables = (output: string, root = '/'): HostProblem =>
 
 export const noVxlan = (howToInstall: string): HostProblem => ({
   code: 'k3s.no-vxlan',
-  severity: 'warning',
   message: 'this kernel has no vxlan module, which pods need to reach pods on other machines',
   hint: `${howToInstall}, or set \`flannel: host-gw\` under muster.distribution on every machine`,
 })
@@ -466,14 +464,12 @@ export const serviceFailed = (kind: KubernetesKind, operation: string, output: s
 
 export const movedFileProblem = (kind: KubernetesKind, path: string): HostProblem => ({
   code: `${kind}.file-aside`,
-  severity: 'info',
   message: `${path} was written before muster was installed, and ${kind} no longer reads the file`,
   hint: 'copy the settings that you need into muster.distribution.args, then delete the file; muster never deletes the file itself',
 })
 
 export const notReady = (kind: KubernetesKind, name: string, detail: string): HostProblem => ({
   code: `${kind}.not-ready`,
-  severity: 'warning',
   message: `${kind} is running, but ${detail}`,
   hint: `startup can take several minutes on a slow machine; ${logsCommand(name)} shows what ${kind} is waiting for`,
 })

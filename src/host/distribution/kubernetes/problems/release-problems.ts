@@ -8,7 +8,6 @@ import { DatastoreError, datastoreError } from '../../datastore-problems.ts'
 const inProgress = (message: string): DatastoreError =>
   new DatastoreError({
     code: 'k3s.on-its-way',
-    severity: 'info',
     message,
     hint: 'muster continues automatically',
   })

@@ -17,14 +17,12 @@ export const releaseTooOld = (
 
 export const noMirrors = (path: string): HostProblem => ({
   code: 'k3s.no-mirrors',
-  severity: 'warning',
   message: `muster.distribution.registry is enabled, but ${path} lists no mirrors. k3s shares images between machines only for registries that are listed as mirrors`,
   hint: 'add the line `mirrors: {"*": {}}` to that file, or delete the file so that muster generates a new one',
 })
 
 export const noBalancer = (): HostProblem => ({
   code: 'k0s.no-balancer',
-  severity: 'info',
   message:
     'this machine is ARMv7, but the configuration has no k0s binary for ARMv7, so servers of other architectures select a node-local load balancer that does not run on ARMv7. Without that load balancer, this machine cannot fail over to another server',
   hint: 'specify the binary under muster.distribution.download.arm, and apply the change with `muster config apply FILE`',
@@ -32,7 +30,6 @@ export const noBalancer = (): HostProblem => ({
 
 export const outdatedNetworkSettings = (service: string): HostProblem => ({
   code: 'k0s.old-network',
-  severity: 'warning',
   message:
     'k0s still runs with the network settings from an older muster release, so pods on different machines may not reach each other',
   hint: rollingRestartHint(service),
@@ -45,16 +42,12 @@ export const certificatesExpiring = (
   hasExpired: boolean,
 ): HostProblem => ({
   code: `${kind}.certificates`,
-  severity: 'warning',
   message: `the ${kind} certificates on this machine ${hasExpired ? 'expired' : 'expire'} on ${expiresAt.toISOString().slice(0, 10)}; ${kind} cannot work without them, and renews them only at startup`,
   hint: `${rollingRestartHint(service)}; if systemd or OpenRC manages the service, muster does this automatically in the last 45 days`,
 })
 
 export const podsCutOff = (service: string): HostProblem => ({
   code: 'k3s.pods-cut-off',
-  // Use `warning`, because an `error` would halt rollouts, and a rollout's restart of k3s is what repairs the pod
-  // network.
-  severity: 'warning',
   message:
     'pods on this machine cannot reach pods on other machines: the pod network was lost when the mesh interface was recreated',
   hint: rollingRestartHint(service),
@@ -62,7 +55,6 @@ export const podsCutOff = (service: string): HostProblem => ({
 
 export const nodeDeleted = (kind: KubernetesKind, awaitsLock: boolean): HostProblem => ({
   code: `${kind}.node-deleted`,
-  severity: 'warning',
   message: 'this machine’s Node was deleted from Kubernetes, so the machine runs no apps',
   hint: awaitsLock
     ? 'muster restarts k3s here once the disruption lock is free and a majority of the servers is healthy without this one'

@@ -46,7 +46,6 @@ export function runtimeProxyDigest(env: Variables, spec: KubernetesSpec): string
 /** muster does not restart the service by itself, because all servers may get a new proxy at the same time. */
 export const proxyNotApplied = (service: string): HostProblem => ({
   code: 'config.proxy-pending',
-  severity: 'warning',
   message: `image pulls do not use this machine’s current proxy settings, because ${service} was started with other settings`,
   hint: `run \`systemctl stop ${service}\` on one machine at a time. muster starts the service again with the new settings, and the pods keep running`,
 })

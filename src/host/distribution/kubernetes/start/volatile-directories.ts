@@ -54,7 +54,6 @@ export function volatileDirectories(
 
 export const volatileProblem = ({ path, contents, setting, reason }: VolatileDirectory): HostProblem => ({
   code: 'disk.ephemeral',
-  severity: 'error',
   message: `${path} is for ${contents}, but does not survive a reboot: ${reason}`,
   hint: `mount a disk there, or change ${setting}, and move any existing data before the next reboot. In a lab, set \`muster.allow_ephemeral: true\``,
 })

@@ -160,7 +160,6 @@ function forwardDatagrams(
 
 const portTakenProblem = (port: number): HostProblem => ({
   code: 'network.relay-port-taken',
-  severity: 'warning',
   message: `UDP port ${port} is taken by another program, so this machine relays traffic for other machines over TCP, which is slower`,
   hint: `stop the program that \`ss -ulpn sport = :${port}\` shows, or choose another port under muster.listen`,
 })

@@ -44,7 +44,6 @@ export class FormerTokenDetector {
     if (outdatedIps.length > 0) {
       problems.push({
         code: 'token.former-there',
-        severity: 'warning',
         message: `${outdatedIps.join(', ')} still ${outdatedIps.length === 1 ? 'has' : 'have'} an old token of this network, so this machine rejects ${outdatedIps.length === 1 ? 'it' : 'them'}`,
         hint: 'if the rejected machine is yours, print the current token with `muster token pin`, write it into that machine’s configuration, and restart muster there',
       })
@@ -54,7 +53,6 @@ export class FormerTokenDetector {
     if (rejectingIps.length > 0) {
       problems.push({
         code: 'token.refused',
-        severity: 'error',
         message: `this machine has an old token, or was revoked, so ${rejectingIps.join(', ')} ${rejectingIps.length === 1 ? 'rejects' : 'reject'} its connections`,
         hint: 'on a server of the cluster, `muster token pin` prints the current token: write it into this machine’s configuration, and restart muster',
       })
@@ -86,7 +84,6 @@ const recentIps = (
  */
 export const FORMER_TOKEN_PROBLEM: HostProblem = {
   code: 'token.former',
-  severity: 'info',
   message: 'the network’s token was rotated, but this machine’s configuration still has the old token',
   hint: '`muster token pin` prints the new token: write it into the configuration, or the machine cannot join again after a reset. Keep a copy of the old token as long as you have backups that were encrypted with it',
 }

@@ -20,7 +20,6 @@ export function multicastProblem(
   if (lanEntries.length === 0) {
     return {
       code: 'network.no-interface',
-      severity: 'warning',
       message: 'no network interface has a link and an address, so mDNS cannot find other machines',
       hint: `check the network cable and the switch, ${PEERS_HINT}`,
     }
@@ -29,7 +28,6 @@ export function multicastProblem(
   if (lanEntries.every(({ address, family }) => family === 'IPv6' && isLinkLocal(address))) {
     return {
       code: 'network.no-address',
-      severity: 'warning',
       message: `this machine has only a link-local address, ${lanEntries[0]?.address}, which other machines cannot reach`,
       hint: 'run a DHCP server on this LAN, or let each machine choose an address itself (systemd-networkd: LinkLocalAddressing=yes)',
     }
@@ -38,7 +36,6 @@ export function multicastProblem(
   if (listenIps.every(isLoopback)) {
     return {
       code: 'network.loopback-only',
-      severity: 'warning',
       message:
         'muster listens only on loopback addresses: peers that find this machine by mDNS cannot reach it',
       hint: `listen on a LAN address (muster.listen or --listen), ${PEERS_HINT}`,
@@ -50,7 +47,6 @@ export function multicastProblem(
 export function socketProblem(error: Error): HostProblem {
   return {
     code: 'network.no-mdns-socket',
-    severity: 'warning',
     message: `mDNS cannot use UDP port ${MDNS_PORT}: ${error.message}`,
     hint: `find the program that holds the port with \`ss -lunp sport = :${MDNS_PORT}\`, ${PEERS_HINT}`,
   }

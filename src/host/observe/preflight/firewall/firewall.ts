@@ -158,7 +158,7 @@ function checkManagedFirewall(
     const hint = 'run `muster doctor` as root'
     return {
       ...notChecked('firewall', name),
-      problems: [{ code: 'firewall.unknown', severity: 'info', message, hint }],
+      problems: [{ code: 'firewall.unknown', message, hint }],
     }
   }
 

@@ -2,7 +2,7 @@
 import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
-import type { HostProblem } from '../../../../../src/core/base/problem.ts'
+import { type HostProblem, isError } from '../../../../../src/core/base/problem.ts'
 import { K3S_FILES } from '../../../../../src/core/kubernetes/k3s-release.ts'
 import type { KubernetesSpec } from '../../../../../src/core/plan/specs.ts'
 import { problemFromError } from '../../../../../src/host/distribution/datastore-problems.ts'
@@ -175,7 +175,7 @@ const expectProblem = (
   expect
     .poll(() => attempt(one, named))
     .toMatchObject({
-      severity: 'error',
+      code: expect.toSatisfy((code: string) => isError({ code })),
       message: expect.stringMatching(message),
       hint: expect.stringMatching(hint),
     })
@@ -219,7 +219,7 @@ describe('a new cluster that needs a k3s binary', () => {
 
   it('copies the k3s binary that is preinstalled on one server instead of downloading k3s from the internet', async () => {
     const [a, b] = [await machine('a'), await machine('b', { own: OLDER })]
-    expect(await attempt(a)).toMatchObject({ code: 'k3s.on-its-way', severity: 'info' })
+    expect(await attempt(a)).toMatchObject({ code: 'k3s.on-its-way' })
     await expectVersion(b, OLDER)
     await expectVersion(a, OLDER)
     expect(mirror.requests).toEqual([])
