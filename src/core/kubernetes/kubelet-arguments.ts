@@ -4,77 +4,107 @@
  */
 import type { Explanation } from '../base/problem.ts'
 import type { KubernetesKind } from '../base/settings.ts'
+import { parseBoolean } from './k3s-settings.ts'
+import { kubeletItems, LABELS_FLAG, TAINTS_FLAG } from './kubelet-flags.ts'
 import { isLabelName, isLabelValue, isTaint, mayKubeletSetLabel, TAINT_SYNTAX } from './labels.ts'
-import { type Flag, parseFlags } from './reserved-flags.ts'
 
 export interface RefusedArgument extends Explanation {
   /** The argument's position in the list. */
   readonly index: number
 }
 
+/** Returns the first error of each argument. */
 export function refusedKubeletArguments(kind: KubernetesKind, args: readonly string[]): RefusedArgument[] {
-  const hasNoKubelet = args.some((argument) => /^--?disable-agent(=true)?$/.test(argument))
-  if (hasNoKubelet) return []
-
-  return args.flatMap((argument, index) => {
-    const [, name, value = args[index + 1]] = /^--?([a-z-]+)(?:=(.*))?$/.exec(argument) ?? []
-    if (name === undefined || value === undefined) return []
-
-    const [error] = kubeletFlags(kind, name, value).flatMap(flagErrors)
-    return error === undefined ? [] : [{ index, ...error }]
-  })
-}
-
-/** Returns the flags that the kubelet receives for one flag of k3s or k0s. */
-function kubeletFlags(kind: KubernetesKind, name: string, value: string): Flag[] {
-  switch (`${kind} --${name}`) {
-    case 'k3s --node-label':
-      return [{ name: 'node-labels', value }]
-    case 'k3s --node-taint':
-      return [{ name: 'register-with-taints', value }]
-    case 'k3s --kubelet-arg':
-      // With `name+=value` or `name-=value`, k3s adds the value to its own.
-      return parseFlags([value.replace(/^(?:--)?([^=]*?)[+-]?=/, '--$1=')], {})
-    case 'k0s --kubelet-extra-args':
-      // Quoted text is not checked, because its meaning depends on how k0s splits it.
-      return /['"]/.test(value) ? [] : parseFlags(value.split(/\s+/), {})
-    default:
-      return []
+  const refusals = new Map<number, RefusedArgument>()
+  for (const { flag, item, index } of kubeletItems(kind, args)) {
+    const error = ITEM_CHECKS.get(flag)?.(item, flag) ?? null
+    if (error !== null && !refusals.has(index)) refusals.set(index, { index, ...error })
   }
+  return [...refusals.values()]
 }
 
 type ItemCheck = (item: string, flag: string) => Explanation | null
 
+/** What a name or a value must look like. */
+interface Syntax {
+  readonly description: string
+  accepts(text: string): boolean
+}
+
+const oneOf = (...names: string[]): Syntax => ({
+  description: `one of ${names.join(', ')}`,
+  accepts: (text) => names.includes(text),
+})
+
+const SIGNAL = oneOf(
+  'memory.available',
+  'allocatableMemory.available',
+  'pid.available',
+  ...['nodefs', 'imagefs', 'containerfs'].flatMap((disk) => [`${disk}.available`, `${disk}.inodesFree`]),
+)
+const RESOURCE = oneOf('cpu', 'memory', 'ephemeral-storage', 'pid')
+const FEATURE: Syntax = { description: 'the name of a feature gate', accepts: (text) => /^\w+$/.test(text) }
+const BOOLEAN: Syntax = { description: 'true or false', accepts: (text) => parseBoolean(text) !== null }
+
+const NUMBER = '(?:\\d+\\.?\\d*|\\.\\d+)'
+const QUANTITY_PATTERN = new RegExp(`^\\+?${NUMBER}(?:[KMGTPE]i|[numkMGTPE]|[eE][+-]?\\d+)?$`)
+const PERCENTAGE_PATTERN = new RegExp(`^\\+?${NUMBER}%$`)
+const DURATION_PATTERN = new RegExp(`^\\+?(?:0|(?:${NUMBER}(?:ns|us|µs|ms|s|m|h))+)$`)
+
+const QUANTITY: Syntax = {
+  description: 'a quantity such as 500m, 200Mi or 1G',
+  accepts: (text) => QUANTITY_PATTERN.test(text),
+}
+const DURATION: Syntax = {
+  description: 'a duration such as 30s or 1m30s',
+  accepts: (text) => DURATION_PATTERN.test(text),
+}
+const THRESHOLD: Syntax = {
+  description: 'a quantity above 0 such as 200Mi or 1G, or a percentage from 0% to 100%',
+  accepts: (text) => {
+    const amount = Number.parseFloat(text)
+    return PERCENTAGE_PATTERN.test(text) ? amount <= 100 : QUANTITY.accepts(text) && amount > 0
+  },
+}
+const RECLAIM: Syntax = {
+  description: 'a quantity such as 200Mi or 1G, or a percentage above 0%',
+  accepts: (text) => (PERCENTAGE_PATTERN.test(text) ? Number.parseFloat(text) > 0 : QUANTITY.accepts(text)),
+}
+
+/** Checks an item such as `memory=500Mi`. The kubelet ignores white space around the name and the value. */
 const pairCheck =
-  (separator: string, example: string): ItemCheck =>
-  (item, flag) =>
-    item.includes(separator)
-      ? null
-      : {
-          message: `the kubelet does not start with ${JSON.stringify(item)} in ${flag}, which lacks a ${separator}`,
-          hint: `separate each name from its value with ${separator}, such as ${flag}=${example}`,
-        }
+  (nameSyntax: Syntax, separator: string, valueSyntax: Syntax, example: string): ItemCheck =>
+  (item, flag) => {
+    const refusal = `the kubelet does not start with ${JSON.stringify(item)} in ${flag}`
+    const position = item.indexOf(separator)
+    if (position === -1) {
+      return {
+        message: `${refusal}, which lacks a ${separator}`,
+        hint: `separate each name from its value with ${separator}, such as ${flag}=${example}`,
+      }
+    }
+
+    if (!nameSyntax.accepts(item.slice(0, position).trim())) {
+      return { message: `${refusal}, whose name is invalid`, hint: `write ${nameSyntax.description}` }
+    }
+    if (!valueSyntax.accepts(item.slice(position + 1).trim())) {
+      return { message: `${refusal}, whose value is invalid`, hint: `write ${valueSyntax.description}` }
+    }
+    return null
+  }
 
 /** The checks for the kubelet flags whose values are comma-separated lists. */
 const ITEM_CHECKS: ReadonlyMap<string, ItemCheck> = new Map([
-  ['node-labels', labelError],
-  ['register-with-taints', taintError],
-  ['eviction-hard', pairCheck('<', 'memory.available<200Mi')],
-  ['eviction-soft', pairCheck('<', 'memory.available<500Mi')],
-  ['eviction-soft-grace-period', pairCheck('=', 'memory.available=1m')],
-  ['eviction-minimum-reclaim', pairCheck('=', 'nodefs.available=1Gi')],
-  ['feature-gates', pairCheck('=', 'NAME=true')],
-  ['kube-reserved', pairCheck('=', 'memory=500Mi')],
-  ['system-reserved', pairCheck('=', 'memory=500Mi')],
+  [LABELS_FLAG, labelError],
+  [TAINTS_FLAG, taintError],
+  ['eviction-hard', pairCheck(SIGNAL, '<', THRESHOLD, 'memory.available<200Mi')],
+  ['eviction-soft', pairCheck(SIGNAL, '<', THRESHOLD, 'memory.available<500Mi')],
+  ['eviction-soft-grace-period', pairCheck(SIGNAL, '=', DURATION, 'memory.available=1m')],
+  ['eviction-minimum-reclaim', pairCheck(SIGNAL, '=', RECLAIM, 'nodefs.available=1Gi')],
+  ['feature-gates', pairCheck(FEATURE, '=', BOOLEAN, 'NAME=true')],
+  ['kube-reserved', pairCheck(RESOURCE, '=', QUANTITY, 'memory=500Mi')],
+  ['system-reserved', pairCheck(RESOURCE, '=', QUANTITY, 'memory=500Mi')],
 ])
-
-function flagErrors({ name, value }: Flag): Explanation[] {
-  const check = ITEM_CHECKS.get(name)
-  if (check === undefined || value === null) return []
-
-  const items = value.split(',').filter((item) => item !== '')
-  return items.flatMap((item) => check(item, name) ?? [])
-}
 
 function labelError(label: string): Explanation | null {
   const [rawName = '', ...valueParts] = label.split('=')

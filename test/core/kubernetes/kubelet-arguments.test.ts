@@ -17,6 +17,16 @@ describe('the check of kubelet arguments', () => {
     [['--kubelet-arg=register-with-taints=dedicated'], 'invalid taint'],
     [['--kubelet-arg=eviction-hard=memory.available=100Mi'], 'lacks a <'],
     [['--kubelet-arg=system-reserved=cpu=1,memory:1Gi'], 'lacks a ='],
+    [['--kubelet-arg=eviction-hard=memory.available<200MB'], 'value is invalid'],
+    [['--kubelet-arg=eviction-hard=memory.available<0Mi'], 'value is invalid'],
+    [['--kubelet-arg=eviction-soft=nodefs.available<101%'], 'value is invalid'],
+    [['--kubelet-arg=eviction-hard=memory<200Mi'], 'name is invalid'],
+    [['--kubelet-arg=eviction-soft-grace-period=memory.available=90'], 'value is invalid'],
+    [['--kubelet-arg=eviction-minimum-reclaim=nodefs.available=0%'], 'value is invalid'],
+    [['--kubelet-arg=system-reserved=memory=1GB'], 'value is invalid'],
+    [['--kubelet-arg=system-reserved=memory=-1Gi'], 'value is invalid'],
+    [['--kubelet-arg=kube-reserved=mem=500Mi'], 'name is invalid'],
+    [['--kubelet-arg=feature-gates=GracefulNodeShutdown=yes'], 'value is invalid'],
   ])('refuses %j for k3s', (args, text) => {
     expect(refusedKubeletArguments('k3s', ['--debug', ...args])).toMatchObject([
       { index: 1, message: expect.stringContaining(text) },
@@ -29,6 +39,11 @@ describe('the check of kubelet arguments', () => {
     [['--node-label=notkubernetes.io/x=y']],
     [['--node-taint=node-role.kubernetes.io/control-plane:NoSchedule', '--node-taint=old-']],
     [['--kubelet-arg=eviction-hard=memory.available<100Mi,nodefs.available<5%']],
+    [['--kubelet-arg=eviction-hard=imagefs.inodesFree<0%, pid.available < 1e3,nodefs.available<2.5%']],
+    [['--kubelet-arg=eviction-soft-grace-period=memory.available=1m30s,nodefs.available=0']],
+    [['--kubelet-arg=eviction-minimum-reclaim=memory.available=0Mi,imagefs.available=10%']],
+    [['--kubelet-arg=kube-reserved=cpu=.5,memory=1G,ephemeral-storage=1Gi,pid=100']],
+    [['--kubelet-arg=feature-gates=AllAlpha=False,InPlacePodVerticalScaling=1']],
     [['--kubelet-arg=eviction-hard=', '--kubelet-arg=flag-of-a-later-release=1']],
     [['--disable-agent', `--node-label=${ROLE}=true`]],
   ])('accepts %j for k3s', (args) => {
