@@ -96,6 +96,12 @@ describe('`muster config set` or `unset`', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, manifests } } })
   })
 
+  it('announces a restart of the agents too for a server argument that they fetch', async () => {
+    const words = ['add', 'distribution.args', '--cluster-domain=shop.local']
+    const { stderr } = await config(words, { isInteractive: true, stdin: 'n\n' })
+    expect(stderr).toContain('k3s restarts on one machine after another.')
+  })
+
   it('lists each change on its own line in the confirmation prompt', async () => {
     const words = ['set', 'distribution.args', '[--disable=servicelb]', 'distribution.env.UMASK', '0077']
     const { stderr } = await config(words, { isInteractive: true, stdin: 'n\n' })

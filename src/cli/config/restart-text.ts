@@ -1,6 +1,7 @@
 /** Predicts which machines restart k3s or k0s after a settings change. Each machine makes the real decision itself. */
 import { isDeepStrictEqual } from 'node:util'
 import type { ClusterSettings } from '../../core/base/settings.ts'
+import { settingsFetchedByAgents } from '../../core/kubernetes/fetched-settings.ts'
 import { type KubernetesSettings, withManifestsFrom } from '../../core/kubernetes/settings.ts'
 
 /**
@@ -18,12 +19,9 @@ export function restartLines(
 
   const differs = (key: keyof KubernetesSettings): boolean => !isDeepStrictEqual(from[key], to[key])
   const isOtherVersion = to.version !== null && to.version !== (from.version ?? runningVersion)
-  if (
-    isOtherVersion ||
-    differs('registry') ||
-    differs('flannel') ||
-    (differs('server') && differs('agent'))
-  ) {
+  const agentsFetchChange =
+    distribution === 'k3s' && settingsFetchedByAgents(from) !== settingsFetchedByAgents(to)
+  if (isOtherVersion || differs('registry') || agentsFetchChange || (differs('server') && differs('agent'))) {
     return [`${distribution} restarts on one machine after another.`]
   }
 

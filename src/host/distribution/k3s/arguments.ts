@@ -8,6 +8,7 @@
 
 import { stringify } from 'yaml'
 import { ELECTION_HEARTBEATS } from '../../../core/kubernetes/etcd-heartbeat.ts'
+import { settingsFetchedByAgents } from '../../../core/kubernetes/fetched-settings.ts'
 import { mayKubeletSetLabel } from '../../../core/kubernetes/labels.ts'
 import { releasesWithMissingFeature } from '../../../core/kubernetes/releases.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
@@ -154,6 +155,8 @@ export function restartFingerprint(
   // Include the registry mirror setting, so that changing it restarts k3s, which reads registries.yaml only at startup.
   // Comparing config.yaml is not enough, because an agent's config.yaml does not contain this setting.
   const mirrors = settings.registry ? ['registry'] : []
+  const fetched = role === 'agent' ? [settingsFetchedByAgents(settings)] : []
 
-  return JSON.stringify([role, version, restartEntries, settings[role].args, variables, tokens, ...mirrors])
+  const { args } = settings[role]
+  return JSON.stringify([role, version, restartEntries, args, variables, tokens, ...mirrors, ...fetched])
 }

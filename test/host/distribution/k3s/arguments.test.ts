@@ -154,6 +154,18 @@ describe('k3s', () => {
     expect(text({ servers: [node(1)], members: [] }, { target: null })).toBe(text())
   })
 
+  it('is restarted on an agent if it has fetched a server setting that changes', () => {
+    const plain = defaultKubernetesSettings()
+    const onAgent = (more: object) => text({ role: 'agent', settings: { ...plain, ...more } })
+    const withServerArgs = (...args: string[]) => onAgent({ server: { ...plain.server, args } })
+
+    expect(withServerArgs('--disable=traefik', '--kube-apiserver-arg=v=2')).toBe(onAgent({}))
+    expect(withServerArgs('--cluster-dns', '10.43.0.53')).not.toBe(onAgent({}))
+    expect(withServerArgs('--disable-kube-proxy')).not.toBe(onAgent({}))
+    expect(withServerArgs('--kube-apiserver-arg=tls-min-version=VersionTLS13')).not.toBe(onAgent({}))
+    expect(onAgent({ flannel: 'host-gw' })).not.toBe(onAgent({}))
+  })
+
   it('is restarted when its arguments, environment, version or labels change', () => {
     const plain = defaultKubernetesSettings()
     const server = { ...plain.server, args: ['--disable=traefik'] }
