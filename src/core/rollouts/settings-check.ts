@@ -13,6 +13,7 @@ import type { KubernetesSettings } from '../kubernetes/settings.ts'
 import { isServer, type Plan } from '../plan/plan.ts'
 import { findRevision, isMinorDowngrade, minorVersionStepError, revisionsInUse } from '../plan/revisions.ts'
 import { binaryArchitectureError } from './architecture-check.ts'
+import { registrationError } from './registration-check.ts'
 
 export function settingsError(view: StateAt, plan: Plan, settings: KubernetesSettings): Explanation | null {
   const unusableError = kubeletError(plan, settings) ?? binaryArchitectureError(view.state, plan, settings)
@@ -21,7 +22,9 @@ export function settingsError(view: StateAt, plan: Plan, settings: KubernetesSet
   const desiredVersion = settings.version ?? preinstalledVersion(view, plan, settings)
   const error = desiredVersion === null ? null : versionError(view, plan, desiredVersion)
   if (error !== null) return error
-  return plan.settings.distribution === 'k3s' ? bootstrapError(view, plan, settings) : null
+
+  const fixedFlagError = plan.settings.distribution === 'k3s' ? bootstrapError(view, plan, settings) : null
+  return fixedFlagError ?? registrationError(plan, settings)
 }
 
 /** Rejects a new argument that the kubelet refuses. An argument that is already in use must not block other changes. */

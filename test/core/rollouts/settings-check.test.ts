@@ -70,6 +70,26 @@ describe('changing the k3s flags of an existing cluster', () => {
   })
 
   test.each([
+    ['--node-taint=till=only:NoSchedule', 'distribution.rules'],
+    ['--kubelet-arg=register-with-taints=till:NoExecute', 'distribution.rules'],
+    ['--kubelet-arg=node-labels=site=a', 'distribution.rules'],
+    ['--kube-controller-manager-arg=node-cidr-mask-size=22', 'create a new cluster'],
+  ])('is refused if the change adds %s, which acts only when a Node registers', async (argument, hint) => {
+    const world = await running({ count: 3 })
+    expect(requestChange(world, withArgs(argument))).toMatchObject({
+      ok: false,
+      message: expect.stringContaining('first register'),
+      hint: expect.stringContaining(hint),
+    })
+  })
+
+  test('may remove a taint, add a --node-label, and add a taint for a role that no machine has', async () => {
+    const world = await running({ count: 3 }, withArgs('--node-taint=old:NoSchedule'))
+    const agent = { ...defaultKubernetesSettings().agent, args: ['--node-taint=till:NoSchedule'] }
+    expect(requestChange(world, { ...withArgs('--node-label=site=a'), agent })).toMatchObject({ ok: true })
+  })
+
+  test.each([
     ['--cluster-cidr=10.52.0.0/16', '--cluster-cidr'],
     ['--service-cidr=10.53.0.0/16', '--service-cidr'],
     ['--secrets-encryption', '--secrets-encryption'],

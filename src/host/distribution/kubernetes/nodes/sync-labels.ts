@@ -1,9 +1,12 @@
 /**
  * Reconciles Node labels and taints with the plan's rules, and removes stale external IPs. An annotation records the
- * labels and taints that muster has set, and muster removes only those.
+ * labels and taints that muster has set, and a second one those of the cluster's arguments. muster removes only those,
+ * once the rule or the argument is gone.
  */
 
+import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
+import { kubeletItems, LABELS_FLAG, TAINTS_FLAG } from '../../../../core/kubernetes/kubelet-flags.ts'
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { jsonOrNull } from '../../../base/files/json.ts'
 import { type KubernetesApi, type KubernetesNode, versionPrecondition } from '../api.ts'
@@ -11,6 +14,7 @@ import { nullOnStatus } from '../api-error.ts'
 import { computeLabelsAndTaints, type LabelsAndTaints, taintWithoutValue } from './labels.ts'
 
 export const MANAGED_MARKS_ANNOTATION = 'muster.dev/given'
+const ARGUMENT_MARKS_ANNOTATION = 'muster.dev/from-arguments'
 /** The Node annotations in which k3s records the external IP and its own command line. */
 const EXTERNAL_IP_ANNOTATION = 'k3s.io/external-ip'
 const NODE_ARGS_ANNOTATION = 'k3s.io/node-args'
@@ -18,6 +22,9 @@ const NODE_ARGS_ANNOTATION = 'k3s.io/node-args'
 type Taint = KubernetesNode['taints'][number]
 
 const managedRecordSchema = z.object({ labels: z.array(z.string()), taints: z.array(z.string()) })
+/** The names of labels, and whole taints. */
+type Marks = z.infer<typeof managedRecordSchema>
+const NO_MARKS: Marks = { labels: [], taints: [] }
 
 export async function syncLabelsAndTaints(
   spec: KubernetesSpec,
@@ -29,7 +36,8 @@ export async function syncLabelsAndTaints(
     // A newly registered Node has no control-plane label yet, so also look for its name among the plan's servers.
     const isServer = node.isServer || spec.servers.some(({ name }) => name === node.name)
     const role = isServer ? 'server' : 'agent'
-    const patch = labelPatch(node, computeLabelsAndTaints(spec.settings.rules, node.name, role))
+    const desired = computeLabelsAndTaints(spec.settings.rules, node.name, role)
+    const patch = labelPatch(node, desired, marksOfArguments(spec, role))
     if (patch === null) continue
     // A conflict means that the Node has changed since it was read. The next pass reads the Node again.
     if ((await nullOnStatus(409, api.patchNode(node.name, patch))) !== null) changedNodes.push(node.name)
@@ -37,13 +45,39 @@ export async function syncLabelsAndTaints(
   return changedNodes
 }
 
-/** Returns the JSON merge patch (RFC 7386) that sets the desired labels and taints, or null if nothing changes. */
-export function labelPatch(node: KubernetesNode, desired: LabelsAndTaints): object | null {
-  const previouslyManaged = readManagedRecord(node)
-  const nowManaged = { labels: Object.keys(desired.labels).sort(), taints: desired.taints }
+function marksOfArguments({ kind, settings }: KubernetesSpec, role: 'server' | 'agent'): Marks {
+  const items = kubeletItems(kind, settings[role].args)
+  const itemsOf = (name: string): string[] =>
+    items.filter(({ flag }) => flag === name).map(({ item }) => item)
+  return {
+    labels: itemsOf(LABELS_FLAG).map((label) => label.replace(/=.*/, '').trim()),
+    taints: itemsOf(TAINTS_FLAG).map((taint) => taint.replace('=:', ':')),
+  }
+}
+
+/**
+ * Returns the JSON merge patch (RFC 7386) that sets the desired labels and taints, or null if nothing changes.
+ * @param fromArguments are recorded, but never set: a network plugin may have removed its start-up taint on purpose
+ */
+export function labelPatch(
+  node: KubernetesNode,
+  desired: LabelsAndTaints,
+  fromArguments: Marks = NO_MARKS,
+): object | null {
+  const records = {
+    [MANAGED_MARKS_ANNOTATION]: { labels: Object.keys(desired.labels).sort(), taints: [...desired.taints] },
+    [ARGUMENT_MARKS_ANNOTATION]: fromArguments,
+  }
+  const removable = (field: keyof Marks): string[] =>
+    Object.keys(records)
+      .flatMap((annotation) => readRecord(node, annotation)[field])
+      .filter((mark) => !fromArguments[field].includes(mark))
+  const changedRecords = Object.entries(records).filter(
+    ([annotation, marks]) => !isDeepStrictEqual(readRecord(node, annotation), marks),
+  )
 
   const labels: Record<string, string | null> = {}
-  for (const label of previouslyManaged.labels) {
+  for (const label of removable('labels')) {
     if (!(label in desired.labels) && label in node.labels) labels[label] = null
   }
   for (const [label, value] of Object.entries(desired.labels)) {
@@ -54,22 +88,22 @@ export function labelPatch(node: KubernetesNode, desired: LabelsAndTaints): obje
   const keptTaints = node.taints.filter((taint) => {
     const text = taintText(taint)
     if (desired.taints.includes(text)) return true
-    return !previouslyManaged.taints.includes(text) && !desiredTaintKeys.includes(taintWithoutValue(text))
+    return !removable('taints').includes(text) && !desiredTaintKeys.includes(taintWithoutValue(text))
   })
   const addedTaints = desired.taints.filter((text) => !keptTaints.some((taint) => taintText(taint) === text))
 
   const hasDesiredTaints = keptTaints.length === node.taints.length && addedTaints.length === 0
-  const isRecordCurrent = JSON.stringify(previouslyManaged) === JSON.stringify(nowManaged)
+  const isRecordCurrent = changedRecords.length === 0
   const hasStaleExternalIp = hasFormerAddress(node)
   if (Object.keys(labels).length === 0 && hasDesiredTaints && isRecordCurrent && !hasStaleExternalIp) {
     return null
   }
 
-  const isEmpty = nowManaged.labels.length === 0 && nowManaged.taints.length === 0
-  const annotations = {
-    [MANAGED_MARKS_ANNOTATION]: isEmpty ? null : JSON.stringify(nowManaged),
-    ...(hasStaleExternalIp ? { [EXTERNAL_IP_ANNOTATION]: null } : {}),
+  const annotations: Record<string, string | null> = {}
+  for (const [annotation, marks] of changedRecords) {
+    annotations[annotation] = isDeepStrictEqual(marks, NO_MARKS) ? null : JSON.stringify(marks)
   }
+  if (hasStaleExternalIp) annotations[EXTERNAL_IP_ANNOTATION] = null
 
   if (hasDesiredTaints) return { metadata: { labels, annotations } }
   // A merge patch replaces the whole list of taints. Without the precondition, it could drop a taint added meanwhile.
@@ -106,14 +140,8 @@ export async function setExternalIp(
   return true
 }
 
-function readManagedRecord(node: KubernetesNode): z.infer<typeof managedRecordSchema> {
-  return (
-    managedRecordSchema.safeParse(jsonOrNull(node.annotations[MANAGED_MARKS_ANNOTATION] ?? '')).data ?? {
-      labels: [],
-      taints: [],
-    }
-  )
-}
+const readRecord = (node: KubernetesNode, annotation: string): Marks =>
+  managedRecordSchema.safeParse(jsonOrNull(node.annotations[annotation] ?? '')).data ?? NO_MARKS
 
 export function parseTaint(text: string): Taint | null {
   const match = /^([^=:]+)(?:=([^:]*))?:(NoSchedule|PreferNoSchedule|NoExecute)$/.exec(text)

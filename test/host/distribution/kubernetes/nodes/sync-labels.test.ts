@@ -80,6 +80,35 @@ describe('applying the configured labels and taints to a Node', () => {
     expect(changed).toEqual(['edge-2', 'core-1'])
   })
 
+  it('removes the label and the taint of an argument once the argument is gone, but never sets them', async () => {
+    const patches: object[] = []
+    const sync = (node: typeof NODE, ...args: string[]) => {
+      const { settings } = k3sOrder()
+      const spec = k3sOrder({ settings: { ...settings, agent: { ...settings.agent, args } } })
+      const patchNode = async (_name: string, patch: object) => void patches.push(patch)
+      return syncLabelsAndTaints(spec, [node], { patchNode })
+    }
+    const args = ['--node-label', 'site=a', '--node-taint=till=only:NoSchedule']
+    const annotations = {
+      'muster.dev/from-arguments': '{"labels":["site"],"taints":["till=only:NoSchedule"]}',
+    }
+    const taints = [{ key: 'till', value: 'only', effect: 'NoSchedule' }]
+    const registered = { ...NODE, annotations, labels: { site: 'a' }, taints }
+
+    await sync(NODE, ...args)
+    await sync(registered, ...args)
+    await sync(registered)
+
+    expect(patches).toMatchObject([
+      { metadata: { annotations } },
+      {
+        metadata: { labels: { site: null }, annotations: { 'muster.dev/from-arguments': null } },
+        spec: { taints: [] },
+      },
+    ])
+    expect(patches[0]).toEqual({ metadata: { labels: {}, annotations } })
+  })
+
   it('replaces the labels and taints that muster set earlier, and keeps those that users set', () => {
     const node = {
       ...NODE,
