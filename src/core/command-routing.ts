@@ -31,6 +31,7 @@ import { firstIndexForCommand } from './plan/changes/commands.ts'
 import { levelRefusal } from './plan/changes/level.ts'
 import { countsTowardsQuorum, pendingName } from './plan/changes/membership.ts'
 import { isRefusal } from './plan/changes/refusal.ts'
+import { targetKind } from './plan/changes/rollout-control.ts'
 import { applyChangeOrRefuse } from './plan/changes.ts'
 import { authorityError } from './plan/command-authority.ts'
 import { formatRedactedCommand } from './plan/command-rollout.ts'
@@ -67,7 +68,7 @@ import { settingsError } from './rollouts/settings-check.ts'
 import type { CommandState, NodeState, PendingCommand } from './state.ts'
 import { commandConfirmationText } from './status/command-text.ts'
 import { latencyText } from './status/latency-problems.ts'
-import { buildRolloutStatuses } from './status/rollout-status.ts'
+import { buildRolloutStatuses, rolloutStatus } from './status/rollout-status.ts'
 
 type CommandEvent = Extract<Event, { kind: 'command' }>
 
@@ -316,6 +317,9 @@ function executeCommand(step: Step, replyTo: NodeId, ordered: CommandRequest, ba
   if (isTooEarly(step, plan, ordered.command)) return
   // Do not raise the format level while a change is pending, because that change may admit a node that is too old.
   if (ordered.command.verb === 'raise' && isProposed(state, () => true)) return
+  // A pending change may end the rollout, which a pause must not reopen.
+  if (ordered.command.verb === 'rollout' && ordered.command.to === 'pause' && isProposed(state, () => true))
+    return
   // A pending change may record the new datastore, and the settings must then be checked against its running version.
   const mayCreateDatastore = plan.act?.kind === 'initialise' && isProposed(state, () => true)
   if (ordered.command.verb === 'config' && mayCreateDatastore) return
@@ -525,7 +529,9 @@ function liveStateError(
     case 'config':
       return configError(step, plan, command)
     case 'rollout':
-      return command.to === 'rollback' ? rollbackErrorNow(step, plan, command) : null
+      return command.to === 'rollback'
+        ? rollbackErrorNow(step, plan, command)
+        : endedRolloutError(step, plan, command)
     case 'rotate':
       return rotationError(step, plan)
     case 'raise':
@@ -550,6 +556,20 @@ function liveStateError(
     default:
       return assertNever(command)
   }
+}
+
+/**
+ * Refuses to pause or resume an OS rollout that every machine has finished. The plan keeps such a rollout `running` for
+ * machines that join later, so `abort` and `limit` still apply to it.
+ */
+function endedRolloutError(
+  step: Step,
+  plan: Plan,
+  { to, kind }: Extract<Command, { verb: 'rollout' }>,
+): CommandAnswer | null {
+  if ((to !== 'pause' && to !== 'resume') || targetKind(plan, kind, to) !== 'image') return null
+  if (rolloutStatus(step, plan, 'image')?.state !== 'done') return null
+  return refusedAnswer('the rollout has already ended, so nothing was changed', 'see `muster rollout status`')
 }
 
 function upgradeErrorNow(

@@ -53,6 +53,18 @@ describe('an agent that does not come back from its reboot in an OS rollout', ()
   })
 })
 
+describe('an OS rollout that every machine has finished', () => {
+  test.for(['pause', 'resume'] as const)('is not changed by `%s`', async (to) => {
+    const world = await upgrading({ count: 3 })
+    world.reconcileUntil(() => osIn(world)?.moved.length === 3)
+    const { plan } = planIn(leaderOf(world))
+
+    expect(steer(world, to)).toBe('the rollout has already ended, so nothing was changed')
+    expect(planIn(leaderOf(world)).plan).toEqual(plan)
+    expect(statusIn(world, leaderOf(world)).rollout?.state).toBe('done')
+  })
+})
+
 describe('a paused OS rollout', () => {
   test('changes to "halted" and shows the boot failure if a machine falls back to its previous image', async () => {
     const world = await slotCluster({ count: 5 })

@@ -81,7 +81,7 @@ const queuedCommands = (view: StateAt, plan: Plan): StatusRollout[] =>
     (commandRollout) => rolloutStatus(view, { ...plan, errand: commandRollout }, 'command') ?? [],
   )
 
-function rolloutStatus(view: StateAt, plan: Plan, kind: RolloutKind): StatusRollout | null {
+export function rolloutStatus(view: StateAt, plan: Plan, kind: RolloutKind): StatusRollout | null {
   const strategy = buildStrategy(view, plan, kind)
   if (strategy === null) return null
 

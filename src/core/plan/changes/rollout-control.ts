@@ -71,7 +71,7 @@ export function controlRollout(
 const refuse = (error: string): CommandRefusal => refusal(error, 'see `muster rollout status`')
 
 /** Selects the rollout that a `muster rollout` command applies to. `--os` always selects the OS rollout. */
-function targetKind(
+export function targetKind(
   plan: Plan,
   requestedKind: RolloutControl['kind'],
   command: RolloutControlCommand,
