@@ -17,6 +17,7 @@ import { distributionVersionOf } from '../datastore/member-versions.ts'
 import { presentRecords, recordOf } from '../gossip/gossip.ts'
 import { lockHistoryEntry, lockSince, rolloutStepAgeMs } from '../membership/membership-problems.ts'
 import { fromOldPlan } from '../old-formats/plan.ts'
+import { displayedCause } from '../plan/backup-entry.ts'
 import { isSpaceAlarm } from '../plan/datastore-alarms.ts'
 import type { Member } from '../plan/genesis.ts'
 import { departedOf, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
@@ -458,6 +459,7 @@ const HISTORY_TEXTS: Readonly<Record<string, string>> = {
   rename: 'has its old name back',
   'act-broken': 'lost its lock: an operator broke it',
   configured: 'has new settings',
+  'backed-up': 'has a new datastore backup',
   manifest: 'changed a manifest',
   archives: 'changed the images of an app',
   'bucket-set': 'has a new bucket setting',
@@ -502,7 +504,8 @@ export function buildHistory(state: NodeState, onBug = rethrow): HistoryEntry[] 
   let version: string | null = null
 
   const toHistoryEntry = (entry: Plan['history'][number]): HistoryEntry => {
-    const { index, term, at, cause, node, by: author } = entry
+    const { index, term, at, node, by: author } = entry
+    const cause = displayedCause(entry)
     const by = author === null ? null : redactedAuthor(author)
     if (cause === 'configured' || cause === 'rotated') version = entry.version ?? null
 

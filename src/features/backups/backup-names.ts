@@ -51,7 +51,7 @@ export class NameReservations {
 
   /** Runs `save` while the name is reserved. Throws if the name is invalid or in use. */
   async withName<T>(name: string, save: (name: BackupName) => Promise<T>): Promise<T> {
-    if (!BACKUP_NAME.test(name)) throw invalidNameError(name)
+    requireValidBackupName(name)
     if (this.#reserved.has(name)) throw nameTakenError(name)
 
     this.#reserved.add(name)
@@ -94,13 +94,15 @@ function withRandomSuffix(name: string): string {
   return `${name.slice(0, NAME_LENGTH_MAX - suffix.length)}${suffix}`
 }
 
-const invalidNameError = (name: string): BackupError =>
-  new BackupError(
+export function requireValidBackupName(name: string): void {
+  if (BACKUP_NAME.test(name)) return
+  throw new BackupError(
     name.length > NAME_LENGTH_MAX
       ? `the name of a backup can have up to ${NAME_LENGTH_MAX} characters, but this one has ${name.length}`
       : `${JSON.stringify(name)} is not a valid name for a backup`,
     `use up to ${NAME_LENGTH_MAX} characters: a-z, 0-9, ., _ and -`,
   )
+}
 
 export const nameTakenError = (name: string): BackupError =>
   new BackupError(`there is already a backup called ${name}`, 'choose another name')

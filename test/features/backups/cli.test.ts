@@ -41,6 +41,22 @@ describe('the `muster snapshot` subcommand', () => {
     expect(lab().daemon.backupRequests).toEqual(['first', null])
   })
 
+  it('`save` records the backup and its reason in the history, and only warns if the cluster refuses that', async () => {
+    const { daemon } = lab()
+    daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
+    expect(await run(at('save', '--why', ' '))).toMatchObject({ code: 2 })
+    expect(daemon.backupRequests).toEqual([])
+
+    expect(await run(at('save', '--why', 'the rack moves'))).toMatchObject({ code: 0, stderr: '' })
+    expect(daemon.orders).toMatchObject([{ by: { why: 'saved the backup first; the rack moves' } }])
+
+    daemon.answer = { ok: false, message: 'there is no leader', hint: null, later: true }
+    expect(await run(at('save'))).toMatchObject({
+      code: 0,
+      stderr: 'warning: the backup is saved, but the history may not list it: there is no leader\n',
+    })
+  })
+
   it('`save` exits with 1 if the backup could not be copied to one destination, and prints which destinations have a copy', async () => {
     lab().daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     lab().daemon.missing = [{ name: '/mnt/usb', why: 'it is full', hint: 'make room there' }]
