@@ -65,9 +65,13 @@ const apart = (own: string): Plugin => ({
 
 const textOf = (file: string): string => readFileSync(join(ROOT, file), 'utf8')
 
+/** The dashboard serves this file as text, so esbuild does not list it among a bundle's inputs. */
+const IDIOMORPH = 'node_modules/idiomorph/dist/idiomorph.min.js'
+
 /** The modules whose exports are computed at build time. */
 const CONSTANTS: Readonly<Record<string, () => object | Promise<object>>> = {
   'src/host/os/engines/kairos/grub-config.ts': () => ({ GRUB_CONFIG: textOf('config/grub.cfg') }),
+  'src/features/dashboard/idiomorph.ts': () => ({ IDIOMORPH: textOf(IDIOMORPH) }),
   'src/tools/pxe/texts.ts': () => ({
     INSTALLER: textOf('config/installer/init.sh'),
     INSTALLER_GRUB: textOf('config/installer/grub.cfg'),
@@ -117,7 +121,7 @@ export async function bundle(): Promise<string[]> {
   // Bundles of earlier builds must not get into a package.
   for (const name of globSync('muster-*.{mjs,cjs}', { cwd: dirname(BUNDLE) }))
     if (!BUNDLES.includes(inDist(name))) rmSync(inDist(name), { force: true })
-  const npmDirectories = npmDirectoriesOf(ROOT, Object.keys(inputs))
+  const npmDirectories = npmDirectoriesOf(ROOT, [...Object.keys(inputs), IDIOMORPH])
   const licences = licencesOf(npmDirectories)
   replaceFile(LICENCES, (next) => writeFileSync(next, licences))
   return npmDirectories

@@ -43,7 +43,8 @@ export interface Visitor {
 
 export const visibleText = (page: string): string =>
   page
-    .replace(/<head>[\s\S]*<\/head>/, '')
+    .replace(/^[\s\S]*<main>/, '')
+    .replaceAll(/<\/?code>/g, '`')
     .replaceAll(/<[^>]+>/g, ' ')
     .replaceAll(/\s+/g, ' ')
     .trim()

@@ -82,6 +82,7 @@ describe('muster dashboard in a browser', () => {
     await reach('revoke')
     await browser.press('Enter')
     await browser.waitForText(`${MARKUP} is banned permanently, and from now on`)
+    await reach('Change')
     await reach('')
     await browser.type(`he wrote ${MARKUP}`)
     await browser.press('Enter')
@@ -102,6 +103,80 @@ describe('muster dashboard in a browser', () => {
     expect(await focused()).toBe('remove')
   })
 
+  it('keeps the scroll position, the selected hint and open details while the page changes around them', async () => {
+    const { daemon } = lab()
+    const problem = (code: string, hint: string) =>
+      ({ code, severity: 'error', since: NOW.toISOString(), message: code, hint }) as const
+    const selected = problem('disk.small', 'run `muster doctor --all`')
+    daemon.current = { ...daemon.current, problems: [selected] }
+    await browser.resize(360, 'light')
+    await browser.open(page.address())
+    await browser.waitForText('muster doctor --all')
+    await browser.evaluate(`{
+      document.querySelector('#history-older').open = true
+      document.querySelector('#work a').focus()
+      const command = [...document.querySelectorAll('#problems code')].at(-1)
+      getSelection().selectAllChildren(command)
+      document.querySelector('#history').scrollIntoView()
+    }`)
+    const position = () =>
+      browser.evaluate<number>("Math.round(document.querySelector('#history').getBoundingClientRect().top)")
+    const before = await position()
+
+    const { act: lock } = daemon.current
+    daemon.current = {
+      ...daemon.current,
+      act: lock && { ...lock, ageMs: 600_000 },
+      problems: [problem('a.new', 'run `muster logs`'), selected],
+    }
+    await browser.waitForText('muster logs')
+    expect(await browser.evaluate('getSelection().toString()')).toBe('muster doctor --all')
+    expect(Math.abs((await position()) - before)).toBeLessThanOrEqual(1)
+    expect(await browser.evaluate("document.querySelector('#history-older').open")).toBe(true)
+    expect(await focused()).toBe('break the lock')
+  })
+
+  it('shows times in the viewer’s time zone, also after a refresh', async () => {
+    await browser.setTimeZone('Asia/Tokyo')
+    await browser.open(page.address())
+    await browser.waitForText(/12:05 PM GMT\+9 number 11/)
+    lab().daemon.current = { ...readyStatus(), nodes: [node(0, { stage: 'leaving' })] }
+    await browser.waitForText(/leaving.*12:05 PM GMT\+9 number 11/s)
+  })
+
+  it.each(['with', 'without'])(
+    'replaces its error page once the daemon is back, %s JavaScript',
+    async (mode) => {
+      if (mode === 'without') await browser.withoutScripts()
+      await lab().stop()
+      await browser.open(page.address())
+      await browser.waitForText('This page cannot be shown')
+      await expectToFit('error')
+      await lab().start()
+      await browser.waitForText('Machines')
+    },
+  )
+
+  it('shows a mistake beside its field, and lets the user correct it', async () => {
+    await browser.open(page.address())
+    await browser.click('replace', '#machines')
+    await browser.waitForText('the new node')
+    await browser.evaluate('document.querySelector("[name=new]").focus()')
+    await browser.type('rakc-1')
+    await browser.press('Enter')
+    await browser.waitForText('did you mean rack-1?')
+    await expectToFit('mistake')
+    expect(await browser.evaluate('[document.activeElement.name, document.activeElement.value]')).toEqual([
+      'new',
+      'rakc-1',
+    ])
+
+    await browser.evaluate('document.activeElement.select()')
+    await browser.type('rack-1')
+    await browser.press('Enter')
+    await browser.waitForText('and rack-1 takes its name')
+  })
+
   it.each([['light'], ['dark']] as const)('fits a phone screen in %s mode', async (scheme) => {
     await browser.resize(360, scheme)
     await browser.open(page.address())
@@ -109,6 +184,10 @@ describe('muster dashboard in a browser', () => {
     await eventually(async () =>
       expect(await browser.evaluate('document.documentElement.scrollWidth')).toBeLessThanOrEqual(360),
     )
+    const heights = await browser.evaluate<number[]>(
+      "[...document.querySelectorAll('.actions a, summary')].filter((each) => each.checkVisibility()).map((each) => each.offsetHeight)",
+    )
+    expect(Math.min(...heights)).toBe(44)
     const [red = 0] = await browser.evaluate<number[]>(
       'getComputedStyle(document.body).backgroundColor.match(/\\d+/g).map(Number)',
     )

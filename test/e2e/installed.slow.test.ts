@@ -164,7 +164,7 @@ describe('packaging:', () => {
 
   it('THIRD-PARTY-LICENCES.txt lists bundled libraries such as libp2p and zod', () => {
     const licences = readFileSync(join(ROOT, 'dist/THIRD-PARTY-LICENCES.txt'), 'utf8')
-    for (const name of ['libp2p', 'zod', 'pino', '@peculiar/x509', 'hono', 'yaml'])
+    for (const name of ['libp2p', 'zod', 'pino', '@peculiar/x509', 'hono', 'yaml', 'idiomorph'])
       expect(licences).toMatch(new RegExp(`^${name} \\d`, 'm'))
   })
 })

@@ -14,7 +14,7 @@ import type { DrainMode } from '../../core/membership/drain-mode.ts'
 import { isOldHistoryTextOf } from '../../core/old-formats/legacy-text.ts'
 import { type Basis, settingsBasisError } from '../../core/plan/basis.ts'
 import { type Command, type CommandAnswer, drainsFirst, levelOfCommand } from '../../core/plan/commands.ts'
-import type { StatusNode } from '../../core/status/status.ts'
+import type { HistoryEntry, StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import type { OperatorKey } from '../operator/operator-key.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
@@ -268,25 +268,27 @@ async function requireKnownMachines(
 ): Promise<void> {
   const machineArgs = 'node' in command ? [command.node] : []
   if (command.verb === 'replace') machineArgs.push(command.old, command.new)
-  const unknownArgs = machineArgs.filter((machineArg) => findMachines(machineArg, nodes).length === 0)
-  if (unknownArgs.length === 0) return
+  for (const machineArg of machineArgs) await requireKnownMachine(machineArg, nodes, client.history)
+}
 
-  // Look for the unknown machine names in the cluster history, because a user can also revoke a removed machine.
-  const history = await client.history()
+/** Throws unless the argument names a machine in the status, or in the history: a removed machine can be revoked. */
+export async function requireKnownMachine(
+  machineArg: string,
+  nodes: readonly StatusNode[],
+  readHistory: () => Promise<readonly HistoryEntry[]>,
+): Promise<void> {
+  if (findMachines(machineArg, nodes).length > 0) return
 
-  const isInHistory = (machineArg: string): boolean =>
-    history.some(({ node, name, text }) => {
-      if (node?.includes(machineArg.replace(/^…/, ''))) return true
-      return name === undefined ? isOldHistoryTextOf(text, machineArg) : name === machineArg
-    })
-
-  const invalidArg = unknownArgs.find((candidate) => !isInHistory(candidate))
-  if (invalidArg === undefined) return
+  const isInHistory = (await readHistory()).some(({ node, name, text }) => {
+    if (node?.includes(machineArg.replace(/^…/, ''))) return true
+    return name === undefined ? isOldHistoryTextOf(text, machineArg) : name === machineArg
+  })
+  if (isInHistory) return
 
   const names = nodes.map(({ name }) => name)
   const hint =
-    names.length > HINT_NAMES_MAX ? 'see `muster node list`' : didYouMeanHint(invalidArg, names, 'machines')
-  throw new CliError('MUSTER_E_REFUSED', `no machine is called ${invalidArg}`, hint)
+    names.length > HINT_NAMES_MAX ? 'see `muster node list`' : didYouMeanHint(machineArg, names, 'machines')
+  throw new CliError('MUSTER_E_REFUSED', `no machine is called ${machineArg}`, hint)
 }
 
 /** Finds machines by name, by ID prefix or suffix, or by host name if the node name has an ID suffix. */

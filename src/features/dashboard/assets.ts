@@ -1,9 +1,8 @@
 /** The dashboard's style sheet and browser script. */
-export interface Asset {
-  readonly name: string
-  readonly type: string
-  readonly text: string
-}
+import type { Env, Hono } from 'hono'
+import { IDIOMORPH } from './idiomorph.ts'
+
+export const REFRESH_SECONDS = 2
 
 const CSS = `
 :root {
@@ -61,8 +60,14 @@ pre { font: inherit; white-space: pre-wrap; margin: .5rem 0; border-left: .3rem 
 dd { margin: 0; font-weight: bold; } #history ol { list-style: none; padding: 0; }
 progress { width: 100%; accent-color: var(--good); vertical-align: middle; }
 summary { cursor: pointer; } th summary { color: var(--faint); font-weight: normal; font-size: .85rem; } :focus-visible { outline: 3px solid var(--warn); outline-offset: 2px; }
+input[aria-invalid]:not([type=checkbox]) { border: 2px solid var(--bad); } input[type=checkbox] { width: 1.1rem; height: 1.1rem; vertical-align: middle; }
+.work { margin: .75rem 0; }
 #offline { position: sticky; top: 0; margin: 0; padding: .75rem 1rem; background: var(--bad); color: var(--ground); }
 [hidden] { display: none !important; }
+@media (max-width: 40rem), (pointer: coarse) {
+  .actions a, button, summary, input:not([type=checkbox]), #clusters a { min-height: 2.75rem; align-content: center; }
+  #clusters a { display: block; }
+}
 @media (max-width: 40rem) {
   thead { position: absolute; clip-path: inset(50%); }
   table, tbody, tr, th, td { display: block; border: 0; padding: 0; }
@@ -75,44 +80,54 @@ summary { cursor: pointer; } th summary { color: var(--faint); font-weight: norm
 }
 `
 
-/** Refreshes the dashboard while its tab is visible, and preserves expanded sections and the keyboard focus. */
-const JAVASCRIPT = `
-const PAUSE_MS = 2000
-const offline = document.getElementById('offline')
-const UNREACHABLE = offline.textContent
-function replaceSection(fresh) {
-  const old = document.getElementById(fresh.id)
-  if (old === null) return
-  for (const details of old.querySelectorAll('details[open]')) {
-    fresh.querySelector('#' + details.id)?.setAttribute('open', '')
+/**
+ * Shows times in the viewer's time zone, and refreshes a page while its tab is visible. Idiomorph changes only the nodes
+ * that differ, which keeps the scroll position, the selection and the focus. It recognises moved list items by their IDs.
+ */
+const JAVASCRIPT = `${IDIOMORPH};
+function localiseTimes(page) {
+  for (const time of page.querySelectorAll('time')) {
+    time.textContent = new Date(time.dateTime).toLocaleString(undefined, {
+      year: 'numeric', month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', timeZoneName: 'short',
+    })
   }
-  if (old.isEqualNode(fresh)) return
-  const focused = old.contains(document.activeElement) ? document.activeElement : null
-  const link = focused?.getAttribute('href')
-  old.replaceWith(fresh)
-  if (link) [...fresh.querySelectorAll('a')].find((each) => each.getAttribute('href') === link)?.focus()
-  else if (focused) document.getElementById(focused.parentElement.id)?.querySelector('summary')?.focus()
 }
-async function refresh() {
-  if (!document.hidden) {
-    let cause
-    try {
-      const answer = await fetch(location.pathname, { cache: 'no-store', signal: AbortSignal.timeout(5000) })
-      const next = new DOMParser().parseFromString(await answer.text(), 'text/html')
-      cause = next.querySelector('[role=alert] strong')?.textContent
-      if (!answer.ok) throw new Error(answer.statusText)
-      for (const part of [...next.querySelector('main').children]) replaceSection(part)
-      document.title = next.title
-      offline.hidden = true
-    } catch {
-      offline.textContent = cause ? 'The information below may be out of date: ' + cause : UNREACHABLE
-      offline.hidden = false
-    }
+async function refresh(pauseMs) {
+  let cause
+  try {
+    const answer = await fetch(location.href, { cache: 'no-store', signal: AbortSignal.timeout(pauseMs + 3000) })
+    const next = new DOMParser().parseFromString(await answer.text(), 'text/html')
+    cause = next.querySelector('[role=alert] strong')?.textContent
+    // An error replaces only another error. Any other page stays, with a warning.
+    if (!answer.ok && !(cause && document.getElementById('page-error'))) throw new Error(answer.statusText)
+    localiseTimes(next)
+    // The user decides which details are open.
+    Idiomorph.morph(document.body, [...next.body.childNodes], {
+      morphStyle: 'innerHTML', callbacks: { beforeAttributeUpdated: (name) => name !== 'open' },
+    })
+    document.body.dataset.refresh = next.body.dataset.refresh
+    document.title = next.title
+  } catch {
+    const offline = document.getElementById('offline')
+    if (cause) offline.textContent = 'The information below may be out of date: ' + cause
+    offline.hidden = false
   }
-  setTimeout(refresh, PAUSE_MS)
 }
-setTimeout(refresh, PAUSE_MS)
+function scheduleRefresh() {
+  const pauseMs = 1000 * document.body.dataset.refresh
+  if (!pauseMs) return
+  setTimeout(async () => {
+    if (!document.hidden) await refresh(pauseMs)
+    scheduleRefresh()
+  }, pauseMs)
+}
+localiseTimes(document)
+scheduleRefresh()
 `
 
-export const STYLE: Asset = { name: 'page.css', type: 'text/css; charset=utf-8', text: CSS }
-export const SCRIPT: Asset = { name: 'page.js', type: 'text/javascript; charset=utf-8', text: JAVASCRIPT }
+export function addAssets<E extends Env>(routes: Hono<E>): void {
+  routes.get('/page.css', (request) => request.body(CSS, 200, { 'content-type': 'text/css; charset=utf-8' }))
+  routes.get('/page.js', (request) =>
+    request.body(JAVASCRIPT, 200, { 'content-type': 'text/javascript; charset=utf-8' }),
+  )
+}

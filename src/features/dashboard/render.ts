@@ -39,6 +39,8 @@ import {
   waitingText,
 } from '../../host/api/status-text.ts'
 import type { VolumeListing } from '../volumes/core/listing.ts'
+import { REFRESH_SECONDS } from './assets.ts'
+import { htmlDocument } from './document.ts'
 import { endpointLink, type Html, renderWithCode } from './markup.ts'
 import { networkDiagram } from './network-diagram.ts'
 import { volumeTable } from './volume-table.ts'
@@ -48,6 +50,9 @@ const HISTORY_MAX = 200
 
 /** Renders the action buttons, which only the private dashboard (`muster dashboard`) has. */
 export interface DashboardActions {
+  readonly navigation: Html
+  /** The actions that the user has started, and that have not finished. */
+  readonly running: readonly Html[]
   forCluster(status: StatusDocument): Html
   forMachine(node: StatusNode, status: StatusDocument): Html
   forRollout(rollout: StatusRollout): Html
@@ -57,6 +62,8 @@ export interface DashboardActions {
 
 const renderNothing = (): Html => html``
 const NO_ACTIONS: DashboardActions = {
+  navigation: html``,
+  running: [],
   forCluster: renderNothing,
   forMachine: renderNothing,
   forRollout: renderNothing,
@@ -90,20 +97,16 @@ export function renderDashboard(
   const section = (id: string, render: () => Html): Html =>
     guarded(onBug, `page.${id}`, render, renderFailedSection(id))
 
-  return html`<!doctype html>
-<html lang="en">
-<head>
-<meta charset="utf-8">
-<meta name="viewport" content="width=device-width, initial-scale=1">
-<meta name="color-scheme" content="light dark">
-<title>${cluster.network} (${cluster.state})</title>
-<link rel="icon" href="data:,">
-<link rel="stylesheet" href="page.css">
-<script src="page.js" defer></script>
-</head>
-<body>
-<p id="offline" role="status" hidden>${self.name} is unreachable${showsNames ? ', or muster dashboard has stopped' : ''}. The information below may be out of date.</p>
-<main>
+  const documentOptions = {
+    title: `${cluster.network} (${cluster.state})`,
+    assets: showsNames ? '/' : './',
+    refreshSeconds: REFRESH_SECONDS,
+    offlineText: `${self.name} is unreachable${showsNames ? ', or muster dashboard has stopped' : ''}`,
+  } as const
+
+  return htmlDocument(
+    documentOptions,
+    html`${actions.navigation}
 ${section('head', () => renderHeader(status, health, now, actions, showsNames))}
 ${section('apps', () => renderApps(status, health, showsNames))}
 ${showsNames ? section('volumes', () => renderVolumes(status, volumes, now)) : ''}
@@ -111,10 +114,8 @@ ${section('problems', () => renderProblems(status, now, actions))}
 ${section('work', () => renderWorkInProgress(status, now, actions))}
 ${section('machines', () => renderMachines(status, health, actions))}
 ${section('datastore', () => renderDatastore(status))}
-${section('history', () => renderHistory(history))}
-</main>
-</body>
-</html>`
+${section('history', () => renderHistory(history))}`,
+  )
 }
 
 const renderFailedSection = (id: string): Html =>
@@ -170,7 +171,7 @@ const renderProblem = (
   { severity, message, hint, since, code }: StatusProblem,
   now: Date,
   actions: DashboardActions,
-): Html => html`<li class="${PROBLEM_TONES[severity]}">
+): Html => html`<li id="problem-${code}" class="${PROBLEM_TONES[severity]}">
 <p><strong>${severity}</strong> ${renderWithCode(message)} <small>for ${ageText(since, now)}, <code>${code}</code></small></p>
 ${hint === '' ? '' : html`<p>${renderWithCode(hint)}</p>${actions.forHint(hint)}`}</li>`
 
@@ -191,10 +192,15 @@ function renderWorkInProgress(
   actions: DashboardActions,
 ): Html {
   const rollouts = [rollout, siblingRollout].filter((candidate) => candidate !== null)
-  const isIdle = lock === null && waitingFor.length === 0 && rollouts.every(({ state }) => state === 'done')
+  const isIdle =
+    actions.running.length === 0 &&
+    lock === null &&
+    waitingFor.length === 0 &&
+    rollouts.every(({ state }) => state === 'done')
 
   return html`<section id="work" aria-labelledby="work-title"${isIdle ? html` hidden` : ''}>
 <h2 id="work-title">In progress</h2>
+${actions.running}
 ${lock === null ? '' : html`<p>${lock.node}: ${lockLabel(lock.kind)}, for ${durationText(lock.ageMs)}</p>${actions.forLock(lock)}`}
 ${rollouts.map((displayedRollout) => renderRollout(displayedRollout, actions))}
 <ul>${otherRollouts.map((other) => html`<li>${rolloutSummary(other)}</li>`)}${waitingFor.map((text) => html`<li>waiting for ${renderWithCode(waitingText(text, now))}</li>`)}</ul></section>`
@@ -217,7 +223,7 @@ function renderRollout(rollout: StatusRollout, actions: DashboardActions): Html 
   return html`<div class="rollout">
 <p><label for="rollout-${kind}">${rolloutSummary(rollout)}</label></p>
 <progress id="rollout-${kind}" max="${Math.max(total, 1)}" value="${done}"></progress>
-${reason === null ? '' : html`<p class="warn">${reason}</p>`}
+${reason === null ? '' : html`<p class="warn">${renderWithCode(reason)}</p>`}
 ${actions.forRollout(rollout)}<details id="rollout-${kind}-machines"><summary>Machines</summary><ul>${nodes.map(
     ({ name, state: nodeState, detail }) =>
       html`<li>${name}: ${nodeState}${detail === null ? '' : renderWithCode(`, ${detail}`)}</li>`,
@@ -397,8 +403,8 @@ function renderDatastore({ distribution }: StatusDocument): Html {
 function renderHistory(history: readonly HistoryEntry[]): Html {
   const newestFirst = history.slice(-HISTORY_MAX).toReversed()
 
-  const renderEntry = ({ at, text, by }: HistoryEntry): Html =>
-    html`<li>${at === null ? '' : html`<time datetime="${at}">${at.slice(0, 16).replace('T', ' ')}</time> `}${text}${
+  const renderEntry = ({ index, at, text, by }: HistoryEntry): Html =>
+    html`<li id="history-${index}">${at === null ? '' : html`<time datetime="${at}">${at.slice(0, 16).replace('T', ' ')} UTC</time> `}${renderWithCode(text)}${
       by === null ? '' : html` <small>on ${by.where}</small>`
     }</li>`
 

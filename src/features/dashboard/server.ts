@@ -19,7 +19,7 @@ import type { WriteLog } from '../../host/base/log/log.ts'
 import { KeyedRateLimits } from '../../host/base/rate-limit.ts'
 import { refuseOutsider } from '../../host/net/mesh/outsiders.ts'
 import type { IsClusterInternal } from '../../host/net/p2p/addresses/cluster-internal.ts'
-import { SCRIPT, STYLE } from './assets.ts'
+import { addAssets } from './assets.ts'
 import { contentSecurityPolicy } from './content-security-policy.ts'
 import { publicHealth, publicHistory, publicStatus } from './core/public-view.ts'
 import { renderDashboard } from './render.ts'
@@ -167,9 +167,7 @@ class DashboardListeners {
 }
 
 function addDashboardRoutes(routes: Routes, view: DashboardView, clock: Clock, onBug = rethrow): void {
-  for (const { name, type, text } of [STYLE, SCRIPT]) {
-    routes.get(`/${name}`, (request) => request.body(text, 200, { 'content-type': type }))
-  }
+  addAssets(routes)
   routes.get('/', async (request) => {
     const health = await view.health().catch((error: unknown) => {
       onBug('page.health', error)

@@ -20,6 +20,8 @@ export interface Browser {
   press(key: 'Tab' | 'Enter'): Promise<void>
   /** Disables JavaScript. */
   withoutScripts(): Promise<void>
+  /** Sets the viewer's time zone, such as `Asia/Tokyo`. */
+  setTimeZone(name: string): Promise<void>
   resize(width: number, scheme: 'light' | 'dark'): Promise<void>
   /** Captures the whole page as a PNG image. */
   screenshot(): Promise<Buffer>
@@ -94,6 +96,9 @@ export async function startBrowser(): Promise<Browser> {
     },
     async withoutScripts() {
       await send('Emulation.setScriptExecutionDisabled', { value: true })
+    },
+    async setTimeZone(timezoneId) {
+      await send('Emulation.setTimezoneOverride', { timezoneId })
     },
     async resize(width, scheme) {
       const screen = { width, height: 800, deviceScaleFactor: 1, mobile: width < 600 }

@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { request } from 'node:http'
 import { afterEach, describe, expect, it } from 'vitest'
+import type { CommandAnswer } from '../../../src/core/plan/commands.ts'
 import { showsClusterList } from '../../../src/features/dashboard/cli/dashboard.ts'
 import { connectToDaemon } from '../../../src/host/api/client.ts'
 import type { ImageAnswer } from '../../../src/host/api/view.ts'
@@ -15,6 +16,7 @@ import {
 } from '../../cli/dashboard-client.ts'
 import { laptop, startMember } from '../../cli/remote-member.ts'
 import { run } from '../../cli/run.ts'
+import { eventually } from '../../eventually.ts'
 import { node, readyStatus } from '../../host/api/fixtures.ts'
 import { busyStatus } from './busy.ts'
 
@@ -35,12 +37,22 @@ describe('muster dashboard', () => {
     const { read, home } = await open()
     lab().daemon.current = {
       ...readyStatus(),
-      nodes: [node(0), node(3, { role: 'agent' }), node(4, { role: 'pending' })],
+      nodes: [
+        node(0),
+        node(1),
+        node(2, { role: 'agent', alive: false }),
+        node(3, { role: 'agent' }),
+        node(4, { role: 'pending' }),
+      ],
     }
     const text = await read(home)
     expect(text).toMatch(/rack-1 server actions demote replace remove revoke ready/)
     expect(text).toMatch(/rack-4 agent actions promote replace remove revoke/)
     expect(text).toMatch(/rack-5 pending actions approve/)
+    expect(text).toMatch(/rack-3 agent actions replace remove revoke/)
+
+    lab().daemon.current = { ...readyStatus(), nodes: [node(0)] }
+    expect(await read(home)).toMatch(/rack-1 server ready/)
   })
 
   it.each([
@@ -84,7 +96,7 @@ describe('muster dashboard', () => {
       hint: 'see the list',
       later: false,
     }
-    const answer = await (await send(`${home}do/node-replace?old=rack-1&new=rack-9`)).text()
+    const answer = await (await send(`${home}do/node-replace?old=rack-1&new=rack-4`)).text()
     expect(answer).toContain('rack-9 is &lt;i&gt;not&lt;/i&gt; known')
     expect(visibleText(answer)).toContain('see the list')
   })
@@ -198,7 +210,7 @@ describe('muster dashboard', () => {
       hint,
     } as const
     lab().daemon.current = { ...readyStatus(), problems: [problem] }
-    expect(await read(home)).toMatch(/--os node approve rollout resume /)
+    expect(await read(home)).toMatch(/--os` node approve rollout resume /)
     const page = await (await get(home)).text()
     expect(page).toContain('do/node-approve?node=rack-9&amp;server=on"')
     expect(page).toContain('do/rollout-resume?os=on"')
@@ -216,8 +228,9 @@ describe('muster dashboard', () => {
     const here = laptop(lab().directory)
     const key = await here.newKey('me.pem')
     const members = [await startMember(), await startMember()]
-    for (const [at, { id, address, authorize }] of members.entries()) {
+    for (const [at, { id, address, authorize, daemon }] of members.entries()) {
       authorize({ operators: [key.id] })
+      daemon.redactedSettings = () => ({ operators: [key.id], readers: [], text: '' })
       const words = ['context', 'add', `shop-${at}`, address, '--key', key.file, '--member', id]
       expect(await here.type(words)).toMatchObject({ code: 0 })
     }
@@ -225,9 +238,9 @@ describe('muster dashboard', () => {
     expect(await here.type(['context', 'use', 'shop-0'])).toMatchObject({ code: 0 })
     const page = await serveDashboard([], here.type)
     served.push(page)
-    const { home, read, send } = await visit(page.address())
+    const { home, get, read, send } = await visit(page.address())
     expect(await read(home)).toMatch(/shop-0 formed 1 of 1 shop-1 formed 1 of 1/)
-    await send(`${home}in/shop-1/do/node-remove?node=rack-4`)
+    await send(`${home}in/shop-1/do/node-remove?node=rack-1`)
     expect(members.map(({ daemon }) => daemon.orders.length)).toEqual([0, 1])
     expect(members[1]?.daemon.orders[0]?.by.operator?.operator).toBe(key.id)
 
@@ -242,8 +255,11 @@ describe('muster dashboard', () => {
     expect(await read(`${home}in/shop-1/`)).toMatch(
       /^This page cannot be shown the request was not sent to shop-1/,
     )
+    expect(await (await get(`${home}in/shop-1/`)).text()).toContain(`href="${home}">All clusters`)
+    writeFileSync(here.contexts, `${text.replace('shop-1:', 'shop-1: {typo: 1}\n  other:')}`)
+    expect(await read(`${home}in/shop-1/`)).toMatch(/^This page cannot be shown .*shop-1.* All clusters$/)
     writeFileSync(here.contexts, text)
-    expect(await read(`${home}in/shop-1/`)).toContain('1 of 1 machines alive')
+    expect(await read(`${home}in/shop-1/`)).toMatch(/^All clusters .*1 of 1 machines alive/)
     expect(await read(`${home}in/shop-2/`)).toMatch(/^There is no such page/)
   })
 
@@ -255,6 +271,137 @@ describe('muster dashboard', () => {
     expect(await showsClusterList(2, null, here)).toBe(false)
     expect(await showsClusterList(2, 'shop-0', here)).toBe(true)
     expect(await showsClusterList(1, 'shop-0', here)).toBe(false)
+  })
+})
+
+const IMAGE = `https://files.example/os.img@sha256:${'ab'.repeat(32)}`
+
+/** Returns the visible text of the error that belongs to a field. */
+const errorBeside = (page: string, name: string): string =>
+  visibleText(
+    new RegExp(`aria-describedby="error-${name}"[^>]*></label>\\s*(<div.*?</div>)`).exec(page)?.[1] ?? '',
+  )
+
+describe('a form of muster dashboard', () => {
+  it.each([
+    ['upgrade', { image: 'nonsense', named: 'v2' }, 'image', '&quot;nonsense&quot; is not an image'],
+    ['upgrade', { image: IMAGE, canary: 'two' }, 'canary', 'enter a whole number from 0 to 64'],
+    ['upgrade', { image: IMAGE, window: 'at night' }, 'window', 'such as 22:30-05:00'],
+    ['upgrade', { image: IMAGE, named: 'v'.repeat(300) }, 'named', 'the version must have 1 to'],
+    [
+      'node-replace',
+      { old: 'rack-1', new: 'rakc-4' },
+      'new',
+      'no machine is called rakc-4 did you mean rack-4?',
+    ],
+    ['lock-break', { number: 'one' }, 'number', 'is not a valid disruption lock number'],
+    ['snapshot-save', { name: 'My Backup' }, 'name', 'is not a valid name for a backup'],
+  ])(
+    'for %s keeps the values %o, and shows the error beside the field `%s`',
+    async (form, values, name, error) => {
+      const { home, get } = await open()
+      const page = await (await get(`${home}do/${form}?${new URLSearchParams(values)}`)).text()
+
+      expect(errorBeside(page, name)).toContain(error)
+      for (const [field, value] of Object.entries(values))
+        expect(page).toContain(`name="${field}" value="${value}"`)
+      expect(page).not.toContain('method="post"')
+      expect(lab().daemon.orders).toEqual([])
+    },
+  )
+
+  it('comes back with its checkboxes and reason if the cluster refuses the action', async () => {
+    const { home, send } = await open()
+    lab().daemon.answer = {
+      ok: false,
+      message: 'data would be lost',
+      hint: 'see `muster status`',
+      later: false,
+    }
+    const answer = await send(`${home}do/node-remove?node=rack-4`, { why: 'it is old', 'skip-drain': 'on' })
+    const page = await answer.text()
+
+    expect(page).toMatch(/data would be lost.*<code>muster status<\/code>/)
+    expect(page).toContain('name="why" value="it is old"')
+    expect(page).toContain('name="skip-drain" value="on" checked')
+  })
+
+  it('keeps its values while the daemon is down', async () => {
+    const { home, fill } = await open()
+    const submit = await fill(`${home}do/snapshot-save`, { name: 'first', why: 'the move' })
+    await lab().stop()
+    expect(await (await submit()).text()).toMatch(/no daemon answers.*value="first".*value="the move"/s)
+  })
+})
+
+describe('muster dashboard offers no action', () => {
+  it('to a key that may only read', async () => {
+    const here = laptop(lab().directory)
+    const key = await here.newKey('guest.pem')
+    const { id, address, authorize, daemon } = await startMember()
+    authorize({ readers: [key.id] })
+    daemon.current = { ...daemon.current, rollout: busyStatus().rollout, act: busyStatus().act }
+    await here.type(['context', 'add', 'shop', address, '--key', key.file, '--member', id])
+    const page = await serveDashboard(['--cluster', 'shop'], here.type)
+    served.push(page)
+
+    const { home, get, read } = await visit(page.address())
+    expect(await read(home)).toContain(
+      'This dashboard is read-only, because your key may not change this cluster.',
+    )
+    expect(await (await get(home)).text()).not.toContain('/do/')
+    expect(await (await get(`${home}do/rollout-pause`)).text()).not.toContain('<form')
+  })
+
+  it('on an agent without a key', async () => {
+    const { home, get } = await open()
+    const status = readyStatus()
+    lab().daemon.current = { ...status, self: { ...status.self, role: 'agent' } }
+    const page = await (await get(home)).text()
+    expect(page).toContain('rack-1 is an agent, so commands need an operator key')
+    expect(page).not.toContain('/do/')
+  })
+})
+
+describe('a removal that drains', () => {
+  const DRAINING: CommandAnswer = {
+    ok: false,
+    message: 'the drain of rack-4 waits for shop/till',
+    hint: null,
+    later: true,
+    draining: true,
+  }
+
+  /** Starts the removal. Each of its requests then waits until the test answers it. */
+  async function startRemoval() {
+    const visitor = await open()
+    const requests: ((answer: CommandAnswer) => void)[] = []
+    Object.assign(lab().daemon, { order: () => new Promise((resolve) => requests.push(resolve)) })
+    const { url: progress } = await visitor.send(`${visitor.home}do/node-remove?node=rack-4`)
+
+    await eventually(() => expect(requests).toHaveLength(1))
+    requests[0]?.(DRAINING)
+    await eventually(() => expect(requests).toHaveLength(2))
+    return { ...visitor, progress, requests }
+  }
+
+  it('shows what it waits for, and sends no further request once it is cancelled', async () => {
+    const { home, read, send, progress, requests } = await startRemoval()
+    for (const path of [home, progress])
+      expect(await read(path)).toMatch(/rack-4 waits for shop\/till Cancel/)
+
+    expect(visibleText(await (await send(progress)).text())).toContain('Cancelling')
+    requests[1]?.(DRAINING)
+    await eventually(async () => expect(await read(progress)).toContain('the action was cancelled'))
+    expect(requests).toHaveLength(2)
+    expect(await read(home)).not.toContain('Cancel')
+  })
+
+  it('is reported as done if the cancellation came too late', async () => {
+    const { read, send, progress, requests } = await startRemoval()
+    await send(progress)
+    requests[1]?.({ ok: true, message: 'rack-4 has left the cluster', hint: null, later: false })
+    await eventually(async () => expect(await read(progress)).toContain('rack-4 has left the cluster'))
   })
 })
 
@@ -270,6 +417,8 @@ describe('muster dashboard rejects', () => {
       expect((await fetch(new URL(path, origin))).status).toBe(403)
     }
     expect((await fetch(first)).status).toBe(403)
+    expect(await (await fetch(origin)).text()).toMatch(/href="\/page.css".*<code>muster dashboard<\/code>/s)
+    expect((await fetch(`${origin}/page.css`)).status).toBe(200)
     expect(page.address()).not.toBe(first)
     expect((await (await visit(page.address())).get(home)).status).toBe(200)
   })

@@ -1,3 +1,4 @@
+import { html } from 'hono/html'
 import { describe, expect, it } from 'vitest'
 import type { ClusterHealth } from '../../../src/core/status/health.ts'
 import type { StatusRollout } from '../../../src/core/status/status.ts'
@@ -8,6 +9,13 @@ import { healthOf, STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.t
 import { busyStatus, longHistory, MARKUP } from './busy.ts'
 import { shopHealth, shopStatus, shopVolumes } from './shop.ts'
 
+const ACTIONS = actionLinks('', {
+  token: '',
+  listLink: html``,
+  readOnlyReason: null,
+  canBackUp: true,
+  runs: [],
+})
 const NOW = new Date('2026-01-02T03:06:05.678Z')
 const page = async (
   status = readyStatus(),
@@ -78,7 +86,7 @@ describe('the dashboard', () => {
       '1 of 2 apps is not up. 4 of 4 machines alive 1 of 2 apps up 3 h ago last backup',
     )
     expect(all).not.toMatch(/till|stock/)
-    const own = String(await renderDashboard(shown, NOW, actionLinks('')))
+    const own = String(await renderDashboard(shown, NOW, ACTIONS))
     expect(words(own, 'head')).toContain('1 of 2 apps is not up: till.')
     expect(words(own, 'apps')).toContain(
       'till down shop, 0 of 1 ready cannot get its image stock up shop, 1 of 1 ready',
@@ -98,7 +106,7 @@ describe('the dashboard', () => {
     }
     const command: StatusRollout = { ...rollout, kind: 'os', target: 'update', command: 'update' }
     const status = { ...readyStatus(), rollout, otherRollouts: [command] }
-    const text = String(await renderDashboard({ status, health: null, history: [] }, NOW, actionLinks('')))
+    const text = String(await renderDashboard({ status, health: null, history: [] }, NOW, ACTIONS))
     expect(words(text, 'work')).toContain('Run update on every machine: running, 0 of 1 machines done')
     expect(text).toContain('do/rollout-rollback?settings=on')
   })
@@ -113,7 +121,7 @@ describe('the dashboard', () => {
     const all = String(await renderDashboard(shown, NOW))
     expect(words(all, 'head')).toMatch(/apps may not answer from outside.* 2 volumes not in the backup/)
     expect(all).not.toMatch(/till|stock/)
-    const own = String(await renderDashboard(shown, NOW, actionLinks('')))
+    const own = String(await renderDashboard(shown, NOW, ACTIONS))
     expect(words(own, 'apps')).toContain(
       'no answer the Ingress shop/till at risk rack-2 alone runs shop/stock',
     )
@@ -128,9 +136,7 @@ describe('the dashboard', () => {
     '192.0.2.10:5432/TCP',
   ])('does not link to the app endpoint `%s`, because it is not a plain HTTP URL', async (endpoint) => {
     const health = healthOf({ ...STOCK, endpoints: [endpoint, 'https://shop.example/a'] })
-    const text = String(
-      await renderDashboard({ status: readyStatus(), health, history: [] }, NOW, actionLinks('')),
-    )
+    const text = String(await renderDashboard({ status: readyStatus(), health, history: [] }, NOW, ACTIONS))
     expect(/id="apps".*?<\/section>/s.exec(text)?.[0].match(/href="[^"]*"|<img|<code/g)).toEqual([
       '<code',
       'href="https://shop.example/a"',
@@ -139,7 +145,7 @@ describe('the dashboard', () => {
 
   it('shows the age of each volume’s off-site backup, but only to authenticated users', async () => {
     const shown = { status: shopStatus(), health: shopHealth(NOW), volumes: shopVolumes(NOW), history: [] }
-    const text = words(String(await renderDashboard(shown, NOW, actionLinks(''))), 'volumes')
+    const text = words(String(await renderDashboard(shown, NOW, ACTIONS)), 'volumes')
     expect(text).toContain('shop/stock on rack-1 12 min ago 72 min ago s3://shop-backups/muster')
     expect(text).toContain('shop/till on rack-1 12 min ago never')
     expect(text).toContain('shop/orders on rack-1 12 min ago incomplete')
@@ -158,13 +164,13 @@ describe('the dashboard', () => {
       volumes: { ...listing, volumes: waiting },
       history: [],
     }
-    const text = words(String(await renderDashboard(shown, NOW, actionLinks(''))), 'volumes')
+    const text = words(String(await renderDashboard(shown, NOW, ACTIONS)), 'volumes')
     expect(text).toContain('shop/till on rack-1 unknown unknown')
   })
 
   it('shows the state of apps and volumes as unknown if no health data is available', async () => {
     const text = String(
-      await renderDashboard({ status: shopStatus(), health: null, history: [] }, NOW, actionLinks('')),
+      await renderDashboard({ status: shopStatus(), health: null, history: [] }, NOW, ACTIONS),
     )
     for (const id of ['apps', 'volumes']) {
       expect(text).toContain(`aria-labelledby="${id}-title">`)

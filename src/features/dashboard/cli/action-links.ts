@@ -6,17 +6,34 @@ import {
   type StatusNode,
   type StatusRollout,
 } from '../../../core/status/status.ts'
-import type { Html } from '../markup.ts'
+import { type Html, renderWithCode } from '../markup.ts'
 import type { DashboardActions } from '../render.ts'
+import type { ActionRun } from './action-runs.ts'
 import { DASHBOARD_ACTIONS } from './actions.ts'
+import { hiddenInput } from './forms.ts'
 
 type ActionLink = readonly [command: string, label: string, prefilled?: Readonly<Record<string, string>>]
 
 export const formPath = (command: string): string => `do/${command.replace(' ', '-')}`
 
-export function actionLinks(base: string): DashboardActions {
+/** What the user of a private dashboard can do, and has started. */
+export interface UserSession {
+  readonly token: string
+  readonly listLink: Html
+  /** Why the cluster would refuse all commands, or null if it accepts them. */
+  readonly readOnlyReason: string | null
+  /** False on an agent's socket, because only servers make backups. */
+  readonly canBackUp: boolean
+  /** The unfinished actions in this cluster. */
+  readonly runs: readonly ActionRun[]
+}
+
+export function actionLinks(
+  base: string,
+  { token, listLink, readOnlyReason, canBackUp, runs }: UserSession,
+): DashboardActions {
   const renderLinks = (links: readonly ActionLink[]): Html =>
-    links.length === 0
+    links.length === 0 || readOnlyReason !== null
       ? html``
       : html`<div class="actions">${links.map(
           ([command, label, prefilled = {}]) =>
@@ -24,9 +41,18 @@ export function actionLinks(base: string): DashboardActions {
         )}</div>`
 
   return {
-    forCluster: (status) => renderLinks(clusterLinks(status)),
-    forMachine: (node, status) =>
-      html`<details id="change-${node.id}"><summary>actions</summary>${renderLinks(machineLinks(node, status))}</details>`,
+    navigation: listLink,
+    running: runs.map((run) => renderProgress(run, token)),
+    forCluster: (status) =>
+      readOnlyReason === null
+        ? renderLinks(clusterLinks(status, canBackUp))
+        : html`<p><small>This dashboard is read-only, because ${renderWithCode(readOnlyReason)}.</small></p>`,
+    forMachine(node, status) {
+      const links = readOnlyReason === null ? machineLinks(node, status) : []
+      return links.length === 0
+        ? html``
+        : html`<details id="change-${node.id}"><summary>actions</summary>${renderLinks(links)}</details>`
+    },
     forRollout: (rollout) => renderLinks(rolloutLinks(rollout)),
     forLock: ({ attempt: lockId }) =>
       renderLinks([['lock break', 'break the lock', { number: String(lockId) }]]),
@@ -34,16 +60,26 @@ export function actionLinks(base: string): DashboardActions {
   }
 }
 
-function clusterLinks({
-  cluster,
-  distribution,
-  rollout,
-  beside: siblingRollout,
-}: StatusDocument): ActionLink[] {
+/** Shows what a running action waits for, with a button that cancels it. */
+export function renderProgress({ path, form, note, cancellation }: ActionRun, token: string): Html {
+  const { action, values } = form
+  const args = action.fields.flatMap(({ name, isOptional }) => (isOptional ? [] : values.get(name)))
+  const cancel = cancellation.signal.aborted
+    ? html`<p>Cancelling. A request that the cluster has already received may still take effect.</p>`
+    : html`<form method="post" action="${path}">${hiddenInput('token', token)}<button>Cancel</button></form>`
+
+  return html`<div class="work" id="run-${values.get('answer')}"><p><a href="${path}">${[action.title, ...args].join(': ')}</a></p>
+<p role="status">${renderWithCode(note ?? 'In progress.')}</p>${action.isUninterruptible ? '' : cancel}</div>`
+}
+
+function clusterLinks(
+  { cluster, distribution, rollout, beside: siblingRollout }: StatusDocument,
+  canBackUp: boolean,
+): ActionLink[] {
   if (cluster.id === null) return []
 
   const backup: ActionLink[] =
-    distribution.kind === 'none' ? [] : [['snapshot save', 'back up the datastore']]
+    distribution.kind === 'none' || !canBackUp ? [] : [['snapshot save', 'back up the datastore']]
 
   // Offer to roll back a finished OS upgrade among the cluster's buttons, because a finished rollout has no buttons.
   const finishedUpgrade = [rollout, siblingRollout].find(
@@ -59,15 +95,17 @@ function clusterLinks({
   return [['upgrade', 'upgrade the OS'], ...backup, ...rollback]
 }
 
-function machineLinks({ id, name, role }: StatusNode, { nodes }: StatusDocument): ActionLink[] {
+function machineLinks({ id, name, role, alive }: StatusNode, { nodes }: StatusDocument): ActionLink[] {
   const isNameUnique = nodes.filter((other) => other.name === name).length === 1
   const node = isNameUnique ? name : id
   if (role === 'pending') return [['node approve', 'approve', { node }]]
 
-  const roleChange: ActionLink =
-    role === 'server' ? ['node demote', 'demote', { node }] : ['node promote', 'promote', { node }]
+  // The only server can neither leave nor become an agent.
+  if (role === 'server' && nodes.every((other) => other.id === id || other.role !== 'server')) return []
+
+  const promotion: ActionLink[] = alive ? [['node promote', 'promote', { node }]] : []
   return [
-    roleChange,
+    ...(role === 'server' ? [['node demote', 'demote', { node }] as const] : promotion),
     ['node replace', 'replace', { old: node }],
     ['node remove', 'remove', { node }],
     ['node revoke', 'revoke', { node }],

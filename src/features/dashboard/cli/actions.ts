@@ -2,21 +2,35 @@
 
 import { describeChangeEffects, diffLines, sendSettings } from '../../../cli/config/change-settings.ts'
 import { diffSettings } from '../../../cli/config/settings-diff.ts'
-import { type CommandOptions, confirmAndSend } from '../../../cli/framework/cluster-command.ts'
+import {
+  type CommandOptions,
+  confirmAndSend,
+  requireKnownMachine,
+} from '../../../cli/framework/cluster-command.ts'
 import { type CommandSpec, departureEffects, evaluateWarning } from '../../../cli/framework/command-spec.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { basisFromStatus } from '../../../cli/framework/outdated.ts'
+import { sendWhenPossible } from '../../../cli/framework/send-when-possible.ts'
 import { LOCK_BREAK_DESCRIPTION, lockBreakCommand } from '../../../cli/lock.ts'
 import { NODE_COMMANDS } from '../../../cli/node/node-commands.ts'
+import { parseImageArguments } from '../../../cli/rollout/image-arguments.ts'
 import { planUpgrade } from '../../../cli/rollout/plan-upgrade.ts'
 import { imageWarningLines, prepareTarget } from '../../../cli/rollout/resolve-target.ts'
 import { DOWNTIME_HELP, ROLLOUT_COMMANDS } from '../../../cli/rollout/rollout-commands.ts'
 import { ROLLBACK_OPTIONS, settingsToRollBack } from '../../../cli/rollout/settings-rollback.ts'
 import { dryRunUpgrade, PLACEHOLDER_IMAGE, startUpgrade } from '../../../cli/rollout/start-upgrade.ts'
-import { RETRY_HELP, type UpgradeOptions, WINDOW_HELP } from '../../../cli/rollout/upgrade-options.ts'
+import {
+  parseVersionName,
+  RETRY_HELP,
+  type UpgradeOptions,
+  WINDOW_HELP,
+} from '../../../cli/rollout/upgrade-options.ts'
 import { upgradeOrderLines } from '../../../cli/rollout/upgrade-order.ts'
 import { DEFAULT_ROLLOUT_POLICY } from '../../../core/plan/os.ts'
+import { rolloutPolicySchema } from '../../../core/plan/os-schema.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
+import type { DaemonClient } from '../../../host/api/client.ts'
+import { requireValidBackupName } from '../../backups/backup-names.ts'
 import { saveBackup, savedText } from '../../backups/cli/save.ts'
 
 export interface DashboardAction {
@@ -26,7 +40,8 @@ export interface DashboardAction {
   readonly fields: readonly ActionField[]
   /** The checkboxes on the confirmation form, as a map from flag name to label. */
   readonly flags: Readonly<Record<string, string>>
-  readonly takesReason: boolean
+  /** Set if the daemon does all the work in one request, which the user therefore cannot cancel. */
+  readonly isUninterruptible?: true
   prepare(formValues: URLSearchParams, options: CommandOptions, context: Context): Promise<PreparedAction>
 }
 
@@ -35,6 +50,8 @@ export interface ActionField {
   readonly label: string
   readonly kind: 'machine' | 'text' | 'flag'
   readonly isOptional: boolean
+  /** Throws if the value is invalid. The form shows the error beside the field. It is not called for an empty field. */
+  check?(value: string, status: StatusDocument, client: DaemonClient): unknown
 }
 
 export interface PreparedAction {
@@ -43,12 +60,16 @@ export interface PreparedAction {
   execute(options: CommandOptions, status: StatusDocument): Promise<string>
 }
 
-const field = (name: string, label: string, kind: ActionField['kind'], isOptional = true): ActionField => ({
-  name,
-  label,
-  kind,
-  isOptional,
-})
+export const field = (
+  name: string,
+  label: string,
+  kind: ActionField['kind'],
+  details: Pick<Partial<ActionField>, 'isOptional' | 'check'> = {},
+): ActionField => ({ name, label, kind, isOptional: true, ...details })
+
+function requireThat(isValid: boolean, message: string): void {
+  if (!isValid) throw new Error(message)
+}
 
 const buildAction = ({
   summary,
@@ -59,12 +80,19 @@ const buildAction = ({
   warning,
   departure,
   command,
+  retriesWhenBusy,
 }: CommandSpec): DashboardAction => ({
   title: summary,
   description,
-  fields: Object.entries(args).map(([name, label]) => field(name, label, 'machine', false)),
+  fields: Object.entries(args).map(([name, label]) =>
+    field(name, label, 'machine', {
+      isOptional: false,
+      // Only a revocation can name a machine that has already left.
+      check: (value, { nodes }, client) =>
+        requireKnownMachine(value, nodes, departure === 'revoke' ? client.history : async () => []),
+    }),
+  ),
   flags,
-  takesReason: true,
   async prepare(formValues, options, context) {
     const argValues = Object.keys(args).map((name) => formValues.get(name) ?? '')
     const chosenFlags = new Set(Object.keys(flags).filter((flag) => formValues.has(flag)))
@@ -87,6 +115,7 @@ const buildAction = ({
             skipDrain: chosenFlags.has('skip-drain'),
           },
           context,
+          retriesWhenBusy && sendWhenPossible,
         ),
     }
   },
@@ -127,9 +156,13 @@ const withSettingsRollback = (action: DashboardAction): DashboardAction => ({
 const lockBreakAction: DashboardAction = {
   title: 'force the release of a disruption lock',
   description: LOCK_BREAK_DESCRIPTION,
-  fields: [field('number', 'the lock’s number, from `muster lock list`', 'text', false)],
+  fields: [
+    field('number', 'the lock’s number, from `muster lock list`', 'text', {
+      isOptional: false,
+      check: lockBreakCommand,
+    }),
+  ],
   flags: {},
-  takesReason: true,
   async prepare(formValues, options, context) {
     const { command, question } = lockBreakCommand(
       formValues.get('number') ?? undefined,
@@ -145,44 +178,72 @@ const lockBreakAction: DashboardAction = {
 const snapshotSaveAction: DashboardAction = {
   title: 'back up the datastore now',
   description: 'Makes a backup of the datastore.',
-  fields: [field('name', 'the backup’s name (default: the network’s name and the time)', 'text')],
+  fields: [
+    field('name', 'the backup’s name (default: the network’s name and the time)', 'text', {
+      check: requireValidBackupName,
+    }),
+  ],
   flags: {},
-  takesReason: false,
+  isUninterruptible: true,
   prepare: async (formValues, _, context) => ({
     question: [],
-    execute: async (options) => savedText(await saveBackup(formValues.get('name') || null, options, context)),
+    async execute(options) {
+      const { backup, warnings } = await saveBackup(formValues.get('name') || null, options, context)
+      return [savedText(backup), ...warnings].join('\n')
+    },
   }),
 }
+
+const UPGRADE_DEFAULTS: UpgradeOptions = {
+  canary: DEFAULT_ROLLOUT_POLICY.canary,
+  maxUnavailable: DEFAULT_ROLLOUT_POLICY.maxUnavailable,
+  healthDeadline: '10m',
+}
+
+const splitImages = (text: string): string[] => text.split(/\s+/)
 
 const upgradeAction: DashboardAction = {
   title: 'upgrade the OS image of every machine in a rolling update',
   description:
     'Specify the image as URL@sha256:DIGEST or docker://REGISTRY/NAME:TAG. `muster upgrade --help` lists the other formats.',
   fields: [
-    field('image', 'the OS image, or one image per CPU architecture, separated by spaces', 'text', false),
-    field('named', 'a name for the version', 'text'),
-    field('canary', 'how many machines to upgrade before the rollout pauses for you to check them', 'text'),
-    field('window', WINDOW_HELP, 'text'),
+    field('image', 'the OS image, or one image per CPU architecture, separated by spaces', 'text', {
+      isOptional: false,
+      check: (value) => parseImageArguments(splitImages(value), UPGRADE_DEFAULTS),
+    }),
+    field('named', 'a name for the version', 'text', { check: parseVersionName }),
+    field('canary', 'how many machines to upgrade before the rollout pauses for you to check them', 'text', {
+      check: (value) =>
+        requireThat(
+          rolloutPolicySchema.shape.canary.safeParse(Number(value)).success,
+          'enter a whole number from 0 to 64',
+        ),
+    }),
+    field('window', WINDOW_HELP, 'text', {
+      check: (value) =>
+        requireThat(
+          rolloutPolicySchema.shape.window.safeParse(value).success,
+          'enter two different times of day, such as 22:30-05:00',
+        ),
+    }),
     field('retry', RETRY_HELP, 'flag'),
     field('accept-downtime', DOWNTIME_HELP, 'flag'),
   ],
   flags: {},
-  takesReason: true,
   async prepare(formValues, options, context) {
-    const named = formValues.get('named')?.trim()
-    const window = formValues.get('window')?.trim()
+    const named = formValues.get('named')
+    const window = formValues.get('window')
     const upgradeOptions: UpgradeOptions = {
       ...options,
+      ...UPGRADE_DEFAULTS,
       ...(named && { named }),
       ...(window && { window }),
       ...(formValues.has('retry') && { retry: true }),
       ...(formValues.has('accept-downtime') && { acceptDowntime: true }),
       canary: Number(formValues.get('canary') || DEFAULT_ROLLOUT_POLICY.canary),
-      maxUnavailable: DEFAULT_ROLLOUT_POLICY.maxUnavailable,
-      healthDeadline: '10m',
     }
 
-    const imageSources = (formValues.get('image') ?? '').split(/\s+/).filter((source) => source !== '')
+    const imageSources = splitImages(formValues.get('image') ?? '')
     const upgradePlan = await planUpgrade(imageSources, upgradeOptions, context)
     const { message } = await dryRunUpgrade(upgradePlan, upgradeOptions, context)
     // The form cannot wait for a download or a conversion, so it lists what any image could drop.

@@ -12,7 +12,9 @@ import { bodyLimit } from 'hono/body-limit'
 import { getCookie, setCookie } from 'hono/cookie'
 import { csrf } from 'hono/csrf'
 import { html } from 'hono/html'
+import { addAssets } from '../assets.ts'
 import { contentSecurityPolicy } from '../content-security-policy.ts'
+import { renderWithCode } from '../markup.ts'
 import { addErrorPages, smallPage } from './layout.ts'
 
 export interface BrowserGuard {
@@ -39,10 +41,13 @@ export function guardForOneBrowser(onOpened: () => void): BrowserGuard {
   const token = randomSecret()
   const path = `/${randomSecret()}`
   const routes = new Hono()
-  const refusalPage = (title: string, hint: string) => smallPage(title, null, html`<p>${hint}</p>`)
+  const refusalPage = (title: string, hint: string) =>
+    smallPage(title, html`<div role="alert"><p><strong>${renderWithCode(hint)}</strong></p></div>`)
 
-  addErrorPages(routes, path)
+  addErrorPages(routes, path, html``)
   routes.use(addSecurityHeaders)
+  // The refusals below need the style sheet too. The assets are the same for everybody.
+  addAssets(routes)
 
   routes.use(async (context, next) => {
     if (LOOPBACK_HOSTS.includes(new URL(context.req.url).hostname)) return await next()

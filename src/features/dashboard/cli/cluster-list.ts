@@ -2,15 +2,14 @@
 import { html } from 'hono/html'
 import { noAnswerText, type SiteSummary } from '../../../cli/sites/sites.ts'
 import { ageText } from '../../../host/api/status-text.ts'
-import type { Html } from '../markup.ts'
-import { htmlDocument } from './layout.ts'
+import { type Html, renderWithCode } from '../markup.ts'
+import { smallPage } from './layout.ts'
 
 export const CLUSTER_PATH = 'in'
 
 export const clustersPage = (sites: readonly SiteSummary[], base: string, now: Date): Html =>
-  htmlDocument(
+  smallPage(
     'Clusters',
-    base,
     html`<section><table id="clusters"><thead><tr><th>cluster</th><th>state</th><th>alive</th><th>rollout</th><th>worst problem</th></tr></thead>
 <tbody>${sites.map((site) => renderClusterRow(site, base, now))}</tbody></table></section>`,
     15, // seconds between refreshes
@@ -37,13 +36,13 @@ function renderClusterRow(site: SiteSummary, base: string, now: Date): Html {
   const worstProblem =
     problem === null
       ? ''
-      : html`<span class="${problem.severity === 'error' ? 'bad' : 'warn'}">${problem.message}</span>${problemCount > 1 ? ` (and ${problemCount - 1} more)` : ''}`
+      : html`<span class="${problem.severity === 'error' ? 'bad' : 'warn'}">${renderWithCode(problem.message)}</span>${problemCount > 1 ? ` (and ${problemCount - 1} more)` : ''}`
 
-  return html`<tr><th scope="row"><a href="${base}/${CLUSTER_PATH}/${name}/">${name}</a></th>
+  return html`<tr id="cluster-${name}"><th scope="row"><a href="${base}/${CLUSTER_PATH}/${name}/">${name}</a></th>
 <td data-name="state"><span class="${tone}">${isReachable ? state : noAnswerText(site)}</span></td>
 <td data-name="alive">${isReachable ? `${alive} of ${machines}` : ''}</td>
 <td data-name="rollout">${rollout ?? ''}</td>
-<td data-name="problem">${isReachable ? worstProblem : unreachableText}</td></tr>`
+<td data-name="problem">${isReachable ? worstProblem : renderWithCode(unreachableText ?? '')}</td></tr>`
 }
 
 function stateTone(state: SiteSummary['state']): 'good' | 'warn' | 'bad' {

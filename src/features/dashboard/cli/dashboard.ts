@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
 import type { Command } from 'commander'
 import type { Hono } from 'hono'
+import { html } from 'hono/html'
 import {
   type Context,
   type KeyOption,
@@ -20,11 +21,11 @@ import { writeSecret } from '../../../cli/terminal/write-secret.ts'
 import { errorCode } from '../../../core/base/error-text.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { closeGracefully, createHttpServer } from '../../../host/api/http.ts'
-import { STYLE } from '../assets.ts'
+import type { ActionRuns } from './action-runs.ts'
 import { type BrowserGuard, guardForOneBrowser } from './browser-guard.ts'
 import { CLUSTER_PATH, clustersPage } from './cluster-list.ts'
-import { type ActionResults, clusterRoutes } from './cluster-page.ts'
-import { addAssets } from './layout.ts'
+import { clusterRoutes } from './cluster-page.ts'
+import { addErrorPages, linkButton } from './layout.ts'
 
 interface DashboardCommandOptions extends SocketOption, KeyOption {
   readonly port?: string
@@ -57,11 +58,13 @@ export function addDashboardCommand(program: Command, context: Context): void {
 async function serveDashboard(
   options: DashboardCommandOptions,
   { cluster }: { readonly cluster?: string },
-  context: Context,
+  commandContext: Context,
 ): Promise<void> {
-  const { io, printSecret, printNote } = context
+  const { io, printSecret, printNote } = commandContext
   const port = parsePort(options)
   const interruptSignal = io.stopSignal()
+  // All running actions stop with the dashboard, and share its one signal handler.
+  const context: Context = { ...commandContext, io: { ...io, stopSignal: () => interruptSignal } }
   const isClusterNamed =
     (cluster ?? options.socket ?? (io.env.MUSTER_CLUSTER || io.env.MUSTER_SOCKET || undefined)) !== undefined
   const contextCount = isClusterNamed ? 0 : readContexts(contextsPath(io)).byName.size
@@ -75,11 +78,13 @@ async function serveDashboard(
     writeSecret(io.stderr, `to sign in from another browser: ${guard.signInUrl(boundPort)}\n`),
   )
   if (showsList) {
-    addClusterListRoutes(guard, options, interruptSignal, context)
+    addClusterListRoutes(guard, options, context)
   } else {
     const { path: base, token } = guard
-    const results: ActionResults = new Map()
-    guard.routes.route('/', clusterRoutes({ base, token, context, options, results, interruptSignal }))
+    guard.routes.route(
+      '/',
+      clusterRoutes({ base, token, context, options, runs: new Map(), listLink: html`` }),
+    )
   }
 
   const server = createHttpServer(guard.routes)
@@ -114,15 +119,17 @@ function parsePort({ port = '0' }: DashboardCommandOptions): number {
 function addClusterListRoutes(
   { routes, path, token }: BrowserGuard,
   options: DashboardCommandOptions,
-  interruptSignal: AbortSignal,
   context: Context,
 ): void {
   const contextsFile = contextsPath(context.io)
-  const results: ActionResults = new Map()
+  const runs: ActionRuns = new Map()
+  const listLink = linkButton(`${path}/`, 'All clusters')
 
   /** Builds a cluster's HTTP routes. contexts.yaml is read on every request, because it can change at any time. */
   const buildClusterRoutes = (name: string): Hono | null => {
-    const site = readContexts(contextsFile).byName.get(name)
+    const { byName, invalidEntries } = readContexts(contextsFile)
+    if (invalidEntries.has(name)) throw invalidEntries.get(name)
+    const site = byName.get(name)
     if (site === undefined) return null
 
     const { client, key } = connectRemoteCluster(name, site, contextsFile, context.printNote, context.io.env)
@@ -134,21 +141,14 @@ function addClusterListRoutes(
       cluster: () => name,
     }
     const base = `${path}/${CLUSTER_PATH}/${name}`
-    return clusterRoutes({
-      base,
-      token,
-      context: clusterContext,
-      options,
-      results,
-      interruptSignal,
-    })
+    return clusterRoutes({ base, token, context: clusterContext, options, runs, listLink })
   }
 
-  addAssets(routes, path, STYLE)
+  addErrorPages(routes, path, listLink)
   routes.get(`${path}/`, async (request) =>
     request.html(
       clustersPage(
-        await summarizeSites(contextsFile, interruptSignal, context.printNote, context.io.env),
+        await summarizeSites(contextsFile, context.io.stopSignal(), context.printNote, context.io.env),
         path,
         context.io.now(),
       ),

@@ -1,4 +1,4 @@
-/** Provides the HTML layout, static assets and error pages of `muster dashboard`. */
+/** Provides the small pages and the error pages of `muster dashboard`. */
 
 import type { Hono } from 'hono'
 import { html } from 'hono/html'
@@ -7,66 +7,50 @@ import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import { toFailure } from '../../../cli/framework/failure.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { errorText } from '../../../core/base/error-text.ts'
-import type { Asset } from '../assets.ts'
-import type { Html } from '../markup.ts'
+import { REFRESH_SECONDS } from '../assets.ts'
+import { htmlDocument } from '../document.ts'
+import { type Html, renderWithCode } from '../markup.ts'
 
-/**
- * @param base the target of the "Back" link and the path of the style sheet, or null to omit both
- * @param isRunning true for the page of an unfinished action, which reloads every two seconds
- */
-export const smallPage = (title: string, base: string | null, body: Html, isRunning = false): Html =>
+export const smallPage = (title: string, body: Html, refreshSeconds?: number): Html =>
   htmlDocument(
-    title,
-    base,
-    html`${body}
-${base === null ? '' : html`<p><a href="${base}/">Back</a></p>`}`,
-    isRunning ? 2 : null,
+    {
+      title,
+      assets: '/',
+      refreshSeconds,
+      reloadsWithoutScript: true,
+      offlineText: 'muster dashboard does not answer',
+    },
+    html`<h1>${title}</h1>
+${body}`,
   )
 
-export const htmlDocument = (
-  title: string,
-  base: string | null,
-  body: Html,
-  refreshSeconds: number | null,
-): Html => html`<!doctype html>
-<html lang="en">
-<head>
-<meta charset="utf-8">
-<meta name="viewport" content="width=device-width, initial-scale=1">
-<meta name="color-scheme" content="light dark">
-${refreshSeconds === null ? '' : html`<meta http-equiv="refresh" content="${refreshSeconds}">`}
-<title>${title}</title>
-<link rel="icon" href="data:,">
-${base === null ? '' : html`<link rel="stylesheet" href="${base}/page.css">`}
-</head>
-<body>
-<main>
-<h1>${title}</h1>
-${body}
-</main>
-</body>
-</html>`
+export const linkButton = (path: string, label: string): Html =>
+  html`<p class="actions"><a href="${path}">${label}</a></p>`
 
-export function addAssets(routes: Hono, base: string, ...assets: readonly Asset[]): void {
-  for (const { name, type, text } of assets) {
-    routes.get(`${base}/${name}`, (request) => request.body(text, 200, { 'content-type': type }))
-  }
-}
-
-export function addErrorPages(routes: Hono, base: string, cluster: string | null = null): void {
-  routes.notFound((request) => request.html(smallPage('There is no such page', base, html``), 404))
+/**
+ * The page of an error refreshes, and so turns into the requested page once the cause has gone.
+ * @param exit links to a page that works without the cluster, if there is one
+ */
+export function addErrorPages(routes: Hono, base: string, exit: Html, cluster: string | null = null): void {
+  routes.notFound((request) =>
+    request.html(smallPage('There is no such page', linkButton(`${base}/`, 'Back')), 404),
+  )
   routes.onError((error, request) => {
     // Errors from the CSRF and body-size middleware carry their own response.
     if (error instanceof HTTPException) return error.getResponse()
-    return request.html(smallPage('This page cannot be shown', base, errorHtml(error, cluster)), 502)
+
+    const body = html`<div id="page-error">${errorHtml(error, cluster)}</div><p><small>This page keeps trying.</small></p>${exit}`
+    return request.html(smallPage('This page cannot be shown', body, REFRESH_SECONDS), 502)
   })
 }
 
-export function errorHtml(error: unknown, cluster: string | null = null): Html {
-  const knownExplanations = toFailure(error)?.explanations
-  const explanations = knownExplanations ?? [{ message: errorText(error), hint: '' }]
+export const messageHtml = (text: string, cluster: string | null): Html =>
+  renderWithCode(withClusterOption(sanitizeText(text), cluster))
+
+export function errorHtml(error: unknown, cluster: string | null): Html {
+  const explanations = toFailure(error)?.explanations ?? [{ message: errorText(error), hint: '' }]
   return html`<div role="alert">${explanations.map(
     ({ message, hint }) =>
-      html`<p><strong class="bad">${sanitizeText(message)}</strong></p><p>${withClusterOption(sanitizeText(hint), cluster)}</p>`,
+      html`<p><strong class="bad">${messageHtml(message, cluster)}</strong></p><p>${messageHtml(hint, cluster)}</p>`,
   )}</div>`
 }
