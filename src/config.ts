@@ -23,6 +23,7 @@ import { type ParsedKairosConfig, readKairosBlocks } from './config/kairos/kairo
 import { publicDatabaseWarnings } from './config/local/external-db.ts'
 import { emptyToUndefined, type HostFlags, readHostSettings } from './config/local/host-settings.ts'
 import { OptionalFiles } from './config/local/optional-files.ts'
+import { ingressPortWarnings, manifestPortWarnings, portErrors } from './config/local/ports.ts'
 import { ignoredUserDataErrors, readConfigDocuments } from './config/merging/config-documents.ts'
 import { type MergedConfig, mergeBlocks } from './config/merging/merged-config.ts'
 import { readMusterBlock, TOKEN_HINT } from './config/merging/muster-block.ts'
@@ -43,6 +44,7 @@ export { refuseWeakToken } from './config/cluster/network-token.ts'
 export { ConfigError, type ConfigIssue } from './config/config-error.ts'
 export { configuredHosts } from './config/local/configured-hosts.ts'
 export { buildOriginOptions } from './config/local/host-settings.ts'
+export { musterPorts } from './config/local/ports.ts'
 export { readDiskEncryptionSetting, updateUnencryptedCopy } from './config/machine/at-boot.ts'
 export {
   commitEmbeddedSettings,
@@ -173,6 +175,13 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
     isForOtherMachines: isForOthers,
     optionalFiles,
   })
+  const clusterSettings = settings?.cluster ?? cluster
+  if (clusterSettings !== null) {
+    bootstrapErrors.push(...portErrors(host, clusterSettings, muster))
+    warnings.push(...ingressPortWarnings(host, clusterSettings))
+    advice.push(...manifestPortWarnings(localManifests, host, clusterSettings))
+  }
+
   if (!mayBeMember || errors.length > 0) errors.push(...optionalFiles.errors())
   // A member's daemon takes these warnings from `optionalFiles`, so that they end when the file is fixed.
   if (!mayBeMember) warnings.push(...optionalFiles.warnings())

@@ -196,7 +196,11 @@ async function machineChecks(config: NodeConfig, isRunning: boolean): Promise<Ch
     // A k3s on a noexec mount would be reported as a broken binary.
     const canRun = !noexecProblems(machine).some(isError)
     if (canRun) checks.push(...(await checkKubernetesBinary(config)))
-    checks.push(await checkListenAddresses(config.listen), hostNameCheck())
+    const otherListeners = [
+      { ...config.dashboard, key: 'page.port' },
+      { ...config.remote, key: 'remote.port' },
+    ]
+    checks.push(await checkListenAddresses(config.listen, otherListeners), hostNameCheck())
   }
 
   return checks.concat(

@@ -3,7 +3,6 @@
  * readers and checks for downloads, image archives, arguments and node rules.
  */
 import ipaddr from 'ipaddr.js'
-import type { HostProblem } from '../../core/base/problem.ts'
 import type { KubernetesKind, VpnMode } from '../../core/base/settings.ts'
 import { K3S_FILES, type ReleaseArchitecture } from '../../core/kubernetes/k3s-release.ts'
 import { releasesWithMissingFeature } from '../../core/kubernetes/releases.ts'
@@ -14,7 +13,6 @@ import {
   kubernetesSettingsSchema,
   parseK3sVersion,
 } from '../../core/kubernetes/settings.ts'
-import { parseAddress, portOf } from '../../host/net/p2p/addresses/addresses.ts'
 import {
   type ConfigIssue,
   type ConfigLocation,
@@ -23,7 +21,6 @@ import {
   NO_LOCATION,
 } from '../config-error.ts'
 import type { KairosArguments } from '../kairos/types.ts'
-import { listenAddressError } from '../local/addresses.ts'
 import { fileNameFromUrl, readChecksum } from '../reading/checksums.ts'
 import {
   type ArgumentLocations,
@@ -72,29 +69,7 @@ export function readK3sSettings(
 
   checkRanges(inputs, settings.server.args, vpn)
   checkKubernetesArguments(inputs, 'k3s', settings)
-  inputs.warnings.push(...ingressWarnings(muster.values.listen ?? [], settings.server))
   return validateKubernetesSettings(inputs, 'k3s', settings, errorCountBefore)
-}
-
-/** The ports that the k3s ingress captures on every node, even if another program listens on them. */
-const INGRESS_PORTS: ReadonlySet<number | null> = new Set([80, 443])
-/** Disabling either of these k3s components frees the ingress ports. */
-const INGRESS_COMPONENTS = /traefik|servicelb/
-
-function ingressWarnings(listen: readonly string[], { args }: K3sArguments): HostProblem[] {
-  const conflictingAddress = listen.find(
-    (address) => listenAddressError(address) === null && INGRESS_PORTS.has(portOf(parseAddress(address))),
-  )
-  if (conflictingAddress === undefined || args.some((argument) => INGRESS_COMPONENTS.test(argument))) {
-    return []
-  }
-  return [
-    {
-      code: 'listen.ingress',
-      message: `muster.listen: once k3s runs, its ingress takes the port of ${conflictingAddress}, so muster becomes unreachable on that port`,
-      hint: 'set `args: ["--disable=traefik"]` under muster.distribution, or change the port in muster.listen',
-    },
-  ]
 }
 
 export function checkKubernetesArguments(

@@ -112,7 +112,7 @@ export const containersOf = (value: unknown): unknown[] =>
     ['initContainers', 'containers'].flatMap((key) => arrayOrEmpty(valueAtPath(value, ...path, key))),
   )
 
-const arrayOrEmpty = (value: unknown): unknown[] => (Array.isArray(value) ? value : [])
+export const arrayOrEmpty = (value: unknown): unknown[] => (Array.isArray(value) ? value : [])
 
 const entriesOrEmpty = (value: unknown): [string, unknown][] =>
   typeof value === 'object' && value !== null ? Object.entries(value) : []

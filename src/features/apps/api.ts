@@ -152,6 +152,12 @@ export const WORKLOAD_ROUTES = {
     answer: z.object({ kinds: z.array(servedKindSchema) }),
     timeoutMs: COMMAND_TIMEOUT_MS,
   }),
+  /** Lists the ports on which muster listens on this machine. 0.9.0 lacks the route. */
+  musterPorts: get('/v1/apps/muster-ports', 'read', {
+    answer: z.object({
+      ports: z.array(z.object({ port: z.string(), user: z.string(), key: z.string().optional() })),
+    }),
+  }),
   /** Lists those of the comma-separated namespaces that are being deleted. Releases up to 0.8.0 lack the route. */
   terminatingNamespaces: get('/v1/apps/terminating-namespaces', 'read', {
     request: z.object({ names: boundedText(4_096) }),

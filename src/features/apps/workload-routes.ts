@@ -1,6 +1,7 @@
 /** Implements the API routes that read or change an app's workloads and namespace in Kubernetes. */
 
 import * as z from 'zod'
+import { musterPorts } from '../../config.ts'
 import { type BoundRoute, bindRoutes } from '../../host/api/routing.ts'
 import { pollEvery } from '../../host/base/shared-timer.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
@@ -133,6 +134,7 @@ function bindWorkloadRoutes(
       apps: (await itemsFromAnyServer(context, READINESS_CALL, request)) ?? [],
     }),
     servedKinds: async () => ({ kinds: (await itemsFromAnyServer(context, KINDS_CALL, {})) ?? [] }),
+    musterPorts: () => ({ ports: musterPorts(context.config, context.settings()) }),
     async terminatingNamespaces(request) {
       const [answer] = (await itemsFromAnyServer(context, NAMESPACES_CALL, request)) ?? []
       if (answer === undefined) throw noKubernetesApiError('no server can list the namespaces')

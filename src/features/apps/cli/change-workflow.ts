@@ -26,6 +26,7 @@ import {
   withEffectiveNamespace,
   withEffectiveNamespaces,
 } from './namespace.ts'
+import { portWarnings } from './port-conflicts.ts'
 import { findReturningClaims } from './returning-claims.ts'
 import type { AppTarget, DeployOptions } from './types.ts'
 import { readyLines, waitUntilAppReady } from './wait-ready.ts'
@@ -140,7 +141,11 @@ export async function readChange(
     options,
     context,
   )
-  return computeChange(installed, target, { uploads, storedArchives })
+  const change = computeChange(installed, target, { uploads, storedArchives })
+  if (change.isSameManifest) return change
+
+  const conflicts = await portWarnings(rendered ?? '', client, context)
+  return { ...change, warnings: [...change.warnings, ...conflicts] }
 }
 
 function manifestTarget(

@@ -15,7 +15,7 @@ import { isBusyBox } from '../../base/system/busybox.ts'
 import { isKernelModuleMissing } from '../../base/system/kernel-modules.ts'
 import { DatastoreError } from '../../distribution/datastore-problems.ts'
 import { etcdVersion } from '../../distribution/etcd/process.ts'
-import { checkPortFree } from '../../distribution/free-port.ts'
+import { checkPortFree, PROBE_ADDRESS } from '../../distribution/free-port.ts'
 import { hostArchitecture } from '../../distribution/kubernetes/binary/elf.ts'
 import { API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../../distribution/kubernetes/paths.ts'
 import { noVxlan } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
@@ -135,12 +135,6 @@ async function checkMeshPort({ cluster, meshPort: port }: PreflightConfig): Prom
     socket.close()
   }
 }
-
-/**
- * An otherwise unused loopback address, on which muster test-binds etcd's ports before the mesh is up. Binding fails
- * only if another program listens on the same port on all addresses.
- */
-const PROBE_ADDRESS = '127.0.0.86'
 
 async function checkDatastorePorts({
   cluster,
