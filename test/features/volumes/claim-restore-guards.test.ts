@@ -1,10 +1,12 @@
 /** Checks when a rollback must not restore a claim, and which failures stop it. */
+
 import { expect, it, vi } from 'vitest'
 import {
   planClaimRestores,
   type RestoreOptions,
   restoreClaims,
 } from '../../../src/features/volumes/cli/claim-restore.ts'
+import { DaemonApiError } from '../../../src/host/api/errors.ts'
 import { backupOn, CLAIM } from './backup-fixtures.ts'
 
 const RETURNING = { claim: CLAIM, spec: {} as never }
@@ -61,4 +63,29 @@ it('other deleted claims stop only a rollback whose objects may create claims', 
 
   routes.deletedClaims = () => Promise.reject(new Error('a server is off'))
   expect(await plan()).toHaveLength(1)
+})
+
+const BUCKET_DOWN = { ok: true, backups: [], silent: [{ name: 'bucket', why: 'it is down' }] }
+const API_DOWN = { ok: false, message: 'the API is down', hint: '' }
+
+it.for([
+  ['the listing fails', API_DOWN, 'the API is down'],
+  ['one location cannot be listed', BUCKET_DOWN, 'the backups on bucket could not be listed'],
+] as const)(
+  'a site’s claim is not taken for a new one if %s, unless it has its data',
+  async ([, listing, reason]) => {
+    const { routes, plan } = daemon(['no-volume', 'has-data'])
+    routes.volumeBackups = async () => listing as never
+    await expect(plan({ mayBeNew: true })).rejects.toThrow(reason)
+    expect(await plan({ mayBeNew: true })).toEqual([])
+  },
+)
+
+it.for([
+  ['MUSTER_E_API_NOT_FOUND', 'too old to restore a deleted claim'],
+  ['MUSTER_E_API_INTERNAL', 'the daemon has failed'],
+] as const)('a rollback stops if the state of a volume is unknown because of %s', async ([code, reason]) => {
+  const { routes, plan } = daemon([])
+  routes.reserveVolume = () => Promise.reject(new DaemonApiError(code, 'the daemon has failed', ''))
+  await expect(plan()).rejects.toThrow(reason)
 })

@@ -68,17 +68,27 @@ async function planRestore(
   client: DaemonClient,
 ): Promise<ClaimRestore | null> {
   const { claim } = returning
-  const listBackups = async () => requireOk(await client.routes(VOLUME_ROUTES).volumeBackups({ claim }))
+  const listBackups = async () => {
+    const { backups, silent } = requireOk(await client.routes(VOLUME_ROUTES).volumeBackups({ claim }))
+    const [unlisted] = silent.filter(({ isMissing }) => !isMissing)
+    return {
+      backups,
+      listingError: unlisted && `the backups on ${unlisted.name} could not be listed: ${unlisted.why}`,
+    }
+  }
 
-  const earlyListing = mayBeNew && (await listBackups().catch(() => ({ backups: [], silent: [] })))
-  if (earlyListing?.backups.length === 0) return null
+  // Only a complete listing shows that a claim is new. A failed listing is no obstacle if the claim has its data.
+  const earlyListing = mayBeNew && listBackups()
+  const isNew = await earlyListing?.then(
+    ({ backups, listingError }) => backups.length === 0 && listingError === undefined,
+    () => false,
+  )
+  if (isNew) return null
 
   const state = await reserve(returning, null, client)
   if (state === 'has-data') return null
 
-  const { backups, silent } = earlyListing ?? (await listBackups())
-  const [unlisted] = silent.filter(({ isMissing }) => !isMissing)
-  const listingError = unlisted && `the backups on ${unlisted.name} could not be listed: ${unlisted.why}`
+  const { backups, listingError } = await (earlyListing ?? listBackups())
   const last = lastBackupOf(backups, (await client.status()).cluster.id ?? '')
   if (last !== null) return { ...returning, backup: last.backup, doubt: listingError ?? last.doubt }
   throw new CliError(
