@@ -53,6 +53,8 @@ const REPOSITORY_CALLS = {
     }),
     gives: z.object({ setAside: unusedDirectoriesSchema, unclaimed: unusedDirectoriesSchema }),
   },
+  /** Deletes an unclaimed volume directory, unless it overlaps one of the volumes at the paths `claimed`. */
+  discardUnclaimed: { asks: pathRequestSchema.extend({ claimed: z.array(z.string()) }), gives: z.null() },
   /** Lists the claims that have a repository on the machine's disk. */
   repositories: { asks: z.null(), gives: z.array(claimSchema) },
   /** Lists the backups in one of those repositories, and fails unless all of them are readable. */

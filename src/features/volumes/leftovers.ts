@@ -1,21 +1,32 @@
 /**
  * Finds unused data: backups of deleted PersistentVolumeClaims, directories that no claim uses, and old directories left
- * by restores and moves, which it can also delete.
+ * by restores and moves. It can also delete both kinds of directory.
  */
 
 import * as z from 'zod'
 import { isWithin } from '../../host/base/files/mounts.ts'
+import { listObjects } from '../../host/distribution/kubernetes/objects.ts'
 import { handleCall, type PeerCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
 import type { QueryPeer } from '../../host/net/rpc/peers.ts'
+import { persistentVolumeSchema } from '../../host/observe/health/workload-schemas.ts'
 import { copyRequestSchema } from './api.ts'
-import type { BackupServer } from './backup-server/backup-server.ts'
-import { copyLister, type MachineCopies } from './backup-server/find-copies.ts'
+import { type BackupServer, requireAliveMachine } from './backup-server/backup-server.ts'
+import {
+  claimedDirectories,
+  copyLister,
+  type MachineCopies,
+  pathsOn,
+  requireCopy,
+} from './backup-server/find-copies.ts'
 import { OlderReleaseError } from './calls.ts'
+import { type Directory, QUARANTINE_SUFFIX } from './core/copies.ts'
 import { type NamedReason, namedReasonSchema } from './core/listing.ts'
-import { claimSchema, type Machine } from './core/record.ts'
+import { claimSchema, type Machine, wholeObjectSchema } from './core/record.ts'
 import { forwardError, toErrorReason, VolumeError } from './errors.ts'
 import { readCopyHandler } from './get-file.ts'
+import { deleteVolumeObject, VOLUMES_PATH } from './kubernetes/binding.ts'
 import { readInventory } from './kubernetes/inventory.ts'
+import { requireSettled } from './placement/reconcile.ts'
 import { measureDirectorySize } from './tools.ts'
 import type { Volumes } from './volumes.ts'
 
@@ -148,16 +159,18 @@ export async function listQuarantinedCopies(server: BackupServer, ask: QueryPeer
 }
 
 export async function discardCopy(
-  { api, log }: BackupServer,
+  server: BackupServer,
   ask: QueryPeer,
   { machine, path }: z.infer<typeof copyRequestSchema>,
   signal: AbortSignal,
 ): Promise<object> {
-  for (const volume of (await readInventory(api)).volumes) {
+  for (const volume of (await readInventory(server.api)).volumes) {
     if (isWithin(volume.path, path)) {
       throw new VolumeError(
-        `cannot discard the directory: ${path} contains the volume of ${volume.claim}`,
-        'delete that PersistentVolumeClaim first',
+        `cannot discard the directory: ${path} contains the volume of ${volume.claim} on ${volume.machine}`,
+        volume.machine === machine
+          ? 'delete that PersistentVolumeClaim first'
+          : `muster cannot tell whether the machines share that storage; if they do not, delete the directory on ${machine} by hand`,
       )
     }
     // Refuse while an operation runs on the volume, because the renamed old directory may then be the
@@ -171,8 +184,30 @@ export async function discardCopy(
     }
   }
 
-  await Array.fromAsync(await ask(machine, DISCARD_CALL, { path }, signal))
+  if (QUARANTINE_SUFFIX.test(path)) await Array.fromAsync(await ask(machine, DISCARD_CALL, { path }, signal))
+  else await discardUnclaimed(server, { machine, path }, signal)
   signal.throwIfAborted()
-  log('info', 'volume.discarded', { machine, path })
+  server.log('info', 'volume.discarded', { machine, path })
   return {}
+}
+
+async function discardUnclaimed(
+  server: BackupServer,
+  directory: Directory,
+  signal: AbortSignal,
+): Promise<void> {
+  const { api } = server
+  const { machine, path, claim } = await requireCopy(server, directory, signal)
+  // Just after a datastore restore, a claim's newest directory can still look unclaimed.
+  if (claim !== undefined) await requireSettled(server, claim)
+
+  const claimed = pathsOn(machine, await claimedDirectories(server))
+  await server.call(requireAliveMachine(server, machine), 'discardUnclaimed', { path, claimed }, signal)
+
+  // A PersistentVolume that is reserved for the claim would keep its app from ever starting again.
+  for (const object of await listObjects(api, VOLUMES_PATH, wholeObjectSchema)) {
+    const volume = persistentVolumeSchema.parse(object)
+    if (volume.machine === machine && volume.path === path)
+      await deleteVolumeObject(api, object, async () => undefined)
+  }
 }

@@ -1,5 +1,5 @@
 /** Checks when a machine refuses to rename or delete a directory. */
-import { existsSync, mkdirSync, readFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { VolumeMachine } from '../../../src/features/volumes/machine/volume-machine.ts'
@@ -26,6 +26,7 @@ it.for<[string, (machine: VolumeMachine, path: string) => Promise<unknown>]>([
   ['swap', ({ handlers }, path) => handlers.swap({ path, order: '1' }, signal)],
   ['retire', ({ handlers }, path) => handlers.retire({ path }, signal)],
   ['discard', (machine, path) => machine.discard(path + ASIDE, signal)],
+  ['discard as unclaimed', ({ handlers }, path) => handlers.discardUnclaimed({ path, claimed: [] }, signal)],
 ])('a machine does not %s a directory if it cannot tell whether a pod uses it', async ([, act]) => {
   const { root, path, machine } = await machineWithVolume()
   mkdirSync(join(root, 'cgroups/kubepods/pod00000000-0000-4000-8000-000000000001/cgroup.procs'), {
@@ -63,3 +64,35 @@ it.for([true, false])(
     expect(existsSync(join(root, 'storage/.muster/till'))).toBe(keepsWorkFiles)
   },
 )
+
+it.for([
+  ['contains a claimed volume', 'storage/till/books'],
+  ['lies in a claimed volume', 'storage'],
+  ['is claimed under another name', 'link'],
+])('a machine does not discard an unclaimed directory that %s', async ([, claimed = '']) => {
+  const { root, path, machine } = await machineWithVolume()
+  symlinkSync(path, join(root, 'link'))
+  const discarding = machine.handlers.discardUnclaimed({ path, claimed: [join(root, claimed)] }, signal)
+  await expect(discarding).rejects.toThrow('overlaps the volume')
+  expect(booksIn(path)).toBe('old')
+})
+
+it('a machine discards an unclaimed directory with its work files, but not its set-aside copies', async () => {
+  const { root, path, machine } = await machineWithVolume()
+  await machine.handlers.discardUnclaimed({ path, claimed: [path + ASIDE, join(root, 'missing')] }, signal)
+  expect([path, join(root, 'storage/.muster/till'), path + ASIDE].map(existsSync)).toEqual([
+    false,
+    false,
+    true,
+  ])
+})
+
+it('a machine needs no information about its pods to restore a volume whose directory is missing', async () => {
+  const { root, path, machine } = await machineWithVolume()
+  rmSync(path, { recursive: true })
+  mkdirSync(join(root, 'cgroups/kubepods/pod00000000-0000-4000-8000-000000000001/cgroup.procs'), {
+    recursive: true,
+  })
+  await machine.handlers.swap({ path, order: '1' }, signal)
+  expect(booksIn(path)).toBe('new')
+})

@@ -40,19 +40,32 @@ async function provisionerRoots({ api }: BackupServer): Promise<string[]> {
   return config?.nodePathMap.flatMap(({ paths }) => paths.filter((path) => path.startsWith('/'))) ?? []
 }
 
-/** Reads what the cluster knows about volume directories, and returns a function that lists one machine's copies. */
-export async function copyLister(server: BackupServer): Promise<ListMachineCopies> {
-  const { volumes } = await readInventory(server.api)
-  const objects = await listObjects(server.api, VOLUMES_PATH, persistentVolumeSchema)
-  const boundNames = new Set((await readClaims(server.api)).map(({ volumeName }) => volumeName))
-  const claimed = [
+interface KnownDirectory {
+  /** Null for storage that all machines share. */
+  readonly machine: string | null
+  readonly path: string | null
+}
+
+export const pathsOn = (name: string, directories: readonly KnownDirectory[]): string[] =>
+  directories.flatMap(({ machine, path }) => ((machine ?? name) === name ? (path ?? []) : []))
+
+/** Lists the directories that claims use, and those that running jobs are filling for them. */
+export async function claimedDirectories({ api }: BackupServer): Promise<KnownDirectory[]> {
+  const { volumes } = await readInventory(api)
+  const objects = await listObjects(api, VOLUMES_PATH, persistentVolumeSchema)
+  const boundNames = new Set((await readClaims(api)).map(({ volumeName }) => volumeName))
+  return [
     ...objects.filter(({ name }) => boundNames.has(name)),
     ...volumes.flatMap((volume) => [
       volume,
       { ...volume, machine: volume.record?.order?.to ?? volume.machine },
     ]),
   ]
+}
 
+/** Reads what the cluster knows about volume directories, and returns a function that lists one machine's copies. */
+export async function copyLister(server: BackupServer): Promise<ListMachineCopies> {
+  const claimed = await claimedDirectories(server)
   const known = [...(await server.placements.local()).values()].flatMap((placement) =>
     [placement, ...placement.former].map(({ machine, path }) => ({ machine, path, claim: placement.claim })),
   )
@@ -69,11 +82,7 @@ export async function copyLister(server: BackupServer): Promise<ListMachineCopie
     undefined
 
   return async (peer, isBrief, signal) => {
-    // A volume without a machine is on storage that all machines share.
-    const pathsOnPeer = (directories: readonly { machine: string | null; path: string | null }[]): string[] =>
-      directories.flatMap(({ machine, path }) => ((machine ?? peer.name) === peer.name ? (path ?? []) : []))
-
-    const request = { roots, paths: pathsOnPeer(known), claimed: pathsOnPeer(claimed), isBrief }
+    const request = { roots, paths: pathsOn(peer.name, known), claimed: pathsOn(peer.name, claimed), isBrief }
     const { setAside, unclaimed } = await server.call(peer, 'directories', request, signal)
 
     const describe = (found: Omit<VolumeCopy, 'machine'>): VolumeCopy => {

@@ -20,8 +20,10 @@ export function addVolumeDiscard(volume: Command, context: Context): void {
   withYesOption(withSocket(withJson(volume.command('discard'))))
     .argument('<node>', 'the machine that has the copy')
     .argument('<path>', 'the path that `muster volume list --set-aside` shows')
-    .summary('delete a copy that a restore or move set aside')
-    .description('Deletes an old copy of a volume’s data that was kept after a restore or move.')
+    .summary('delete a set-aside or unclaimed volume directory')
+    .description(
+      'Deletes a directory that a restore or move set aside, or a volume directory that no claim uses.',
+    )
     .addHelpText('after', HELP)
     .action(async (machine: string, path: string, options: JsonOption & SocketOption & { yes?: true }) => {
       if (!options.yes) {

@@ -1,8 +1,11 @@
 /** Finds the volume directories on this machine that no claim uses. */
+
 import { readdir, realpath, stat } from 'node:fs/promises'
 import { join } from 'node:path'
+import { isWithin } from '../../../host/base/files/mounts.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { claimOfDirectoryName, QUARANTINE_SUFFIX } from '../core/copies.ts'
+import { VolumeError } from '../errors.ts'
 
 export interface UnclaimedSearch {
   /** The directories in which provisioners create volumes. */
@@ -32,4 +35,17 @@ export async function findUnclaimed({ roots, paths, claimed }: UnclaimedSearch):
     unclaimed.push(path)
   }
   return unclaimed.sort()
+}
+
+/** Throws if a directory contains one of the claimed volumes, or lies in one. `path` must have no symlinks. */
+export async function requireNoOverlap(path: string, claimed: readonly string[]): Promise<void> {
+  for (const volume of claimed) {
+    const realPath = await nullIfMissing(realpath(volume))
+    if (realPath !== null && (isWithin(realPath, path) || isWithin(path, realPath))) {
+      throw new VolumeError(
+        `cannot discard ${path}, because it overlaps the volume at ${volume}`,
+        'delete the files that you no longer need by hand',
+      )
+    }
+  }
 }

@@ -36,7 +36,7 @@ import { thawRecordedPods } from './pause.ts'
 import { isPlaceholder, leavePlaceholder } from './placeholder.ts'
 import { QuarantinedCopies, restoreQuarantinedCopy } from './quarantined-copies.ts'
 import { Transfers } from './transfer.ts'
-import { findUnclaimed } from './unclaimed.ts'
+import { findUnclaimed, requireNoOverlap } from './unclaimed.ts'
 import { findWritingProcesses } from './writers.ts'
 
 /** How long an unused mirror (a volume's local copy for backups) is kept before it is deleted. */
@@ -83,7 +83,7 @@ export class VolumeMachine {
   /**
    * The steps that a backup server can request, as declared in calls.ts. The steps for one volume run one at a time.
    */
-  readonly handlers: Pick<CallHandlers, DirectoryCallName | 'directories'> = {
+  readonly handlers: Pick<CallHandlers, DirectoryCallName | 'directories' | 'discardUnclaimed'> = {
     look: this.#queued(async ({ path }) => {
       this.#lastCheckedAt.set(path, this.#clock.now())
       if (!existsSync(path) || (await isPlaceholder(path))) return 'missing'
@@ -121,6 +121,12 @@ export class VolumeMachine {
       })
       if (!keepsWorkFiles) await removeTree(workPathOf(path))
       return previousDataPath
+    }),
+    discardUnclaimed: this.#queued(async ({ path, claimed }, signal) => {
+      await requireNoOverlap(path, claimed)
+      await this.#delete(path, signal)
+      await removeTree(workPathOf(path))
+      return null
     }),
     directories: async ({ isBrief, ...search }, signal) => {
       const describe = (paths: readonly string[]) =>
@@ -195,12 +201,16 @@ export class VolumeMachine {
           'see `muster volume list --set-aside`',
         )
       }
-      await this.#requireUnused(path)
-      await requireNoMounts(path, 'unmount it first')
-      // Delete the old volume data with `rm -rf`, because the `removeTree` helper would skip nested btrfs subvolumes.
-      await runTool('rm', ['-rf', '--', path], { signal, isUrgent: false })
+      await this.#delete(path, signal)
       await this.quarantined.scan()
     })
+  }
+
+  async #delete(path: string, signal: AbortSignal): Promise<void> {
+    await this.#requireUnused(path)
+    await requireNoMounts(path, 'unmount it first')
+    // Delete the volume data with `rm -rf`, because the `removeTree` helper would skip nested btrfs subvolumes.
+    await runTool('rm', ['-rf', '--', path], { signal, isUrgent: false })
   }
 
   #queueOf(path: string): SerialQueue {
