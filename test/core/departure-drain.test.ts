@@ -147,6 +147,22 @@ describe('a drained server', () => {
 })
 
 describe('a drained replacement', () => {
+  it('is not drained again by the removal of another machine', async () => {
+    const world = await running({ count: 6 })
+    const leader = leaderOf(world)
+    const [old, successor, other] = atLeast(3, agentsOf(world))
+    reconcile(world, () => ({ nodes: [{ name: old.claim.name, ready: true, version: null }] }))
+    runCommand(world, leader, { verb: 'replace', old: old.id, new: successor.id })
+
+    const command = { verb: 'remove', node: other.id } as const
+    const { machines } = previewDeparture(stepOf(world, leader), {
+      command,
+      origin: leader.id,
+      operator: null,
+    })
+    expect(machines.map(({ id }) => id)).toEqual([other.id])
+  })
+
   it('returns to service if the Node whose name it awaits is never deleted', async () => {
     const world = await running({ count: 5 })
     const leader = leaderOf(world)

@@ -1,11 +1,21 @@
 /** Tests how muster handles the real restic's locks, cache and errors. */
 import { once } from 'node:events'
+import { readdirSync } from 'node:fs'
+import { join } from 'node:path'
 import { execa } from 'execa'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished } from 'vitest'
 import { PACE } from '../../lab/volumes/rig.ts'
 import { bucketStore, directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
-import { checkRepository, DamagedRepository, saveDirectory } from '../../src/features/volumes/restic.ts'
+import { getFile } from '../../src/features/volumes/get-file.ts'
+import {
+  checkRepository,
+  DamagedRepository,
+  forgetAndPrune,
+  listSnapshots,
+  saveDirectory,
+} from '../../src/features/volumes/restic.ts'
 import { testDirectory } from '../directories.ts'
+import { idleServer } from '../features/volumes/idle-server.ts'
 import { bucketWith } from '../features/volumes/served-repository.ts'
 
 const CLAIM = 'shop/till'
@@ -36,6 +46,52 @@ it('muster removes the repository lock of a killed restic process without signal
     { env: { RESTIC_REPOSITORY: address, RESTIC_PASSWORD: password } },
   )
   expect(stdout).toBe('TERM')
+})
+
+it('muster does not prune a repository while a running restic has locked it', async () => {
+  const repository = await repositoryIn(testDirectory())
+  const env = { RESTIC_REPOSITORY: repository.address, RESTIC_PASSWORD: repository.password }
+  const backup = execa('restic', ['--no-cache', 'backup', '--stdin'], { env, reject: false })
+  onTestFinished(() => void backup.kill())
+  const locks = () =>
+    readdirSync(join(repository.address, 'locks')).filter((name) => /^[0-9a-f]+$/.test(name))
+  await expect.poll(locks, { timeout: 60_000 }).toHaveLength(1)
+
+  await expect(forgetAndPrune(repository, [], 'full', PACE)).rejects.toThrow('already locked')
+})
+
+it('`volume get` refuses a path that is missing or is a symlink, and a time before the first backup', async () => {
+  const [root, volume] = [testDirectory(), testDirectory()]
+  await execa('ln', ['-s', 'books', 'link'], { cwd: volume })
+  const repository = await repositoryIn(root)
+  const tags = {
+    at: 1_000,
+    kind: 'consistent',
+    bytes: 1,
+    machine: 'a',
+    volume: 'pvc-1',
+    cluster: 'ours',
+  } as const
+  await saveDirectory(repository, volume, tags, { ...PACE, distrustsTimes: false })
+
+  const { server, state } = idleServer()
+  const backups = (await listSnapshots(repository, PACE)).map(
+    (snapshot) => ({ ...snapshot, server: 'a', store: 'server', place: 'a' }) as const,
+  )
+  state.found = { backups, silent: [] }
+  state.view = { ...state.view, now: 2_000 }
+  Object.assign(server, {
+    key: async () => 'key',
+    localStore: directoryStore('server', root, () => 'a'),
+    offSiteStores: [],
+  })
+  const volumes = { withServer: (use: (given: typeof server) => unknown) => use(server) }
+  const get = (path: string, at: number | null = null) =>
+    getFile(volumes as never, null as never, { claim: CLAIM, path, at, live: false }, PACE.signal).next()
+
+  await expect(get('link')).rejects.toThrow('link is a symlink')
+  await expect(get('books')).rejects.toThrow('does not contain books')
+  await expect(get('link', 0)).rejects.toThrow('is that old')
 })
 
 it('verifying a volume backup of 300 directories takes fewer than 50 S3 requests', async () => {

@@ -9,13 +9,12 @@ import { rebootMachine } from '../../host/os/rollout-step/reboot.ts'
 import { systemShell } from '../../host/os/shell.ts'
 import { bootId } from '../../host/state/identity/fingerprint.ts'
 import { FACTORY_RESET_ROUTES } from './api.ts'
-import { startFactoryReset } from './factory-reset.ts'
+import { type FactoryResetOptions, startFactoryReset } from './factory-reset.ts'
 import { type PrepareReset, resetCaller, resetHandlers } from './peer-call.ts'
 
 export function factoryResetFeature(context: FeatureContext): Feature {
   const { config, driver } = context
   const shell = systemShell({ env: process.env, markerDirectory: notesPathOf(config) })
-  let clusterId: string | null = null
   const reset = startFactoryReset({
     ...context,
     root: '/',
@@ -24,15 +23,7 @@ export function factoryResetFeature(context: FeatureContext): Feature {
     bootId: bootId() ?? '',
     resetMark: driver.resetMark,
     configuredToken: context.configuredToken,
-    cluster: () => {
-      if (clusterId === null && driver.plan() !== null) {
-        const { cluster, problems } = driver.status()
-        // Another cluster's token could join nothing if it were pinned to this cluster.
-        if (!problems.some(({ code }) => code === 'token.other-cluster')) clusterId = cluster.id
-      }
-      const token = context.token.newest()
-      return clusterId === null || token === null ? null : { id: clusterId, token }
-    },
+    cluster: clusterToRejoin(context),
     reboot: () => rebootMachine({}, shell, '/'),
   })
 
@@ -40,6 +31,22 @@ export function factoryResetFeature(context: FeatureContext): Feature {
     ...reset,
     routes: factoryResetRoutes(context.members, resetCaller(context)),
     peerCalls: resetHandlers(context, reset.prepare),
+  }
+}
+
+/** Returns a function that names the cluster to rejoin. It remembers the first ID that it learns. */
+export function clusterToRejoin(
+  context: Pick<FeatureContext, 'driver' | 'token'>,
+): FactoryResetOptions['cluster'] {
+  let clusterId: string | null = null
+  return () => {
+    if (clusterId === null && context.driver.plan() !== null) {
+      const { cluster, problems } = context.driver.status()
+      // Another cluster's token could join nothing if it were pinned to this cluster.
+      if (!problems.some(({ code }) => code === 'token.other-cluster')) clusterId = cluster.id
+    }
+    const token = context.token.newest()
+    return clusterId === null || token === null ? null : { id: clusterId, token }
   }
 }
 

@@ -139,7 +139,7 @@ describe('`volume get` leaves no partial file', () => {
   } as const
 
   /** Downloads five bytes into an empty directory. The daemon calls `afterData` before it ends the response. */
-  async function get(tarDepth: number | null, afterData: (output: string) => void) {
+  async function get(tarDepth: number | null, afterData: (output: string) => void, flags = '') {
     const directory = testDirectory()
     const output = join(directory, 'books')
     async function* lines(): AsyncGenerator<FileLine> {
@@ -148,10 +148,15 @@ describe('`volume get` leaves no partial file', () => {
       afterData(output)
     }
     lab().daemon.volumeFile = () => jsonLines(lines())
-    const { code, stderr } = await muster(`volume get shop/till books --output ${output}`)
+    const { code, stderr } = await muster(`volume get shop/till books --output ${output}${flags}`)
     expect(code).toBe(1)
     return { stderr, output, files: readdirSync(directory) }
   }
+
+  it('if an older daemon sends a backup instead of the directory that was asked for', async () => {
+    const result = await get(null, () => undefined, ' --from rack-1:/data/till')
+    expect(result).toMatchObject({ files: [], stderr: expect.stringContaining('too old') })
+  })
 
   it('if the server fails during the download', async () => {
     const result = await get(null, () => forwardError(new Error('restic failed')))

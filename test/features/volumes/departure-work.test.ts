@@ -55,6 +55,40 @@ it.for([
   },
 )
 
+it.for([
+  ['is released, and is retained', 'Released', 'Retain', 1],
+  ['is released, and is about to be deleted', 'Released', 'Delete', 0],
+] as const)(
+  'a volume that %s counts accordingly when its machine leaves',
+  async ([, phase, policy, count]) => {
+    const { server, kubernetes } = serverWithPeers()
+    const volume = localVolume('old', 'd')
+    kubernetes.put('persistentvolumes', {
+      ...volume,
+      spec: { ...volume.spec, persistentVolumeReclaimPolicy: policy },
+      status: { phase },
+    })
+
+    const data = await describeDepartingVolumes(server, leaving('d'), signal)
+    expect(data.filter(({ state }) => state === 'at-risk')).toHaveLength(count)
+  },
+)
+
+it('a volume that muster backs up is not also named as unsupported if another volume is', async () => {
+  const { server, kubernetes, putClaim } = serverWithPeers()
+  const volume = localVolume('raw', 'd')
+  kubernetes.put('persistentvolumes', { ...volume, spec: { ...volume.spec, volumeMode: 'Block' } })
+  putClaim('raw')
+  expect(await describeDepartingVolumes(server, leaving('d'), signal)).toHaveLength(2)
+})
+
+it('a departure with nothing to hand over reads the machine’s state only once', async () => {
+  const repositories = vi.fn(() => [])
+  const { server } = serverWithPeers({ repositories })
+  expect(await saveDepartingVolumes(server, leaving('c'), JOB)).toEqual([])
+  expect(repositories).toHaveBeenCalledOnce()
+})
+
 describe('the last backup', () => {
   it('is not attempted if no server is ready', async () => {
     const { server, state } = serverWithPeers()

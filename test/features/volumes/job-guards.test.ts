@@ -9,12 +9,23 @@ import { NoResponseError } from '../../../src/features/volumes/calls.ts'
 import type { LocalVolume } from '../../../src/features/volumes/core/record.ts'
 import { readInventory } from '../../../src/features/volumes/kubernetes/inventory.ts'
 import { putFile, testDirectory } from '../../directories.ts'
-import { CLAIM } from './backup-fixtures.ts'
+import { backupOn, CLAIM, copyOn } from './backup-fixtures.ts'
 import { type IdleServer, idleServer, orderOf } from './idle-server.ts'
 
 const { signal } = new AbortController()
 const JOB = { signal, isUrgent: true, report: () => undefined }
 const volumeOf = async ({ server }: IdleServer) => (await readInventory(server.api)).volumes[0] as LocalVolume
+
+/** Only short waits end by themselves, so that no deadline expires. */
+function skipShortWaits({ server }: IdleServer): void {
+  Object.assign(server.clock, {
+    sleep: (ms: number, ended?: AbortSignal) =>
+      new Promise((resolve, reject) => {
+        if (ms <= 1_000) setImmediate(resolve)
+        ended?.addEventListener('abort', reject)
+      }),
+  })
+}
 
 describe('a job whose swap fails', () => {
   it.for([
@@ -31,14 +42,7 @@ describe('a job whose swap fails', () => {
     state.before = (call) => {
       if (call === 'swap') throw error
     }
-    // Only short waits end by themselves, so that no deadline expires.
-    Object.assign(server.clock, {
-      sleep: (ms: number, ended?: AbortSignal) =>
-        new Promise((resolve, reject) => {
-          if (ms <= 1_000) setImmediate(resolve)
-          ended?.addEventListener('abort', reject)
-        }),
-    })
+    skipShortWaits(cluster)
 
     const running = new VolumeOperation(server, await volumeOf(cluster), order, signal).run('finish')
     await (staysOpen ? expect(running).rejects.toBe(error) : running)
@@ -74,4 +78,56 @@ it('an existing repository is not created again', async () => {
   putFile(join(address, 'config'), 'config')
   const store = directoryStore('server', root, () => 'a')
   expect(await store.findOrCreate('key', CLAIM, JOB)).toMatchObject({ address })
+})
+
+it.for([
+  ['checked if the caller sends its state', { ...copyOn('a'), damage: 'a pack is missing' }, 1],
+  ['not checked otherwise', null, 0],
+] as const)('a repository that receives backups is %s', async ([, copy, checks]) => {
+  const { server } = idleServer()
+  const tools = {
+    listSnapshots: async () => [],
+    readBack: vi.fn().mockRejectedValue(new Error('it is still missing')),
+  }
+  Object.assign(server, { key: async () => 'key', tools })
+  Object.assign(server.localStore, { kind: 'server', find: async () => 'repository' })
+
+  const result = await receiveBackups(
+    server,
+    { claim: CLAIM, missing: [], copy, isHandover: false } as never,
+    JOB,
+  )
+  expect(tools.readBack).toHaveBeenCalledTimes(checks)
+  expect(result.copy?.damage).toBe(copy === null ? undefined : 'it is still missing')
+})
+
+it('a restore from a bucket uses the downloaded backup, not another one of the same time or cluster', async () => {
+  const cluster = idleServer()
+  const { server } = cluster
+  const snapshot = { ...backupOn('a', 2), store: 'bucket', place: 'bucket' } as const
+  const downloaded = backupOn('b', 2)
+  const order = orderOf({ snapshot })
+  cluster.putRecord({ order })
+
+  const fetched: string[] = []
+  Object.assign(server, {
+    key: async () => 'key',
+    host: () => 'a',
+    offSiteStores: [{ kind: 'bucket', find: async () => ({}), locationName: () => 'bucket' }],
+    tools: {
+      withinRoom: async () => undefined,
+      listSnapshots: async () => [backupOn('a', 1), { ...backupOn('c', 2), cluster: 'drill' }, downloaded],
+      lend: (_repository: unknown, _options: unknown, use: () => unknown) => use(),
+    },
+    async call(_peer: unknown, name: string, request: { snapshot: string }) {
+      if (name !== 'fetch') return name === 'look' ? 'known' : cluster.state.found
+      fetched.push(request.snapshot)
+      throw new Error('the test ends the job')
+    },
+  })
+  Object.assign(server.localStore, { find: async () => ({}) })
+  skipShortWaits(cluster)
+
+  await new VolumeOperation(server, await volumeOf(cluster), order, signal).run('carry out')
+  expect(new Set(fetched)).toEqual(new Set([downloaded.id]))
 })

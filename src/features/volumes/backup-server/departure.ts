@@ -259,12 +259,11 @@ async function recordCopies(
 ): Promise<void> {
   for (const record of (await readRecords(server.api)).filter((candidate) => candidate.claim === claim)) {
     await changeRecord(server, { name: record.volume, claim, record }, (current) => {
-      const at = current.backup?.at
-      const ids = copies
-        .filter((copy) => copy.volume === current.volume && copy.at === at)
-        .map((copy) => copy.server)
-      if (at === undefined || ids.length === 0) return {}
+      const newest = copies.filter((copy) => copy.volume === current.volume && copy.at === current.backup?.at)
+      const at = newest[0]?.at
+      if (at === undefined) return {}
 
+      const ids = newest.map((copy) => copy.server)
       const knownIds = serversWithNewestBackup(current, server.view()).map(({ id }) => id)
       return { storedOn: { at, servers: [...new Set([...knownIds, ...ids])] } }
     })
