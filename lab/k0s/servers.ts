@@ -45,7 +45,7 @@ async function serve(state: K0sControllerState, name: string, port: number, hand
   })
   await new Promise<void>((resolve, reject) => {
     server.once('error', (error) => reject(new Fatal(`listen tcp :${port}: bind: ${goErrorText(error)}`)))
-    server.listen(port, '0.0.0.0', resolve)
+    server.listen(port, name === 'server' ? state.config.bindAddress : '0.0.0.0', resolve)
   })
   log('info', `Listening on :${port}, start serving`)
 }

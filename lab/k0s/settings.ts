@@ -43,6 +43,7 @@ const Config = z.object({
           port: z.number().default(6443),
           k0sApiPort: z.number().default(9443),
           sans: z.array(z.string()).default([]),
+          extraArgs: z.record(z.string(), z.string()).default({}),
         })
         .prefault({}),
       storage: z
@@ -72,6 +73,7 @@ const Config = z.object({
 
 export interface NodeConfig {
   readonly address: string
+  readonly bindAddress: string
   readonly port: number
   readonly joinPort: number
   readonly sans: readonly string[]
@@ -93,6 +95,7 @@ export function configIn(path: string): NodeConfig {
   const address = api.address ?? ownAddress()
   return {
     address,
+    bindAddress: api.extraArgs['bind-address'] ?? '0.0.0.0',
     port: api.port,
     joinPort: api.k0sApiPort,
     sans: api.sans,

@@ -217,8 +217,8 @@ export const volumeMutants: readonly VolumeMutant[] = [
     rule: 34,
     faults: ['rewind'],
     file: `${CORE}/placement.ts`,
-    from: "claim.isDeleted) return { kind: 'reserve' }",
-    to: "claim.isDeleted) return { kind: 'none' }",
+    from: "volume === null)) return { kind: 'reserve' }",
+    to: "volume === null)) return { kind: 'none' }",
   },
   {
     name: 'volumes: a machine leaves although its app has written since the last backup',

@@ -106,7 +106,7 @@ export class SimulatedServer {
       if (state === seen) continue
       const pass = await reconcilePlacements(this.server).catch(() => null)
       for (const { message } of pass?.problems ?? []) this.#world.log(`${this.#host.name}: ${message}`)
-      seen = pass?.isBusy === false ? state : null
+      seen = pass?.hadWork === false && !pass.hasJobs ? state : null
       if (seen === null) await this.#clock.sleep(2_000)
     }
   }
@@ -252,6 +252,7 @@ export class SimulatedServer {
         host.incoming.set(order, null)
         return null
       },
+      discardUnclaimed: () => Promise.reject(new Error('the simulated operator discards nothing')),
       directories: async ({ paths, claimed }) => ({
         setAside: [],
         unclaimed: paths.flatMap((path) =>

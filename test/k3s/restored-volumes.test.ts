@@ -60,6 +60,8 @@ describeNeeds(['node'], 'after a datastore restore during which an agent is off,
     await expect.poll(async () => (await statusOf(server)).restore, SOON).toBeUndefined()
     await expect.poll(() => listedOn(server, 'default/till'), SOON).toMatchObject({ machine: server.name })
     expect(await sh(server, `cat ${pathOf('till')}/books`)).toBe('tuesday')
+    const events = server.log().match(/volume\.rebound|its isolated start has ended/g)
+    expect(events).toEqual(['volume.rebound', 'its isolated start has ended'])
     expect((await listed()).silent).toEqual([{ name: agent.name, why: 'it is unreachable' }])
   })
 

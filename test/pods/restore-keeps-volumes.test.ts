@@ -6,20 +6,22 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { EXAMPLE_APP, supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
-import { type Cluster, createCluster, startAll, statusOf } from '../e2e/cluster.ts'
+import { type Cluster, createCluster, logged, startAll, statusOf } from '../e2e/cluster.ts'
+import { localVolume } from '../host/observe/health/kubernetes.ts'
 import { serversOf } from '../k3s/clusters.ts'
-import { K3S_LAB, TIMEOUT_MS } from '../k3s/machines.ts'
+import { callApi, K3S_LAB, TIMEOUT_MS } from '../k3s/machines.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { listedOn, succeeds } from '../k3s/volume-checks.ts'
 
 const SOON = { timeout: TIMEOUT_MS, interval: 1_000 }
+const VOLUMES = '/api/v1/persistentvolumes'
 const ACKNOWLEDGED = '/var/lib/acknowledged'
 
 /** Each row is unique. Once it is on the volume, the app also writes it to a file of its machine. */
-const ledgerApp = (name: string): string => `apiVersion: v1
+const ledgerApp = (name: string, claimFields = ''): string => `apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: ${name}, namespace: default}
-spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 100Mi}}}
+spec: {${claimFields}accessModes: [ReadWriteOnce], resources: {requests: {storage: 100Mi}}}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -55,8 +57,8 @@ describeNeeds(['containerd', 'images'], 'after a datastore restore,', () => {
   const linesOf = async (host: LabHost, file: string) =>
     (await host.exec(['cat', file])).stdout.split('\n').filter((line) => line !== '')
   const acknowledgedOn = (host: LabHost, app: string) => linesOf(host, `${ACKNOWLEDGED}/${app}`)
-  const apply = (app: string) =>
-    muster(`app apply ${cluster.lab.share(`${app}.yaml`, ledgerApp(app))} --yes --wait`)
+  const apply = (app: string, claimFields?: string) =>
+    muster(`app apply ${cluster.lab.share(`${app}.yaml`, ledgerApp(app, claimFields))} --yes --wait`)
   const otherThan = (host: LabHost) => (host === server ? agent : server)
 
   async function machineOf(app: string): Promise<LabHost> {
@@ -72,6 +74,7 @@ describeNeeds(['containerd', 'images'], 'after a datastore restore,', () => {
     await muster(`snapshot restore ${snapshot} --yes`)
     await expect.poll(async () => (await statusOf(server)).restore, SOON).toBeUndefined()
     await serversOf(cluster, [server, agent])
+    expect(logged(server, 'datastore.not-corrected')).toEqual([])
   }
 
   /** Waits until the app writes on `host`, and checks that its volume has every row that was ever acknowledged. */
@@ -103,13 +106,20 @@ describeNeeds(['containerd', 'images'], 'after a datastore restore,', () => {
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('an app keeps every row if the restore directly follows the move of its volume', async () => {
-    const target = otherThan(await machineOf('ledger'))
+  it('an app keeps every row if the restore directly follows a move that cannot set the old directory aside', async () => {
+    const source = await machineOf('ledger')
+    const target = otherThan(source)
+    const { path } = await listedOn(server, 'default/ledger')
+    await succeeds(source.exec(['mount', '--bind', path, path]))
     await muster('snapshot save first')
     await muster(`volume move ledger --to ${target.name} --yes`)
     await writesOn(target, 'ledger')
     await restore('first')
     await hasEveryRow(target, 'ledger')
+    await succeeds(source.exec(['umount', path]))
+
+    const events = server.log().match(/volume\.rebound|its isolated start has ended/g)
+    expect(events).toEqual(['volume.rebound', 'its isolated start has ended'])
   })
 
   it('an app keeps every row if its old directory was set aside and cleaned up before the restore', async () => {
@@ -139,14 +149,30 @@ describeNeeds(['containerd', 'images'], 'after a datastore restore,', () => {
     expect(JSON.parse(await muster('volume list --json')).unclaimed).toEqual([])
   })
 
-  it('an app that was removed and installed again since the snapshot keeps the rows of its new volume', async () => {
+  it('apps that were installed again since the snapshot keep the rows of their new volumes, hand-written ones included', async () => {
+    async function installOn(app: string, volume: string, directory: string): Promise<void> {
+      const path = `${DISK_PATH}/${app}-${directory}`
+      const { spec } = localVolume(app, server.name, 'default')
+      const body = { metadata: { name: volume }, spec: { ...spec, local: { path } } }
+      await succeeds(server.exec(['mkdir', path]))
+      await succeeds(server.exec(['rm', '-f', `${ACKNOWLEDGED}/${app}`]))
+      await expect.poll(() => callApi(server, 'POST', VOLUMES, { body }), SOON).toMatchObject({ status: 201 })
+      await apply(app, "storageClassName: '', ")
+    }
+
+    await installOn('repathed', 'same-name', 'old')
+    await installOn('replaced', 'old-name', 'old')
     await muster('snapshot save third')
-    await muster('app remove newer --yes')
+    for (const app of ['newer', 'repathed', 'replaced']) await muster(`app remove ${app} --yes`)
+    for (const name of ['same-name', 'old-name']) await callApi(server, 'DELETE', `${VOLUMES}/${name}`)
+    await installOn('repathed', 'same-name', 'new')
+    await installOn('replaced', 'new-name', 'new')
     for (const host of [server, agent]) await succeeds(host.exec(['rm', '-f', `${ACKNOWLEDGED}/newer`]))
     await apply('newer')
     const host = await machineOf('newer')
     await writesOn(host, 'newer')
     await restore('third')
     await hasEveryRow(host, 'newer')
+    for (const app of ['repathed', 'replaced']) await hasEveryRow(server, app)
   })
 })

@@ -59,6 +59,7 @@ export function volumesFeature(
     previewVolumes: (index, signal) => volumes.withServer((server) => previewVolumes(server, index, signal)),
     ...departingVolumes(context, volumes),
     beforePodsRestart: () => volumes.placements.withdrawOutdatedCopies(),
+    restoreCorrection: volumes.placements.restoreCorrection,
     holdClaimsOf: (deleted) => finalBackups.holdClaimsOf(deleted),
     problems: () => [
       ...volumes.problems(),

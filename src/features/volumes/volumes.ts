@@ -109,6 +109,7 @@ export class Volumes {
       datastoreEpoch: () => options.driver.plan()?.datastore.epoch ?? 0,
       view: () => this.#view(),
       isBackupServer: () => this.#isBackupServer(),
+      withApi: (use) => withLocalApi(options, use),
       withServer: (use) => this.withServer(use),
     })
 

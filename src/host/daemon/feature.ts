@@ -22,6 +22,7 @@ import type { WriteLog } from '../base/log/log.ts'
 import type { DataOwner } from '../departure/data-saver.ts'
 import type { LocalControlPlane } from '../distribution/control-plane.ts'
 import type { ReadReplicatedVolumes } from '../distribution/kubernetes/replicated-volumes.ts'
+import type { RestoreCorrection } from '../distribution/kubernetes/restore/isolated-start.ts'
 import type { Distribution } from '../distribution/reconciler/reconciler.ts'
 import type { Content } from '../downloads/content.ts'
 import type { OriginOptions } from '../downloads/origin.ts'
@@ -104,6 +105,8 @@ interface FeatureHooks {
   beforeRollout?(kind: RolloutKind): Promise<void>
   /** Called on every machine before its pods restart on a restored datastore. An error delays the restart. */
   beforePodsRestart?(): Promise<void>
+  /** Runs on the server that has restored or rebuilt the datastore, before any kubelet or controller can use it. */
+  readonly restoreCorrection?: RestoreCorrection
   /** Throws a SlotError to reject an OS image before it is installed for an upgrade. */
   checkImage?(system: string): void
   /** Lists the k3s binaries in the offline installation bundles on this machine, newest first. */

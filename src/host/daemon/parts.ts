@@ -190,6 +190,7 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
       beforePodsRestart: async () => {
         for (const feature of context.features) await feature.beforePodsRestart?.()
       },
+      restoreCorrections: () => context.features.flatMap((feature) => feature.restoreCorrection ?? []),
       backUp: () => prepareRolloutStep(context.features, 'settings'),
     },
     onObservedState: (observed) => {

@@ -19,6 +19,7 @@ const FACTS = {
   cluster: 'ours',
   claim: null,
   volume: null,
+  otherStorage: null,
   objects: new Map(),
   version: null,
 }
@@ -68,6 +69,13 @@ it('a repair does not take a machine that has left the cluster for one that lack
   const { server, kubernetes } = idleServer()
   kubernetes.objects.delete('persistentvolumes/pvc-till')
   expect((await repairPlacement(server, { ...ON_D, machine: 'x' }, FACTS)).placement.isDeleted).toBe(false)
+})
+
+it('a repair does not bring back a deleted claim’s volume whose directory still exists', async () => {
+  const { server, kubernetes } = idleServer()
+  kubernetes.objects.delete('persistentvolumes/pvc-till')
+  const { placement } = await repairPlacement(server, { ...ON_D, isDeleted: true }, FACTS)
+  expect([placement.isDeleted, kubernetes.objects.has('persistentvolumes/pvc-till')]).toEqual([true, false])
 })
 
 it('a placement is not published if no server is known', async () => {

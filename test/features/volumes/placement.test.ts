@@ -49,6 +49,8 @@ const ON_A = successor(null, volumeOn('a'))
 const MOVED_TO_B = successor(ON_A, volumeOn('a'), 'b')
 const RECREATED_ON_C = successor(ON_A, volumeOn('c', 'pvc-2'))
 const deleted = (placement: Placement): Placement => ({ ...placement, isDeleted: true })
+const NFS = { metadata: { name: 'nfs', labels: {}, annotations: {} }, spec: { nfs: {} } }
+const ON_NFS: Placement = { ...deleted(ON_A), replacement: NFS }
 const RESERVED = { claim: CLAIM, isReserved: true }
 
 /** Kubernetes has `volume` and its claim, and agrees with the disks about `placement`. */
@@ -61,6 +63,7 @@ const facts = (
   placement,
   onDisk: placement,
   volume,
+  otherStorage: null,
   claim: volume && { volumeName: volume.name, isDeleted: false },
   objects: new Map(volume === null ? [] : [[volume.name, { claim: CLAIM, isReserved: false }]]),
   ...more,
@@ -266,13 +269,30 @@ describe('a repair', () => {
     ['a volume that was moved and then deleted', deleted(MOVED_TO_B), facts(volumeOn('a'), null)],
     ['the old volume of a recreated claim', RECREATED_ON_C, facts(volumeOn('a'), null)],
     ['a volume that an interrupted repair has deleted', RECREATED_ON_C, facts(null, null, boundTo('pvc-1'))],
+    ['a hand-written volume that a provisioned one has replaced', RECREATED_ON_C, facts(handWritten, null)],
+    [
+      'a volume that a hand-written one has replaced',
+      successor(ON_A, volumeOn('c', 'pvc-2', {})),
+      facts(volumeOn('a'), null),
+    ],
+    [
+      'storage that a local volume has replaced',
+      RECREATED_ON_C,
+      facts(null, null, { ...boundTo('pvc-1'), otherStorage: NFS }),
+    ],
+    ['the volume of a claim that is not bound yet', MOVED_TO_B, facts(null, null, boundTo(''))],
+    [
+      'the volume that an unbound claim is about to get',
+      RECREATED_ON_C,
+      facts(volumeOn('a'), null, boundTo('')),
+    ],
+    ['a volume that a rollback has reserved', RECREATED_ON_C, facts(volumeOn('a'), null, { claim: null })],
   ])('rebinds %s', (_, placement, given) => {
     expect(chooseRepair(placement, given)).toEqual({ kind: 'rebind', volume: 'pvc-1' })
   })
 
   it.each<[string, ClaimFacts]>([
     ['does not exist', facts(null, null)],
-    ['is not bound', facts(null, null, boundTo(''))],
     ['is being deleted with its old volume', facts(volumeOn('a'), null, boundTo('pvc-1', true))],
   ])('reserves the newest volume for a claim that %s', (_, given) => {
     expect(chooseRepair(RECREATED_ON_C, given)).toEqual({ kind: 'reserve' })
@@ -286,21 +306,17 @@ describe('a repair', () => {
       ON_A,
       facts(null, null, { ...boundTo('pvc-1'), ...usedBy('shop/other') }),
     ],
-    ['the restored volume is hand-written', RECREATED_ON_C, facts(handWritten, null)],
+    ['the claim that got other storage does not exist', ON_NFS, facts(null, null)],
+    ['the claim that got other storage is not bound', ON_NFS, facts(null, null, boundTo(''))],
     [
-      'the newer volume is hand-written',
-      successor(ON_A, volumeOn('c', 'pvc-2', {})),
-      facts(volumeOn('a'), null),
+      'the restored volume is the other storage',
+      ON_NFS,
+      facts(null, null, { ...boundTo('nfs'), otherStorage: NFS }),
     ],
     [
-      'the claim waits for another hand-written volume',
-      successor(null, volumeOn('c', 'pvc-2', {})),
-      facts(null, null, boundTo('pvc-1')),
-    ],
-    [
-      'the restored volume is not local',
-      RECREATED_ON_C,
-      facts(null, null, { ...boundTo('pvc-1'), ...usedBy(CLAIM) }),
+      'the claim that got other storage is another cluster’s',
+      ON_NFS,
+      facts(withRecord(volumeOn('a'), { cluster: 'lost' }), null),
     ],
     [
       'the restored volume is another cluster’s',
@@ -367,10 +383,29 @@ it('a volume whose claim has disappeared during a backup is still placed', () =>
 })
 
 it('a claim that is bound to other storage gets its directory back only while its placement is not deleted', () => {
-  const bound = facts(volumeOn('a'), ON_A, { volume: null })
-  expect(nextPlacementAction(bound)).toMatchObject({ kind: 'record', placement: { isDeleted: true } })
+  const bound = facts(volumeOn('a'), ON_A, { volume: null, otherStorage: NFS })
+  expect(nextPlacementAction(bound)).toMatchObject({
+    kind: 'record',
+    placement: { isDeleted: true, replacement: NFS },
+  })
+  expect(nextPlacementAction({ ...bound, placement: ON_NFS, onDisk: ON_NFS })?.kind).toBe('drop')
   expect([chooseRepair(ON_A, bound).kind, chooseRepair(deleted(ON_A), bound).kind]).toEqual([
     'rebind',
     'none',
   ])
+})
+
+it('a reserved volume does not take the place of a hand-written volume that its claim was given', () => {
+  const given = facts(volumeOn('c', 'pvc-2', {}), ON_A, { objects: new Map([['pvc-1', RESERVED]]) })
+  expect(nextPlacementAction(given)).toMatchObject({ kind: 'record', placement: { machine: 'c' } })
+})
+
+it('an interrupted repair that gives a claim its other storage back is finished', () => {
+  const given = facts(null, ON_NFS, {
+    claim: { volumeName: 'pvc-1', isDeleted: false },
+    otherStorage: NFS,
+    isRepairing: true,
+  })
+  expect(chooseRepair(ON_NFS, given)).toEqual({ kind: 'replace', volume: 'pvc-1', replacement: NFS })
+  expect(chooseRepair(deleted(ON_A), given)).toEqual({ kind: 'none' })
 })

@@ -4,7 +4,11 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import type { StoredObject } from '../../../sim/volumes/kubernetes.ts'
 import { VolumeOperation } from '../../../src/features/volumes/backup-server/execute-request.ts'
-import { bindVolume, deleteVolumeObject } from '../../../src/features/volumes/kubernetes/binding.ts'
+import {
+  bindVolume,
+  deleteVolumeObject,
+  replaceVolume,
+} from '../../../src/features/volumes/kubernetes/binding.ts'
 import {
   changeIfCurrent,
   changeRecord,
@@ -89,6 +93,27 @@ it.for([
   await expect(operation.run('undo')).rejects.toThrow('was changed or taken over')
   expect(record()?.order).toEqual(orderOf(changes))
 })
+
+it.for([
+  ['is missing', null, 'POST'],
+  ['has another spec', volumeOn('d'), 'POST'],
+  ['is terminating', volumeOn('c', {}, { deletionTimestamp: '2026-01-01T00:00:00Z' }), 'POST'],
+  ['already has the new spec', volumeOn('c', { claimRef: { name: 'till', resourceVersion: '7' } }), 'PATCH'],
+] as const)(
+  'a PersistentVolume that %s gets the new spec, and loses its pods only if it changes',
+  async ([, current, lastWrite]) => {
+    const { api, writes, stored } = clusterWith(current)
+    const objectsAtPodStops: unknown[] = []
+    await replaceVolume(
+      api,
+      volumeOn('c'),
+      async () => undefined,
+      async () => void objectsAtPodStops.push(stored()),
+    )
+    expect([writes.at(-1), objectsAtPodStops]).toEqual([lastWrite, lastWrite === 'POST' ? [undefined] : []])
+    expect(stored()?.spec?.nodeAffinity).toEqual(volumeOn('c').spec?.nodeAffinity)
+  },
+)
 
 describe('a volume’s record', () => {
   it.for([

@@ -14,10 +14,11 @@ import { RESERVED_ANNOTATION } from '../../../src/features/volumes/core/reservat
 import { bindVolume } from '../../../src/features/volumes/kubernetes/binding.ts'
 import { readInventory } from '../../../src/features/volumes/kubernetes/inventory.ts'
 import { readPlacement } from '../../../src/features/volumes/kubernetes/placements.ts'
-import { changeRecord } from '../../../src/features/volumes/kubernetes/records.ts'
+import { changeRecord, recordName } from '../../../src/features/volumes/kubernetes/records.ts'
 import { commitPlacement, reconcilePlacements } from '../../../src/features/volumes/placement/reconcile.ts'
 import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
 import { defined } from '../../defined.ts'
+import { orderOf } from './idle-server.ts'
 import { clusterWithApp } from './simulated-cluster.ts'
 
 const { signal } = new AbortController()
@@ -234,6 +235,76 @@ it.each([
   }
 })
 
+it('a claim that has moved to an NFS volume of another name does not return to its old directory', async () => {
+  const { world, snapshot, rewind } = await startCluster()
+  const { kubernetes } = world
+  const key = `persistentvolumes/${world.volume}`
+  const claimRef = kubernetes.objects.get(key)?.spec?.claimRef
+  const before = snapshot()
+  rewind(before)
+  kubernetes.put('persistentvolumes', {
+    metadata: { name: 'nfs' },
+    spec: { claimRef, nfs: { path: '/till' } },
+  })
+  kubernetes.objects.delete(key)
+  kubernetes.handle('PATCH', '/api/v1/persistentvolumeclaims/till', { spec: { volumeName: 'nfs' } })
+  await world.run(MINUTE)
+
+  for (const epoch of [2, 3]) {
+    rewind(before)
+    for (const host of world.hosts) host.epoch = epoch
+    await world.run(MINUTE)
+    expect(kubernetes.objects.get(key)?.spec).toEqual({
+      claimRef: expect.objectContaining({ name: 'till' }),
+      nfs: { path: '/till' },
+    })
+  }
+})
+
+it('a volume that a rollback was filling during the snapshot is neither empty nor filled again', async () => {
+  const { world, server, during, snapshot, rewind } = await startCluster()
+  const spec = { accessModes: ['ReadWriteOnce'], resources: { requests: { storage: '1Gi' } } }
+  const { kubernetes } = world
+  const key = `persistentvolumes/${world.volume}`
+  const object = defined(kubernetes.objects.get(key))
+  rewind(new Map([...snapshot()].filter(([name]) => !/claims|placement/.test(name))))
+  const reserved = kubernetes.put('persistentvolumes', {
+    metadata: { ...object.metadata, annotations: { [RESERVED_ANNOTATION]: sha256Hex(JSON.stringify(spec)) } },
+    spec: { ...object.spec, claimRef: { namespace: 'shop', name: 'till' } },
+  })
+  const record = {
+    ...world.record,
+    isEstablished: false,
+    order: orderOf({ object: reserved, cluster: defined(world.record).cluster }),
+  }
+  kubernetes.handle('PATCH', `/api/v1/configmaps/${recordName(world.volume)}`, {
+    data: { record: JSON.stringify(record) },
+  })
+  await world.run(MINUTE)
+
+  expect(world.record).toMatchObject({
+    order: null,
+    outcome: { message: expect.stringContaining('ended by a datastore restore') },
+  })
+  expect(kubernetes.objects.get(key)?.metadata.annotations).not.toHaveProperty([RESERVED_ANNOTATION])
+  expect(await during(reserveVolume(server, { claim: CLAIM, spec, machine: null }, signal))).toBe('has-data')
+})
+
+it('a claim that was unbound in the snapshot is bound to its volume, so that no provisioner creates another', async () => {
+  const { world, rewind } = await startCluster()
+  const { kubernetes, volume } = world
+  rewind(new Map())
+  kubernetes.put('persistentvolumeclaims', {
+    metadata: { name: 'till', namespace: 'shop', uid: 'restored' },
+    spec: {},
+  })
+  await world.run(10_000)
+  expect(world.claim?.spec?.volumeName).toBe(volume)
+  expect(kubernetes.objects.get(`persistentvolumes/${volume}`)?.spec?.claimRef).toMatchObject({
+    uid: 'restored',
+  })
+})
+
 it('no volume is reserved if its directory was deleted just before the restore', async () => {
   const { world, rewind } = await startCluster()
   rewind(new Map())
@@ -340,7 +411,7 @@ describe('a single server', () => {
       for (const [key, object] of kubernetes.objects)
         if (key.includes('placement')) kubernetes.put('configmaps', object)
     })
-    expect(await reconcilePlacements(server)).toEqual({ isBusy: true, problems: [] })
+    expect(await reconcilePlacements(server)).toMatchObject({ hadWork: true, problems: [] })
     expect(world.boundTo?.name).toBe('d')
   })
 

@@ -111,5 +111,7 @@ it('a retained volume without a claim is not taken for storage that is not local
   const facts = { placement: null, onDisk: null, isRepairing: false, epoch: 1, cluster: 'ours' }
   const placement = placedOn('d', { claim: CLAIM, machine: 'd', path: TILL_PATH, object: TILL }, facts)
   const objects = new Map([['pvc-till', { claim: CLAIM, isReserved: false }]])
-  expect(nextPlacementAction({ ...facts, placement, claim: null, volume: null, objects })).toBeNull()
+  expect(
+    nextPlacementAction({ ...facts, placement, claim: null, volume: null, otherStorage: null, objects }),
+  ).toBeNull()
 })

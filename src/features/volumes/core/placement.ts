@@ -26,6 +26,8 @@ const templateSchema = z.object({
   spec: z.record(z.string(), z.unknown()).transform(({ claimRef: _, ...spec }) => spec),
 })
 
+export type Template = Readonly<z.infer<typeof templateSchema>>
+
 export const placementSchema = directorySchema.extend({
   cluster: z.string(),
   claim: claimSchema,
@@ -36,6 +38,8 @@ export const placementSchema = directorySchema.extend({
   object: templateSchema,
   /** True if the claim was deleted. Its directory may still exist. */
   isDeleted: z.boolean(),
+  /** The PersistentVolume of the storage that the claim has used since, if that is not a local directory. */
+  replacement: templateSchema.optional(),
   /** The directories that the claim used before, whose data is outdated. */
   former: z.array(directorySchema).max(FORMER_MAX),
 })
@@ -59,6 +63,8 @@ export interface ClaimFacts extends PlacementFacts {
   /** The PersistentVolumeClaim. Its `volumeName` is empty until it is bound. */
   readonly claim: { readonly volumeName: string; readonly isDeleted: boolean } | null
   readonly volume: LocalVolume | null
+  /** The claim's PersistentVolume if it is not a local directory, such as an NFS share. */
+  readonly otherStorage: object | null
   /** The claim of each PersistentVolume, by name. A *reserved* volume waits for a claim of that name. */
   readonly objects: ReadonlyMap<string, { readonly claim: string | null; readonly isReserved: boolean }>
 }
@@ -74,6 +80,8 @@ export type PlacementAction =
 export type Repair =
   /** Points the claim's PersistentVolume, which is called `volume`, to the placement's directory. */
   | { readonly kind: 'rebind'; readonly volume: string }
+  /** Points the claim's PersistentVolume to the storage that has replaced the directory. */
+  | { readonly kind: 'replace'; readonly volume: string; readonly replacement: Template }
   /** Creates a PersistentVolume that waits for the claim. */
   | { readonly kind: 'reserve' }
   /** Leaves Kubernetes as it is, because the directory is gone or belongs to a volume that the claim cannot use. */
@@ -106,18 +114,14 @@ const isProvisioned = (object: object): boolean =>
 /** The kubelet creates the missing directory of a hostPath volume, but refuses to mount a missing `local` volume. */
 export const isCreatedOnMount = (object: object): boolean => 'hostPath' in templateSchema.parse(object).spec
 
-const isReservedByRollback = (object: object): boolean =>
+export const isReservedByRollback = (object: object): boolean =>
   RESERVED_ANNOTATION in templateSchema.parse(object).metadata.annotations
 
 const isForeign = ({ record }: LocalVolume, cluster: string): boolean =>
   record !== null && record.cluster !== cluster
 
-/** Whether the claim is bound to storage that is not local, such as NFS, under the name of the placement's volume. */
-const hasOtherStorage = (
-  { object: { metadata } }: Placement,
-  { claim, volume, objects }: ClaimFacts,
-): boolean =>
-  volume === null && claim?.volumeName === metadata.name && objects.get(metadata.name)?.isReserved === false
+const hasSameSpec = (a: Template, b: Template | undefined): boolean =>
+  JSON.stringify(a.spec) === JSON.stringify(b?.spec)
 
 /** Returns the successor of a placement. */
 export const renewed = (placement: Placement, epoch: number): Placement => ({
@@ -189,20 +193,23 @@ export function nextPlacementAction(facts: ClaimFacts): PlacementAction | null {
   if (facts.isRepairing || isRewound(facts) || hasOldJob) return { kind: 'repair', placement: newest }
 
   const isReserved = object?.claim === newest.claim && object.isReserved
-  // The provisioner can be faster than the reservation, or the claim can ask for more space than is reserved.
-  if (
-    isReserved &&
-    chooseRepair(newest, facts).kind === 'rebind' &&
-    volume?.name !== newest.object.metadata.name
-  ) {
+  // Kubernetes provisions an empty volume for a claim that asks for more space than is reserved.
+  const hasEmptyVolume =
+    volume !== null && volume.name !== newest.object.metadata.name && mayReplace(volume.object, newest.object)
+  if (isReserved && hasEmptyVolume && chooseRepair(newest, facts).kind === 'rebind') {
     return { kind: 'repair', placement: newest }
   }
 
   const change = isReserved && claim?.isDeleted ? null : observeVolume(facts)
   if (change !== null) return change
 
+  const replacement = facts.otherStorage && templateSchema.parse(facts.otherStorage)
+  if (replacement !== null && !hasSameSpec(replacement, newest.replacement)) {
+    return { kind: 'record', placement: renewed({ ...newest, isDeleted: true, replacement }, epoch) }
+  }
+
   const isInUse = object?.claim === newest.claim || claim?.volumeName === newest.object.metadata.name
-  if ((!isInUse || hasOtherStorage(newest, facts)) && !newest.isDeleted && volume === null) {
+  if (!isInUse && !newest.isDeleted && volume === null) {
     return { kind: 'record', placement: renewed({ ...newest, isDeleted: true }, epoch) }
   }
   if (isOfEarlierEpoch(facts)) return { kind: 'record', placement: renewed(newest, epoch) }
@@ -223,29 +230,35 @@ function observeVolume(facts: ClaimFacts): PlacementAction | null {
   if (volume.record?.order && volume.record.order.kind !== 'save' && !needsFirstPlacement) return null
 
   const placement = placedOn(volume.machine, volume, facts)
-  const isUnchanged = isPlaced && JSON.stringify(newest.object.spec) === JSON.stringify(placement.object.spec)
+  const isUnchanged = isPlaced && hasSameSpec(newest.object, placement.object)
   return isUnchanged ? null : { kind: 'record', placement }
 }
 
-/** Decides how a claim gets back the directory of its placement. */
+/** Decides how a claim gets back its newest data. */
 export function chooseRepair(placement: Placement, facts: ClaimFacts): Repair {
-  const { claim, volume, objects, cluster } = facts
+  const { claim, volume, otherStorage, objects, cluster } = facts
   const { name } = placement.object.metadata
+  const isForeignVolume = volume !== null && isForeign(volume, cluster)
+
+  // An interrupted repair may have begun to delete the PersistentVolume that it had just created.
+  const isReplacing = facts.isRepairing && placement.replacement !== undefined
+  if (placement.isDeleted && otherStorage !== null && !isReplacing) return { kind: 'none' }
+  if (placement.replacement !== undefined) {
+    return claim?.volumeName && !isForeignVolume
+      ? { kind: 'replace', volume: claim.volumeName, replacement: placement.replacement }
+      : { kind: 'none' }
+  }
+
   const owner = objects.get(name)?.claim ?? placement.claim
   if (owner !== placement.claim) return { kind: 'none' }
-  if (placement.isDeleted && hasOtherStorage(placement, facts)) return { kind: 'none' }
   if (claim?.volumeName === name) return { kind: 'rebind', volume: name }
   if (placement.isDeleted) return { kind: 'none' }
 
   // A terminating claim would take the directory with it.
-  if (claim === null || claim.volumeName === '' || claim.isDeleted) return { kind: 'reserve' }
-
-  // The claim has another volume than its newest one. That volume is missing if an earlier repair was interrupted.
-  const isReplaceable =
-    volume === null
-      ? !objects.has(claim.volumeName) && isProvisioned(placement.object)
-      : mayReplace(volume.object, placement.object) && !isForeign(volume, cluster)
-  return isReplaceable ? { kind: 'rebind', volume: claim.volumeName } : { kind: 'none' }
+  if (claim?.isDeleted || (claim === null && volume === null)) return { kind: 'reserve' }
+  if (isForeignVolume) return { kind: 'none' }
+  // A claim's volume name is immutable, so the PersistentVolume of that name takes over the newest directory.
+  return { kind: 'rebind', volume: claim?.volumeName || (volume?.name ?? name) }
 }
 
 export interface ObsoletePath {

@@ -4,6 +4,7 @@
  * because a PersistentVolume's node affinity is immutable.
  */
 
+import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import type { Clock } from '../../../host/base/clock.ts'
 import { hasStatus } from '../../../host/distribution/kubernetes/api-error.ts'
@@ -88,12 +89,7 @@ export async function bindVolume(
       !existing.metadata.deletionTimestamp &&
       existing.spec.persistentVolumeReclaimPolicy === spec.persistentVolumeReclaimPolicy
     const directory = persistentVolumeSchema.parse(current)
-    if (isIntact && directory.machine === to && directory.path === path) {
-      // Bump the PersistentVolume's resourceVersion, although its spec needs no change. A delayed write from a server
-      // that ran this job earlier then fails with a conflict.
-      const annotations = { 'muster.dev/fence': existing.metadata.resourceVersion }
-      return void (await patchObject(api, volumeApiPath(object), existing, { metadata: { annotations } }))
-    }
+    if (isIntact && directory.machine === to && directory.path === path) return await fence(api, existing)
     await deleteVolumeObject(api, object, confirmLease)
   }
 
@@ -109,6 +105,41 @@ export async function bindVolume(
       },
     },
   })
+}
+
+/**
+ * Gives a PersistentVolume of any kind another spec. It is idempotent, even after a partial deletion.
+ * @param stopPods runs while the PersistentVolume does not exist, so that no new pod can mount the old storage
+ */
+export async function replaceVolume(
+  api: ApiRequester,
+  object: object,
+  confirmLease: ConfirmLease,
+  stopPods: () => Promise<void>,
+): Promise<void> {
+  const existing = await readObject(api, volumeApiPath(object), objectSchema)
+  const withoutClaim = ({ spec }: z.infer<typeof objectSchema>): object => ({ ...spec, claimRef: null })
+  if (
+    existing !== null &&
+    !existing.metadata.deletionTimestamp &&
+    isDeepStrictEqual(withoutClaim(existing), withoutClaim(objectSchema.parse(object)))
+  ) {
+    return await fence(api, existing)
+  }
+
+  await deleteVolumeObject(api, object, confirmLease)
+  await stopPods()
+  await confirmLease()
+  await api.request('POST', VOLUMES_PATH, object)
+}
+
+/**
+ * Bumps a PersistentVolume's resourceVersion, although its spec needs no change. A delayed write from a server that ran
+ * the same job earlier then fails with a conflict.
+ */
+async function fence(api: ApiRequester, existing: z.infer<typeof objectSchema>): Promise<void> {
+  const annotations = { 'muster.dev/fence': existing.metadata.resourceVersion }
+  await patchObject(api, volumeApiPath(existing), existing, { metadata: { annotations } })
 }
 
 const claimSchema = z.object({ metadata: metadataSchema, status: z.object({ phase: z.string() }) })

@@ -43,6 +43,16 @@ export async function setHeld(api: ApiRequester, claim: StoredClaim, isHeld: boo
   })
 }
 
+/** Binds an unbound claim to a PersistentVolume, so that no provisioner creates another one for it. */
+export async function setVolumeName(
+  api: ApiRequester,
+  claim: StoredClaim,
+  volumeName: string,
+): Promise<void> {
+  const path = namespacedObjectPath('/api/v1', 'persistentvolumeclaims', claim.metadata)
+  await patchObject(api, path, claim, { spec: { volumeName } })
+}
+
 /** Reads the objects through which a deletion can reach a claim, keyed by {@link parentKey}. */
 export async function readAncestors(api: ApiRequester): Promise<Map<string, Ancestor>> {
   const ancestors = new Map<string, Ancestor>()

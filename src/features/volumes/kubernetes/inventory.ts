@@ -99,6 +99,12 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
   return { volumes: volumes.sort((a, b) => compareText(a.claim, b.claim)), skippedVolumes, deleted }
 }
 
+/** Whether a PersistentVolume is a directory on one machine that muster can back up. */
+export function isLocalDirectory(object: object): boolean {
+  const { machine, path } = persistentVolumeSchema.parse(object)
+  return machine !== null && path !== null && unsupportedReason(detailsSchema.parse(object)) === null
+}
+
 function unsupportedReason({ metadata, spec }: z.infer<typeof detailsSchema>): string | null {
   if (spec.csi !== undefined) return `it belongs to the driver ${spec.csi.driver}`
   if (spec.volumeMode === 'Block') return 'it is a block device'

@@ -82,7 +82,7 @@ export class QuarantinedCopies {
       problems.push({
         code: 'volume.old-mount',
         message: `muster cannot set aside a moved volume's old data, because it is a mount point: ${[...this.#mountPoints].join(', ')}`,
-        hint: 'unmount that disk and remove it from /etc/fstab; otherwise the app could use the outdated data after a datastore restore',
+        hint: 'unmount that disk and remove it from /etc/fstab, so that no app can use the outdated data',
       })
     }
     return problems

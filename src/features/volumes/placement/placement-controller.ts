@@ -7,9 +7,9 @@ import type { Clock } from '../../../host/base/clock.ts'
 import { ControllerLoop } from '../../../host/base/controller-loop.ts'
 import type { WriteLog } from '../../../host/base/log/log.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
-import { type LocalControlPlane, withLocalApi } from '../../../host/distribution/control-plane.ts'
 import type { KubernetesApi } from '../../../host/distribution/kubernetes/api.ts'
 import { listWithVersion } from '../../../host/distribution/kubernetes/objects.ts'
+import type { RestoreCorrection } from '../../../host/distribution/kubernetes/restore/isolated-start.ts'
 import type { PeerCallHandler } from '../../../host/net/rpc/call.ts'
 import type { PeerClient } from '../../../host/net/rpc/peers.ts'
 import type { BackupServer } from '../backup-server/backup-server.ts'
@@ -31,7 +31,7 @@ const EPOCH_POLL_INTERVAL_MS = 2_000
 const WATCH_TIMEOUT_MS = 5 * 60_000
 const NO_FIELDS = z.object({})
 
-export interface PlacementControllerOptions extends Pick<LocalControlPlane, 'kubeconfig'> {
+export interface PlacementControllerOptions {
   readonly stateDirectory: string
   readonly machine: Pick<VolumeMachine, 'withdraw' | 'swappedAt'>
   readonly send: PeerClient['send']
@@ -40,12 +40,22 @@ export interface PlacementControllerOptions extends Pick<LocalControlPlane, 'kub
   datastoreEpoch(): number
   view(): ClusterView
   isBackupServer(): boolean
+  withApi(use: (api: KubernetesApi) => Promise<void>): Promise<void>
   withServer<T>(use: (server: BackupServer) => Promise<T>): Promise<T>
 }
 
 export class PlacementController {
   readonly replicas: PlacementReplicas
   readonly peerCalls: readonly PeerCallHandler[]
+  /** Points the restored PersistentVolumes to their newest directories, while no kubelet can mount them. */
+  readonly restoreCorrection: RestoreCorrection = {
+    isNeeded: async () => (await this.replicas.collect()).length > 0,
+    apply: async (api) => {
+      const pass = await this.#options.withServer((server) => reconcilePlacements({ ...server, api }))
+      this.problems = pass.problems
+      return !pass.hadWork
+    },
+  }
   problems: readonly HostProblem[] = []
   readonly #options: PlacementControllerOptions
   readonly #serverLoop: ControllerLoop
@@ -121,10 +131,10 @@ export class PlacementController {
       return IDLE_POLL_INTERVAL_MS
     }
 
-    if (!this.#isWatching) await withLocalApi(this.#options, (api) => this.#wakeOnChange(api))
-    const { isBusy, problems } = await this.#options.withServer(reconcilePlacements)
+    if (!this.#isWatching) await this.#options.withApi((api) => this.#wakeOnChange(api))
+    const { hadWork, hasJobs, problems } = await this.#options.withServer(reconcilePlacements)
     this.problems = problems
-    return isBusy || !this.#isWatching ? BUSY_POLL_INTERVAL_MS : WATCH_TIMEOUT_MS
+    return hadWork || hasJobs || !this.#isWatching ? BUSY_POLL_INTERVAL_MS : WATCH_TIMEOUT_MS
   }
 
   async #wakeOnChange(api: KubernetesApi): Promise<void> {

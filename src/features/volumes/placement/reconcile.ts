@@ -12,7 +12,7 @@ import { type LocalVolume, wholeObjectSchema } from '../core/record.ts'
 import { toErrorReason, VolumeError } from '../errors.ts'
 import { VOLUMES_PATH } from '../kubernetes/binding.ts'
 import { readClaims } from '../kubernetes/claims.ts'
-import { readInventory } from '../kubernetes/inventory.ts'
+import { isLocalDirectory, readInventory } from '../kubernetes/inventory.ts'
 import {
   deletePlacement,
   NO_PLACEMENT,
@@ -23,8 +23,9 @@ import {
 import { type ObservedClaim, repairPlacement } from './repair.ts'
 
 export interface PlacementPass {
-  /** True if another pass is due soon, because this pass had work to do or a job is running. */
-  readonly isBusy: boolean
+  /** False if Kubernetes and the servers' disks already agreed about every claim. */
+  readonly hadWork: boolean
+  readonly hasJobs: boolean
   readonly problems: readonly HostProblem[]
 }
 
@@ -37,18 +38,18 @@ export async function reconcilePlacements(server: BackupServer): Promise<Placeme
     claims = await observeClaims(server)
   }
 
-  let isBusy = claims.some(({ volume }) => volume?.record?.order)
+  let hadWork = false
   const problems: HostProblem[] = []
   for (const facts of claims) {
     const action = nextPlacementAction(facts)
     if (action === null) continue
-    isBusy = true
+    hadWork = true
     await carryOut(server, action, facts).catch((error: unknown) => {
       // A conflict means that another server is doing the same work.
       if (!hasStatus(error, 404, 409)) problems.push(placementProblem(action, error))
     })
   }
-  return { isBusy, problems }
+  return { hadWork, hasJobs: claims.some(({ volume }) => volume?.record?.order), problems }
 }
 
 async function carryOut(server: BackupServer, action: PlacementAction, facts: ObservedClaim): Promise<void> {
@@ -95,9 +96,14 @@ async function observeClaims({ api, placements, view }: BackupServer): Promise<O
   const objects = new Map(
     (await listObjects(api, VOLUMES_PATH, wholeObjectSchema)).map((object) => {
       const { name, claim } = persistentVolumeSchema.parse(object)
-      return [name, { claim, isReserved: claimRefSchema.parse(object).spec.claimRef.uid === '' }]
+      return [name, { claim, object, isReserved: claimRefSchema.parse(object).spec.claimRef.uid === '' }]
     }),
   )
+
+  const otherStorageOf = (claim: string): object | null => {
+    const object = objects.get(claims.get(claim)?.volumeName ?? '')?.object
+    return object === undefined || isLocalDirectory(object) ? null : object
+  }
 
   return [...names].map((name) => ({
     ...(stored.get(name) ?? NO_PLACEMENT),
@@ -106,6 +112,7 @@ async function observeClaims({ api, placements, view }: BackupServer): Promise<O
     cluster,
     claim: claims.get(name) ?? null,
     volume: volumes.find(({ claim }) => claim === name) ?? null,
+    otherStorage: otherStorageOf(name),
     objects,
   }))
 }

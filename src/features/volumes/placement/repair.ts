@@ -9,10 +9,16 @@ import { deletePod } from '../../../host/distribution/kubernetes/pods.ts'
 import type { BackupServer } from '../backup-server/backup-server.ts'
 import { withDeadline } from '../backup-server/deadlines.ts'
 import { isSameDirectory } from '../core/copies.ts'
-import { type ClaimFacts, chooseRepair, type Placement, renewed } from '../core/placement.ts'
+import {
+  type ClaimFacts,
+  chooseRepair,
+  isReservedByRollback,
+  type Placement,
+  renewed,
+} from '../core/placement.ts'
 import { isAlive, machineNamed, type VolumeRecord } from '../core/record.ts'
-import { bindVolume, deleteVolumeObject, triggerClaimRebind } from '../kubernetes/binding.ts'
-import type { StoredClaim } from '../kubernetes/claims.ts'
+import { bindVolume, deleteVolumeObject, replaceVolume, triggerClaimRebind } from '../kubernetes/binding.ts'
+import { type StoredClaim, setVolumeName } from '../kubernetes/claims.ts'
 import { type PlacementObject, readPlacement, writePlacement } from '../kubernetes/placements.ts'
 import { podsUsing } from '../kubernetes/pods.ts'
 import { changeRecord } from '../kubernetes/records.ts'
@@ -44,7 +50,14 @@ export async function repairPlacement(
     throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'another server has taken over', 409)
   }
 
-  if (repair.kind === 'none') {
+  if (repair.kind === 'replace') {
+    const { replacement, volume: name } = repair
+    const object = { ...replacement, metadata: { ...replacement.metadata, name } }
+    const bound = toVolumeObject({ claim, object }, facts.claim?.metadata.uid ?? null)
+    await replaceVolume(api, bound, confirmLease, () => deletePods(server, claim, null))
+    log('info', 'volume.rebound', { claim, storage: replacement.metadata.name })
+  }
+  if (repair.kind === 'none' || repair.kind === 'replace') {
     return { placement: renewed({ ...placement, isDeleted: true }, facts.epoch), version }
   }
 
@@ -76,7 +89,7 @@ async function isMissing(server: BackupServer, { machine, path }: Placement): Pr
 }
 
 /** Without a UID, the PersistentVolume is reserved for the next claim of that name. */
-function toVolumeObject({ claim, object }: Placement, uid: string | null): object {
+function toVolumeObject({ claim, object }: Pick<Placement, 'claim' | 'object'>, uid: string | null): object {
   const [namespace, name] = claim.split('/')
   const claimRef = { apiVersion: 'v1', kind: 'PersistentVolumeClaim', namespace, name, ...(uid && { uid }) }
   return { ...object, spec: { ...object.spec, claimRef } }
@@ -88,10 +101,14 @@ async function rebind(
   { claim: storedClaim, volume }: ObservedClaim,
   confirmLease: () => Promise<void>,
 ): Promise<void> {
-  const { api, clock, view, log } = server
+  const { api, clock, log } = server
   const { claim, machine, path } = placement
   const object = toVolumeObject(placement, storedClaim?.metadata.uid ?? null)
-  const isElsewhere = volume === null || !isSameDirectory(volume, placement)
+  // A volume that a rollback has reserved counts as empty, so it is created again without that mark.
+  const isElsewhere =
+    volume === null ||
+    !isSameDirectory(volume, placement) ||
+    (storedClaim === null && isReservedByRollback(volume.object))
 
   await confirmLease()
   await changeRecord(server, { name: placement.object.metadata.name, claim, record: null }, (record) => ({
@@ -108,26 +125,28 @@ async function rebind(
     ...(volume?.path !== path && { backup: null, baseline: undefined, copies: [], copiedAt: {} }),
   }))
 
-  const deletePods = async (mayStay: (podMachine: string) => boolean): Promise<void> => {
-    for (const pod of await podsUsing(api, claim)) {
-      if (pod.machine === null || mayStay(pod.machine)) continue
-      // Force the deletion if no kubelet will confirm it, because a StatefulSet would wait forever.
-      await deletePod(api, pod, isAlive(view(), pod.machine) ? {} : { gracePeriodSeconds: 0 })
-    }
-  }
-
   if (isElsewhere) {
     await deleteVolumeObject(api, object, confirmLease)
-    await deletePods(() => false)
+    await deletePods(server, claim, null)
   }
   await bindVolume(api, object, machine, machine, confirmLease)
+  if (storedClaim?.volumeName === '') await setVolumeName(api, storedClaim, placement.object.metadata.name)
   // The scheduler may have placed another pod by the old PersistentVolume.
-  await deletePods((podMachine) => podMachine === machine)
+  await deletePods(server, claim, machine)
 
   if (isElsewhere) {
     log('info', 'volume.rebound', { claim, machine, path })
     // Errors are ignored, because Kubernetes rebinds the claim later anyway.
     void triggerClaimRebind(api, clock, claim).catch(() => undefined)
+  }
+}
+
+/** Deletes the claim's scheduled pods, except those on the machine `spared`. */
+async function deletePods({ api, view }: BackupServer, claim: string, spared: string | null): Promise<void> {
+  for (const pod of await podsUsing(api, claim)) {
+    if (pod.machine === null || pod.machine === spared) continue
+    // Force the deletion if no kubelet will confirm it, because a StatefulSet would wait forever.
+    await deletePod(api, pod, isAlive(view(), pod.machine) ? {} : { gracePeriodSeconds: 0 })
   }
 }
 

@@ -17,15 +17,23 @@ import type { StartContext } from '../kubernetes/distro.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { computeLabelsAndTaints } from '../kubernetes/nodes/labels.ts'
 import { ETCD_CLIENT_PORT, serverUrl } from '../kubernetes/paths.ts'
+import { WEBHOOK_PLUGINS } from '../kubernetes/restore/isolated-start.ts'
 import { K0S } from './binary.ts'
 import type { K0sPaths } from './paths.ts'
 
 export const K0S_CONFIG_HEADER = fileHeader(K0S)
 
+/** The flags of k0s, and of its API server, for the isolated start that follows a reset. */
+export const ISOLATION_FLAGS: readonly string[] = [
+  '--enable-worker=false',
+  '--disable-components=kube-scheduler,kube-controller-manager',
+]
+const ISOLATED_API_FLAGS = { 'bind-address': '127.0.0.1', 'disable-admission-plugins': WEBHOOK_PLUGINS }
+
 /** Builds the ClusterConfig for k0s.yaml. It is identical on every controller, except for the name and address. */
 export function k0sClusterConfig(
   spec: KubernetesSpec,
-  { machine, version }: Pick<StartContext, 'machine' | 'version'>,
+  { machine, version, isIsolated }: Omit<StartContext, 'target'>,
 ): object {
   const { self, servers, settings } = spec
   const serverNames = [self, ...servers].flatMap(({ name, address }) => [address, name])
@@ -37,7 +45,11 @@ export function k0sClusterConfig(
     kind: 'ClusterConfig',
     metadata: { name: 'k0s' },
     spec: {
-      api: { address: self.address, sans: [...new Set([...serverNames, ...lanAddresses])] },
+      api: {
+        address: self.address,
+        sans: [...new Set([...serverNames, ...lanAddresses])],
+        ...(isIsolated && { extraArgs: ISOLATED_API_FLAGS }),
+      },
       storage: {
         type: 'etcd',
         etcd: {

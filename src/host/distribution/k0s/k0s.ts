@@ -44,6 +44,7 @@ import type { Launch } from '../service/service.ts'
 import { EVICT_AFTER_MS, UNSTARTED_LEARNER_GRACE_MS } from '../timing.ts'
 import {
   hasNode,
+  ISOLATION_FLAGS,
   K0S_CONFIG_HEADER,
   k0sArguments,
   k0sClusterConfig,
@@ -130,24 +131,24 @@ class K0sDistro implements Distro {
     return checkPorts(spec)
   }
 
-  async writeFiles(spec: KubernetesSpec, { machine, target, version }: StartContext): Promise<void> {
-    const token = this.#joinTokenFor(spec, target)
+  async writeFiles(spec: KubernetesSpec, context: StartContext): Promise<void> {
+    const token = this.#joinTokenFor(spec, context.target)
     await this.#resetStaleKubelet(spec)
     if (token !== null) await writeIfChanged(this.paths.joinToken, token)
     if (spec.role === 'agent') return
 
     await backUpUnmanagedFile(this.paths.config, (text) => text.startsWith(K0S_CONFIG_HEADER))
-    await writeIfChanged(this.paths.config, k0sYaml(k0sClusterConfig(spec, { machine, version })))
+    await writeIfChanged(this.paths.config, k0sYaml(k0sClusterConfig(spec, context)))
   }
 
   restartFingerprint(spec: KubernetesSpec): string {
     return restartFingerprint(spec, this.paths, SEARCH_PATH)
   }
 
-  launch(spec: KubernetesSpec, { isNew, machine }: LaunchContext): Omit<Launch, 'binary'> {
+  launch(spec: KubernetesSpec, { isNew, isIsolated, machine }: LaunchContext): Omit<Launch, 'binary'> {
     return {
       role: spec.role,
-      args: k0sArguments(spec, this.paths, isNew),
+      args: [...k0sArguments(spec, this.paths, isNew), ...(isIsolated ? ISOLATION_FLAGS : [])],
       oneTimeArgs: [],
       environment: withNoProxy(k0sEnvironment(spec, SEARCH_PATH), spec, machine),
     }

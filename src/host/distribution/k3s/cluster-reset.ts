@@ -16,6 +16,7 @@ import type { ResetContext, StartContext } from '../kubernetes/distro.ts'
 import { SEARCH_PATH } from '../kubernetes/paths.ts'
 import { addressMissing } from '../kubernetes/problems/kubernetes-problems.ts'
 import { resetFailed } from '../kubernetes/problems/restore-problems.ts'
+import { WEBHOOK_PLUGINS } from '../kubernetes/restore/isolated-start.ts'
 import { isEarlierEpoch, writeMarker } from '../marker.ts'
 import { readOpenedBackup } from '../opened-backup.ts'
 import { DATASTORE_RESET_TIMEOUT_MS } from '../timing.ts'
@@ -27,6 +28,15 @@ import type { K3sPaths } from './paths.ts'
 import { recordRestore } from './restored-token.ts'
 import { findSnapshot } from './snapshot.ts'
 import { checkPorts } from './start-checks.ts'
+
+/** The flags of the isolated start that follows a reset. */
+export const ISOLATION_FLAGS: readonly string[] = [
+  '--bind-address=127.0.0.1',
+  '--disable-agent',
+  '--disable-scheduler',
+  '--disable-controller-manager',
+  `--kube-apiserver-arg=disable-admission-plugins=${WEBHOOK_PLUGINS}`,
+]
 
 /** Resets k3s' etcd to one member. `config` must not set `server`, because k3s refuses to reset a joining server. */
 export async function resetDatastore(

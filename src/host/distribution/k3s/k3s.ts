@@ -47,7 +47,7 @@ import {
 } from './arguments.ts'
 import { K3S } from './binary.ts'
 import { K3sClients, kubeletApi } from './clients.ts'
-import { resetDatastore, SERVER_PASSWORD } from './cluster-reset.ts'
+import { ISOLATION_FLAGS, resetDatastore, SERVER_PASSWORD } from './cluster-reset.ts'
 import { readConfiguredEndpoint, writeK3sFiles } from './config-files.ts'
 import { ensureNodePassword, syncCredentials } from './credentials.ts'
 import { readData } from './data.ts'
@@ -166,10 +166,10 @@ class K3sDistro implements Distro {
     return createAuthorities(this.paths)
   }
 
-  launch(spec: KubernetesSpec, { isNew, machine }: LaunchContext): Omit<Launch, 'binary'> {
+  launch(spec: KubernetesSpec, { isNew, isIsolated, machine }: LaunchContext): Omit<Launch, 'binary'> {
     return {
       role: spec.role,
-      args: k3sArguments(spec, this.paths, []),
+      args: k3sArguments(spec, this.paths, isIsolated ? ISOLATION_FLAGS : []),
       oneTimeArgs: isNew ? ['--cluster-init'] : [],
       environment: {
         ...iptablesMode(this.#root),

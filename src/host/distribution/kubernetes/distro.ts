@@ -28,6 +28,8 @@ export interface StartContext {
   /** The address of the control plane server that this node uses to join the cluster. */
   readonly target: string | null
   readonly version: string | null
+  /** True for the first start on a restored datastore, as restore/isolated-start.ts describes. */
+  readonly isIsolated?: boolean
 }
 
 /** The inputs for starting k3s or k0s. `isNew` is true only for the start that bootstraps a new datastore. */

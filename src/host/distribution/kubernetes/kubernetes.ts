@@ -20,7 +20,7 @@ import type { DataState } from '../marker.ts'
 import type { DrainGuard, NodeDrainer } from '../node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'
 import type { DatastoreBackend, ReconcilerHandle } from '../reconciler/backend.ts'
-import type { ClusterObservation } from '../reconciler/observation.ts'
+import { type ClusterObservation, NOTHING_OBSERVED } from '../reconciler/observation.ts'
 import { createService } from '../service/create-service.ts'
 import type { ExitReason } from '../service/exit-reason.ts'
 import { type Launch, type Service, type ServiceManager, serviceManager } from '../service/service.ts'
@@ -61,6 +61,7 @@ import { isTokenError, OutputErrors, STILL_RUNS } from './problems/output-errors
 import { nodeDeleted } from './problems/warnings.ts'
 import { isHealthy, isReady, readinessProblems, unreadyPart } from './readiness.ts'
 import { ReadyMarker } from './ready-marker.ts'
+import { IsolatedStart, type RestoreCorrection } from './restore/isolated-start.ts'
 import { resetPodNetwork } from './restore/reset-pod-network.ts'
 import { isRestoring, RestoredNodes } from './restore/restored-nodes.ts'
 import { awaitsRebuild, StalePods } from './restore/stale-pods.ts'
@@ -108,6 +109,7 @@ export interface KubernetesOptions {
   backUp?(): Promise<void>
   /** Prepares this machine's disk for the pods of a restored datastore. An error delays the start. */
   beforePodsRestart?(): Promise<void>
+  restoreCorrections?(): readonly RestoreCorrection[]
   readonly log: WriteLog
   count(counter: string): void
 }
@@ -164,6 +166,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   /** Records whether the node has been ready since k3s or k0s last started. */
   readonly #wasReady: ReadyMarker
   readonly #stalePods: StalePods
+  readonly #isolation: IsolatedStart
   readonly #volatile: VolatileDirectoryGuard
   readonly #restoredNodes: RestoredNodes
   readonly #heartbeat: RestartHeartbeat
@@ -183,6 +186,12 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     this.#wasReady = new ReadyMarker(paths.run)
     this.#volatile = new VolatileDirectoryGuard(paths, root, options.refusesVolatileData === true)
     this.#stalePods = new StalePods(paths.state)
+    this.#isolation = new IsolatedStart({
+      stateDirectory: paths.state,
+      log: options.log,
+      corrections: () => options.restoreCorrections?.() ?? [],
+      connect: async () => connectKubernetes(serverUrl('127.0.0.1'), await distro.adminCredentials()),
+    })
     this.#restoredNodes = new RestoredNodes(distro.hasNode)
     this.#heartbeat = new RestartHeartbeat({
       connect: async (address) => connectKubernetes(serverUrl(address), await distro.adminCredentials()),
@@ -408,8 +417,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
     await runHooks('before', this.#options.hooks, spec, state)
     loop.throwIfSuperseded(spec)
+    const isIsolated = await this.#isolation.beginStart(spec, performance.now())
     await this.#clearManifests()
-    await this.#writeFiles(spec, desired)
+    await this.#writeFiles(spec, { ...desired, isIsolated })
     const binary = await this.#repairAndInstall(spec, installedBinary)
     if (this.#stalePods.exist(spec)) await this.#options.beforePodsRestart?.()
     await this.#stalePods.clear(spec, () => this.#stopPods(spec, desired))
@@ -451,7 +461,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     await this.#certificates.recordStart(spec)
     this.#resetProcessState()
 
-    const launch = this.#distro.launch(spec, { machine, target, version, isNew: isNewCluster })
+    const launch = this.#distro.launch(spec, { machine, target, version, isIsolated, isNew: isNewCluster })
     const environment = { ...launch.environment, ...runtimeVariables(outbound, spec, machine) }
     return { ...launch, environment, binary }
   }
@@ -487,6 +497,12 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   // --- Monitoring and membership ---
 
   async observe(spec: KubernetesSpec): Promise<ClusterObservation> {
+    if (this.#isolation.isActive(spec)) {
+      await this.#isolation.correct(spec, performance.now())
+      // Report nothing, because the other machines must wait for the normal start.
+      return NOTHING_OBSERVED
+    }
+
     const restartedPods = (await this.#distro.restartStrandedPods?.()) ?? 0
     if (restartedPods > 0) this.#reconciler.logEvent('pods.readdressed', { pods: restartedPods })
 
@@ -546,6 +562,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   ): Promise<string | null> {
     const isAgent = spec.role === 'agent'
 
+    if (this.#isolation.isActive(spec)) {
+      this.#reconciler.loop.addProblem(this.service.failure)
+      return this.#isolation.isOver(spec, performance.now()) ? 'its isolated start has ended' : null
+    }
     if (spec.action !== 'reset' && (await this.#certificates.mustRestart(spec))) {
       return 'its certificates are not valid by this machine’s clock, and a start renews them'
     }
