@@ -151,7 +151,7 @@ it('`muster sites` lists clusters that have an unavailable app or an overdue bac
   for (const [at, { daemon }] of members.entries())
     daemon.healthNow = { ...daemon.healthNow, ...[{}, { apps }, { backupProblems }][at] }
   expect((await type(['sites'])).stdout).toMatch(
-    /site-1 .* the app shop\/till is down\nsite-2 .* overdue\nsite-0 /,
+    /site-1 .* not up: shop\/till, 0 of 1\nsite-2 .* overdue\nsite-0 /,
   )
 })
 

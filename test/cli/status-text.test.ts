@@ -68,6 +68,7 @@ describe('the output of `muster status`', () => {
     }
     expect(shown(status)).toBe(`
 shop-12: forming, 2 of 3 machines discovered; this machine rack-1 is forming the cluster
+There is no cluster yet: 2 of 3 machines were found.
 
 node    stage     seen
 rack-1  founding  alive  this machine
@@ -99,6 +100,7 @@ waiting for  1 more machine: 2 of 3 are here, for 40 s
   it('shows the leader, members and datastore of a formed cluster', () => {
     expect(shown(readyStatus())).toBe(`
 shop-12: formed, 4 of 4 machines, leader rack-2; this machine rack-1 (server, 10.86.0.1) is ready
+The cluster works. There is no health report from rack-2, rack-3, rack-4 yet.
 
 node    address    role    stage  seen   path
 rack-1  10.86.0.1  server  ready  alive           this machine
@@ -201,6 +203,7 @@ at risk            rack-2 alone runs shop/stock`)
   it('lists the unreachable machines of a degraded cluster, and sorts the cluster’s problems by severity', () => {
     expect(shown(degradedStatus())).toBe(`
 shop-12: degraded, 2 of 4 machines, 1 more not admitted yet, no leader; this machine rack-1 (server, 10.86.0.1) is ready
+rack-2, rack-3 do not answer.
 
 node    address    role     stage        seen       path
 rack-1  10.86.0.1  server   ready        alive               this machine

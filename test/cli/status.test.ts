@@ -244,7 +244,7 @@ describe('muster status --watch', () => {
     expect((await watching).code).toBe(0)
     for (const drawing of drawings()) {
       expect(drawing.split('\n')).toHaveLength(10)
-      expect(drawing).toContain('… 50 more lines')
+      expect(drawing).toContain('… 52 more lines')
     }
     expect(stdout.text.split('\x1b[2J')).toHaveLength(2)
   })

@@ -48,6 +48,7 @@ describe('the screen of muster top', () => {
     const rates = new Map([['12D3KooWBravo', { received: 2_100_000, sent: 940 }]])
     expect(shown(seen(readyStatus(), { rates }), plainScreen(18)).split('\n')).toEqual([
       'shop-12: formed, 4 of 4 machines, leader rack-2; this machine rack-1 (server, 10.86.0.1) is ready',
+      'The cluster works. There is no health report from rack-2, rack-3, rack-4 yet.',
       'datastore  etcd 3.4.23, healthy: rack-1, rack-2, rack-3',
       'plan       14 of term 2, cluster 4f1d9a0c4f1d',
       '',
@@ -63,14 +64,14 @@ describe('the screen of muster top', () => {
       '-                    founded by rack-1, rack-2, rack-3',
       '',
       '',
-      '',
       'q quit  ↑↓ choose  Enter details  l log  p problems  h history  / filter  ? help',
     ])
   })
 
   it('shows a rollout’s progress bar, the machine being changed, and the cluster’s problems with their hints', () => {
     const text = shown(seen(busyStatus()), plainScreen())
-    expect(text).toContain('progress     [########......................] 1 of 4, now rack-3')
+    expect(text).toContain('progress     [########......................] 1 of 4')
+    expect(text).toContain('rack-3 it reboots')
     expect(text).toMatch(/error: two servers are silent .*\n.*\n {2}hint: switch them on/)
   })
 

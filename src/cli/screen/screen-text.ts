@@ -1,10 +1,11 @@
 /**
  * Renders the status text above the console's login prompt. The text is visible without a login, so it has no secrets.
  */
+
 import type { Explanation } from '../../core/base/problem.ts'
 import { mapTexts, redactMusterMessage } from '../../core/base/redact.ts'
+import { buildOverview } from '../../core/status/overview/overview.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
-import { bySeverity, waitingText } from '../../host/api/status-text.ts'
 import type { Link } from '../network-interfaces.ts'
 import { formatClusterSummary, formatLocalNode, problemLines } from '../status/status-text.ts'
 import { timeText } from '../status/watch.ts'
@@ -87,16 +88,16 @@ function musterLines(muster: ScreenInfo['muster'], now: Date, terminal: Terminal
   }
 
   const { status } = muster
-  const [worstProblem, ...otherProblems] = status.problems.toSorted(bySeverity)
-  const [waiting] = status.waitingFor
+  // The console refreshes all day on every machine, so it requests no health reports.
+  const overview = buildOverview(status, null, now, false)
+  const [worstProblem, ...otherProblems] = overview.problems
+  const waiting = overview.work.find(({ kind }) => kind === 'wait')
   const moreProblemsText = `and ${otherProblems.length} more: \`muster status\` shows all`
   return [
-    ...limitLines(wrapText('', formatClusterSummary(status, terminal), CONSOLE_WIDTH)),
+    ...limitLines(wrapText('', formatClusterSummary(status, overview, terminal), CONSOLE_WIDTH)),
     ...limitLines(wrapText('', formatLocalNode(status, terminal, false), CONSOLE_WIDTH)),
     `its ID is ${status.self.id}`,
-    ...(waiting === undefined
-      ? []
-      : limitLines(wrapText('waiting for ', waitingText(waiting, now), CONSOLE_WIDTH))),
+    ...(waiting === undefined ? [] : limitLines(wrapText('waiting for ', waiting.text, CONSOLE_WIDTH))),
     ...(worstProblem === undefined
       ? []
       : [

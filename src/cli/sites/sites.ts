@@ -4,6 +4,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { levelOf } from '../../core/base/levels.ts'
 import { type ClusterHealth, groupAppsByOwner, isAppUp } from '../../core/status/health.ts'
+import { buildOverview } from '../../core/status/overview/overview.ts'
+import type { Verdict } from '../../core/status/overview/verdict.ts'
 import {
   countDone,
   hasKubernetes,
@@ -43,10 +45,11 @@ with the time when it last responded. Apps that are down and overdue backups cou
 \`muster --cluster NAME status\`.
 
 JSON output: {"apiVersion", "sites": [{"name", "answers", "network", "state", "alive", "machines", "rollout", "problem",
-"problems", "seenAt", "fault", "errorCode", "offlineMs", "level",
+"problems", "verdict": {"tone", "text"}, "seenAt", "fault", "errorCode", "offlineMs", "level",
 "apps": {"up", "all"}, "versions": {"system", "kubernetes", "muster"}, "rollouts"}]}.
 Each version is a list, because machines can differ; "kubernetes" is that of the machine that answers. "rollouts" lists
 the latest rollouts as in \`muster rollout status --json\`, with the "digests" of an image. Null means unknown.
+The "tone" of the verdict is good, warn or bad.
 
 With --max-offline, a cluster that does not answer passes only if a rendezvous or this computer has seen it within that
 time. The JSON error also has "sites".
@@ -80,6 +83,7 @@ export interface SiteSummary {
   readonly answers: boolean
   readonly network: string | null
   readonly state: StatusDocument['cluster']['state'] | null
+  readonly verdict: Verdict | null
   /** The number of reachable members, out of `machines`. */
   readonly alive: number | null
   readonly machines: number | null
@@ -199,22 +203,20 @@ export async function summarizeSites(
   return summaries.toSorted((a, b) => severityRank(a) - severityRank(b) || (a.name < b.name ? -1 : 1))
 }
 
-/** Ranks a cluster for sorting: 0 unreachable, 1 not formed or with an error, 2 with a warning, 3 healthy. */
-function severityRank({ answers: isReachable, state, problem }: SiteSummary): number {
-  if (!isReachable) return 0
-  if (state !== 'formed' || problem?.severity === 'error') return 1
-  return problem?.severity === 'warning' ? 2 : 3
-}
+/** Ranks a cluster for sorting. An unreachable cluster has no verdict, and comes first. */
+const severityRank = ({ verdict }: SiteSummary): number =>
+  ['bad', 'warn', 'good'].indexOf(verdict?.tone ?? '')
 
-function summarizeStatus(
+export function summarizeStatus(
   name: string,
   status: StatusDocument,
   health: ClusterHealth | null,
-  { seen: seenAt }: ClusterContext,
+  { seen: seenAt }: Pick<ClusterContext, 'seen'>,
 ): SiteSummary {
   const { cluster, nodes, rollout, beside } = status
   const members = nodes.filter(({ role }) => role !== 'pending')
-  const problems = siteProblems(name, status, health)
+  const overview = buildOverview(status, health, new Date())
+  const problems = siteProblems(name, overview)
   const apps = health && groupAppsByOwner(health)?.userApps
 
   // `beside` is the OS rollout, if `rollout` is of another kind.
@@ -227,6 +229,7 @@ function summarizeStatus(
     answers: true,
     network: cluster.network,
     state: cluster.state,
+    verdict: overview.verdict,
     alive: members.filter(({ alive }) => alive).length,
     machines: members.length,
     rollout: activeRollout ? `${activeRollout.state}, ${done} of ${all}` : null,
@@ -262,6 +265,7 @@ const unreachableSummary = (
   answers: false,
   network,
   state: null,
+  verdict: null,
   alive: null,
   machines: Object.keys(members).length || null,
   rollout: null,
@@ -294,8 +298,8 @@ function sitesTable(summaries: readonly SiteSummary[], now: Date, terminal: Term
 function siteRow(site: SiteSummary, now: Date, terminal: Terminal): string[] {
   const {
     name,
-    answers: isReachable,
     state,
+    verdict,
     alive,
     machines,
     rollout,
@@ -304,7 +308,7 @@ function siteRow(site: SiteSummary, now: Date, terminal: Terminal): string[] {
     seenAt,
     fault: errorMessage,
   } = site
-  if (!isReachable) {
+  if (verdict === null) {
     const lastSeenText = seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`
     return [
       name,
@@ -319,16 +323,13 @@ function siteRow(site: SiteSummary, now: Date, terminal: Terminal): string[] {
     ]
   }
 
-  const paintState = styleForState(state, terminal)
-  const paint = { error: terminal.bad, warning: terminal.warn, info: terminal.faint }
+  const paint = terminal[verdict.tone]
   const moreProblemsText = problemCount > 1 ? ` (and ${problemCount - 1} more)` : ''
-  const worstProblem =
-    problem === null ? '' : paint[problem.severity](shortenProblem(problem.message)) + moreProblemsText
-  const aliveText = `${alive} of ${machines}`
+  const worstProblem = problem?.message ?? (verdict.tone === 'good' ? '' : verdict.text)
   return [
     name,
-    paintState(state ?? ''),
-    alive === machines ? aliveText : terminal.bad(aliveText),
+    paint(state ?? ''),
+    `${alive} of ${machines}`,
     site.apps?.all ? `${site.apps.up} of ${site.apps.all}` : '',
     Object.values(site.versions ?? {})
       .flatMap((versions) => versions.map((version) => version.replace(/\+.*/, '')).join('/') || [])
@@ -336,13 +337,8 @@ function siteRow(site: SiteSummary, now: Date, terminal: Terminal): string[] {
     String(site.level ?? ''),
     rollout ?? '',
     'now',
-    worstProblem,
+    worstProblem && paint(shortenProblem(worstProblem)) + moreProblemsText,
   ]
-}
-
-function styleForState(state: SiteSummary['state'], terminal: Terminal): (text: string) => string {
-  if (state === 'formed') return terminal.good
-  return state === 'degraded' ? terminal.bad : terminal.warn
 }
 
 /** The maximum length of a problem in the table. `muster status` shows the full text. */

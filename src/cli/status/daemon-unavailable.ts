@@ -13,7 +13,7 @@ export function isDaemonUnavailable(error: unknown): error is DaemonUnavailableE
 
 /** Returns the status, the error if the daemon is temporarily unavailable, or null after Ctrl-C. */
 export async function statusOrUnavailable(
-  client: StatusClient,
+  client: Pick<StatusClient, 'status'>,
   stopSignal: AbortSignal,
 ): Promise<StatusDocument | DaemonUnavailableError | null> {
   try {

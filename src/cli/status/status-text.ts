@@ -1,33 +1,12 @@
 /** Renders the output of `muster status`. Callers must sanitize the status document first. */
 
-import { lockLabel, UNREADY_REASONS } from '../../core/plan/vocabulary.ts'
-import {
-  type ClusterHealth,
-  describeOverloads,
-  heavyPodLines,
-  isAppDown,
-  isAppUp,
-  problemsOfOtherMachines,
-} from '../../core/status/health.ts'
-import {
-  countDone,
-  hasKubernetes,
-  listServerVersions,
-  type StatusDocument,
-  type StatusNode,
-  type StatusProblem,
-  type StatusRollout,
-} from '../../core/status/status.ts'
-import {
-  ageText,
-  bySeverity,
-  datastoreHealth,
-  durationText,
-  pathText,
-  stageText,
-  statusFigures,
-  waitingText,
-} from '../../host/api/status-text.ts'
+import { UNREADY_REASONS } from '../../core/plan/vocabulary.ts'
+import type { ClusterHealth } from '../../core/status/health.ts'
+import { buildOverview, type Overview } from '../../core/status/overview/overview.ts'
+import type { OverviewProblem } from '../../core/status/overview/problems.ts'
+import { type Line, line } from '../../core/status/overview/tone.ts'
+import { listServerVersions, type StatusDocument, type StatusNode } from '../../core/status/status.ts'
+import { ageText, datastoreHealth, durationText, pathText, stageText } from '../../host/api/status-text.ts'
 import { formatTable } from '../terminal/table.ts'
 import { type Terminal, wrapText } from '../terminal/terminal.ts'
 
@@ -43,18 +22,12 @@ export function statusText(
   terminal: Terminal,
   { health, isRemote }: StatusExtras = { health: null, isRemote: false },
 ): string {
-  const { width } = terminal
+  const overview = buildOverview(status, health, now)
   const blocks = [
-    wrapText(
-      '',
-      `${formatClusterSummary(status, terminal)}; ${formatLocalNode(status, terminal, isRemote)}`,
-      width,
-    ),
-    nodesTable(status, terminal, isRemote),
-    detailLines(status, now, terminal, healthLines(status, health, now, terminal)),
-    [...status.problems, ...problemsOfOtherMachines(status, health)]
-      .sort(bySeverity)
-      .flatMap((problem) => problemLines(problem, now, terminal)),
+    headerLines(status, overview, terminal, isRemote),
+    nodesTable(status, overview, terminal, isRemote),
+    detailLines(status, overview, terminal),
+    overview.problems.flatMap((problem) => problemLines(problem, now, terminal)),
   ]
   return blocks
     .filter((lines) => lines.length > 0)
@@ -62,10 +35,25 @@ export function statusText(
     .join('\n\n')
 }
 
-export function formatClusterSummary(status: StatusDocument, terminal: Terminal): string {
+export function headerLines(
+  status: StatusDocument,
+  overview: Overview,
+  terminal: Terminal,
+  isRemote: boolean,
+): string[] {
+  const { tone, text } = overview.verdict
+  const summary = `${formatClusterSummary(status, overview, terminal)}; ${formatLocalNode(status, terminal, isRemote)}`
+  return [summary, terminal[tone](text)].flatMap((paragraph) => wrapText('', paragraph, terminal.width))
+}
+
+export function formatClusterSummary(
+  status: StatusDocument,
+  { verdict }: Overview,
+  terminal: Terminal,
+): string {
   const { cluster, nodes } = status
   const network = terminal.strong(cluster.network)
-  const state = formatClusterState(status, terminal)
+  const state = terminal[verdict.tone](formatClusterState(status))
 
   if (!isFormed(status)) {
     const discoveredCount = nodes.length
@@ -95,23 +83,11 @@ export const isFormed = ({ nodes }: StatusDocument): boolean => nodes.some((node
 
 const machineCountText = (count: number): string => `${count} machine${count === 1 ? '' : 's'}`
 
-function formatClusterState({ cluster, restore }: StatusDocument, terminal: Terminal): string {
-  if (restore !== undefined && cluster.state !== 'conflict') {
-    const restoreText = terminal.warn('a restore is under way')
-    return cluster.state === 'degraded' ? `${terminal.bad('degraded')}, ${restoreText}` : restoreText
-  }
-  switch (cluster.state) {
-    case 'discovering':
-      return terminal.warn(cluster.id === null ? 'no cluster yet' : 'joining')
-    case 'founding':
-      return terminal.warn('forming')
-    case 'formed':
-      return terminal.good('formed')
-    case 'degraded':
-      return terminal.bad('degraded')
-    case 'conflict':
-      return terminal.bad('in conflict with another cluster')
-  }
+function formatClusterState({ cluster: { state, id }, restore }: StatusDocument): string {
+  if (state === 'conflict') return 'in conflict with another cluster'
+  if (restore !== undefined) return `${state === 'degraded' ? 'degraded, ' : ''}a restore is under way`
+  if (state === 'discovering') return id === null ? 'no cluster yet' : 'joining'
+  return state === 'founding' ? 'forming' : state
 }
 
 function nameOf({ nodes }: StatusDocument, id: string): string {
@@ -152,7 +128,12 @@ function formatStage({ stage, unready }: StatusDocument['self'], kind: string, t
   }
 }
 
-function nodesTable(status: StatusDocument, terminal: Terminal, isRemote: boolean): string[] {
+function nodesTable(
+  status: StatusDocument,
+  overview: Overview,
+  terminal: Terminal,
+  isRemote: boolean,
+): string[] {
   const names = status.nodes.map((node) => node.name)
   const isAmbiguous = new Set(names).size < names.length
 
@@ -173,8 +154,7 @@ function nodesTable(status: StatusDocument, terminal: Terminal, isRemote: boolea
     isAmbiguous ? shortId(node.id) : '',
     node.address ?? '',
     isFormed(status) ? node.role : '',
-    stageText(node),
-    formatLastSeen(node, terminal),
+    ...livenessCells(node, overview, terminal),
     pathText(node),
     musterVersion(node),
     kubernetesVersion(node),
@@ -186,9 +166,16 @@ function nodesTable(status: StatusDocument, terminal: Terminal, isRemote: boolea
   return [terminal.faint(headerLine), ...rowLines]
 }
 
-export function formatLastSeen({ alive, lastSeenMs }: StatusNode, terminal: Terminal): string {
-  if (alive) return 'alive'
-  return terminal.bad(lastSeenMs === null ? 'not yet' : `${durationText(lastSeenMs)} ago`)
+/** Returns a machine's stage, and when it was last seen. */
+export function livenessCells(
+  node: StatusNode,
+  { restarting }: Overview,
+  terminal: Terminal,
+): [string, string] {
+  const { name, alive, lastSeenMs } = node
+  if (alive) return [stageText(node), 'alive']
+  const lastSeen = lastSeenMs === null ? 'not yet' : `${durationText(lastSeenMs)} ago`
+  return restarting.includes(name) ? ['restarting', lastSeen] : [stageText(node), terminal.bad(lastSeen)]
 }
 
 export function nodeMarks({ self, cluster }: StatusDocument, { id }: StatusNode, isRemote: boolean): string {
@@ -198,104 +185,38 @@ export function nodeMarks({ self, cluster }: StatusDocument, { id }: StatusNode,
   return marks.join(', ')
 }
 
-export function healthLines(
-  status: StatusDocument,
-  health: ClusterHealth | null,
-  now: Date,
-  { warn, bad }: Terminal,
-): (readonly [label: string, text: string])[] {
-  if (health === null) return []
-
-  // Report unknown app health explicitly, because a missing line would suggest that all is well.
-  const areAppsUnknown =
-    hasKubernetes(status) && status.distribution.members.length > 0 && health.apps === null
-  const unknownAppsLines = areAppsUnknown
-    ? [['apps up', warn('unknown: Kubernetes has not responded yet')] as const]
-    : []
-  const appsNotUp = (health.apps ?? []).filter((app) => !isAppUp(app))
-  const {
-    unanswered = [],
-    risks = [],
-    pressures = [],
-    oomKills = [],
-    interruptedJobs = [],
-  } = health.remarks ?? {}
-  const healthSummary = statusFigures(status, health, now, true).filter(
-    ([label]) => label !== 'machines alive',
-  )
-
-  return [
-    ...unknownAppsLines,
-    ...healthSummary,
-    ...appsNotUp.slice(0, LISTED_APPS_MAX).map((app) => {
-      const text = `${app.namespace}/${app.name}, ${app.ready} of ${app.wanted}`
-      return [
-        'not up',
-        `${(isAppDown(app) ? bad : warn)(text)}${app.why === null ? '' : `: ${app.why}`}`,
-      ] as const
-    }),
-    ...(appsNotUp.length > LISTED_APPS_MAX
-      ? [['not up', `and ${appsNotUp.length - LISTED_APPS_MAX} more`] as const]
-      : []),
-    ...unanswered.map((text) => ['no answer', warn(text)] as const),
-    ...pressures.map((text) => ['pressure', warn(text)] as const),
-    ...oomKills.map((text) => ['out of memory', warn(text)] as const),
-    ...interruptedJobs.map((text) => ['failed Job', warn(text)] as const),
-    ...heavyPodLines(status, health).map((text) => ['heavy pod', warn(text)] as const),
-    ...risks.map((text) => ['at risk', text] as const),
-    ...health.machines.flatMap((machine) => {
-      const name = status.nodes.find(({ id }) => id === machine.id)?.name ?? machine.id
-      return describeOverloads(machine).map(
-        (overload) => ['overloaded', warn(`${name}: ${overload}`)] as const,
-      )
-    }),
-  ]
-}
-
-const LISTED_APPS_MAX = 20
-
 export function detailLines(
   status: StatusDocument,
-  now: Date,
+  { work, figures, observations }: Overview,
   terminal: Terminal,
-  extraItems: readonly (readonly [label: string, text: string])[] = [],
+  progressLines: readonly Line[] = [],
 ): string[] {
-  const { cluster, act: lock, rollout, beside, waitingFor } = status
-  const items: [label: string, text: string][] = [['datastore', formatDatastore(status, terminal)]]
+  const { cluster } = status
+  const lines = [line('datastore', formatDatastore(status, terminal))]
 
   if (cluster.id !== null) {
     const plan = cluster.planIndex === null ? 'none yet' : `${cluster.planIndex} of term ${cluster.term}`
-    items.push(['plan', `${plan}, cluster ${cluster.id.slice(0, 12)}`])
+    lines.push(line('plan', `${plan}, cluster ${cluster.id.slice(0, 12)}`))
   }
   if (cluster.address !== undefined) {
     const { address, holder } = cluster.address
-    items.push(['address', `${address}, ${holder === null ? terminal.warn('not assigned') : `at ${holder}`}`])
+    lines.push(
+      line('address', `${address}, ${holder === null ? terminal.warn('not assigned') : `at ${holder}`}`),
+    )
   }
-  if (lock !== null) {
-    items.push(['under way', `${lock.node}: ${lockLabel(lock.kind)}, for ${durationText(lock.ageMs)}`])
-  }
-  if (rollout !== null && rollout.state !== 'done') items.push(['rollout', formatRollout(rollout, terminal)])
-  if (beside?.state === 'halted' || beside?.state === 'paused') {
-    items.push(['rollout', formatRollout(beside, terminal)])
-  }
-  for (const other of status.otherRollouts ?? []) items.push(['rollout', formatRollout(other, terminal)])
-  for (const [label, text] of extraItems) items.push([label, text])
-  for (const text of waitingFor) items.push(['waiting for', terminal.warn(waitingText(text, now))])
+  for (const item of work) lines.push(item, ...item.waitsFor.map((text) => line(item.label, text)))
+  // The header already says how many machines are alive.
+  lines.push(...progressLines, ...figures.filter(({ label }) => label !== 'machines alive'), ...observations)
 
-  const labelWidth = Math.max(...items.map(([label]) => label.length))
-  return items.flatMap(([label, text], index) => {
-    const isRepeated = items[index - 1]?.[0] === label
-    return wrapText(`${(isRepeated ? '' : label).padEnd(labelWidth)}  `, text, terminal.width)
+  const labelWidth = Math.max(...lines.map(({ label }) => label.length))
+  return lines.flatMap(({ label, text, tone }, index) => {
+    const isRepeated = lines[index - 1]?.label === label
+    return wrapText(
+      `${(isRepeated ? '' : label).padEnd(labelWidth)}  `,
+      tone === 'plain' ? text : terminal[tone](text),
+      terminal.width,
+    )
   })
-}
-
-function formatRollout(rollout: StatusRollout, terminal: Terminal): string {
-  const { target, command, state, reason } = rollout
-  const { done, all: total } = countDone(rollout)
-  const runningText = rollout.isDeferred === true ? 'deferred for unreachable agents' : state
-  const stateText = state === 'running' ? runningText : terminal.warn(state)
-  const reasonText = reason === null ? '' : ` (${reason})`
-  return `${command === undefined ? 'to ' : 'of '}${target ?? 'new settings'}, ${stateText}${reasonText}: ${done} of ${total} done`
 }
 
 function formatDatastore(status: StatusDocument, terminal: Terminal): string {
@@ -323,12 +244,12 @@ function formatDatastore(status: StatusDocument, terminal: Terminal): string {
   return `${kind}${version === null ? '' : ` ${version}`}, ${terminal[tone](text)}${memberList}`
 }
 
-export function problemLines(problem: StatusProblem, now: Date, terminal: Terminal): string[] {
-  const { severity, code, since, message, hint } = problem
-  const paint = { error: terminal.bad, warning: terminal.warn, info: terminal.strong }[severity]
-  const text = `${message}, for ${ageText(since, now)} ${terminal.faint(`[${code}]`)}`
+export function problemLines(problem: OverviewProblem, now: Date, terminal: Terminal): string[] {
+  const { severity, tone, code, since, message, hint } = problem
+  const age = since === undefined ? '' : `, for ${ageText(since, now)}`
+  const label = terminal[tone === 'plain' ? 'strong' : tone](`${severity}:`)
   return [
-    ...wrapText(`${paint(`${severity}:`)} `, text, terminal.width),
+    ...wrapText(`${label} `, `${message}${age} ${terminal.faint(`[${code}]`)}`, terminal.width),
     ...(hint === '' ? [] : wrapText('  hint: ', hint, terminal.width)),
   ]
 }

@@ -1,6 +1,8 @@
 /** Watches the status. On a terminal it redraws the screen; otherwise it prints a block for each change. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { ClusterHealth } from '../../core/status/health.ts'
+import { buildOverview } from '../../core/status/overview/overview.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import type { StatusClient } from '../../host/api/status-client.ts'
 import { withClusterOption } from '../framework/cluster-hints.ts'
@@ -24,12 +26,27 @@ export interface WatchView {
 
 /** Displays the full status until Ctrl-C, and keeps polling while the daemon restarts. */
 export async function watchStatus(client: StatusClient, context: Context): Promise<void> {
-  await watch(client, context, FULL_STATUS_VIEW)
+  let health: ClusterHealth | null = null
+  const readStatus: StatusClient['status'] = async (signal) => {
+    const status = await client.status(signal)
+    health = sanitizeDeep(await client.health(signal).catch(() => null))
+    return status
+  }
+
+  await watch({ status: readStatus }, context, {
+    text: (status, { io, terminal, cluster }) =>
+      statusText(status, io.now(), terminal, { health, isRemote: cluster() !== null }),
+    comparableState(status) {
+      const { verdict, problems } = buildOverview(status, health, context.io.now())
+      return [withoutAges(status), verdict.tone, problems.map(({ code }) => code)]
+    },
+    shouldStop: () => false,
+  })
 }
 
 /** Displays the status until `view.shouldStop` is true. Returns the final status, or null after Ctrl-C. */
 export async function watch(
-  client: StatusClient,
+  client: Pick<StatusClient, 'status'>,
   context: Context,
   view: WatchView,
 ): Promise<StatusDocument | null> {
@@ -100,12 +117,5 @@ export const withoutAges = (status: StatusDocument): unknown => ({
   nodes: status.nodes.map(({ lastSeenMs, ...node }) => node),
   act: status.act === null ? null : { ...status.act, ageMs: 0 },
 })
-
-const FULL_STATUS_VIEW: WatchView = {
-  text: (status, { io, terminal, cluster }) =>
-    statusText(status, io.now(), terminal, { health: null, isRemote: cluster() !== null }),
-  comparableState: withoutAges,
-  shouldStop: () => false,
-}
 
 export const timeText = (time: Date): string => `${time.toISOString().slice(0, 19).replace('T', ' ')}Z`

@@ -1,27 +1,28 @@
 /** Renders the screen of `muster top` from the cluster data, the UI state and the terminal size. */
 
 import { percent } from '../../core/status/health.ts'
+import { buildOverview, type Overview } from '../../core/status/overview/overview.ts'
+import { line } from '../../core/status/overview/tone.ts'
 import {
   countDone,
   type HistoryEntry,
   type StatusNode,
   type StatusRollout,
 } from '../../core/status/status.ts'
-import { bySeverity, durationText, pathText, stageText } from '../../host/api/status-text.ts'
+import { durationText, pathText } from '../../host/api/status-text.ts'
 import {
   detailLines,
   formatClusterSummary,
-  formatLastSeen,
-  formatLocalNode,
-  healthLines,
+  headerLines,
   isFormed,
+  livenessCells,
   nodeMarks,
   problemLines,
 } from '../status/status-text.ts'
 import { timeText } from '../status/watch.ts'
 import { sizeText } from '../terminal/size.ts'
 import { formatTable } from '../terminal/table.ts'
-import { type Terminal, truncateText, wrapText } from '../terminal/terminal.ts'
+import { type Terminal, truncateText } from '../terminal/terminal.ts'
 import { findSelectedNode, KEY_HELP, type ScrollRange, type TopState } from './keys.ts'
 import type { TopData, TrafficRate } from './top-data.ts'
 
@@ -31,7 +32,17 @@ export interface ScreenSize {
   readonly now: Date
 }
 
-export function screenLines(data: TopData, state: TopState, size: ScreenSize): string[] {
+interface ScreenData extends TopData {
+  readonly overview: Overview
+}
+
+const withOverview = (data: TopData, { now }: ScreenSize): ScreenData => ({
+  ...data,
+  overview: buildOverview(data.status, data.health, now),
+})
+
+export function screenLines(topData: TopData, state: TopState, size: ScreenSize): string[] {
+  const data = withOverview(topData, size)
   const { rows, terminal } = size
   const body = state.view === 'cluster' ? clusterLines(data, state, size) : pageLines(data, state, size)
   const visibleBody = body.slice(0, Math.max(0, rows - 1))
@@ -41,14 +52,15 @@ export function screenLines(data: TopData, state: TopState, size: ScreenSize): s
   )
 }
 
-export function scrollRange(data: TopData, state: TopState, size: ScreenSize): ScrollRange {
+export function scrollRange(topData: TopData, state: TopState, size: ScreenSize): ScrollRange {
+  const data = withOverview(topData, size)
   const pageRows = Math.max(1, size.rows - 3)
   const maxScroll =
     state.view === 'cluster' ? 0 : Math.max(0, detailPageLines(data, state, size).length - pageRows)
   return { listedNodes: filterNodes(data, state, size.terminal), pageRows, maxScroll }
 }
 
-function footer({ daemonError }: TopData, state: TopState, terminal: Terminal): string {
+function footer({ daemonError }: ScreenData, state: TopState, terminal: Terminal): string {
   if (state.isTyping) return `/${state.filter}_  ${terminal.faint('Enter applies the filter, Esc clears it')}`
   if (daemonError !== null) return terminal.bad(daemonError)
   const keys = {
@@ -65,26 +77,23 @@ const HISTORY_ROWS_MAX = 6
 const HISTORY_ROWS_MIN = 3
 /** The rows that are reserved for the machine table, including its header. */
 const MACHINE_ROWS_MIN = 5
-/** A terminal with fewer rows shows only a summary line and the machine table. */
-const FULL_LAYOUT_ROWS_MIN = 14
+/** A terminal with fewer rows shows only the summary, the verdict and the machine table. */
+const FULL_LAYOUT_ROWS_MIN = 16
 const SHOW_ALL_HINT = 'p shows all'
 
 /** Lays out the overview. Problems get up to a third of the rows, and the machines and the history share the rest. */
-function clusterLines(data: TopData, state: TopState, size: ScreenSize): string[] {
-  const { status } = data
+function clusterLines(data: ScreenData, state: TopState, size: ScreenSize): string[] {
+  const { status, overview } = data
   const { terminal } = size
   const totalRows = size.rows - 1
-  const summary = wrapText(
-    '',
-    `${formatClusterSummary(status, terminal)}; ${formatLocalNode(status, terminal, data.isRemote)}`,
-    terminal.width,
-  )
+  const summary = headerLines(status, overview, terminal, data.isRemote)
   const machines = machineLines(data, state, terminal)
 
   if (size.rows < FULL_LAYOUT_ROWS_MIN) {
     return [
-      formatClusterSummary(status, terminal),
-      ...linesAroundSelection(machines, totalRows - 1, data, state, terminal),
+      formatClusterSummary(status, overview, terminal),
+      overview.verdict.text,
+      ...linesAroundSelection(machines, totalRows - 2, data, state, terminal),
     ]
   }
 
@@ -118,37 +127,25 @@ function limitLines(lines: readonly string[], maxLines: number): string[] {
   return [...lines.slice(0, maxLines - 1), `… ${lines.length - maxLines + 1} more lines: ${SHOW_ALL_HINT}`]
 }
 
-function activityLines({ status, health }: TopData, { now, terminal }: ScreenSize): string[] {
-  const rollouts = [status.rollout, status.beside].filter((rollout) => rollout !== null)
-  const extraItems = [
-    ...healthLines(status, health, now, terminal),
-    ...rollouts.flatMap(progressItems(terminal)),
-  ]
-  return detailLines(status, now, terminal, extraItems)
+function activityLines({ status, overview }: ScreenData, { terminal }: ScreenSize): string[] {
+  const bars = overview.work.flatMap((work) =>
+    work.kind === 'rollout' ? line('progress', progressBar(work.rollout, terminal)) : [],
+  )
+  return detailLines(status, overview, terminal, bars)
 }
 
 const PROGRESS_BAR_WIDTH = 30
 
-const progressItems =
-  ({ good }: Terminal) =>
-  (rollout: StatusRollout): [string, string][] => {
-    if (rollout.state === 'done') return []
-    const { done, all: total } = countDone(rollout)
-    const filledWidth = total === 0 ? 0 : Math.round((PROGRESS_BAR_WIDTH * done) / total)
-    const changing = rollout.nodes.filter(({ state }) => state === 'changing').map(({ name }) => name)
-    const changingText = changing.length === 0 ? '' : `, now ${changing.join(', ')}`
-    return [
-      [
-        'progress',
-        `[${good('#'.repeat(filledWidth))}${'.'.repeat(PROGRESS_BAR_WIDTH - filledWidth)}] ${done} of ${total}${changingText}`,
-      ],
-    ]
-  }
+function progressBar(rollout: StatusRollout, { good }: Terminal): string {
+  const { done, all: total } = countDone(rollout)
+  const filledWidth = total === 0 ? 0 : Math.round((PROGRESS_BAR_WIDTH * done) / total)
+  return `[${good('#'.repeat(filledWidth))}${'.'.repeat(PROGRESS_BAR_WIDTH - filledWidth)}] ${done} of ${total}`
+}
 
-const allProblemLines = ({ status }: TopData, { now, terminal }: ScreenSize): string[] =>
-  status.problems.toSorted(bySeverity).flatMap((problem) => problemLines(problem, now, terminal))
+const allProblemLines = ({ overview }: ScreenData, { now, terminal }: ScreenSize): string[] =>
+  overview.problems.flatMap((problem) => problemLines(problem, now, terminal))
 
-function machineLines(data: TopData, state: TopState, terminal: Terminal): string[] {
+function machineLines(data: ScreenData, state: TopState, terminal: Terminal): string[] {
   return formatTable(
     MACHINE_TABLE_HEADER,
     filterNodes(data, state, terminal).map((node) => machineCells(node, data, terminal)),
@@ -168,13 +165,16 @@ const MACHINE_TABLE_HEADER = [
   '',
 ]
 
-function machineCells(node: StatusNode, { status, rates, isRemote }: TopData, terminal: Terminal): string[] {
+function machineCells(
+  node: StatusNode,
+  { status, overview, rates, isRemote }: ScreenData,
+  terminal: Terminal,
+): string[] {
   const rate = rates.get(node.id)
   return [
     node.name,
     isFormed(status) ? node.role : '',
-    stageText(node),
-    formatLastSeen(node, terminal),
+    ...livenessCells(node, overview, terminal),
     pathText(node),
     node.address ?? '',
     rateText(rate?.received),
@@ -187,7 +187,7 @@ function machineCells(node: StatusNode, { status, rates, isRemote }: TopData, te
 const rateText = (rate: TrafficRate['sent'] | undefined): string =>
   rate === undefined ? '' : `${sizeText(rate)}/s`
 
-function filterNodes(data: TopData, { filter }: TopState, terminal: Terminal): StatusNode[] {
+function filterNodes(data: ScreenData, { filter }: TopState, terminal: Terminal): StatusNode[] {
   const { nodes } = data.status
   if (filter === '') return [...nodes]
   const searchText = filter.toLowerCase()
@@ -199,7 +199,7 @@ function filterNodes(data: TopData, { filter }: TopState, terminal: Terminal): S
 function linesAroundSelection(
   [header = '', ...lines]: readonly string[],
   rows: number,
-  data: TopData,
+  data: ScreenData,
   state: TopState,
   terminal: Terminal,
 ): string[] {
@@ -245,7 +245,7 @@ function entryText({ at, text, by }: HistoryEntry, terminal: Terminal): string {
   return `${when} ${text}${requesterText}`
 }
 
-function pageLines(data: TopData, state: TopState, size: ScreenSize): string[] {
+function pageLines(data: ScreenData, state: TopState, size: ScreenSize): string[] {
   const { terminal } = size
   const lines = detailPageLines(data, state, size)
   const { pageRows, maxScroll } = scrollRange(data, state, size)
@@ -263,7 +263,7 @@ function pageLines(data: TopData, state: TopState, size: ScreenSize): string[] {
   ]
 }
 
-function formatTitle(data: TopData, state: TopState): string {
+function formatTitle(data: ScreenData, state: TopState): string {
   const name = findSelectedNode(state, data.status.nodes)?.name ?? 'no machine'
   const titles: Readonly<Record<TopState['view'], string>> = {
     cluster: data.status.cluster.network,
@@ -276,7 +276,7 @@ function formatTitle(data: TopData, state: TopState): string {
   return titles[state.view]
 }
 
-function detailPageLines(data: TopData, state: TopState, size: ScreenSize): string[] {
+function detailPageLines(data: ScreenData, state: TopState, size: ScreenSize): string[] {
   const { terminal, now } = size
   switch (state.view) {
     case 'cluster':
@@ -299,11 +299,12 @@ function detailPageLines(data: TopData, state: TopState, size: ScreenSize): stri
   }
 }
 
-function machineDetails(data: TopData, state: TopState, now: Date, terminal: Terminal): string[] {
+function machineDetails(data: ScreenData, state: TopState, now: Date, terminal: Terminal): string[] {
   const node = findSelectedNode(state, data.status.nodes)
   if (node === undefined) return ['no machines discovered']
 
-  const { status, history } = data
+  const { status, history, overview } = data
+  const [stage, lastSeen] = livenessCells(node, overview, terminal)
   const counters = data.traffic.find(({ id }) => id === node.id)
   const member = status.distribution.members.find(({ name }) => name === node.name)
   const system = [node.os.version, node.os.slot === null ? null : `slot ${node.os.slot}`, node.os.digest]
@@ -311,8 +312,8 @@ function machineDetails(data: TopData, state: TopState, now: Date, terminal: Ter
   const items: (readonly [string, string | null])[] = [
     ['id', node.id],
     ['role', [node.role, nodeMarks(status, node, data.isRemote)].filter((word) => word !== '').join(', ')],
-    ['stage', stageText(node)],
-    ['seen', formatLastSeen(node, terminal)],
+    ['stage', stage],
+    ['seen', lastSeen],
     ['path', pathText(node)],
     ['address', node.address],
     ['received', counters === undefined ? null : sizeText(counters.receivedBytes)],
@@ -333,7 +334,7 @@ function machineDetails(data: TopData, state: TopState, now: Date, terminal: Ter
   ]
 }
 
-function formatUsage({ health }: TopData, id: string): [string, string][] {
+function formatUsage({ health }: ScreenData, id: string): [string, string][] {
   const machine = health?.machines.find((candidate) => candidate.id === id)
   if (machine === undefined) return []
   return [

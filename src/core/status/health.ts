@@ -1,11 +1,7 @@
-/**
- * Defines the health reports about machines and apps, which members request from each other on demand, and summarises
- * them for display.
- */
+/** Defines the health reports about machines and apps, which members request from each other on demand. */
 import * as z from 'zod'
 import type { Inferred } from '../base/inferred.ts'
-import { joinNames } from '../base/join-names.ts'
-import type { StatusDocument, StatusProblem } from './status.ts'
+import { SEVERITIES } from '../base/problem-kind.ts'
 
 const diskSchema = z.object({
   /** Mount point. */
@@ -33,20 +29,34 @@ export const heavyPodsSchema = z.object({
 })
 export type HeavyPods = Inferred<typeof heavyPodsSchema>
 
-export const backupProblemSchema = z.object({
+export const reportedProblemSchema = z.object({
   code: z.string(),
-  severity: z.enum(['info', 'warning', 'error']),
+  severity: z.enum(SEVERITIES),
+  /** 0.9.0 omits it from backup problems. */
+  since: z.iso.datetime().optional(),
   message: z.string(),
   hint: z.string(),
 })
 
-export const MACHINE_PROBLEMS_MAX = 8
-/** The problems that only the machine itself can find. Releases up to 0.7.0 report none. */
-export const machineProblemsSchema = z
-  .array(backupProblemSchema.extend({ since: z.iso.datetime() }))
-  .max(MACHINE_PROBLEMS_MAX)
+export const REPORTED_PROBLEMS_MAX = 8
+/** The problems that other members cannot find themselves. */
+export const reportedProblemsSchema = z
+  .array(reportedProblemSchema)
+  .max(REPORTED_PROBLEMS_MAX)
   .readonly()
   .optional()
+
+export const DEPARTURES_MAX = 8
+export const DEPARTURE_TEXT_MAX = 1_024
+const departureSchema = z.object({
+  /** The ID of the machine that is about to leave. */
+  node: z.string().max(128),
+  /** A sentence that says what the departure waits for. */
+  text: z.string().max(DEPARTURE_TEXT_MAX),
+})
+export type DepartureProgress = Inferred<typeof departureSchema>
+/** The machine's own drain, and the copying of data that it does for a departure. 0.9.0 reports none. */
+export const departuresSchema = z.array(departureSchema).max(DEPARTURES_MAX).readonly().optional()
 
 const machineSchema = z.object({
   id: z.string(),
@@ -57,7 +67,8 @@ const machineSchema = z.object({
   /** The usage of the file system with the container images. Absent without one, and in releases up to 0.8.0. */
   imageDiskUsed: z.number().optional(),
   heavyPods: heavyPodsSchema.optional(),
-  problems: machineProblemsSchema,
+  problems: reportedProblemsSchema,
+  departures: departuresSchema,
 })
 export type MachineHealth = Omit<Inferred<typeof machineSchema>, 'id'>
 
@@ -143,8 +154,6 @@ export const appWarningsSchema = z.object({
 })
 export type AppWarnings = Inferred<typeof appWarningsSchema>
 
-export const BACKUP_PROBLEMS_MAX = 8
-
 /** The response of `GET /v1/health`. */
 export const healthSchema = z.object({
   apiVersion: z.literal('muster/v1'),
@@ -156,31 +165,10 @@ export const healthSchema = z.object({
   remarks: appWarningsSchema.optional(),
   /** The cluster's latest datastore backup. Its time (`at`) is null if no backup has been saved yet. */
   backup: z.object({ at: z.string().nullable() }).nullable(),
-  /** Overdue or failed backups, which the status shows only on the server that makes them. Absent if there are none. */
-  backupProblems: z.array(backupProblemSchema).optional(),
+  /** Overdue or failed backups, each with the ID of the machine that reports it. Absent if there are none. */
+  backupProblems: z.array(reportedProblemSchema.extend({ node: z.string().optional() })).optional(),
 })
 export type ClusterHealth = Inferred<typeof healthSchema>
-
-const MACHINE_PROBLEM_PATTERN =
-  /^(config\.file-unusable|disk\.(filling|noexec)|firewall\.blocks|network\.(duplicate-address|policy-route))$/
-
-export const isMachineLocalProblem = ({ code, severity }: StatusProblem): boolean =>
-  severity !== 'info' && MACHINE_PROBLEM_PATTERN.test(code)
-
-/** Returns the problems in the health reports of the other machines, each with its machine's name. */
-export const problemsOfOtherMachines = (
-  { self, nodes }: StatusDocument,
-  health: ClusterHealth | null,
-): StatusProblem[] =>
-  (health?.machines ?? []).flatMap(({ id, problems = [] }) => {
-    const name = nodes.find((node) => node.id === id)?.name
-    if (name === undefined || id === self.id) return []
-    return problems.map((problem) => ({
-      ...problem,
-      message: `${name}: ${problem.message}`,
-      hint: `on ${name}: ${problem.hint}`,
-    }))
-  })
 
 const DISK_NEARLY_FULL_RATIO = 0.9
 /** Above this usage Linux reclaims memory constantly, and soon kills processes. */
@@ -200,18 +188,6 @@ export const describeOverloads = (machine: MachineHealth): string[] => [
   ...(isCpuOverloaded(machine) ? ['CPU is overloaded'] : []),
 ]
 
-/** Returns one line for each pod that overloads a machine. */
-export const heavyPodLines = ({ nodes }: StatusDocument, { machines }: ClusterHealth): string[] =>
-  machines.flatMap(({ id, heavyPods: { cpu, memory, logs } = {} }) =>
-    [
-      cpu ? `${cpu.pod} uses ${cpu.amount.toFixed(1)} CPU cores` : [],
-      memory ? `${memory.pod} uses ${Math.round(memory.amount / 2 ** 20)} MiB of memory` : [],
-      logs ? `${logs.pod} writes ${Math.round(logs.amount / 2 ** 20)} MiB of logs per second` : [],
-    ]
-      .flat()
-      .map((text) => `${nodes.find((node) => node.id === id)?.name ?? id}: ${text}`),
-  )
-
 export const isAppUp = (app: AppHealth): boolean =>
   app.ready >= app.wanted && !isAppDown(app) && !app.isCrashing
 
@@ -229,87 +205,3 @@ export function groupAppsByOwner({
   if (apps === null) return null
   return { userApps: apps.filter((app) => !isSystemApp(app)), systemApps: apps.filter(isSystemApp) }
 }
-
-export interface HealthVerdict {
-  readonly tone: 'good' | 'warn' | 'bad'
-  /** A plain-language summary of the cluster's health, for non-technical readers. */
-  readonly text: string
-}
-
-/** Summarises the cluster's health. The summary includes app names only if `mayNameApps` is true. */
-export function summarizeHealth(
-  status: StatusDocument,
-  health: ClusterHealth | null,
-  mayNameApps: boolean,
-): HealthVerdict {
-  const { cluster, nodes } = status
-  if (cluster.state === 'discovering' || cluster.state === 'founding') {
-    const summary = cluster.id === null ? 'There is no cluster yet' : 'This machine is not in its cluster yet'
-    return { tone: 'warn', text: `${summary}: ${nodes.length} of ${cluster.expect} machines were found.` }
-  }
-  if (cluster.state === 'conflict') {
-    return { tone: 'bad', text: 'Two clusters are in conflict: an operator has to decide.' }
-  }
-  if (status.restore !== undefined) {
-    const text = `A restore is under way: waiting for ${joinNames(status.restore.waitsFor)}.`
-    return { tone: cluster.state === 'degraded' ? 'bad' : 'warn', text }
-  }
-
-  const apps = health && groupAppsByOwner(health)
-  const unreachable = unreachableText(status)
-  const degradedApps = apps?.userApps.filter((app) => !isAppUp(app)) ?? []
-  if (apps !== null && degradedApps.length > 0) {
-    const isAnyAppDown = degradedApps.some(isAppDown)
-    const count = `${degradedApps.length} of ${apps.userApps.length} apps ${degradedApps.length === 1 ? 'is' : 'are'}`
-    const names = mayNameApps ? `: ${joinNames(degradedApps.map(({ name }) => name))}` : ''
-    const text = `${count} not ${isAnyAppDown ? 'up' : 'fully up'}${names}.${unreachable === null ? '' : ` ${unreachable}.`}`
-    return { tone: isAnyAppDown ? 'bad' : 'warn', text }
-  }
-
-  const hasUserApps = apps !== null && apps.userApps.length > 0
-  const error = unreachable ?? clusterErrorText(status) ?? kubernetesError(apps?.systemApps ?? [])
-  if (error !== null) {
-    // Do not capitalise a sentence that starts with a machine name.
-    const standaloneError = error === unreachable ? error : capitalise(error)
-    return { tone: 'bad', text: hasUserApps ? `All apps are up, but ${error}.` : `${standaloneError}.` }
-  }
-
-  if ((health?.remarks?.unanswered.length ?? 0) > 0) {
-    return { tone: 'warn', text: 'The cluster works, but apps may not answer from outside.' }
-  }
-
-  const summary = apps === null ? 'The cluster works' : 'Everything works'
-  const warning = describePressure(status, health) ?? warningText(status)
-  return warning === null
-    ? { tone: 'good', text: `${summary}.` }
-    : { tone: 'warn', text: `${summary}, but ${warning}.` }
-}
-
-function unreachableText({ nodes }: StatusDocument): string | null {
-  const names = nodes.filter(({ role, alive }) => role !== 'pending' && !alive).map(({ name }) => name)
-  return names.length === 0 ? null : `${joinNames(names)} ${names.length === 1 ? 'does' : 'do'} not answer`
-}
-
-function clusterErrorText({ cluster, problems }: StatusDocument): string | null {
-  if (cluster.state !== 'degraded' && problems.every(({ severity }) => severity !== 'error')) return null
-  return cluster.leader === null ? 'too few servers are reachable to change anything' : 'something is broken'
-}
-
-function kubernetesError(systemApps: readonly AppHealth[]): string | null {
-  const downNames = systemApps.filter(isAppDown).map(({ name }) => name)
-  return downNames.length === 0 ? null : `part of Kubernetes itself is down: ${joinNames(downNames)}`
-}
-
-function describePressure({ nodes }: StatusDocument, health: ClusterHealth | null): string | null {
-  for (const machine of health?.machines ?? []) {
-    const name = nodes.find(({ id }) => id === machine.id)?.name
-    const [pressure] = describeOverloads(machine)
-    if (name !== undefined && pressure !== undefined) return `on ${name} the ${pressure}`
-  }
-  return health?.remarks?.pressures ? 'Kubernetes keeps new pods off a machine that is under pressure' : null
-}
-
-const warningText = ({ problems }: StatusDocument): string | null =>
-  problems.some(({ severity }) => severity === 'warning') ? 'something needs attention' : null
-
-const capitalise = (text: string): string => `${text.slice(0, 1).toUpperCase()}${text.slice(1)}`

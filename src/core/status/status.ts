@@ -119,6 +119,10 @@ export const osRolloutOf = ({ rollout, beside }: StatusDocument): StatusRollout 
 export const settingsRolloutOf = ({ rollout, otherRollouts = [] }: StatusDocument): StatusRollout | null =>
   [rollout, ...otherRollouts].find((candidate) => candidate?.kind === 'distribution') ?? null
 
+/** Returns a machine's name. The ID is absent from some reports of 0.9.0. */
+export const nodeName = ({ nodes }: StatusDocument, id: string | undefined): string =>
+  nodes.find((node) => node.id === id)?.name ?? 'another machine'
+
 export const hasKubernetes = ({ distribution }: StatusDocument): boolean =>
   ['k3s', 'k0s'].includes(distribution.kind)
 

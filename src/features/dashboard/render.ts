@@ -1,14 +1,14 @@
 /** Renders the dashboard as HTML that works without JavaScript. The `html` tag escapes all interpolated values. */
+
 import { html } from 'hono/html'
 import { compareText } from '../../core/base/ids.ts'
 import { mapTexts, plainText } from '../../core/base/redact.ts'
-import { lockLabel, stageLabel } from '../../core/plan/vocabulary.ts'
+import { stageLabel } from '../../core/plan/vocabulary.ts'
 import { guarded, type OnBug, rethrow } from '../../core/status/guard.ts'
 import {
   type AppHealth,
   type ClusterHealth,
   groupAppsByOwner,
-  heavyPodLines,
   isAppDown,
   isAppUp,
   isCpuOverloaded,
@@ -16,8 +16,10 @@ import {
   isMemoryNearlyFull,
   type MachineHealth,
   percent,
-  summarizeHealth,
 } from '../../core/status/health.ts'
+import { buildOverview, type Overview } from '../../core/status/overview/overview.ts'
+import type { OverviewProblem } from '../../core/status/overview/problems.ts'
+import type { RunningWork } from '../../core/status/overview/work.ts'
 import {
   countDone,
   type HistoryEntry,
@@ -26,18 +28,9 @@ import {
   type StatusDocument,
   type StatusLock,
   type StatusNode,
-  type StatusProblem,
   type StatusRollout,
 } from '../../core/status/status.ts'
-import {
-  ageText,
-  bySeverity,
-  datastoreHealth,
-  durationText,
-  pathText,
-  statusFigures,
-  waitingText,
-} from '../../host/api/status-text.ts'
+import { ageText, datastoreHealth, durationText, pathText } from '../../host/api/status-text.ts'
 import type { VolumeListing } from '../volumes/core/listing.ts'
 import { REFRESH_SECONDS } from './assets.ts'
 import { htmlDocument } from './document.ts'
@@ -93,6 +86,9 @@ export function renderDashboard(
   const { cluster, self } = status
   const actions = privateActions ?? NO_ACTIONS
   const showsNames = privateActions !== null
+  let cachedOverview: Overview | undefined
+  // The sections build the overview, so that an exception in it does not hide the machines and the history.
+  const overview = (): Overview => (cachedOverview ??= buildOverview(status, health, now, showsNames))
 
   const section = (id: string, render: () => Html): Html =>
     guarded(onBug, `page.${id}`, render, renderFailedSection(id))
@@ -107,11 +103,11 @@ export function renderDashboard(
   return htmlDocument(
     documentOptions,
     html`${actions.navigation}
-${section('head', () => renderHeader(status, health, now, actions, showsNames))}
-${section('apps', () => renderApps(status, health, showsNames))}
+${section('head', () => renderHeader(status, overview(), actions))}
+${section('apps', () => renderApps(status, health, overview(), showsNames))}
 ${showsNames ? section('volumes', () => renderVolumes(status, volumes, now)) : ''}
-${section('problems', () => renderProblems(status, now, actions))}
-${section('work', () => renderWorkInProgress(status, now, actions))}
+${section('problems', () => renderProblems(overview(), now, actions))}
+${section('work', () => renderWorkInProgress(overview(), actions))}
 ${section('machines', () => renderMachines(status, health, actions))}
 ${section('datastore', () => renderDatastore(status))}
 ${section('history', () => renderHistory(history))}`,
@@ -123,21 +119,19 @@ const renderFailedSection = (id: string): Html =>
 
 function renderHeader(
   status: StatusDocument,
-  health: ClusterHealth | null,
-  now: Date,
+  { verdict, problems, figures }: Overview,
   actions: DashboardActions,
-  showsNames: boolean,
 ): Html {
   const { cluster, self, nodes } = status
-  const { tone, text } = summarizeHealth(status, health, showsNames)
+  const { tone, text } = verdict
   const leader = nodes.find(({ id }) => id === cluster.leader)
-  const problemCount = status.problems.filter(({ severity }) => severity !== 'info').length
+  const problemCount = problems.filter(({ severity }) => severity !== 'info').length
 
   return html`<header id="head">
-<h1 class="name">${cluster.network} <span class="state ${CLUSTER_STATE_TONES[cluster.state]}">${cluster.state}</span></h1>
+<h1 class="name">${cluster.network} <span class="state ${tone}">${cluster.state}</span></h1>
 <p class="verdict ${tone}" role="status">${text.split(' ').map(noWrap)}</p>
 ${problemCount === 0 ? '' : html`<p><a href="#problems">See ${problemCount === 1 ? '1 problem' : `${problemCount} problems`}</a></p>`}
-<ul class="facts">${statusFigures(status, health, now).map(([label, fact]) => html`<li><strong>${fact}</strong> ${label}</li>`)}</ul>
+<ul class="facts">${figures.map(({ label, text: fact }) => html`<li><strong>${fact}</strong> ${label}</li>`)}</ul>
 <p><small>${leader === undefined ? html`<strong class="bad">No leader is reachable.</strong>` : `${leader.name} is the leader.`}
 Reported by ${self.name}, which is ${stageLabel(self.stage, self.unready)}.</small></p>
 ${actions.forCluster(status)}</header>`
@@ -146,19 +140,10 @@ ${actions.forCluster(status)}</header>`
 /** Prevents a line break inside a hyphenated name such as `rack-3`. */
 const noWrap = (word: string): Html => (word.includes('-') ? html`<span>${word}</span> ` : html`${word} `)
 
-const CLUSTER_STATE_TONES: Readonly<Record<StatusDocument['cluster']['state'], string>> = {
-  discovering: 'warn',
-  founding: 'warn',
-  formed: 'good',
-  degraded: 'bad',
-  conflict: 'bad',
-}
-
-function renderProblems({ problems }: StatusDocument, now: Date, actions: DashboardActions): Html {
-  const isInfo = ({ severity }: StatusProblem): boolean => severity === 'info'
+function renderProblems({ problems }: Overview, now: Date, actions: DashboardActions): Html {
+  const isInfo = ({ severity }: OverviewProblem): boolean => severity === 'info'
   const problemItems = problems
     .filter((problem) => !isInfo(problem))
-    .toSorted(bySeverity)
     .map((problem) => renderProblem(problem, now, actions))
   const noteItems = problems.filter(isInfo).map((problem) => renderProblem(problem, now, actions))
 
@@ -168,11 +153,11 @@ function renderProblems({ problems }: StatusDocument, now: Date, actions: Dashbo
 }
 
 const renderProblem = (
-  { severity, message, hint, since, code }: StatusProblem,
+  { severity, tone, message, hint, since, code }: OverviewProblem,
   now: Date,
   actions: DashboardActions,
-): Html => html`<li id="problem-${code}" class="${PROBLEM_TONES[severity]}">
-<p><strong>${severity}</strong> ${renderWithCode(message)} <small>for ${ageText(since, now)}, <code>${code}</code></small></p>
+): Html => html`<li id="problem-${code}" class="${tone}">
+<p><strong>${severity}</strong> ${renderWithCode(message)} <small>${since && `for ${ageText(since, now)}, `}<code>${code}</code></small></p>
 ${hint === '' ? '' : html`<p>${renderWithCode(hint)}</p>${actions.forHint(hint)}`}</li>`
 
 const renderProblemList = (problemItems: readonly Html[]): Html =>
@@ -180,30 +165,15 @@ const renderProblemList = (problemItems: readonly Html[]): Html =>
 <h2 id="problems-title">Problems</h2>
 ${problemItems.length === 0 ? html`<p>None.</p>` : html`<ul class="cards">${problemItems}</ul>`}</section>`
 
-const PROBLEM_TONES: Readonly<Record<StatusProblem['severity'], string>> = {
-  error: 'bad',
-  warning: 'warn',
-  info: 'plain',
-}
-
-function renderWorkInProgress(
-  { act: lock, rollout, beside: siblingRollout, otherRollouts = [], waitingFor }: StatusDocument,
-  now: Date,
-  actions: DashboardActions,
-): Html {
-  const rollouts = [rollout, siblingRollout].filter((candidate) => candidate !== null)
-  const isIdle =
-    actions.running.length === 0 &&
-    lock === null &&
-    waitingFor.length === 0 &&
-    rollouts.every(({ state }) => state === 'done')
-
-  return html`<section id="work" aria-labelledby="work-title"${isIdle ? html` hidden` : ''}>
+const renderWorkInProgress = ({ work }: Overview, actions: DashboardActions): Html =>
+  html`<section id="work" aria-labelledby="work-title"${work.length === 0 ? html` hidden` : ''}>
 <h2 id="work-title">In progress</h2>
-${actions.running}
-${lock === null ? '' : html`<p>${lock.node}: ${lockLabel(lock.kind)}, for ${durationText(lock.ageMs)}</p>${actions.forLock(lock)}`}
-${rollouts.map((displayedRollout) => renderRollout(displayedRollout, actions))}
-<ul>${otherRollouts.map((other) => html`<li>${rolloutSummary(other)}</li>`)}${waitingFor.map((text) => html`<li>waiting for ${renderWithCode(waitingText(text, now))}</li>`)}</ul></section>`
+${work.map((item) => html`${renderWork(item, actions)}${item.waitsFor.map((text) => html`<p><small>${renderWithCode(text)}</small></p>`)}`)}</section>`
+
+function renderWork(work: RunningWork, actions: DashboardActions): Html {
+  if (work.kind === 'rollout') return renderRollout(work.rollout, actions)
+  if (work.kind === 'wait') return html`<p>waiting for ${renderWithCode(work.text)}</p>`
+  return html`<p>${work.text}</p>${work.kind === 'lock' ? actions.forLock(work.lock) : ''}`
 }
 
 function rolloutSummary(rollout: StatusRollout): string {
@@ -232,14 +202,19 @@ ${actions.forRollout(rollout)}<details id="rollout-${kind}-machines"><summary>Ma
 
 const DISPLAYED_APPS_MAX = 60
 
-function renderApps(status: StatusDocument, health: ClusterHealth | null, showsNames: boolean): Html {
+function renderApps(
+  status: StatusDocument,
+  health: ClusterHealth | null,
+  overview: Overview,
+  showsNames: boolean,
+): Html {
   const apps = health && groupAppsByOwner(health)
   const sharedAddress = status.cluster.address?.address
 
   return html`<section id="apps" aria-labelledby="apps-title"${apps !== null || hasKubernetes(status) ? '' : html` hidden`}>
 <h2 id="apps-title">Apps</h2>
 ${renderAppHealth(apps, showsNames)}
-${health === null ? '' : renderWarnings(status, health, showsNames)}
+${renderWarnings(overview, showsNames)}
 ${sharedAddress === undefined ? '' : html`<p><small>The cluster’s shared address is <code>${sharedAddress}</code>.</small></p>`}</section>`
 }
 
@@ -250,30 +225,21 @@ function renderAppHealth(apps: Apps | null, showsNames: boolean): Html {
   return showsNames ? renderAppDetails(apps) : renderAppCounts(apps)
 }
 
-function renderWarnings(status: StatusDocument, health: ClusterHealth, showsNames: boolean): Html {
-  const {
-    unanswered = [],
-    risks = [],
-    pressures = [],
-    oomKills = [],
-    interruptedJobs = [],
-  } = health.remarks ?? {}
+/** The observations that the cards of the apps and the table of machines show in their own way. */
+const SHOWN_ELSEWHERE = ['apps up', 'not up', 'overloaded']
 
+function renderWarnings({ observations }: Overview, showsNames: boolean): Html {
   if (!showsNames) {
-    return risks.length === 0 ? html`` : html`<p><small>Some apps depend on a single machine.</small></p>`
+    const isAnyAtRisk = observations.some(({ label }) => label === 'at risk')
+    return isAnyAtRisk ? html`<p><small>Some apps depend on a single machine.</small></p>` : html``
   }
 
-  const card = (tone: string, label: string) => (text: string) =>
-    html`<li class="${tone}"><p><strong>${label}</strong> ${renderWithCode(text)}</p></li>`
-
-  const cards = [
-    ...unanswered.map(card('warn', 'no answer')),
-    ...pressures.map(card('warn', 'pressure')),
-    ...oomKills.map(card('warn', 'out of memory')),
-    ...interruptedJobs.map(card('warn', 'failed Job')),
-    ...heavyPodLines(status, health).map(card('warn', 'heavy pod')),
-    ...risks.map(card('plain', 'at risk')),
-  ]
+  const cards = observations
+    .filter(({ label }) => !SHOWN_ELSEWHERE.includes(label))
+    .map(
+      ({ label, text, tone }) =>
+        html`<li class="${tone}"><p><strong>${label}</strong> ${renderWithCode(text)}</p></li>`,
+    )
   return cards.length === 0 ? html`` : html`<ul class="cards">${cards}</ul>`
 }
 

@@ -52,7 +52,7 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
     status: () => publicStatus(options.view.status()),
     history: () => publicHistory(options.view.history()),
     metrics: () => options.view.metrics(),
-    health: async () => publicHealth(await options.view.health()),
+    health: async () => publicHealth(await options.view.health(), options.view.status()),
   }
 
   const routes = openRoutes(

@@ -4,15 +4,15 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { readMachineOutline, settingsAsFiles } from '../../config.ts'
 import type { NodeId } from '../../core/base/ids.ts'
-import { hasTrait } from '../../core/base/problem.ts'
 import { isKubernetes } from '../../core/base/settings.ts'
 import { isServer } from '../../core/plan/plan.ts'
 import {
   type AppHealth,
-  BACKUP_PROBLEMS_MAX,
-  isMachineLocalProblem,
-  MACHINE_PROBLEMS_MAX,
+  DEPARTURE_TEXT_MAX,
+  DEPARTURES_MAX,
+  type DepartureProgress,
 } from '../../core/status/health.ts'
+import { problemsToReport } from '../../core/status/overview/problems.ts'
 import { STORE_MANIFEST_CALL } from '../api/replicate-manifests.ts'
 import { stackOf } from '../base/as-error.ts'
 import { DataSaver } from '../departure/data-saver.ts'
@@ -81,6 +81,7 @@ export function startPeerCalls(context: DaemonContext, parts: DaemonComponents):
     dataSaver.peerCall,
     selfDrain.peerCall,
     ...createDiagnosticHandlers(context, parts),
+    ...createHealthHandlers(context, parts, () => [...selfDrain.progress(), ...dataSaver.progress()]),
     ...parts.serving.peerCalls,
     // Tells a peer which k3s or k0s binary it can download from this machine.
     handleCall(BINARY_CALL, async (request) => [(await distribution.offerBinary(request)) ?? []].flat()),
@@ -122,7 +123,7 @@ export const knownSecrets = async ({
   ...(await readSecretsIn(listSecretPaths(config))),
 ]
 
-/** Returns the peer RPC handlers for logs, health and support archives. Secrets are removed from the responses. */
+/** Returns the peer RPC handlers for logs and support archives. Secrets are removed from the responses. */
 function createDiagnosticHandlers(context: DaemonContext, parts: DaemonComponents): PeerCallHandler[] {
   const { driver, mesh } = parts
   const { config, core, features } = context
@@ -135,8 +136,6 @@ function createDiagnosticHandlers(context: DaemonContext, parts: DaemonComponent
   })
   context.cleanup.defer(() => journal.stop())
 
-  const healthHandlers = createHealthHandlers(context, parts)
-
   const runSupportChecks = async (): Promise<CheckResult[]> => {
     const { cluster } = config.settings
     const pendingChecks = CHECKS_WHILE_RUNNING.map((name) =>
@@ -147,7 +146,6 @@ function createDiagnosticHandlers(context: DaemonContext, parts: DaemonComponent
 
   return [
     handleCall(LOGS_CALL, (query, signal) => journal.read(query, signal)),
-    ...healthHandlers,
     handleCall(MACHINE_FILE_CALL, () => readMachineOutline('/')),
     handleCall(COMMAND_OUTPUT_CALL, async () => {
       const redactor = new Redactor(await secrets())
@@ -173,6 +171,7 @@ function createDiagnosticHandlers(context: DaemonContext, parts: DaemonComponent
 function createHealthHandlers(
   context: DaemonContext,
   { driver, distribution }: DaemonComponents,
+  readDepartures: () => DepartureProgress[],
 ): PeerCallHandler[] {
   const { config, core, features } = context
   const health = createLocalHealth({
@@ -205,16 +204,10 @@ function createHealthHandlers(
 
   return [
     handleCall(HEALTH_CALL, async () => {
-      const { problems } = driver.status()
-      const machineProblems = problems.filter(isMachineLocalProblem).slice(0, MACHINE_PROBLEMS_MAX)
-      const backupProblems = problems.filter((problem) => hasTrait(problem, 'data-at-risk'))
-      return [
-        {
-          ...(await health.machine()),
-          problems: machineProblems,
-          backupProblems: backupProblems.slice(0, BACKUP_PROBLEMS_MAX),
-        },
-      ]
+      const departures = readDepartures()
+        .slice(0, DEPARTURES_MAX)
+        .map(({ node, text }) => ({ node, text: context.redactor.text(text).slice(0, DEPARTURE_TEXT_MAX) }))
+      return [{ ...(await health.machine()), ...problemsToReport(driver.status()), departures }]
     }),
     handleCall(APPS_CALL, ({ brief }) => redactedApps(brief)),
     handleCall(APP_WARNINGS_CALL, async () => [await health.appWarnings()]),

@@ -2,6 +2,7 @@
  * Has the features check the data on a leaving machine, and copy it elsewhere (rule 33 of docs/protocol.md). Copying can
  * take hours, so it runs in the background for as long as a daemon keeps asking for its result.
  */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { aborted } from 'node:util'
 import { errorText } from '../../core/base/error-text.ts'
@@ -13,6 +14,7 @@ import {
   type Departure,
   worstFirst,
 } from '../../core/membership/departure-data.ts'
+import type { DepartureProgress } from '../../core/status/health.ts'
 import { handleCall, type PeerCallHandler } from '../net/rpc/call.ts'
 import { PeerCallError } from '../net/rpc/protocol.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
@@ -83,6 +85,10 @@ export class DataSaver {
     }
     this.#end(node)
     return report
+  }
+
+  progress(): DepartureProgress[] {
+    return [...this.#jobs].map(([node, job]) => ({ node, text: `muster is ${job.progress()}` }))
   }
 
   stop(): void {

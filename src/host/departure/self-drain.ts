@@ -3,6 +3,7 @@
  * hands over the shared address, and then runs the same drain as before a reboot. The requesting daemon must keep
  * asking, so the machine returns to service by itself if the command is refused or interrupted.
  */
+
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
@@ -13,6 +14,7 @@ import type { Member } from '../../core/plan/genesis.ts'
 import { isServer, memberOf } from '../../core/plan/plan.ts'
 import type { ObservedDistributionState } from '../../core/plan/specs.ts'
 import { machinesInMaintenance } from '../../core/status/cluster-events.ts'
+import type { DepartureProgress } from '../../core/status/health.ts'
 import type { WriteLog } from '../base/log/log.ts'
 import type { NodeDrainer } from '../distribution/node-drainer.ts'
 import { handleCall, type PeerCallHandler } from '../net/rpc/call.ts'
@@ -97,8 +99,14 @@ export class SelfDrain {
 
     const results = await Promise.race([Promise.all(steps), sleep(ANSWER_TIMEOUT_MS, null, { ref: false })])
     if (results === null) return { state: 'running', waiting: departure.waiting.slice(0, REPORT_TEXT_MAX) }
+    departure.waiting = 'has ended'
     const warnings = results.flatMap((text) => text?.slice(0, REPORT_TEXT_MAX) ?? [])
     return { state: 'ended', warnings, id: departure.id }
+  }
+
+  progress(): DepartureProgress[] {
+    const departure = this.#departure
+    return departure === null ? [] : [{ node: departure.member.id, text: `the drain ${departure.waiting}` }]
   }
 
   async stop(): Promise<void> {

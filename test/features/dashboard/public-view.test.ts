@@ -9,10 +9,20 @@ const app = { kind: 'Deployment', namespace: text, name: text, ready: 1, wanted:
 const dns = { ...app, namespace: 'kube-system', name: 'coredns', ready: 0 }
 const HEALTH: ClusterHealth = {
   apiVersion: 'muster/v1',
-  machines: [{ id: 'a', load: 1, memory: 0.5, disks: [], heavyPods: { cpu: { pod: text, amount: 1 } } }],
+  machines: [
+    {
+      id: 'a',
+      load: 1,
+      memory: 0.5,
+      disks: [],
+      problems: [{ code: text, severity: 'error', message: text, hint: text }],
+      departures: [{ node: 'a', text }],
+      heavyPods: { cpu: { pod: text, amount: 1 } },
+    },
+  ],
   apps: [{ ...app, endpoints: [text] }, dns],
   backup: null,
-  backupProblems: [{ code: 'backup.failed', severity: 'error', message: text, hint: text }],
+  backupProblems: [{ code: `volume.late.${text}`, severity: 'error', message: text, hint: text }],
   remarks: {
     unanswered: [text],
     risks: [text],
@@ -31,11 +41,13 @@ const HEALTH: ClusterHealth = {
 }
 
 it('the health report for the unauthenticated dashboard has no message, and names no app or volume', () => {
-  expect(JSON.stringify(publicHealth(HEALTH))).not.toContain(text)
+  expect(JSON.stringify(publicHealth(HEALTH, readyStatus()))).not.toContain(text)
 })
 
 it('the allowed fields of the health report are enough for the unauthenticated dashboard', () => {
   const pageOf = (health: ClusterHealth) =>
     renderDashboard({ status: readyStatus(), health, history: [] }, new Date(60_000))
-  expect(pageOf(publicHealth(HEALTH))).toEqual(pageOf(HEALTH))
+  const machines = HEALTH.machines.map((machine) => ({ ...machine, problems: [] }))
+  const health = { ...HEALTH, machines, backupProblems: [] }
+  expect(pageOf(publicHealth(health, readyStatus()))).toEqual(pageOf(health))
 })

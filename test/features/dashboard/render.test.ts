@@ -48,7 +48,7 @@ describe('the dashboard', () => {
 
   it('shows the cluster’s state, the number of live machines and the leader at the top of the page', async () => {
     expect(words(await page(), 'head')).toBe(
-      'shop-12 formed The cluster works. 4 of 4 machines alive rack-2 is the leader. Reported by rack-1, which is ready.',
+      'shop-12 formed The cluster works. There is no health report from rack-2, rack-3, rack-4 yet. 4 of 4 machines alive rack-2 is the leader. Reported by rack-1, which is ready.',
     )
     expect(words(await page(busyStatus()), 'head')).toMatch(
       /degraded rack-2 does not answer\. See \d problems? 3 of 4 machines alive No leader is reachable/,

@@ -28,7 +28,7 @@ function renderClusterRow(site: SiteSummary, base: string, now: Date): Html {
     seenAt,
     fault: errorMessage,
   } = site
-  const tone = isReachable ? stateTone(state) : 'bad'
+  const tone = site.verdict?.tone ?? 'bad'
   const lastSeen = seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`
   // `offlineMs` is set if the rendezvous reported the outage. Its message then has a more recent time than `seenAt`.
   const unreachableText =
@@ -43,9 +43,4 @@ function renderClusterRow(site: SiteSummary, base: string, now: Date): Html {
 <td data-name="alive">${isReachable ? `${alive} of ${machines}` : ''}</td>
 <td data-name="rollout">${rollout ?? ''}</td>
 <td data-name="problem">${isReachable ? worstProblem : renderWithCode(unreachableText ?? '')}</td></tr>`
-}
-
-function stateTone(state: SiteSummary['state']): 'good' | 'warn' | 'bad' {
-  if (state === 'degraded' || state === 'conflict') return 'bad'
-  return state === 'formed' ? 'good' : 'warn'
 }

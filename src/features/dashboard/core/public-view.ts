@@ -2,6 +2,7 @@
  * Builds the status, health and history of the unauthenticated dashboard, which every pod can reach, from lists of allowed
  * fields. No message or reason is allowed, because it can quote a command, its output, a manifest or a file name.
  */
+
 import { problemRow } from '../../../core/base/problem.ts'
 import { PROBLEMS } from '../../../core/base/problem-table.ts'
 import {
@@ -10,6 +11,7 @@ import {
   type ClusterHealth,
   isSystemApp,
 } from '../../../core/status/health.ts'
+import type { OverviewProblem } from '../../../core/status/overview/problems.ts'
 import { historyEntryText } from '../../../core/status/report.ts'
 import type {
   HistoryEntry,
@@ -85,19 +87,44 @@ const publicProblem = (problem: StatusProblem): StatusProblem => ({
 function describeProblemCode(code: string): string {
   const row = problemRow(code)
   if (row === 'CODE.NAME') return 'Something needs attention.'
-  return PROBLEMS[row].summary.replace('NAME', () => code.split('.').slice(2).join('.'))
+  return PROBLEMS[row].summary.replace('NAME', () =>
+    code === row ? '(name hidden)' : code.split('.').slice(2).join('.'),
+  )
 }
 
-export const publicHealth = (health: ClusterHealth): ClusterHealth => ({
-  ...pick(health, ['apiVersion', 'backup']),
-  machines: health.machines.map((machine) => pick(machine, ['id', 'load', 'memory', 'disks'])),
-  apps: health.apps?.map(publicApp) ?? null,
-  remarks: health.remarks && publicWarnings(health.remarks),
-})
+export function publicHealth(health: ClusterHealth, status: StatusDocument): ClusterHealth {
+  /** The name in another machine's code is hidden, unless this machine's own problems show it anyway. */
+  const publicReport = (problem: Pick<OverviewProblem, 'code' | 'severity' | 'since'>) => {
+    const code = status.problems.some((own) => own.code === problem.code)
+      ? problem.code
+      : problemRow(problem.code)
+    return {
+      ...pick(problem, ['severity', 'since']),
+      code,
+      message: describeProblemCode(code),
+      hint: SEE_STATUS_HINT,
+    }
+  }
+
+  return {
+    ...pick(health, ['apiVersion', 'backup']),
+    machines: health.machines.map((machine) => ({
+      ...pick(machine, ['id', 'load', 'memory', 'disks']),
+      problems: machine.problems?.map(publicReport),
+      departures: machine.departures?.map(({ node }) => ({ node, text: SEE_STATUS_HINT })),
+    })),
+    backupProblems: health.backupProblems?.map((problem) => ({
+      ...publicReport(problem),
+      node: problem.node,
+    })),
+    apps: health.apps?.map(publicApp) ?? null,
+    remarks: health.remarks && publicWarnings(health.remarks),
+  }
+}
 
 /** Only the components of Kubernetes keep their names. */
 const publicApp = (app: AppHealth): AppHealth => ({
-  ...pick(app, ['kind', 'ready', 'wanted', 'isUnreachable', 'isCrashing']),
+  ...pick(app, ['kind', 'ready', 'wanted', 'isUnreachable', 'isStarting', 'isCrashing']),
   ...(isSystemApp(app) ? pick(app, ['namespace', 'name']) : { namespace: '', name: '' }),
   why: null,
 })
@@ -106,6 +133,8 @@ const publicWarnings = (warnings: AppWarnings): AppWarnings => ({
   unanswered: warnings.unanswered.map(() => SEE_STATUS_HINT),
   risks: warnings.risks.map(() => SEE_STATUS_HINT),
   pressures: warnings.pressures?.map(() => SEE_STATUS_HINT),
+  oomKills: warnings.oomKills?.map(() => SEE_STATUS_HINT),
+  interruptedJobs: warnings.interruptedJobs?.map(() => SEE_STATUS_HINT),
   volumes: warnings.volumes,
   saved: warnings.saved && {
     count: warnings.saved.count,

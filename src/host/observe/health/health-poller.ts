@@ -8,11 +8,10 @@ import {
   type AppWarnings,
   appSchema,
   appWarningsSchema,
-  BACKUP_PROBLEMS_MAX,
-  backupProblemSchema,
   type ClusterHealth,
+  departuresSchema,
   heavyPodsSchema,
-  machineProblemsSchema,
+  reportedProblemsSchema,
 } from '../../../core/status/health.ts'
 import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
 import { peerCall } from '../../net/rpc/call.ts'
@@ -51,10 +50,11 @@ export const machineHealthSchema = z.object({
     .readonly(),
   imageDiskUsed: fractionSchema.optional(),
   heavyPods: heavyPodsSchema.optional(),
-  problems: machineProblemsSchema,
+  problems: reportedProblemsSchema,
   /** The time of the latest datastore backup in Unix milliseconds. Null on agents; `at` is null if none exists. */
   backup: z.object({ at: z.number().nullable() }).nullable(),
-  backupProblems: z.array(backupProblemSchema).max(BACKUP_PROBLEMS_MAX).optional(),
+  backupProblems: reportedProblemsSchema,
+  departures: departuresSchema,
 })
 export type MachineHealthReport = z.infer<typeof machineHealthSchema>
 
@@ -196,7 +196,9 @@ class HealthCache {
     })
 
     const backups = reports.flatMap(({ backup }) => backup ?? [])
-    const backupProblems = reports.flatMap((machine) => machine.backupProblems ?? [])
+    const backupProblems = reports.flatMap(({ id, backupProblems: problems = [] }) =>
+      problems.map((problem) => ({ ...problem, node: id })),
+    )
 
     return {
       apiVersion: 'muster/v1',

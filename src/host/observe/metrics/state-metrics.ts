@@ -4,6 +4,7 @@
  */
 
 import { Counter, Gauge, type Registry } from 'prom-client'
+import { SEVERITIES } from '../../../core/base/problem-kind.ts'
 import { rolloutKind, type StatusDocument, type StatusRollout } from '../../../core/status/status.ts'
 import type { PeerTraffic } from '../../net/mesh/wg.ts'
 
@@ -23,7 +24,6 @@ const CLUSTER_STATES: readonly StatusDocument['cluster']['state'][] = [
   'degraded',
   'conflict',
 ]
-const SEVERITIES = ['info', 'warning', 'error'] as const
 
 export const STATE_METRICS: Readonly<Record<string, (registry: Registry, state: StateMetrics) => void>> = {
   cluster: exposeCluster,
@@ -97,7 +97,7 @@ function exposeCluster(registry: Registry, { version, status }: StateMetrics): v
 function exposeProblems(registry: Registry, { problems }: StatusDocument): void {
   const problemCounts = new Gauge({
     name: 'muster_problems',
-    help: 'Problems that status shows',
+    help: 'Problems in this machine’s status document',
     labelNames: ['severity'],
     registers: [registry],
   })
@@ -107,7 +107,7 @@ function exposeProblems(registry: Registry, { problems }: StatusDocument): void 
 
   const problemGauge = new Gauge({
     name: 'muster_problem',
-    help: '1 for each problem that status shows, with its code in the status document',
+    help: '1 for each problem in this machine’s status document',
     labelNames: ['code', 'severity'],
     registers: [registry],
   })

@@ -1,12 +1,14 @@
 import { describe, expect, it } from 'vitest'
-import { type AppHealth, type ClusterHealth, summarizeHealth } from '../../../src/core/status/health.ts'
+import type { AppHealth, ClusterHealth } from '../../../src/core/status/health.ts'
+import { buildOverview } from '../../../src/core/status/overview/overview.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import { formingStatus, node, readyStatus } from '../../host/api/fixtures.ts'
 import { healthOf, STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
 
-const WELL: ClusterHealth = { ...healthOf(STOCK), machines: [] }
+const idle = readyStatus().nodes.map(({ id }) => ({ id, load: 0, memory: 0, disks: [] }))
+const WELL: ClusterHealth = { ...healthOf(STOCK), machines: idle }
 const summary = (status: StatusDocument, health: ClusterHealth | null = WELL): string => {
-  const { tone, text } = summarizeHealth(status, health, true)
+  const { tone, text } = buildOverview(status, health, new Date(0)).verdict
   return `${tone}: ${text}`
 }
 const unreachableStatus = (): StatusDocument => ({
@@ -15,14 +17,24 @@ const unreachableStatus = (): StatusDocument => ({
 })
 const app = (changes: Partial<AppHealth>): AppHealth => ({ ...STOCK, ...changes })
 
-describe('the one-line health summary', () => {
-  it('says "Everything works" for a healthy cluster, but only "The cluster works" if the health of the apps is unknown', () => {
+describe('the verdict', () => {
+  it('says "Everything works" for a healthy cluster, and "The cluster works" if it has no Kubernetes', () => {
     expect(summary(readyStatus())).toBe('good: Everything works.')
-    expect(summary(readyStatus(), null)).toBe('good: The cluster works.')
+    expect(summary(readyStatus(), { ...WELL, apps: null })).toBe('good: The cluster works.')
+  })
+
+  it('says what could not be checked', () => {
+    expect(summary(readyStatus(), null)).toBe(
+      'good: The cluster works. There is no health report from rack-2, rack-3, rack-4 yet.',
+    )
+    const withKubernetes = { ...readyStatus(), distribution: { ...readyStatus().distribution, kind: 'k3s' } }
+    expect(summary(withKubernetes, { ...WELL, apps: null })).toBe(
+      'warn: The cluster works, but the health of the apps is unknown.',
+    )
   })
 
   it('lists unavailable apps first, and ignores apps scaled to zero', () => {
-    expect(summary(unreachableStatus(), healthOf(TILL_DOWN, STOCK))).toBe(
+    expect(summary(unreachableStatus(), { ...WELL, apps: [TILL_DOWN, STOCK] })).toBe(
       'bad: 1 of 2 apps is not up: till. rack-3 does not answer.',
     )
     expect(summary(readyStatus(), { ...WELL, apps: [app({ ready: 1, wanted: 2 })] })).toBe(
@@ -33,7 +45,7 @@ describe('the one-line health summary', () => {
 
   it('says "All apps are up, but …" and names the failure if all apps are running but a machine is unreachable, quorum is lost or CoreDNS is down', () => {
     expect(summary(unreachableStatus())).toBe('bad: All apps are up, but rack-3 does not answer.')
-    expect(summary(unreachableStatus(), null)).toBe('bad: rack-3 does not answer.')
+    expect(summary(unreachableStatus(), { ...WELL, apps: null })).toBe('bad: rack-3 does not answer.')
     const leaderless = {
       ...readyStatus(),
       cluster: { ...readyStatus().cluster, leader: null, state: 'degraded' } as const,
@@ -48,8 +60,8 @@ describe('the one-line health summary', () => {
   })
 
   it('names the affected machine if a disk is nearly full or a CPU is overloaded', () => {
-    expect(summary(readyStatus(), healthOf(STOCK))).toBe(
-      'warn: Everything works, but on rack-1 the disk /var is 97 % full.',
+    expect(summary(readyStatus(), healthOf(STOCK))).toContain(
+      'warn: The cluster works, but on rack-1 the disk /var is 97 % full.',
     )
     const busy = { ...WELL, machines: [{ id: node(1).id, load: 3.14, memory: 0.1, disks: [] }] }
     expect(summary(readyStatus(), busy)).toContain('on rack-2 the CPU is overloaded')

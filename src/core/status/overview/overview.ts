@@ -1,0 +1,63 @@
+/**
+ * Builds the overview of a cluster from a member's status and the members' health reports. `muster status`,
+ * `muster top`, `muster sites`, the console and both dashboards only render it, so they always agree.
+ */
+import { MAINTENANCE_EVENT_DELAY_MS, machinesInMaintenance } from '../cluster-events.ts'
+import type { ClusterHealth } from '../health.ts'
+import type { StatusDocument } from '../status.ts'
+import { listFigures } from './figures.ts'
+import { listObservations } from './observations.ts'
+import { mergeProblems, type OverviewProblem } from './problems.ts'
+import type { Line } from './tone.ts'
+import { decideVerdict, type Verdict } from './verdict.ts'
+import { listRunningWork, type RunningWork } from './work.ts'
+
+export interface Overview {
+  readonly verdict: Verdict
+  /** The problems of all machines, worst first. */
+  readonly problems: readonly OverviewProblem[]
+  /** What is amiss with apps and resources. Unlike a problem, an observation has no code. */
+  readonly observations: readonly Line[]
+  readonly work: readonly RunningWork[]
+  readonly figures: readonly Line[]
+  /** The names of the machines that are down as planned, for a rollout step or a guarded command. */
+  readonly restarting: readonly string[]
+}
+
+/**
+ * @param health null if it was not requested, or the request failed
+ * @param showsNames whether the verdict and the figures may name apps and volumes
+ */
+export function buildOverview(
+  status: StatusDocument,
+  health: ClusterHealth | null,
+  now: Date,
+  showsNames = true,
+): Overview {
+  const restarting = restartingMachines(status)
+  const findings = {
+    restarting,
+    problems: mergeProblems(status, health, restarting),
+    observations: listObservations(status, health),
+  }
+  return {
+    ...findings,
+    verdict: decideVerdict(status, health, findings, showsNames),
+    // Computed when it is read, so that a bug here leaves the dashboard its verdict.
+    get work() {
+      return listRunningWork(status, health, now)
+    },
+    figures: listFigures(status, health, now, showsNames),
+  }
+}
+
+/** A restart counts as planned until the machine has been down for so long that an alert is sent. */
+function restartingMachines(status: StatusDocument): string[] {
+  const inMaintenance = machinesInMaintenance(status)
+  // A daemon that has started since the machine went down has never seen it.
+  const lockAgeMs = status.act?.ageMs ?? 0
+  return status.nodes
+    .filter(({ name, alive, inRecovery }) => !alive && !inRecovery && inMaintenance.includes(name))
+    .filter(({ lastSeenMs }) => (lastSeenMs ?? lockAgeMs) < MAINTENANCE_EVENT_DELAY_MS)
+    .map(({ name }) => name)
+}
