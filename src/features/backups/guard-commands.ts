@@ -3,8 +3,8 @@ import { errorText } from '../../core/base/error-text.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import type { Explanation } from '../../core/base/problem.ts'
 import { isKubernetes } from '../../core/base/settings.ts'
+import { rotationBlockedRefusal } from '../../core/plan/changes/commands.ts'
 import { type Command, type CommandAnswer, refusedAnswer } from '../../core/plan/commands.ts'
-import { isSettingsBlocking } from '../../core/plan/deferral.ts'
 import type { Plan } from '../../core/plan/plan.ts'
 import { type Backups, explainBackupError } from './backups.ts'
 import { backupBeforeReplacingRollout, hasOwnDatastore } from './core/rollout-backup.ts'
@@ -49,9 +49,9 @@ async function rotate(
   backups: GuardingBackups,
   send: () => Promise<CommandAnswer>,
 ): Promise<CommandAnswer> {
-  // The leader refuses a rotation during other work, and its reason is more useful than that of a failed backup.
-  const isBusy = isKubernetes(plan.settings.distribution) && (plan.act !== null || isSettingsBlocking(plan))
-  if (isBusy) return send()
+  // The leader would refuse too, and this reason is more useful than that of a failed backup.
+  const busy = isKubernetes(plan.settings.distribution) ? rotationBlockedRefusal(plan) : null
+  if (busy !== null) return refusedAnswer(busy.refused, busy.hint, busy.later)
 
   let saveAndReport = async (): Promise<string> => KEEP_OLD_TOKEN
   try {

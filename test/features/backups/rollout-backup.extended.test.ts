@@ -141,14 +141,14 @@ describe('if backups fail, a machine', () => {
     return answer.message
   }
 
-  it('refuses a token rotation, unless the leader has a better reason to refuse it', async () => {
+  it('refuses a token rotation, also during other work, which could end before the leader decides', async () => {
     const world = await cluster(5)
     expect(await attempt(world, ROTATE)).toMatch(/not rotated.*the disk is full/)
     expect(await attempt(world, ROTATE, defined(agentsOf(world)[0]).id)).toMatch(
       /not rotated.*the servers cannot.*the disk is full/,
     )
     change(world, OTHER_ARGS)
-    expect(await attempt(world, ROTATE)).toBe('sent')
+    expect(await attempt(world, ROTATE)).toMatch(/while a rollout is under way|lock \d+ is held/)
   })
 
   it('refuses an upgrade that would inherit the snapshot of another change, but accepts other settings', async () => {

@@ -671,6 +671,17 @@ const commandRolloutRefusal = (plan: Plan, { words: args }: CommandRollout): Com
     true,
   )
 
+/** Refuses a rotation of the k3s or k0s tokens during other work. */
+export function rotationBlockedRefusal(plan: Plan): CommandRefusal | null {
+  if (plan.act !== null) return lockHeldRefusal(plan)
+  const command = blockingCommand(plan)
+  if (command !== undefined) return commandRolloutRefusal(plan, command)
+  if (isSettingsBlocking(plan) || isOsUnderWay(plan)) {
+    return refusal('cannot rotate the tokens while a rollout is under way', rolloutHint(plan))
+  }
+  return null
+}
+
 /** Rotates the cluster's secrets. Each server gets the new secret encrypted, and k3s adopts it in a rolling restart. */
 function rotateSecrets(
   plan: Plan,
@@ -701,12 +712,8 @@ function rotateSecrets(
   const secrets = { ...counters, secrets: withCopies }
   if (distribution === 'none') return clusterWideOutcome('rotated', secrets)
 
-  if (plan.act !== null) return lockHeldRefusal(plan)
-  const command = blockingCommand(plan)
-  if (command !== undefined) return commandRolloutRefusal(plan, command)
-  if (isSettingsBlocking(plan) || isOsUnderWay(plan)) {
-    return refusal('cannot rotate the tokens while a rollout is under way', rolloutHint(plan))
-  }
+  const blockedRefusal = rotationBlockedRefusal(plan)
+  if (blockedRefusal !== null) return blockedRefusal
 
   const laggingError = laggingAgentsError(plan, null)
   if (laggingError !== null) return refusal(laggingError.message, laggingError.hint)
