@@ -106,3 +106,10 @@ it('k3s still starts with the volatile directory that it had under 0.9.0, but no
   expect(guard.check(specWith())).toEqual(['/ssd/storage'])
   expect(() => guard.check(changed)).toThrow('/usr/volumes is for local volumes')
 })
+
+it('a stored record of the volatile directories in use still permits them', () => {
+  const state = join(import.meta.dirname, '../../../fixtures/volatile-data')
+  const guard = new VolatileDirectoryGuard({ data: '/ssd', state }, machineFiles().directory, true)
+  expect(guard.check(specWith())).toEqual(['/ssd/storage'])
+  expect(() => guard.check(specWith('--default-local-storage-path=/usr/volumes'))).toThrow('/usr/volumes')
+})
