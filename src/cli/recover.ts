@@ -5,6 +5,7 @@
 
 import type { Command as CliCommand } from 'commander'
 import type { GenerationProposal, RecoveryScan, ScannedNode } from '../core/generations/recovery-scan.ts'
+import { hasKubernetes } from '../core/status/status.ts'
 import { currentUserAtHost, readReasonAndKey } from './framework/cluster-command.ts'
 import {
   type Context,
@@ -45,6 +46,9 @@ Examples:
   muster recover --from rack-3 --why "the other two were destroyed"
   muster recover --key operator.pem --yes`
 
+const VOLUMES_UNKNOWN =
+  'The dropped machines may have the only copy of a volume’s newest writes, so keep their disks. After the recovery, `muster volume list` shows each volume’s machine and its last backup.'
+
 export function addRecover(program: CliCommand, context: Context): void {
   withSocket(withJson(program.command('recover')))
     .helpGroup(HELP_GROUPS.repair)
@@ -71,6 +75,10 @@ async function recover(options: RecoverOptions, context: Context): Promise<void>
   const { proposal, refused } = scan
   if (!options.json) context.print(formatScan(scan).map(sanitizeText).join('\n'))
   for (const line of await fetchDepartureWarnings(client, proposal?.dropped ?? [])) context.printNote(line)
+
+  if (proposal !== null && proposal.dropped.length > 0 && hasKubernetes(await client.status())) {
+    context.printNote(VOLUMES_UNKNOWN)
+  }
 
   if (options.dryRun) {
     if (options.json) context.printJson({ survey: scan })

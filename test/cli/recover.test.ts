@@ -77,6 +77,14 @@ describe('muster recover', () => {
     expect(lab().daemon.surveys).toEqual([])
   })
 
+  it('says that the dropped machines of a Kubernetes cluster may have the only copy of a volume', async () => {
+    await lab().start()
+    const { daemon } = lab()
+    daemon.surveyAnswer = SURVEY
+    daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, kind: 'k3s' } }
+    expect((await run(at('--dry-run'))).stderr).toContain('so keep their disks')
+  })
+
   it('neither prompts nor changes anything with --dry-run', async () => {
     await lab().start()
     lab().daemon.surveyAnswer = SURVEY

@@ -174,11 +174,15 @@ export async function replaceFormerSelf(scene: Scene): Promise<void> {
 }
 
 /** Repeats the command while the target's former ID is a member, because the leader may not have noticed its loss yet. */
-async function endMembership(scene: Scene, verb: 'remove' | 'replace', ...more: string[]): Promise<void> {
+async function endMembership(
+  scene: Scene,
+  subcommand: 'remove' | 'replace',
+  ...more: string[]
+): Promise<void> {
   const { id, name } = selfOf(scene, scene.target)
-  await scene.session.until(`muster node ${verb} ${name}`, async (view) => {
+  await scene.session.until(`muster node ${subcommand} ${name}`, async (view) => {
     if (isMember(scene, view) === false) return true
-    return (await type(scene, 'node', verb, id, ...more, '--yes')).exitCode === 0
+    return (await type(scene, 'node', subcommand, id, ...more, '--yes')).exitCode === 0
   })
 }
 

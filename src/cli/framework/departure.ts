@@ -10,7 +10,8 @@ import { sanitizeText } from '../terminal/sanitize.ts'
 import { CliError } from './errors.ts'
 import { queryDaemon } from './query-daemon.ts'
 
-export const ALLOW_UNCHECKED_HELP = 'continue even if muster cannot check whether data would be lost'
+export const ALLOW_UNCHECKED_HELP =
+  'continue even if a safety check cannot tell, except the check of volumes and backups'
 
 export const ACCEPT_DATA_LOSS_HELP =
   'continue even if some data exists only on the machine, and give that data up'

@@ -6,7 +6,7 @@ import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'
 import type { Inferred } from '../base/inferred.ts'
 import { type CommandAnswer, refusedAnswer } from '../plan/commands.ts'
-import { type DepartureKind, UNCHECKED_OVERRIDE_HINT } from './vetoes.ts'
+import type { DepartureKind } from './vetoes.ts'
 
 export interface Departure {
   readonly kind: DepartureKind
@@ -38,9 +38,9 @@ export const worstFirst = (data: readonly DepartingData[]): DepartingData[] =>
   departingDataSchema.shape.state.options.flatMap((state) => data.filter((item) => item.state === state))
 
 export interface DataOverrides {
-  /** Continue even if muster cannot tell whether data would be lost. It does not apply to a factory reset. */
+  /** Continue even if a veto cannot tell whether it applies (vetoes.ts). It gives up no volume and no backup. */
   readonly allowUnchecked?: boolean | undefined
-  /** Continue even if data is lost. */
+  /** Continue even if data is lost, or may be lost. */
   readonly acceptDataLoss?: boolean | undefined
 }
 
@@ -63,7 +63,7 @@ function listMessages(data: readonly DepartingData[]): string[] {
 export function decideDeparture(
   { kind, name, isReachable }: Pick<Departure, 'kind' | 'name' | 'isReachable'>,
   data: readonly DepartingData[],
-  { allowUnchecked, acceptDataLoss }: DataOverrides,
+  { acceptDataLoss }: DataOverrides,
   stage: 'preview' | 'final',
 ): DepartureDecision {
   const notes = listMessages(worstFirst(data))
@@ -73,19 +73,12 @@ export function decideDeparture(
   if (!isReachable && kind !== 'erase') return allowed
   if (acceptDataLoss) return allowed
 
-  // Erasing unchecked data may destroy its only copy, so that needs the flag that names the loss.
-  const mayStayUnchecked = kind !== 'erase'
-  const obstacles = worstFirst(data).filter(
-    ({ state }) => state === 'at-risk' || (state === 'unknown' && !(allowUnchecked && mayStayUnchecked)),
-  )
+  const obstacles = worstFirst(data).filter(({ state }) => state === 'at-risk' || state === 'unknown')
   const [worst] = obstacles
   if (worst !== undefined) {
-    const override =
-      worst.state === 'unknown' && mayStayUnchecked
-        ? UNCHECKED_OVERRIDE_HINT
-        : 'or add --accept-data-loss to give up this data'
     const message = [...listMessages(obstacles), 'nothing was changed'].join('; ')
-    return { refusal: refusedAnswer(message, `${worst.hint}; ${override}`), notes }
+    const hint = `${worst.hint}; or add --accept-data-loss to give up this data`
+    return { refusal: refusedAnswer(message, hint), notes }
   }
 
   if (stage === 'final' && data.some(({ state }) => state === 'pending')) {

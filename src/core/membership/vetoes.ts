@@ -21,7 +21,7 @@ export interface Veto extends Explanation {
   readonly isUnknown?: true
 }
 
-export const UNCHECKED_OVERRIDE_HINT = 'or add --allow-unchecked, and accept that data may be lost'
+const UNCHECKED_OVERRIDE_HINT = 'or add --allow-unchecked, and accept that data may be lost'
 
 /** Returns how a command takes a machine out of service, or null if nothing may hold the command up. */
 export function departureKindOf(command: Command, reason: string | null): DepartureKind | null {

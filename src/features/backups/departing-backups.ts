@@ -16,7 +16,8 @@ export function departingBackups(
     const servers = members().filter(({ role }) => role === 'server')
     const otherNames = servers.filter(({ id }) => id !== node).map((server) => server.name)
     // To reset the only server is to give up its datastore.
-    if (!isReachable || otherNames.length === 0 || otherNames.length === servers.length) return []
+    if (otherNames.length === 0 || otherNames.length === servers.length) return []
+    if (!isReachable) return 'it cannot be asked, and may have a backup that it had not copied yet'
 
     const listing = await backups.list()
     const failure = listing.silent.find((location) => location.name === name)

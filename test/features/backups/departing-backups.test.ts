@@ -68,7 +68,7 @@ it.each<[string, Case, string]>([
   ['it is of another cluster', { cluster: 'theirs' }, 'none, then none'],
   ['the leaving server cannot be listed', { places: ['b'], silent: 'a' }, 'unknown, then unknown'],
   ['the bucket cannot be listed', { places: ['a', 'b'], silent: 'bucket' }, 'none, then none'],
-  ['the leaving server is unreachable', { isReachable: false, silent: 'a' }, 'none, then none'],
+  ['the leaving server is unreachable', { isReachable: false }, 'unknown, then unknown'],
   ['the only server is reset', { servers: 'a' }, 'none, then none'],
   ['the machine is an agent', { servers: 'b', silent: 'a' }, 'none, then none'],
 ])('a datastore backup on a leaving machine, if %s', async (_, circumstances, states) => {

@@ -259,7 +259,17 @@ it('`volume discard` is recommended only for a set-aside directory, because it r
 })
 
 describe('an unreachable machine', () => {
-  const lost = (volume: LocalVolume): string => verdict({ isReachable: false, volumes: [volume] })
+  const UNLISTED = 'unknown: muster cannot list the backups and directories on a: it cannot be asked'
+  const known = (state: Parameters<typeof verdict>[0]): string =>
+    verdict({ ...state, isReachable: false })
+      .replace(UNLISTED, '')
+      .trim()
+  const lost = (volume: LocalVolume): string => known({ volumes: [volume] })
+
+  it('may have set-aside directories if the cluster has volumes', () => {
+    expect(verdict({ isReachable: false, volumes: [till('d', savedOn('b', 1))] })).toBe(UNLISTED)
+    expect(verdict({ isReachable: false, volumes: [] })).toBe('')
+  })
 
   it('gets no work', () => {
     expect(plan({ isReachable: false, volumes: [till('a')] })).toMatchObject({ toBackUp: [], toHandOver: [] })
@@ -281,7 +291,7 @@ describe('an unreachable machine', () => {
   })
 
   it('needs no restore, which would lose writes, if the machine that replaces it has its disk', () => {
-    expect(verdict({ kind: 'replace', isReachable: false, volumes: [till('a', savedOn('b', 5_000))] })).toBe(
+    expect(known({ kind: 'replace', volumes: [till('a', savedOn('b', 5_000))] })).toBe(
       'at-risk: shop/till keeps its data if the new machine has the old disk. Otherwise only a has the writes to shop/till since 1970-01-01T00:00:05Z, and `muster volume restore shop/till` restores the backup of that time',
     )
   })
@@ -289,8 +299,6 @@ describe('an unreachable machine', () => {
   it('is reported with the last backup of a deleted claim', () => {
     const { record } = till('d', savedOn('a', 1))
     const deleted = record ? [{ name: 'pvc-1', claim: CLAIM, record, configMap: '', isRetained: false }] : []
-    expect(verdict({ isReachable: false, deleted })).toBe(
-      'at-risk: only a has the newest backup of shop/till',
-    )
+    expect(known({ deleted })).toBe('at-risk: only a has the newest backup of shop/till')
   })
 })

@@ -69,19 +69,16 @@ describe.each(COMMANDS)('`muster %s --yes`', (command) => {
   })
 })
 
-it.each(['--allow-unchecked', '--accept-data-loss'])(
-  'a check that fails stops a removal, unless %s is given',
-  async (flag) => {
-    const { executed } = guardDepartures(lab().daemon, [
-      { departingData: () => Promise.reject(new Error('disk error')) },
-    ])
-    expect((await muster('node remove rack-2 --yes')).stderr).toMatch(
-      /cannot check.*disk error.*--allow-unchecked/s,
-    )
-    expect(executed).toEqual([])
-    expect((await muster(`node remove rack-2 --yes ${flag}`)).code).toBe(0)
-  },
-)
+it('a check that fails stops a removal even with --allow-unchecked, unless --accept-data-loss is given', async () => {
+  const { executed } = guardDepartures(lab().daemon, [
+    { departingData: () => Promise.reject(new Error('disk error')) },
+  ])
+  expect((await muster('node remove rack-2 --yes --allow-unchecked')).stderr).toMatch(
+    /cannot check.*disk error.*--accept-data-loss/s,
+  )
+  expect(executed).toEqual([])
+  expect((await muster('node remove rack-2 --yes --accept-data-loss')).code).toBe(0)
+})
 
 it('a check that fails stops a factory reset even with --allow-unchecked, unless --accept-data-loss is given', async () => {
   const { executed } = guardDepartures(lab().daemon, [ownerOf('unknown')])

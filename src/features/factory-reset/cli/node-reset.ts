@@ -15,6 +15,7 @@ import {
 import type { Context } from '../../../cli/framework/context.ts'
 import {
   ACCEPT_DATA_LOSS_HELP,
+  ALLOW_UNCHECKED_HELP,
   fetchDepartureWarnings,
   previewDeparture,
 } from '../../../cli/framework/departure.ts'
@@ -53,10 +54,7 @@ export function addNodeReset(node: CliCommand, context: Context): void {
     )
     .argument('<node>', 'a machine name or ID prefix')
     .option('--accept-data-loss', ACCEPT_DATA_LOSS_HELP)
-    .option(
-      '--allow-unchecked',
-      'continue even if a safety check cannot tell, except the check of the machine’s data',
-    )
+    .option('--allow-unchecked', ALLOW_UNCHECKED_HELP)
     .option('--skip-drain', SKIP_DRAIN_HELP)
     .addHelpText('after', HELP)
     .action((nodeArg: string, options: CommandOptions) => reset(nodeArg, options, context))

@@ -275,7 +275,8 @@ function describeUnreachable(state: DepartureState, ownVolumes: readonly LocalVo
       ? atRisk(`only ${name} has the newest backup of ${claim}`, hint)
       : [],
   )
-  const unlisted = kind === 'erase' ? { message: 'it is unreachable', hint } : []
+  const mayHaveMore = kind === 'erase' || volumes.length + deleted.length > 0
+  const unlisted = mayHaveMore ? { message: 'it cannot be asked', hint } : []
   return [
     ...lostWrites,
     ...lostBackups,
