@@ -51,3 +51,47 @@ it.each([
   expect((await run(at('demote', 'rack-1'))).code).toBe(1)
   expect(lab().daemon.orders).toHaveLength(1)
 })
+
+/** Makes the daemon drop the connection of the first command, and then run `afterLoss` while it restarts. */
+function loseFirstAnswer(afterLoss: () => void = () => undefined): void {
+  vi.spyOn(lab().daemon, 'order').mockImplementationOnce(async () => {
+    await lab().stop()
+    afterLoss()
+    await lab().start()
+    return BUSY
+  })
+}
+
+it.each([['remove'], ['demote'], ['replace', 'rack-3']])(
+  '`node %s` is repeated with the machine’s ID if its connection is lost during the drain',
+  async (verb, ...more) => {
+    loseFirstAnswer()
+    expect(await run(at(verb, 'rack-2', ...more))).toMatchObject({ code: 0, stdout: 'done\n' })
+    expect(lab().daemon.orders.map(({ command }) => Object.values(command))).toEqual([
+      expect.arrayContaining([verb, node(1).id]),
+    ])
+  },
+)
+
+it.each([
+  ['remove', [node(0), node(2)], 0, 'rack-2 has left the cluster'],
+  ['demote', [node(0), node(1, { role: 'agent' }), node(2)], 0, 'rack-2 is an agent now'],
+  ['remove', [node(0), node(1), node(2)], 1, 'refused'],
+  ['demote', [node(0), node(2)], 1, 'refused'],
+])(
+  '`node %s` asks the status whether a lost request has had its effect if the repeat is refused (%#)',
+  async (verb, nodes, expectedCode, text) => {
+    const { daemon } = lab()
+    daemon.answer = refusedAnswer('refused', 'see `muster status`')
+    loseFirstAnswer(() => {
+      daemon.current = { ...daemon.current, nodes }
+    })
+    const { code, stdout, stderr } = await run(at(verb, 'rack-2'))
+    expect([code, stdout + stderr]).toEqual([expectedCode, expect.stringContaining(text)])
+  },
+)
+
+it('`node remove` gives up with exit code 3 if it cannot reconnect in time', async () => {
+  loseFirstAnswer()
+  expect((await run(at('remove', 'rack-2'), { timeout: AbortSignal.abort() })).code).toBe(3)
+})

@@ -28,7 +28,7 @@ import {
   withSocket,
 } from './context.ts'
 import { didYouMeanHint } from './did-you-mean.ts'
-import { retryUntilDrained } from './drain.ts'
+import { completedDeparture, repeatIfDisconnected, retryUntilDrained } from './drain.ts'
 import { CliError, UsageError } from './errors.ts'
 import { describeLevelRaise } from './level-question.ts'
 import { basisFromStatus, refusedError } from './outdated.ts'
@@ -118,13 +118,17 @@ export async function sendCommand(
   if (!drainsFirst(command)) return await sendOnce(command, options, context)
 
   // A drain takes minutes, in which the name could pass to another machine.
-  const status = await context.connect(options).status()
+  const client = context.connect(options)
+  const status = await client.status()
   const basis = options.basis ?? basisFromStatus(status, command)
-  return await retryUntilDrained(
-    (drain) => sendOnce(command, { ...options, basis }, context, drain),
-    options,
+  const commandWithIds = pinToNodeIds(command, status.nodes)
+
+  const request = repeatIfDisconnected(
+    (drain, isRepeat) => sendOnce(isRepeat ? commandWithIds : command, { ...options, basis }, context, drain),
+    async () => completedDeparture(commandWithIds, status, await client.status()),
     context,
   )
+  return await retryUntilDrained(request, options, context)
 }
 
 async function sendOnce(
@@ -316,8 +320,21 @@ function withNodeIds(command: Command, nodes: readonly StatusNode[]): Command {
   })
 }
 
+/**
+ * Replaces the machine names in a command with node IDs, so that a retry cannot affect a new machine with the same
+ * name. The exception is `muster node promote` with the name of an existing server. A server needs no promotion, so the
+ * user must mean a replacement machine that is about to get that name.
+ */
+export const pinToNodeIds = (command: Command, nodes: readonly StatusNode[]): Command =>
+  mapMachineArgs(command, (machineArg) => {
+    const member = nodes.find(({ name, role }) => name === machineArg && role !== 'pending')
+    const [machine, ...otherMatches] = member === undefined ? findMachines(machineArg, nodes) : [member]
+    if (machine === undefined || otherMatches.length > 0) return machineArg
+    return command.verb === 'promote' && machine.role === 'server' ? machineArg : machine.id
+  })
+
 /** Returns the command with `idFor` applied to each of its machine arguments. */
-export function mapMachineArgs(command: Command, idFor: (machineArg: string) => string): Command {
+function mapMachineArgs(command: Command, idFor: (machineArg: string) => string): Command {
   if ('node' in command) return { ...command, node: idFor(command.node) }
   return command.verb === 'replace'
     ? { ...command, old: idFor(command.old), new: idFor(command.new) }

@@ -2,7 +2,14 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DrainMode } from '../../core/membership/drain-mode.ts'
-import { type CommandAnswer, isTemporaryRefusal } from '../../core/plan/commands.ts'
+import {
+  acceptedAnswer,
+  type Command,
+  type CommandAnswer,
+  isTemporaryRefusal,
+} from '../../core/plan/commands.ts'
+import type { StatusDocument } from '../../core/status/status.ts'
+import { NoDaemonError } from '../../host/api/errors.ts'
 import { sanitizeText } from '../terminal/sanitize.ts'
 import type { Context } from './context.ts'
 
@@ -11,6 +18,8 @@ export const SKIP_DRAIN_HELP = 'do not wait for the machine’s pods to move; re
 /** How long to retry a command while the cluster is busy. This is long enough for a new machine to start Kubernetes. */
 export const BUSY_TIMEOUT_MINUTES = 5
 export const BUSY_RETRY_INTERVAL_MS = 500
+/** How long to try to reconnect during a drain. Another server needs a few seconds to take the shared address. */
+const RECONNECT_TIMEOUT_MS = 60_000
 
 /**
  * Repeats a request while the daemon answers that the drain is running, or that data is being copied. The daemon limits
@@ -44,4 +53,56 @@ export async function retryUntilDrained(
     printIfChanged(`Waiting (at most ${BUSY_TIMEOUT_MINUTES} min): ${answer.message}`)
     await sleep(BUSY_RETRY_INTERVAL_MS)
   }
+}
+
+/**
+ * Wraps a departure request so that it is repeated if its connection is lost. That is normal for a remote client,
+ * because a drain begins by handing over the shared address.
+ * @param request must identify machines by ID if `isRepeat` is set, because the lost request may have freed their names
+ * @param findCompleted returns an answer if a lost request has had its effect, which makes the cluster refuse the repeat
+ */
+export function repeatIfDisconnected(
+  request: (drain: DrainMode, isRepeat: boolean) => Promise<CommandAnswer>,
+  findCompleted: () => Promise<CommandAnswer | null>,
+  context: Context,
+): (drain: DrainMode) => Promise<CommandAnswer> {
+  let isRepeat = false
+
+  return async (drain) => {
+    let deadline: AbortSignal | null = null
+    for (;;) {
+      try {
+        const answer = await request(drain, isRepeat)
+        return isRepeat && !answer.ok && !answer.draining ? ((await findCompleted()) ?? answer) : answer
+      } catch (error) {
+        if (!(error instanceof NoDaemonError)) throw error
+        if (deadline === null) context.printNote(sanitizeText(`Reconnecting: ${error.message}`))
+        deadline ??= context.io.timeout(RECONNECT_TIMEOUT_MS)
+        if (deadline.aborted) throw error
+      }
+
+      isRepeat = true
+      await sleep(BUSY_RETRY_INTERVAL_MS)
+    }
+  }
+}
+
+/** Returns an accepted answer if the machine that `command` names by its ID has left or been demoted since `before`. */
+export function completedDeparture(
+  command: Command,
+  before: StatusDocument,
+  after: StatusDocument,
+): CommandAnswer | null {
+  const target = command.verb === 'replace' ? command.old : 'node' in command && command.node
+  const [former, current] = [before, after].map(({ nodes }) =>
+    nodes.find(({ id, role }) => id === target && role !== 'pending'),
+  )
+  // Without a leader, the member that answers may have an outdated list of machines, or none.
+  if (former === undefined || after.cluster.leader === null) return null
+
+  if (command.verb !== 'demote') {
+    return current === undefined ? acceptedAnswer(`${former.name} has left the cluster`) : null
+  }
+  const isDemoted = former.role === 'server' && current?.role === 'agent'
+  return isDemoted ? acceptedAnswer(`${former.name} is an agent now`) : null
 }

@@ -1,8 +1,7 @@
 /** Repeats a command while the cluster refuses it for a temporary reason, such as a server that is leaving. */
 
 import { type Command, type CommandAnswer, isTemporaryRefusal } from '../../core/plan/commands.ts'
-import type { StatusNode } from '../../core/status/status.ts'
-import { type CommandOptions, findMachines, mapMachineArgs, sendCommand } from './cluster-command.ts'
+import { type CommandOptions, pinToNodeIds, sendCommand } from './cluster-command.ts'
 import type { Context } from './context.ts'
 import { BUSY_RETRY_INTERVAL_MS, BUSY_TIMEOUT_MINUTES } from './drain.ts'
 import { pollDaemon, tooOldError } from './query-daemon.ts'
@@ -37,16 +36,3 @@ export async function sendWhenPossible(
   }
   return answer
 }
-
-/**
- * Replaces the machine names in a command with node IDs, so that a retry cannot affect a new machine with the same
- * name. The exception is `muster node promote` with the name of an existing server. A server needs no promotion, so the
- * user must mean a replacement machine that is about to get that name.
- */
-const pinToNodeIds = (command: Command, nodes: readonly StatusNode[]): Command =>
-  mapMachineArgs(command, (machineArg) => {
-    const member = nodes.find(({ name, role }) => name === machineArg && role !== 'pending')
-    const [machine, ...otherMatches] = member === undefined ? findMachines(machineArg, nodes) : [member]
-    if (machine === undefined || otherMatches.length > 0) return machineArg
-    return command.verb === 'promote' && machine.role === 'server' ? machineArg : machine.id
-  })
