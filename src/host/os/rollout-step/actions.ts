@@ -76,7 +76,8 @@ export class RolloutStepActions {
     const { engine, log } = this.#options
     const status = await this.#bootedImage.status()
     await this.#record.observe(status)
-    if (step.kind !== 'rest') await this.#bootedImage.pin(status)
+    if (step.kind === 'rest' || step.kind === 'stage') await this.#bootedImage.releaseIfSettled()
+    else await this.#bootedImage.pin(status)
 
     const { state } = this.#record
     switch (step.kind) {

@@ -3,6 +3,7 @@
  * booted the staged image, or if its engine proves that it ran the target already. An update tool's exit code proves
  * nothing, and some tools report a new release as running as soon as it is staged.
  */
+import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { writeDurably } from '../../base/files/durable-file.ts'
@@ -40,13 +41,29 @@ export class BootedImage {
     }
   }
 
-  /** Fixes the running image until the next reboot. Call this before any change to the slots. */
+  /** Fixes the running image until the next reboot or `releaseIfSettled`. Call this before any change to the slots. */
   async pin({ bootId, booted: { digest, version } }: SlotStatus): Promise<void> {
     if (bootId === null || (this.#pinned?.bootId === bootId && this.#pinned.digest === digest)) return
 
     this.#pinned = { bootId, digest, version }
     // A full disk must not block a rollback, so a failed write leaves the pin in memory only.
     await writeDurably(this.#path, JSON.stringify(this.#pinned)).catch(() => undefined)
+  }
+
+  /**
+   * Trusts the engine again if it names the pinned image, and no change to the slots awaits a reboot. A soft reboot
+   * changes the running image but not the boot ID, so a pin that outlived its rollout step would hide that change.
+   */
+  async releaseIfSettled(): Promise<void> {
+    const pinned = this.#pinned
+    if (pinned === null) return
+
+    const { bootId, booted, next, trial } = await this.#engine.status()
+    const isSettled = booted.digest === pinned.digest && trial === null && next.slot === booted.slot
+    if (bootId === pinned.bootId && !isSettled) return
+
+    await rm(this.#path, { force: true }).catch(() => undefined)
+    this.#pinned = null
   }
 
   /**

@@ -40,6 +40,26 @@ test('an image that the update tool reports as running once it is staged counts 
   await expectFacts({ booted: bootedOn(NEW), trial: 7 })
 })
 
+test.each(['rest', 'stage'] as const)(
+  'a soft reboot into another image is noticed after an upgrade has ended in the step "%s"',
+  async (kind) => {
+    await beginStep()
+    await expectFacts({ drained: 7 })
+    machine.boot()
+    await expectFacts({ trial: 7 })
+    running?.apply(order({ kind: 'confirm', attempt: 7 }))
+    await expectFacts({ booted: bootedOn(NEW), trial: null })
+
+    // The uncordon shows that the controller has performed the next step.
+    running?.apply(order({ kind }))
+    await expect.poll(() => machine.calls).toContain('restore')
+
+    // A soft reboot keeps the kernel, and with it the boot ID.
+    machine.booted = OLD
+    await expectFacts({ booted: bootedOn(OLD) })
+  },
+)
+
 test.each([
   ['before', true],
   ['during', false],
