@@ -23,8 +23,8 @@ let cachedContext: { readonly pem: string; readonly context: SecureContext } | n
 
 /** Reads the files on each call, so that a new or renewed CA needs no restart. @throws if a named file is unusable */
 export function trustedSecureContext(env: Variables, caFile: string | null = null): SecureContext {
-  if (caFile) checkCaFile(caFile, 'ca_file')
-  for (const name of CA_FILE_VARIABLES) if (env[name]) checkCaFile(env[name], name)
+  if (caFile) readCaFile(caFile, 'ca_file')
+  for (const name of CA_FILE_VARIABLES) if (env[name]) readCaFile(env[name], name)
 
   const pem = trustedPem(env, caFile)
   // Like curl, accept an intermediate CA as a trust anchor.
@@ -79,10 +79,12 @@ function readText(path: string): string {
 const parseCertificates = (text: string): string[] =>
   text.match(/-----BEGIN [A-Z ]*CERTIFICATE-----[^-]+-----END [A-Z ]+-----/g) ?? []
 
-function checkCaFile(path: string, setting: string): void {
+/** Returns the certificates of a configured file as PEM text. @throws if the file is unusable */
+export function readCaFile(path: string, setting: string): string {
   let reason = 'contains no PEM certificate'
   try {
-    if (parseCertificates(readText(path)).length > 0) return
+    const certificates = parseCertificates(readText(path))
+    if (certificates.length > 0) return `${certificates.join('\n')}\n`
   } catch (error) {
     reason = errorCode(error) === 'ENOENT' ? 'does not exist' : `cannot be read (${errorCode(error)})`
   }

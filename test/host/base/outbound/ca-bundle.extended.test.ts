@@ -89,3 +89,39 @@ it('the daemon’s CA bundle keeps a configured CA while its file is missing', a
   vi.advanceTimersByTime(120_000)
   expect(readFileSync(env.ORIGIN_CA_BUNDLE, 'utf8')).toContain(crt.trim())
 })
+
+it.each(['SSL_CERT_FILE', 'CURL_CA_BUNDLE', 'NODE_EXTRA_CA_CERTS'])(
+  'the daemon’s CA bundle follows a renewed CA while the file of %s is missing, and reports that file',
+  async (variable) => {
+    const directory = testDirectory()
+    const [kept, old, renewed] = await Promise.all([
+      createAuthority('kept'),
+      createAuthority('old'),
+      createAuthority('renewed'),
+    ])
+    const path = putFile(join(directory, 'kept.pem'), kept.crt)
+    const env = {
+      [variable]: path,
+      ORIGIN_CA_FILE: putFile(join(directory, 'ca.pem'), old.crt),
+      ORIGIN_CA_BUNDLE: join(directory, 'bundle'),
+    }
+    const report = vi.fn()
+    const bundleAfterStart = (changes = {}): string => {
+      maintainCaBundle({ ...env, ...changes }, vi.fn(), report)()
+      return readFileSync(env.ORIGIN_CA_BUNDLE, 'utf8')
+    }
+    bundleAfterStart()
+    expect(report).toHaveBeenLastCalledWith([])
+
+    rmSync(path)
+    putFile(env.ORIGIN_CA_FILE, `${renewed.crt}\n`)
+    const bundle = bundleAfterStart()
+    expect([kept, old, renewed].map(({ crt }) => bundle.includes(crt.trim()))).toEqual([true, false, true])
+    expect(report.mock.lastCall?.[0]).toMatchObject([
+      { code: 'config.file-unusable', message: `the CA file ${path} (${variable}) does not exist` },
+    ])
+
+    // The CA is withdrawn once the variable names another file, even a missing one.
+    expect(bundleAfterStart({ [variable]: `${path}.typo` })).not.toContain(kept.crt.trim())
+  },
+)
