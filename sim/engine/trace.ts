@@ -96,6 +96,8 @@ function eventText(event: Event, nameOf: (id: string) => string): string | null 
       return null
     case 'address.leave':
       return 'is about to stop'
+    case 'downloads':
+      return event.isAdvancing ? 'downloads advance' : 'no download advances'
     case 'address.drain':
       return event.isDraining ? 'is drained for its departure' : 'returns to service'
     case 'os': {

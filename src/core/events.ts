@@ -104,6 +104,8 @@ export type Event =
   | { readonly kind: 'address.leave' }
   /** This machine is being drained for its departure, or has returned to service (departure-drain.ts). */
   | { readonly kind: 'address.drain'; readonly isDraining: boolean }
+  /** This machine's downloads have begun or ceased to advance. */
+  | { readonly kind: 'downloads'; readonly isAdvancing: boolean }
   /** The result of probing kubelet ports. `unanswered` lists the nodes that did not respond in time. */
   | { readonly kind: 'probed'; readonly at: Millis; readonly unanswered: readonly NodeId[] }
   /** The result of an `ask-apps` effect, which lists the apps that lack replicas. */

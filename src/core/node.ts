@@ -128,6 +128,7 @@ import { freshDurable, type NodeState } from './state.ts'
 import { problemDeadlines, tickProblems } from './status/problems.ts'
 import { trackRestore } from './status/restore-status.ts'
 import { initialSharedProblems } from './status/shared-problems.ts'
+import { tickRolloutProgress } from './status/stalled-rollouts.ts'
 
 /** Creates a node's state when the daemon starts, and returns it with the first effects. */
 export function start(
@@ -216,6 +217,8 @@ function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): No
     failover: initialFailoverState(),
     probing: null,
     appsWaits: new Map(),
+    rolloutProgress: null,
+    isDownloading: false,
     mesh: { up: false, peers: [], problems: [] },
     distribution: startInfo.distribution,
     meshUpAt: null,
@@ -314,6 +317,9 @@ function handleEvent(step: Step, event: Event): void {
       return
     case 'address.leave':
       state.address.isLeaving = true
+      return
+    case 'downloads':
+      state.isDownloading = event.isAdvancing
       return
     case 'address.drain':
       state.address.isDraining = event.isDraining
@@ -449,6 +455,7 @@ function proposeChanges(step: Step): void {
   tickCommands(step)
   tickAppsWait(step)
   tickPriorities(step)
+  tickRolloutProgress(step)
 }
 
 function requestMissing(step: Step): void {
@@ -546,6 +553,7 @@ function buildLocalStatus(step: Step): NodeStatusReport {
     ...(state.architecture !== null && { architecture: state.architecture }),
     datastore: localRole(state) === 'server' ? localDatastoreStatus(state) : null,
     distribution: distributionStatus(state),
+    ...(state.isDownloading && { downloading: true }),
     outcome,
     decline,
     os: osStatus && { ...osStatus, fetched: reportedDownloadProgress(osStatus, planOf(state)), landing },

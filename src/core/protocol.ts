@@ -51,6 +51,7 @@ import { planPatchSchema } from './plan/patch.ts'
 import { committedPlanSchema, planSignatureSchema, selfExecutedLockKindSchema } from './plan/plan.ts'
 import { stageSchema, unreadySchema } from './plan/vocabulary.ts'
 import { excusedAppsSchema } from './rollouts/excused-apps.ts'
+import { idleRolloutSchema } from './rollouts/stall.ts'
 import { servingReportSchema } from './serving/types.ts'
 
 /** A node's signed Paxos promise during bootstrap. `term` is the round, and `candidate` is the proposer. */
@@ -151,6 +152,8 @@ const nodeReportSchema = z.object({
       problem: z.string().max(400).nullable(),
     })
     .nullable(),
+  /** Set while one of the node's downloads is advancing. */
+  downloading: z.literal(true).optional(),
   /** The signed result of the node's work under the disruption lock. It is resent until the plan records it. */
   outcome: lockOutcomeSchema.nullable(),
   decline: declineSchema.nullable(),
@@ -186,6 +189,8 @@ const leaderViewSchema = z.object({
   apps: z.string().max(400).optional(),
   /** The unready apps that rollouts do not wait for. They are shared so that the next leader knows them. */
   excused: z.array(excusedAppsSchema).max(8).optional(),
+  /** The running rollouts that have made no progress for a minute or longer. */
+  idle: z.array(idleRolloutSchema).max(8).optional(),
   /** The server that holds the cluster's virtual IP. */
   holder: nodeIdSchema.optional(),
 })

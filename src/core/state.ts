@@ -43,7 +43,7 @@ import type {
   ObservedMeshState,
 } from './plan/specs.ts'
 import { type MessageOf, proposalSchema } from './protocol.ts'
-import type { AppsWait, RolloutStepTimes } from './rollouts/state.ts'
+import type { AppsWait, RolloutProgress, RolloutStepTimes } from './rollouts/state.ts'
 import type { ServingState } from './serving/types.ts'
 import type { ShutdownHold } from './shutdown/request.ts'
 import type { SinceClock } from './status/since.ts'
@@ -251,6 +251,10 @@ export interface NodeState extends StateOfGeneration {
   readonly failover: FailoverState
   probing: RunningProbe | null
   readonly appsWaits: Map<RolloutKind, AppsWait>
+  /** Leader only: how long each running rollout has made no progress. */
+  rolloutProgress: RolloutProgress | null
+  /** Whether one of this machine's downloads is advancing. */
+  isDownloading: boolean
   mesh: ObservedMeshState
   distribution: ObservedDistributionState
   meshUpAt: Millis | null

@@ -6,12 +6,13 @@
  */
 
 import { buildOriginOptions, type ConfigInputs, isKairos, readConfig } from '../config.ts'
+import type { HostProblem } from '../core/base/problem.ts'
 import { startFeatures } from '../features/daemon.ts'
 import { readMachineEnvironment } from './base/environment/machine-environment.ts'
 import { createLog, parseLogOptions } from './base/log/log.ts'
 import { maintainCaBundle } from './base/outbound/ca-bundle.ts'
 import { createDaemonView, startApiServers } from './daemon/api.ts'
-import { type DaemonOptions, openDaemonContext } from './daemon/context.ts'
+import { type DaemonContext, type DaemonOptions, openDaemonContext } from './daemon/context.ts'
 import { runStartupChecks, startCore } from './daemon/core.ts'
 import {
   closeWithTimeout,
@@ -36,6 +37,7 @@ import { runFeatures } from './daemon/run-features.ts'
 import { setProcessName, takeNotifySocket } from './daemon/service-manager.ts'
 import { handleSignals } from './daemon/signals.ts'
 import { startWatches } from './daemon/watches.ts'
+import { watchDownloadActivity } from './downloads/download-activity.ts'
 import { createMetrics } from './observe/metrics/metrics.ts'
 import { growPersistent } from './os/kairos/grow-persistent.ts'
 
@@ -64,7 +66,7 @@ async function startDaemon(options: DaemonOptions): Promise<Daemon> {
 
   const { cleanup, keepServices, log, identity } = context
   try {
-    cleanup.defer(maintainCaBundle(buildOriginOptions(context.config).env, log.write))
+    startCaBundle(context)
     const meshParts = startMeshComponents(context)
     const startupChecks = await runStartupChecks(context)
     const fileParts = await startFileComponents(context)
@@ -80,6 +82,11 @@ async function startDaemon(options: DaemonOptions): Promise<Daemon> {
     const parts = { ...components, driver: core.driver }
     startControllers(context, parts)
     startWatches(context)
+    cleanup.defer(
+      watchDownloadActivity(parts.content, (isAdvancing) =>
+        core.driver.handle({ kind: 'downloads', isAdvancing }),
+      ),
+    )
     const peers = startPeerCalls(context, parts)
     const view = createDaemonView(context, parts, peers.ask)
     runFeatures(context, parts, view, peers, startFeatures)
@@ -112,4 +119,13 @@ async function startDaemon(options: DaemonOptions): Promise<Daemon> {
     await closeWithTimeout(DAEMON_STOP_TIMEOUT_MS, log, () => cleanup.disposeAsync())
     throw error
   }
+}
+
+function startCaBundle({ config, log, cleanup, problemSources }: DaemonContext): void {
+  let problems: HostProblem[] = []
+  const stop = maintainCaBundle(buildOriginOptions(config).env, log.write, (current) => {
+    problems = current
+  })
+  cleanup.defer(stop)
+  problemSources.push(() => problems)
 }

@@ -59,6 +59,8 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/core/membership/membership-problems.test.ts': ['servers.one', 'servers.two'],
   'test/core/membership/small-servers.extended.test.ts': ['servers.small'],
   'test/core/datastore/member-versions.extended.test.ts': ['distribution.mixed-versions'],
+  'test/core/membership/name-successor.test.ts': ['name.not-freed.NAME'],
+  'test/core/rollouts/stall.extended.test.ts': ['errand.stalled', 'os.stalled', 'rollout.stalled'],
   'test/core/rollouts/command-rollout.test.ts': ['act.no-reboot'],
   'test/boot/encrypted-tang.test.ts': ['disk.unprotected.NAME'],
   'test/boot/encrypted-upgrades.test.ts': ['disk.locked-out.NAME'],

@@ -311,6 +311,10 @@ export const PROBLEMS = {
     scope: 'cluster',
     traits: ['stops-rollout'],
   }),
+  'errand.stalled': warning('The rollout of a command to all machines has made no progress for 20 minutes.', {
+    scope: 'cluster',
+    alert: 'at-once',
+  }),
 
   'events.untold': warning('Events cannot be sent to the webhook.'),
 
@@ -414,6 +418,13 @@ export const PROBLEMS = {
   }),
   'mesh.userspace-failed': error('wireguard-go failed to start, or has exited.'),
 
+  'name.not-freed.NAME': warning(
+    'The member NAME cannot take over a name, because the old Node still exists.',
+    {
+      scope: 'cluster',
+      alert: 'always',
+    },
+  ),
   'name.placeholder': warning('A machine has, or joined with, a host name such as `localhost`.', {
     scope: 'shared',
   }),
@@ -484,6 +495,10 @@ export const PROBLEMS = {
     scope: 'cluster',
     traits: ['stops-rollout'],
   }),
+  'os.stalled': warning('The rollout of a system image has made no progress for 20 minutes.', {
+    scope: 'cluster',
+    alert: 'at-once',
+  }),
   'os.stray-trial': warning(
     'This machine still runs an unconfirmed OS image, although its rollout step has ended.',
   ),
@@ -543,7 +558,10 @@ export const PROBLEMS = {
     scope: 'cluster',
     traits: ['stops-rollout'],
   }),
-
+  'rollout.stalled': warning(
+    'The rollout of new settings or a new version has made no progress for 20 minutes.',
+    { scope: 'cluster', alert: 'at-once' },
+  ),
   'rollout.stopped-waiting': warning(
     'A rollout goes on although apps lack replicas, or their state is unknown.',
     { scope: 'shared' },

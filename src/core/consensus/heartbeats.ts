@@ -228,6 +228,7 @@ function resetView({ heartbeats, replication }: NodeState): void {
     datastore: null,
     ahead: null,
     excused: heartbeats.view.excused,
+    idle: heartbeats.view.idle,
     holder: null,
   }
   heartbeats.statuses.clear()
@@ -328,7 +329,7 @@ function viewSince(state: NodeState, seenVersion: number): LeaderView | null {
   const changedNodes = [...view.nodes.values()].filter((node) => isFullView || node.version > seenVersion)
   const nodes = sortedBy(changedNodes, (node) => node.id).map(({ version: _, ...node }) => node)
 
-  const { version, datastore, ahead: rolloutWaitReason, apps, excused, holder } = view
+  const { version, datastore, ahead: rolloutWaitReason, apps, excused, idle, holder } = view
   return {
     version,
     whole: isFullView,
@@ -337,6 +338,7 @@ function viewSince(state: NodeState, seenVersion: number): LeaderView | null {
     ...(rolloutWaitReason === null ? {} : { ahead: rolloutWaitReason }),
     ...(apps === undefined ? {} : { apps }),
     ...(excused === undefined ? {} : { excused }),
+    ...(idle === undefined ? {} : { idle }),
     ...(holder === null ? {} : { holder }),
   }
 }
@@ -358,6 +360,12 @@ export function setAwaitedApps(
   if (view.apps === apps && JSON.stringify(view.excused) === JSON.stringify(excused)) return
   view.apps = apps
   view.excused = excused
+  view.version += 1
+}
+
+export function setIdleRollouts({ heartbeats: { view } }: NodeState, idle: LeaderView['idle']): void {
+  if (JSON.stringify(view.idle) === JSON.stringify(idle)) return
+  view.idle = idle
   view.version += 1
 }
 
@@ -537,6 +545,7 @@ function applyView(state: NodeState, fromTerm: Term, leaderView: LeaderView | nu
     ahead: leaderView.ahead ?? null,
     apps: leaderView.apps,
     excused: leaderView.excused,
+    idle: leaderView.idle,
     holder: leaderView.holder ?? null,
   }
 }

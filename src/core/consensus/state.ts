@@ -50,6 +50,8 @@ export interface HeartbeatState {
     apps?: string | undefined
     /** The unready apps that rollouts do not wait for. */
     excused?: LeaderView['excused']
+    /** The running rollouts that make no progress. */
+    idle?: LeaderView['idle']
     /** The server that holds the cluster's virtual IP. */
     holder: NodeId | null
   }

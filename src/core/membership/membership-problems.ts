@@ -9,6 +9,7 @@ import type { LockKind } from '../plan/lock-kinds.ts'
 import {
   type DisruptionLock,
   departedOf,
+  isLeaving,
   memberOf,
   nameOf,
   type Plan,
@@ -17,7 +18,7 @@ import {
 import { targetServerCount } from '../plan/server-choice.ts'
 import { lockLabel } from '../plan/vocabulary.ts'
 import type { NodeState } from '../state.ts'
-import { replaceDelayMs } from './server-replacement.ts'
+import { couldBeSpare, isSpare, replaceDelayMs } from './server-replacement.ts'
 
 export function membershipProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   return [
@@ -75,7 +76,10 @@ function lostServerProblems(state: NodeState, plan: Plan, now: Millis): HostProb
   }
 
   if (hasSpare(state, plan, now)) return delayedReplacementProblems(plan, names)
-  const agent = plan.members.find(({ id, role }) => role === 'agent' && isAlive(state, id, now))
+  // A server that is being removed needs no hint, and its successor is no spare until it has taken over the name.
+  if (downServers.every(({ id }) => isLeaving(plan, id))) return []
+
+  const agent = plan.members.find((member) => couldBeSpare(state, plan, member, now))
   const spareHint =
     agent === undefined
       ? 'add a machine that can take its place'
@@ -107,11 +111,8 @@ function delayedReplacementProblems(plan: Plan, names: string): HostProblem[] {
 }
 
 /** Returns the live agents that may be promoted to servers automatically. */
-const listSpares = (state: NodeState, { members, settings }: Plan, now: Millis): Plan['members'] =>
-  members.filter(
-    ({ id, role, mayServe }) =>
-      role === 'agent' && (mayServe || settings.promote === 'any') && isAlive(state, id, now),
-  )
+const listSpares = (state: NodeState, plan: Plan, now: Millis): Plan['members'] =>
+  plan.members.filter((member) => isSpare(state, plan, member, now))
 
 const hasSpare = (state: NodeState, plan: Plan, now: Millis): boolean =>
   listSpares(state, plan, now).length > 0

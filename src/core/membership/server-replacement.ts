@@ -303,25 +303,32 @@ export function deadServers(state: NodeState, plan: Plan, now: Millis): Member[]
   })
 }
 
-/** Returns the agents that can be promoted to servers, with the most suitable first. */
+/** Whether muster may promote this member by itself, as soon as the member is ready. */
+export const isSpare = (state: NodeState, plan: Plan, member: Member, now: Millis): boolean =>
+  (member.mayServe || plan.settings.promote === 'any') && couldBeSpare(state, plan, member, now)
+
+/** Whether only an operator's approval may be missing for this member to be a spare. */
+export const couldBeSpare = (state: NodeState, plan: Plan, { id, role }: Member, now: Millis): boolean =>
+  role === 'agent' &&
+  isAlive(state, id, now) &&
+  recordOf(state, id)?.claim.serverPreference !== 'never' &&
+  // A server cannot be renamed.
+  pendingName(plan, id) === null
+
+/** Returns the spares that can be promoted to servers now, with the most suitable first. */
 export function eligibleSpares(state: NodeState, plan: Plan, now: Millis): Member[] {
   const agents = plan.members.filter(
     (member) =>
-      member.role === 'agent' &&
-      (member.mayServe || plan.settings.promote === 'any') &&
+      isSpare(state, plan, member, now) &&
       // Skip an agent whose OS is being upgraded, because it is about to reboot.
       osRolloutStepOf(plan, member.id) === null &&
-      // A server cannot be renamed.
-      pendingName(plan, member.id) === null &&
       isReady(state, member.id, now),
   )
 
   return sortByServerFitness(
     agents.flatMap((member) => {
       const claim = recordOf(state, member.id)?.claim
-      return claim === undefined || claim.serverPreference === 'never'
-        ? []
-        : [{ node: member.id, claim, member }]
+      return claim === undefined ? [] : [{ node: member.id, claim, member }]
     }),
     serverRankingFor(plan.settings),
   )

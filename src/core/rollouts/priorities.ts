@@ -84,7 +84,8 @@ function startNextOperation(step: Step, plan: Plan): void {
   if (deferRollouts(step, plan)) return
 
   const pendingWork = plan.act === null ? runMostUrgent(step, plan) : null
-  setRolloutWaitReason(step.state, plan.os?.state === 'running' ? pendingWork : null)
+  const isOfInterest = plan.os?.state === 'running' || step.state.heartbeats.view.idle !== undefined
+  setRolloutWaitReason(step.state, isOfInterest ? pendingWork : null)
 }
 
 function runMostUrgent(step: Step, plan: Plan): string | null {

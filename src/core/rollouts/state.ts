@@ -1,5 +1,6 @@
 /** The part of a node's state that belongs to rollouts. */
 import type { Millis, NodeId } from '../base/ids.ts'
+import type { ProgressClock } from './stall.ts'
 
 export interface DegradedApps {
   /** The apps and volumes that lack replicas. */
@@ -53,4 +54,10 @@ export interface AppsWait {
 export interface RolloutStepTimes {
   readonly since: Map<NodeId, Millis>
   readonly errorSince: Map<NodeId, Millis>
+}
+
+export interface RolloutProgress {
+  readonly sampledAt: Millis
+  /** The clock of each running rollout, by its kind and number. */
+  readonly clocks: ReadonlyMap<string, ProgressClock>
 }

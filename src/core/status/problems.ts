@@ -53,10 +53,12 @@ import { bootstrapLatencyProblems, latencyProblems } from './latency-problems.ts
 import { lifetimeLimitProblems } from './lifetime-limits.ts'
 import { mixedImageProblems } from './mixed-images.ts'
 import { memberNameProblems, placeholderNameProblems, unmatchedRuleProblems } from './name-problems.ts'
+import { pendingNameKeys, pendingNameProblems } from './pending-names.ts'
 import { podRangeProblems } from './pod-range.ts'
-import { rolloutProblems, waitingForRollouts } from './rollout-problems.ts'
+import { rolloutProblems, stalledRolloutKind, waitingForRollouts } from './rollout-problems.ts'
 import { problemsOfOthers, tickSharedProblems } from './shared-problems.ts'
 import { conditionStartTime, recordConditions } from './since.ts'
+import { stallBeganAt } from './stalled-rollouts.ts'
 
 type ProblemSource = (state: NodeState, now: Millis) => readonly HostProblem[]
 
@@ -85,6 +87,7 @@ const PROBLEM_SOURCES: Readonly<Record<string, ProblemSource>> = {
     }
     return memberNameProblems(plan.members, ({ id }) => recordOf(state, id)?.claim.name)
   },
+  renames: onlyForMembers(pendingNameProblems),
   rules: onlyForMembers((_state, { settings, members }) =>
     unmatchedRuleProblems(settings.k3s?.rules ?? [], members),
   ),
@@ -540,6 +543,7 @@ function recordProblems(step: Step, onBug: OnBug): void {
 
   const currentKeys = new Set([
     ...(plan !== null && missingForQuorum(state, plan, now).length > 0 ? [NO_QUORUM_KEY] : []),
+    ...(plan === null ? [] : pendingNameKeys(plan)),
     ...problems.map((problem) => problem.code),
     ...guarded(onBug, 'status.waiting', () => listPendingWaits(state, now), []).map(
       (wait) => `waiting.${wait.key}`,
@@ -558,8 +562,11 @@ function recordProblems(step: Step, onBug: OnBug): void {
   for (const code of gone) if (!code.startsWith('waiting.')) log(step, 'info', 'problem.gone', { code })
 }
 
-/** Returns the start time of a newly detected problem: `now`, or for an unreachable member, when it went down. */
+/** Returns the start time of a newly detected problem: `now`, or when a member went down or a rollout stalled. */
 function beganAt(state: NodeState, code: string, now: Millis): Millis {
+  const stalledKind = stalledRolloutKind(code)
+  if (stalledKind !== undefined) return stallBeganAt(state, stalledKind, now)
+
   const name = /^node\.silent\.(.+)$/.exec(code)?.[1]
   const member =
     name === undefined ? undefined : planOf(state)?.members.find((candidate) => candidate.name === name)

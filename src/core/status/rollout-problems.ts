@@ -1,4 +1,4 @@
-/** Reports halted and paused rollouts, and what running rollouts are waiting for. */
+/** Reports halted, stalled and paused rollouts, and what running rollouts are waiting for. */
 
 import type { NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
@@ -15,15 +15,23 @@ import { nameOf, type Plan } from '../plan/plan.ts'
 import { settingsRolloutExitHint } from '../plan/revisions.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
 import { describeAbandonedApps, describeAwaitedApps, isAppsWaitOverdue } from '../rollouts/apps-wait.ts'
+import { stallOf } from './stalled-rollouts.ts'
 
 const HALTED_CODES = { settings: 'rollout.halted', image: 'os.halted', command: 'errand.halted' } as const
 const PAUSED_CODES = { settings: 'rollout.paused', image: 'os.paused', command: 'errand.paused' } as const
+const STALLED_CODES = { settings: 'rollout.stalled', image: 'os.stalled', command: 'errand.stalled' } as const
+
+export const stalledRolloutKind = (code: string): RolloutKind | undefined =>
+  ROLLOUT_KINDS.find((kind) => STALLED_CODES[kind] === code)
 
 export const rolloutProblems = (view: StateAt, plan: Plan): HostProblem[] =>
   ROLLOUT_KINDS.flatMap((kind) => {
     const rollout = rolloutOf(plan, kind)
     const remainingNodes = rollout === null ? [] : listRemainingNodes(view, rollout)
     if (rollout?.state === 'halted') return [haltedProblem(view, plan, rollout, remainingNodes.length)]
+
+    const stall = rollout === null ? undefined : stallOf(view.state, rollout)
+    if (stall !== undefined) return [stalledProblem(view, plan, kind, stall.reason)]
 
     const awaitedApps = isAppsWaitOverdue(view.state, kind, view.now)
       ? describeAwaitedApps(view.state, kind)
@@ -70,7 +78,19 @@ function pausedProblem(plan: Plan, { kind, reason }: Rollout, remainingCount: nu
 const awaitedAppsProblem = (plan: Plan, kind: RolloutKind, awaitedApps: string): HostProblem => ({
   code: 'rollout.apps',
   message: `the rollout of ${contentText(plan, kind)} is blocked while it waits for ${awaitedApps}`,
-  hint: `fix the problems that \`muster status\` shows for these apps. To continue without waiting for them, run \`muster rollout pause\`, then ${resumeHint(plan, kind)}`,
+  hint: awaitedAppsHint(plan, kind),
+})
+
+const awaitedAppsHint = (plan: Plan, kind: RolloutKind): string =>
+  `fix the problems that \`muster status\` shows for these apps. To continue without waiting for them, run \`muster rollout pause\`, then ${resumeHint(plan, kind)}`
+
+const stalledProblem = ({ state }: StateAt, plan: Plan, kind: RolloutKind, reason: string): HostProblem => ({
+  code: STALLED_CODES[kind],
+  message: `the rollout of ${contentText(plan, kind)} has stopped making progress: ${reason}`,
+  hint:
+    describeAwaitedApps(state, kind) === null
+      ? 'the rollout continues by itself once the cause is gone. `muster rollout status` shows what each machine waits for, and `muster node remove NAME` removes a machine that will not return'
+      : awaitedAppsHint(plan, kind),
 })
 
 const stoppedWaitingProblem = (plan: Plan, kind: RolloutKind, subject: string): HostProblem => ({

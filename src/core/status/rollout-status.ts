@@ -117,7 +117,12 @@ function rolloutContent(
   return { kind: 'os', target: command, command, isBack: false }
 }
 
-function machineStatus(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: NodeId): MachineStatus {
+export function machineStatus(
+  view: StateAt,
+  plan: Plan,
+  strategy: RolloutStrategy,
+  id: NodeId,
+): MachineStatus {
   const { kind, left: remainingNodes, holder, under: stepsInProgress, failed } = strategy.rollout
   if (holder === id || stepsInProgress.some(({ node }) => node === id)) {
     return { state: 'changing', detail: rolloutStepText(view, plan, kind, id) }
@@ -139,7 +144,7 @@ function machineStatus(view: StateAt, plan: Plan, strategy: RolloutStrategy, id:
 }
 
 /** Whether a machine is prepared for an OS rollout, and waits for its maintenance window. */
-function isScheduled(view: StateAt, plan: Plan, { rollout }: RolloutStrategy, id: NodeId): boolean {
+export function isScheduled(view: StateAt, plan: Plan, { rollout }: RolloutStrategy, id: NodeId): boolean {
   if (rollout.kind !== 'image' || rollout.state !== 'running' || plan.os === null) return false
   if (!isAlive(view.state, id, view.now) || imagePreparation(view, plan, plan.os, id) !== null) return false
   return awaitsWindow(view, plan, plan.os, id)

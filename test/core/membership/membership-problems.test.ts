@@ -136,3 +136,16 @@ test('muster takes the disruption lock’s start time from the history entry abo
   ]
   expect(lockHistoryEntry({ ...plan, history, act: { kind: 'join', node, attempt: 2 } })?.at).toBe(1)
 })
+
+test('agents with `role: agent` are no spares for an unreachable server, and the hint does not name them', async () => {
+  const { world, leader } = await lostServer()
+  const { plan } = planIn(leader)
+  for (const { id, role } of plan.members) {
+    const { record } = defined(leader.state.gossip.records.get(id)).signed
+    if (role === 'agent') record.claim = { ...record.claim, serverPreference: 'never' }
+  }
+
+  expect(membershipProblems(leader.state, plan, world.now)).toMatchObject([
+    { code: 'server.no-spare', hint: expect.stringContaining('add a machine') },
+  ])
+})

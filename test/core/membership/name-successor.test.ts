@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import { memberOf } from '../../../src/core/plan/plan.ts'
 import { defined } from '../../defined.ts'
-import { type Actor, leaderOf, planIn, runCommand } from '../harness.ts'
+import { type Actor, leaderOf, planIn, runCommand, statusIn } from '../harness.ts'
 import { agentsOf, factsOf, reconcileUntil, running, serversOf } from '../k3s-harness.ts'
 
-test('the replacement of a server is promoted only after it has taken over the name', async () => {
+test('the replacement of a server is promoted only after it has taken over the name, and a long wait is reported', async () => {
   const world = await running({ count: 4 })
   world.pass(5_000)
   const leader = leaderOf(world)
@@ -23,9 +23,22 @@ test('the replacement of a server is promoted only after it has taken over the n
   reconcileUntil(world, () => memberOf(planIn(leader).plan, old.id) === undefined, observe)
   const removedAt = world.now
   reconcileUntil(world, () => world.now - removedAt >= 10_000, observe)
+  const problemsOn = (actor: Actor) => statusIn(world, actor).problems
+  const stuckName = expect.objectContaining({
+    code: `name.not-freed.${successor.claim.name}`,
+    hint: expect.stringContaining(`kubectl get node ${name}`),
+  })
+  expect(problemsOn(leader)).not.toContainEqual(stuckName)
+
+  world.pass(2 * 60_000)
   expect(member()?.role).toBe('agent')
+  for (const actor of [leader, successor]) {
+    expect(problemsOn(actor)).toContainEqual(stuckName)
+    expect(problemsOn(actor)).toContainEqual(expect.objectContaining({ code: 'servers.two' }))
+  }
 
   nodes = []
   reconcileUntil(world, () => member()?.role === 'server', observe)
   expect(member()?.name).toBe(name)
+  expect(problemsOn(leader)).not.toContainEqual(stuckName)
 })
