@@ -27,7 +27,6 @@ import {
   BOOTSTRAP_BACKOFF_MS,
   BOOTSTRAP_GRACE_MS,
   BOOTSTRAP_RETRY_INTERVAL_MS,
-  CANDIDATE_STAGGER_DELAY_MS,
   LATENCY_MEASUREMENT_TIMEOUT_MS,
   TERM_JUMP_MAX,
 } from '../base/timing.ts'
@@ -37,7 +36,14 @@ import type { KnownRecord } from '../gossip/state.ts'
 import { acceptanceStatement, bootstrapQuorum, computeGenesisId } from '../plan/genesis.ts'
 import type { BootstrapPromise, MessageOf, Proposal, ProposalLayer } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-import { recordCandidacy, recordRetransmission, rivalCandidateDeadline, termToExceed } from './candidates.ts'
+import {
+  bootstrapSlowdown,
+  recordCandidacy,
+  recordRetransmission,
+  rivalCandidateDeadline,
+  staggerDelayMs,
+  termToExceed,
+} from './candidates.ts'
 import { discoveryEndsAt, votesNeeded } from './extra-machines.ts'
 import {
   highestAccepted,
@@ -138,8 +144,11 @@ function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
 
   // If another node is trying to form the cluster, wait for its attempt to time out. The nodes then start at staggered
   // times, so that their attempts do not collide.
-  const rivalEndsAt = rivalCandidateDeadline(bootstrap, state.durable.founding.accepted?.layers.length ?? 0)
-  const rankedAt = Math.max(bootstrap.readySince, settledAt, rivalEndsAt) + rank * CANDIDATE_STAGGER_DELAY_MS
+  const slowdown = bootstrapSlowdown(eligible.length)
+  const rounds = state.durable.founding.accepted?.layers.length ?? 0
+  const rivalEndsAt = rivalCandidateDeadline(bootstrap, rounds, slowdown)
+  const rankedAt =
+    Math.max(bootstrap.readySince, settledAt, rivalEndsAt) + staggerDelayMs(eligible.slice(0, rank), slowdown)
   return Math.max(rankedAt, bootstrap.nextCandidacyAt, Math.min(latencyKnownAt(state), latestAt)) as Millis
 }
 
@@ -172,6 +181,11 @@ function startCandidacy(step: Step): void {
   }
 
   log(step, 'info', 'founding.candidate', { term: nextTerm })
+  // In a large network, this node knows many machines only from gossip, and the host lacks their addresses.
+  for (const { id, addresses } of eligibleBootstrapMembers(state, step.now)) {
+    if (id !== state.id && !state.links.has(id)) step.effects.push({ kind: 'dial', peer: id, addresses })
+  }
+
   const promise = makePromise(step, nextTerm, state.id)
   collectPromise(step, bootstrap.candidacy, promise, durable.founding.accepted)
   advanceCandidacy(step, bootstrap.candidacy)
@@ -194,7 +208,8 @@ function advanceCandidacy(step: Step, candidacy: Candidacy): void {
   }
 
   if (state.bootstrap.candidacy === null || now < candidacy.retryAt) return
-  candidacy.retryAt = deadlineAfter(step, candidacy.retryMs)
+  const retryMs = candidacy.retryMs * bootstrapSlowdown(eligibleIds.length)
+  candidacy.retryAt = deadlineAfter(step, Math.min(retryMs, BOOTSTRAP_BACKOFF_MAX_MS))
   // Back off once this node has accepted a proposal for the new cluster, because the Paxos messages then carry that
   // large proposal. Resending it every 400 ms would congest a 32 kbit/s link until all replies arrive too late.
   if (state.durable.founding.accepted !== null) {

@@ -7,15 +7,36 @@
 import { backOffMs } from '../base/back-off.ts'
 import { setBounded } from '../base/bounded-map.ts'
 import type { Millis, NodeId, Term } from '../base/ids.ts'
+import type { NodeRecord } from '../base/record.ts'
 import {
   BOOTSTRAP_BACKOFF_MS,
   CANDIDACY_BACKOFF_MAX_MS,
   CANDIDATE_GONE_AFTER_MS,
+  CANDIDATE_STAGGER_DELAY_MS,
   CANDIDATE_TIMEOUT_MS,
 } from '../base/timing.ts'
 import type { BootstrapState, CandidacyCount } from './state.ts'
 
 const TRACKED_CANDIDATES_MAX = 1_024
+/** The intervals of bootstrap are meant for a candidate that connects to about this many machines. */
+const MACHINES_PER_INTERVAL = 8
+const SLOWDOWN_MAX = 16
+/** Only this many candidates get extra time, so that fake machines cannot multiply the delay that they cause. */
+const SLOWED_CANDIDATES_MAX = 4
+
+/**
+ * Returns the factor by which the intervals of bootstrap grow with the number of machines. A candidate must connect to
+ * all of them, and a rival that starts meanwhile repeats that work and undoes the candidate's progress.
+ */
+export const bootstrapSlowdown = (eligibleCount: number): number =>
+  Math.min(Math.max(Math.floor(eligibleCount / MACHINES_PER_INTERVAL), 1), SLOWDOWN_MAX)
+
+/** Returns how long a node leaves bootstrap to the machines that rank before it. */
+export function staggerDelayMs(rankedBefore: readonly NodeRecord[], slowdown: number): number {
+  const candidateCount = rankedBefore.filter(({ claim }) => claim.serverPreference !== 'never').length
+  const extraIntervals = Math.min(candidateCount, SLOWED_CANDIDATES_MAX) * (slowdown - 1)
+  return (rankedBefore.length + extraIntervals) * CANDIDATE_STAGGER_DELAY_MS
+}
 
 /** Records a bootstrap attempt. Returns false if it comes sooner than an honest candidate's backoff allows. */
 export function recordCandidacy(
@@ -49,10 +70,11 @@ export function recordRetransmission(bootstrap: BootstrapState, candidate: NodeI
 export function rivalCandidateDeadline(
   { rivalAttemptAt: attemptAt, rivalRetransmittedAt: retransmittedAt }: BootstrapState,
   rounds: number,
+  slowdown: number,
 ): number {
   if (attemptAt === null) return 0
 
-  const timeoutAt = attemptAt + CANDIDATE_TIMEOUT_MS * 2 ** Math.max(0, rounds - 1)
+  const timeoutAt = attemptAt + slowdown * CANDIDATE_TIMEOUT_MS * 2 ** Math.max(0, rounds - 1)
   const goneAt = Math.max(attemptAt, retransmittedAt ?? attemptAt) + CANDIDATE_GONE_AFTER_MS
   return Math.min(timeoutAt, goneAt)
 }

@@ -432,11 +432,17 @@ export function tickGossip(step: Step): void {
   }
   const formedIntervalMs =
     restartSeenAt.size > 0 || gossip.buckets !== null ? FORMED_GOSSIP_INTERVAL_MS : IDLE_GOSSIP_INTERVAL_MS
-  const intervalMs = isBootstrapping ? BOOTSTRAP_GOSSIP_INTERVAL_MS : formedIntervalMs
+  // In a large network some record is always being renewed, so every round ends in a full exchange.
+  const isLarge = gossip.buckets !== null
+  const bootstrapIntervalMs = (isLarge ? 2 : 1) * BOOTSTRAP_GOSSIP_INTERVAL_MS
+  const intervalMs = isBootstrapping ? bootstrapIntervalMs : formedIntervalMs
   gossip.nextRoundAt = millis(now + intervalMs + jitter(state, intervalMs / 4))
 
   const restartedPeers = [...restartSeenAt.keys()].filter((id) => state.links.has(id))
-  const peers = new Set([...restartedPeers, ...samplePeers(state, isBootstrapping ? GOSSIP_FANOUT : 1)])
+  const peers = new Set([
+    ...restartedPeers,
+    ...samplePeers(state, isBootstrapping && !isLarge ? GOSSIP_FANOUT : 1),
+  ])
   for (const peer of peers) sendDigest(step, peer, true)
 }
 
