@@ -13,6 +13,7 @@ import { limitConnections, TARGET_CONNECTIONS } from './connections/connection-l
 import { type Connections, watchConnections } from './connections/connections.ts'
 import { closeIdleConnections } from './connections/idle-connections.ts'
 import { pingConnection } from './connections/yamux.ts'
+import { DialSlots } from './dialling/dial-slots.ts'
 import { type Dialling, startDialling } from './dialling/dialling.ts'
 import { startDhtClient } from './discovery/dht.ts'
 import { DhtStore } from './discovery/dht-store.ts'
@@ -34,11 +35,14 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
   const cleanup = new DisposableStack()
 
   const gatekeeper = createGatekeeper(options)
+  const dialSlots = new DialSlots()
   const dhtStore = new DhtStore()
   const formerTags = (options.formerKeys ?? []).map(({ mdnsTag }) => mdnsTag)
   const swarm = await createSwarm({
     ...options,
     gatekeeper,
+    // The DHT dials every peer that it hears of. While handshakes are slow, it must use the existing connections.
+    mayDial: (peer) => !dialSlots.isPaused(performance.now()) || dialSlots.isDialling(peer),
     store: dhtStore,
     listen,
     rules: options.dht ? options.rules : null,
@@ -46,7 +50,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
   })
   dhtStore.pinPeer(swarm.peerId)
 
-  const services = await startConnectionServices(swarm, gatekeeper, options, cleanup)
+  const services = await startConnectionServices(swarm, gatekeeper, dialSlots, options, cleanup)
   const { connections, revocation, dialling, messages, peers, relay } = services
   try {
     await swarm.start()
@@ -116,6 +120,7 @@ interface ConnectionServices {
 async function startConnectionServices(
   swarm: Swarm,
   gatekeeper: Gatekeeper,
+  dialSlots: DialSlots,
   options: NetworkOptions,
   cleanup: DisposableStack,
 ): Promise<ConnectionServices> {
@@ -141,7 +146,7 @@ async function startConnectionServices(
   connections.watch(farPeers)
   cleanup.defer(farPeers.stop)
 
-  const dialling = startDialling(swarm, connections, options)
+  const dialling = startDialling(swarm, connections, dialSlots, options)
   cleanup.defer(dialling.stop)
 
   const messages = await startMessages({
@@ -213,15 +218,14 @@ function createMdnsListener(
 ): MdnsListener {
   const { members: memberCount = () => 0, bootstrapPeers = () => null } = options
   return {
-    onPeer: (peer, addresses) => {
-      dialling.recordAnnouncement(peer, addresses)
-      // Two large groups that each have enough connections would otherwise never meet, and would form two clusters.
-      const isUnknown = bootstrapPeers()?.has(nodeId(peer)) === false
-      if (isUnknown && connections.peers().length >= TARGET_CONNECTIONS) dialling.requestConnection(peer)
-    },
+    onPeer: dialling.recordAnnouncement,
     peerCount: () => connections.peers().length,
     isConnected: (peer) => connections.directConnectionTo(peer) !== null,
-    memberCount: () => bootstrapPeers()?.size ?? memberCount(),
+    runningCount: () => {
+      const peerCount = connections.peers().length
+      // A node that has stopped opening connections can no longer count the running members by them.
+      return bootstrapPeers()?.size ?? (peerCount < TARGET_CONNECTIONS ? peerCount : memberCount())
+    },
     isForming: () => bootstrapPeers() !== null,
   }
 }

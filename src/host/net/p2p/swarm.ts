@@ -45,6 +45,7 @@ const CONNECTION_LIMITS = {
 export interface SwarmOptions {
   readonly privateKey: Uint8Array
   readonly gatekeeper: Pick<Gatekeeper, 'protector' | 'isBlocked' | 'isDenied'>
+  readonly mayDial?: (peer: string) => boolean
   readonly listen: readonly Multiaddr[]
   readonly isClusterInternal: IsClusterInternal
   readonly store: DhtStore
@@ -115,7 +116,8 @@ function createConnectionGater(options: SwarmOptions): ConnectionGater {
     options.gatekeeper.isDenied(peer.toString(), connection)
 
   return {
-    denyDialPeer: (peer) => options.gatekeeper.isBlocked(peer.toString()),
+    denyDialPeer: (peer) =>
+      options.gatekeeper.isBlocked(peer.toString()) || options.mayDial?.(peer.toString()) === false,
     // Check the peer ID again after the handshake, because it may be unknown when a configured address is dialled.
     denyOutboundEncryptedConnection: isDenied,
     denyInboundEncryptedConnection: isDenied,

@@ -60,21 +60,21 @@ const logCount = (peer: TestPeer, event: string): number =>
   peer.log.filter((entry) => entry.event === event).length
 
 describe.concurrent('a client without the network token', { timeout: 120_000 }, () => {
-  test.for<[string, Uint8Array]>([
-    ['sends nothing', new Uint8Array(0)],
-    ['speaks HTTP', bytes('GET / HTTP/1.1\r\nHost: x\r\n\r\n')],
-    ['sends random bytes', crypto.getRandomValues(new Uint8Array(50_000))],
-    ['sends only half of the handshake nonce', new Uint8Array(12)],
+  test.for<[string, Uint8Array, string]>([
+    ['sends nothing', new Uint8Array(0), 'network.handshake.unfinished'],
+    ['speaks HTTP', bytes('GET / HTTP/1.1\r\nHost: x\r\nAccept: */*\r\n\r\n'), 'network.stranger'],
+    ['sends random bytes', crypto.getRandomValues(new Uint8Array(50_000)), 'network.stranger'],
+    ['sends only half of the handshake nonce', new Uint8Array(12), 'network.handshake.unfinished'],
   ])(
     'is disconnected, with one log entry for repeated attempts, if the client %s',
-    async ([, data], { fixture }) => {
+    async ([, data, event], { fixture }) => {
       const { victim } = fixture
       const sockets = [await openSocket(victim), await openSocket(victim)]
       const closed = sockets.map(closing)
       for (const socket of sockets) socket.write(data)
       await Promise.all(closed)
-      await vi.waitFor(() => expect(victim.count('network.stranger')).toBe(2), SOON)
-      expect(logCount(victim, 'network.stranger')).toBe(1)
+      await vi.waitFor(() => expect(victim.count(event)).toBe(2), SOON)
+      expect(logCount(victim, event)).toBe(1)
       await expectUnaffected(fixture)
     },
   )

@@ -1,7 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { TARGET_CONNECTIONS } from '../../../../src/host/net/p2p/connections/connection-limit.ts'
 import { choosePeers } from '../../../../src/host/net/p2p/dialling/redial.ts'
-import { nextPauseMs, shouldAnswer } from '../../../../src/host/net/p2p/discovery/mdns.ts'
+import { nextPauseMs } from '../../../../src/host/net/p2p/discovery/mdns.ts'
 import { relayBackoffMs } from '../../../../src/host/net/p2p/relay/relay-dialling.ts'
 
 describe('in a large cluster,', () => {
@@ -17,6 +16,7 @@ describe('in a large cluster,', () => {
         freeSlots: room,
         freeUpgradeSlots: relayedRoom,
         isRelayed: ({ id }) => id === 3,
+        isUnknown: () => false,
         now: 1,
       }).map(({ id }) => id)
     expect([-1, 0].map((room) => chosen(room))).toEqual([
@@ -36,18 +36,17 @@ describe('in a large cluster,', () => {
       requestedUntil: 2,
       failure: each,
     }))
-    const chosen = choosePeers(wanted, { freeSlots: 0, freeUpgradeSlots: 0, isRelayed: () => false, now: 1 })
+    const chosen = choosePeers(wanted, {
+      freeSlots: 0,
+      freeUpgradeSlots: 0,
+      isRelayed: () => false,
+      isUnknown: () => false,
+      now: 1,
+    })
     expect(chosen.map(({ id }) => id)).toEqual([2, 0, 1])
   })
 
-  it('only about six machines answer each mDNS query', () => {
-    const seed = Array.from({ length: 1_000 }, (_, i) => i / 1_000)
-    const answering = (on: number, members = on): number => {
-      const peers = Math.min(on, TARGET_CONNECTIONS)
-      return (seed.filter((each) => shouldAnswer(peers, members, each)).length * on) / seed.length
-    }
-    expect([2, 16, 20, 100, 1_000].map((on) => answering(on))).toEqual([2, 6, 6, 6, 6])
-    expect([2, 16, 20].map((on) => answering(on, 1_000))).toEqual([2, 6, 6])
+  it('a machine with many peers and a cluster sends mDNS queries rarely', () => {
     expect([0, 1, 15, 16].map((peers) => nextPauseMs(4_000, peers, false))).toEqual([
       5_000, 8_000, 8_000, 300_000,
     ])

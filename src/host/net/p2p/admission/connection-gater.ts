@@ -38,12 +38,13 @@ export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
 
   const blocked = new BlockedPeers()
   const formerToken = new FormerTokenDetector()
-  const handshakeTracker = watchHandshakes(options, (connection, ip, error) => {
+  const handshakeTracker = watchHandshakes(options, keyring, (connection, { ip, error, hasTimedOut }) => {
     if (keyring.isSelfConnection(connection)) return
     if (isDialSelf(error)) options.onCloneDetected?.(ip)
     // A failed handshake suggests that our network token is outdated only if we used our newest token. We also dial
     // with older tokens, and those handshakes are expected to fail.
-    else if (keyring.usesNewestKey(connection)) formerToken.recordRejectedBy(ip, performance.now())
+    else if (!hasTimedOut && keyring.usesNewestKey(connection))
+      formerToken.recordRejectedBy(ip, performance.now())
   })
 
   const isBlocked = (peer: string): boolean => blocked.has(peer, performance.now())

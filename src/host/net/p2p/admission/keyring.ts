@@ -13,6 +13,7 @@ export class Keyring {
   /** Whether the token was rotated and this machine has not yet received the new key. */
   #isOutdated = false
   readonly #keyByConnection = new WeakMap<object, Uint8Array>()
+  readonly #foreignConnections = new WeakSet<object>()
   readonly #sentNonces = new Set<string>()
   readonly #selfConnections = new WeakSet<object>()
   /** For each address, the index of the key that was last used to dial it, and whether that dial succeeded. */
@@ -72,6 +73,15 @@ export class Keyring {
 
   recordConnectionKey({ timeline }: HasTimeline, key: Uint8Array): void {
     this.#keyByConnection.set(timeline, key)
+  }
+
+  recordForeignKey({ timeline }: HasTimeline): void {
+    this.#foreignConnections.add(timeline)
+  }
+
+  /** Whether the peer has sent data that none of the keys decrypts. */
+  usesForeignKey({ timeline }: HasTimeline): boolean {
+    return this.#foreignConnections.has(timeline)
   }
 
   usesNewestKey({ timeline }: HasTimeline): boolean {

@@ -39,7 +39,7 @@ export function encryptWithToken(keyring: Keyring): () => ConnectionProtector {
       const address = addressOf(connection)
       const keys = isOutbound ? ([keyring.chooseKeyForDial(address)] as const) : keyring.keys
       return new PrivateStream(bytes.unwrap(), nonces, keys, (key, isMatch) => {
-        if (!isMatch) return
+        if (!isMatch) return keyring.recordForeignKey(connection)
         keyring.recordConnectionKey(connection, key)
         if (isOutbound) keyring.recordDialSuccess(address)
       })

@@ -1,10 +1,12 @@
 /** Collects peers' addresses from all sources, and keeps this machine connected. */
 import type { Multiaddr } from '@multiformats/multiaddr'
+import { nodeId } from '../../../../core/base/ids.ts'
 import { dialableAddresses, readMultiaddr, withoutPeerId } from '../addresses/addresses.ts'
 import type { Connections } from '../connections/connections.ts'
 import { startCloneDetector } from '../discovery/clone-detector.ts'
 import type { Swarm } from '../swarm.ts'
 import type { Network, NetworkOptions } from '../types.ts'
+import type { DialSlots } from './dial-slots.ts'
 import { type KnownPeer, PeerStore } from './peer-store.ts'
 import { type Redial, startRedial } from './redial.ts'
 
@@ -24,11 +26,16 @@ export interface Dialling
 export function startDialling(
   swarm: Swarm,
   connections: Connections,
-  options: Pick<NetworkOptions, 'isClusterInternal' | 'count'>,
+  slots: DialSlots,
+  options: Pick<NetworkOptions, 'isClusterInternal' | 'count' | 'bootstrapPeers'>,
 ): Dialling {
   const self = swarm.peerId.toString()
   const peerStore = new PeerStore(self, connections.has, options.isClusterInternal)
-  const redial = startRedial(swarm, connections, peerStore, options)
+  const redial = startRedial(swarm, connections, peerStore, {
+    slots,
+    count: options.count,
+    isUnknown: (peer) => options.bootstrapPeers?.()?.has(nodeId(peer)) === false,
+  })
   const cloneDetector = startCloneDetector(swarm)
 
   swarm.addEventListener('peer:discovery', ({ detail }) => {

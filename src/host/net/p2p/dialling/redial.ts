@@ -7,11 +7,13 @@ import { isIP } from 'node:net'
 import type { Connection, Libp2p } from '@libp2p/interface'
 import { shuffled } from '../../../base/shuffled.ts'
 import { withoutPeerId } from '../addresses/addresses.ts'
-import { TARGET_CONNECTIONS } from '../connections/connection-limit.ts'
+import { HANDSHAKE_STARTED } from '../admission/handshake-tracker.ts'
+import { OVERLOADED_TARGET_CONNECTIONS, TARGET_CONNECTIONS } from '../connections/connection-limit.ts'
 import type { Connections } from '../connections/connections.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'
 import { type AdaptivePolling, startAdaptivePolling } from './adaptive-polling.ts'
 import { type DialFailure, dialFailure } from './dial-failure.ts'
+import type { DialSlots } from './dial-slots.ts'
 import {
   CONNECTION_REQUEST_TTL_MS,
   dialOrder,
@@ -39,7 +41,6 @@ const BACKOFF_RATIO = 1 / 8
 const BACKOFF_PER_TARGET_MS = 500
 /** The machine with the larger ID delays its dial, so that two machines do not dial each other simultaneously. */
 const LARGER_ID_DELAY_MS = 400
-const CONCURRENT_DIALS_MAX = 16
 const CONCURRENT_UPGRADE_DIALS_MAX = 8
 /**
  * How long to wait before redialling a configured peer address that turned out to be this machine's own. The address
@@ -71,13 +72,19 @@ export interface Redial {
   stop(): void
 }
 
+interface RedialOptions extends Pick<NetworkCallbacks, 'count'> {
+  readonly slots: DialSlots
+  /** Whether this machine may still form a cluster, and has not heard of the peer through gossip. */
+  isUnknown(peer: string): boolean
+}
+
 export function startRedial(
   node: Libp2p,
   connections: Connections,
   peerStore: PeerStore,
-  callbacks: Pick<NetworkCallbacks, 'count'>,
+  options: RedialOptions,
 ): Redial {
-  return new Redialler(node, connections, peerStore, callbacks)
+  return new Redialler(node, connections, peerStore, options)
 }
 
 /** The public members are arrow functions, because callers pass them on as callbacks. */
@@ -85,23 +92,17 @@ class Redialler implements Redial {
   readonly #node: Libp2p
   readonly #connections: Connections
   readonly #peerStore: PeerStore
-  readonly #callbacks: Pick<NetworkCallbacks, 'count'>
+  readonly #options: RedialOptions
   readonly #self: string
   readonly #polling: AdaptivePolling
-  #activeDials = 0
   #lastForgetAt = performance.now()
   #isStopped = false
 
-  constructor(
-    node: Libp2p,
-    connections: Connections,
-    peerStore: PeerStore,
-    callbacks: Pick<NetworkCallbacks, 'count'>,
-  ) {
+  constructor(node: Libp2p, connections: Connections, peerStore: PeerStore, options: RedialOptions) {
     this.#node = node
     this.#connections = connections
     this.#peerStore = peerStore
-    this.#callbacks = callbacks
+    this.#options = options
     this.#self = node.peerId.toString()
 
     this.#polling = startAdaptivePolling(() => this.#poll(), ROUND_INTERVAL_MS, IDLE_ROUND_INTERVAL_MS)
@@ -174,16 +175,18 @@ class Redialler implements Redial {
     // to another machine.
     for (const target of dueTargets) if (target.peer === this.#self) target.peer = null
 
+    const { slots, isUnknown } = this.#options
+    const targetConnections = slots.isPaused(now) ? OVERLOADED_TARGET_CONNECTIONS : TARGET_CONNECTIONS
     const unreachedTargets = dueTargets.filter((target) => !this.#isReached(target))
     const chosenTargets = choosePeers(unreachedTargets, {
-      freeSlots: TARGET_CONNECTIONS - this.#connections.peers().length - this.#activeDials,
-      freeUpgradeSlots: CONCURRENT_UPGRADE_DIALS_MAX - this.#activeDials,
+      freeSlots: targetConnections - this.#connections.peers().length - slots.activeDials,
+      freeUpgradeSlots: CONCURRENT_UPGRADE_DIALS_MAX - slots.activeDials,
       isRelayed: (target) => this.#peerStore.isConnected(target),
+      isUnknown: ({ peer }) => peer !== null && isUnknown(peer),
       now,
     })
 
-    const freeDials = Math.max(CONCURRENT_DIALS_MAX - this.#activeDials, 0)
-    for (const target of chosenTargets.slice(0, freeDials)) void this.#dial(target)
+    for (const target of chosenTargets) if (slots.take(target, now)) void this.#dial(target)
   }
 
   #forgetExpiredPeers(): void {
@@ -195,23 +198,31 @@ class Redialler implements Redial {
 
   async #dial(target: StoredPeer): Promise<void> {
     target.isDialling = true
-    this.#activeDials += 1
+    // A peer may have waited long for its first dial, which must not count as absence.
+    if (target.seenAt === null && target.failingSince === null) target.absentSince = performance.now()
+
+    let isConnected = false
     try {
-      const connection = await this.#dialAddresses(target)
-      recordDialSuccess(target, connection)
+      recordDialSuccess(target, await this.#dialAddresses(target))
+      isConnected = true
     } catch (error) {
       if (!this.#isStopped) this.#recordDialFailure(target, dialFailure(error))
-    } finally {
-      target.isDialling = false
-      this.#activeDials -= 1
     }
+
+    target.isDialling = false
+    this.#options.slots.release(target, isConnected, performance.now())
   }
 
   async #dialAddresses(target: StoredPeer): Promise<Connection> {
-    const signal = AbortSignal.timeout(DIAL_TIMEOUT_MS)
+    const options = {
+      signal: AbortSignal.timeout(DIAL_TIMEOUT_MS),
+      onProgress: ({ type }: { readonly type: string }): void => {
+        if (type === HANDSHAKE_STARTED) this.#options.slots.recordHandshakeStart(target, performance.now())
+      },
+    }
     // When dialling a configured address, accept any peer ID, because reinstalling a machine changes its ID.
     if (target.peer === null || target.configuredAs !== null) {
-      return await this.#node.dial(dialOrder(target), { signal })
+      return await this.#node.dial(dialOrder(target), options)
     }
 
     // Skip peer addresses that this machine also has, such as Docker's 172.17.0.1, because it would dial itself.
@@ -223,7 +234,7 @@ class Redialler implements Redial {
 
     return await this.#node.dial(
       remoteAddresses.map((address) => address.encapsulate(`/p2p/${target.peer}`)),
-      { signal },
+      options,
     )
   }
 
@@ -235,7 +246,7 @@ class Redialler implements Redial {
       return
     }
 
-    this.#callbacks.count('network.dial.failed', { kind: failure.kind })
+    this.#options.count('network.dial.failed', { kind: failure.kind })
     // The dial may have timed out before it reached the peer's last addresses. Give those addresses slightly older
     // failure times, so that the next dial tries them first.
     dialOrder(target).forEach((address, i) => {
@@ -332,32 +343,34 @@ interface DialBudget<T> {
   /** How many more direct dials may be started now to peers that are connected only through a relay. */
   readonly freeUpgradeSlots: number
   readonly isRelayed: (target: T) => boolean
+  readonly isUnknown: (target: T) => boolean
   readonly now: number
 }
 
 /**
- * Orders the peers to dial: the configured and requested ones, then random others up to the connection target, then
- * relayed peers for which a direct connection is tried.
+ * Orders the peers to dial: the unknown, configured and requested ones, then random others up to the connection target,
+ * then relayed peers for which a direct connection is tried.
  */
 export function choosePeers<T extends Pick<StoredPeer, 'configuredAs' | 'requestedUntil' | 'failure'>>(
   candidates: readonly T[],
-  { freeSlots, freeUpgradeSlots, isRelayed, now }: DialBudget<T>,
+  { freeSlots, freeUpgradeSlots, isRelayed, isUnknown, now }: DialBudget<T>,
 ): T[] {
   const isRequested = (target: T): boolean => target.configuredAs !== null || target.requestedUntil > now
   const disconnected = candidates.filter((target) => !isRelayed(target))
 
   // A node connects to only some of its peers. Pick them at random, because a fixed order could split a large network
   // into groups that connect only among themselves.
-  const randomPeers = shuffled(disconnected.filter((target) => !isRequested(target))).slice(
-    0,
-    Math.max(freeSlots, 0),
-  )
+  const others = shuffled(disconnected.filter((target) => !isRequested(target)))
+  // Dial unknown peers even with enough connections. Two groups would otherwise never meet, and form two clusters.
+  const unknown = others.filter(isUnknown)
+  const randomPeers = others
+    .filter((target) => !isUnknown(target))
+    .slice(0, Math.max(freeSlots - unknown.length, 0))
   const relayed = shuffled(candidates.filter(isRelayed)).slice(0, Math.max(freeUpgradeSlots, 0))
 
-  // Sort the configured and explicitly requested peers so that those with a failed dial come last. They may still be
-  // powered off, and would hold up the dials to reachable peers.
-  const requested = disconnected
-    .filter(isRequested)
-    .sort((a, b) => Number(a.failure !== null) - Number(b.failure !== null))
-  return [...requested, ...randomPeers, ...relayed]
+  // Peers with a failed dial come last. They may still be powered off, and would hold up the dials to reachable peers.
+  const needed = [...unknown, ...disconnected.filter(isRequested)].sort(
+    (a, b) => Number(a.failure !== null) - Number(b.failure !== null),
+  )
+  return [...needed, ...randomPeers, ...relayed]
 }

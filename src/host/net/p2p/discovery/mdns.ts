@@ -1,6 +1,6 @@
 /**
  * Discovers peers with mDNS. By default every node answers every query, which costs 3 kB per query with ten nodes.
- * Queries therefore back off exponentially once a cluster exists, and in a large network only some nodes answer.
+ * Queries therefore back off exponentially once a cluster exists, and mdns-pacing.ts lets only some nodes answer.
  */
 import type { RemoteInfo } from 'node:dgram'
 import type { PeerDiscovery, Startable } from '@libp2p/interface'
@@ -9,9 +9,9 @@ import type { MulticastDNS } from 'multicast-dns'
 import { nextBackOffMs } from '../../../../core/base/back-off.ts'
 import { isOnLocalNetwork } from '../addresses/addresses.ts'
 import type { IsClusterInternal } from '../addresses/cluster-internal.ts'
-import { TARGET_CONNECTIONS } from '../connections/connection-limit.ts'
 import { type MulticastInterfaces, multicastInterfaces, sendFromEach } from './mdns-interfaces.ts'
 import { mdnsGroupOn, openIpv6Mdns } from './mdns-ipv6.ts'
+import { MdnsPacing } from './mdns-pacing.ts'
 
 /** The longest interval that a timer supports. It disables libp2p's periodic mDNS queries, as muster sends its own. */
 const TIMER_MAX_MS = 2 ** 31 - 1
@@ -30,18 +30,12 @@ const QUERY_INTERVAL_MAX_MS = 300_000
  * found within STABLE_DISCOVERY_WINDOW_MS, or they form a second cluster.
  */
 const FORMING_QUERY_INTERVAL_MS = 1_000
-const DUPLICATE_QUERY_WINDOW_MS = 100
 const PEER_NAME_BYTES = 8
 /** Limits an mDNS response to one unfragmented datagram. */
 const ANSWER_BYTES_MAX = 1_400
 const ANSWER_HEADER_BYTES = 13
 /** With this many peers, mDNS queries drop to the slowest rate, because those peers know all the other machines. */
 const ENOUGH_PEERS = 16
-/**
- * The target number of responses per mDNS query. It is low, because parsing a response from every node dominated the
- * CPU cost of forming a cluster of a hundred nodes.
- */
-const TARGET_ANSWERS = 6
 
 export interface MdnsDiscovery {
   begin(listener: MdnsListener): Promise<void>
@@ -57,7 +51,8 @@ export interface MdnsListener {
   onPeer(peer: string, addresses: readonly string[]): void
   peerCount(): number
   isConnected(peer: string): boolean
-  memberCount(): number
+  /** Estimates how many machines of this network are running, on any LAN. */
+  runningCount(): number
   isForming(): boolean
 }
 
@@ -65,17 +60,9 @@ const NO_LISTENER: MdnsListener = {
   onPeer: () => undefined,
   peerCount: () => 0,
   isConnected: () => false,
-  memberCount: () => 0,
+  runningCount: () => 0,
   isForming: () => false,
 }
-
-/**
- * Decides at random whether to answer an mDNS query, so that about TARGET_ANSWERS of the running nodes answer. The
- * number of running nodes is estimated as `peerCount` (the connected ones), or as `memberCount` once this node has so
- * many connections that it has stopped opening more.
- */
-export const shouldAnswer = (peerCount: number, memberCount: number, random: number): boolean =>
-  random * (peerCount < TARGET_CONNECTIONS ? peerCount : memberCount) < TARGET_ANSWERS
 
 /** Returns the interval until the next query. It doubles up to a limit that depends on the number of peers. */
 export function nextPauseMs(intervalMs: number, peerCount: number, isForming: boolean): number {
@@ -188,6 +175,8 @@ class MdnsQuerier implements MdnsDiscovery {
   #listener = NO_LISTENER
   #queryIntervalMs = FIRST_QUERY_INTERVAL_MS
   #lastQueryAt = 0
+  /** The pacing for the current network token. */
+  #pacing = new MdnsPacing(performance.now())
   #timer: NodeJS.Timeout | undefined
   #error: Error | null = null
   #isRunning = false
@@ -291,7 +280,9 @@ class MdnsQuerier implements MdnsDiscovery {
       ipv6Socket.on(event, (...args: readonly unknown[]) => mdns.emit(event, ...args))
     }
     this.#ipv6Sockets.set(mdns, ipv6Socket)
-    this.#filterIncoming(mdns, tag)
+    const pacing = new MdnsPacing(performance.now())
+    if (tag === this.#tag) this.#pacing = pacing
+    this.#filterIncoming(mdns, tag, pacing)
     this.#sendOnAllInterfaces(mdns, ipv6Socket)
 
     // @libp2p/mdns sent its initial query only on the interface of the IPv4 default route. If this machine has other
@@ -300,25 +291,13 @@ class MdnsQuerier implements MdnsDiscovery {
     if (interfaces.ipv4Addresses.length > 1 || interfaces.ipv6Only.length > 0) mdns.query(buildQuestion(tag))
   }
 
-  /**
-   * Filters incoming mDNS packets to save CPU time. Responses from connected peers are ignored, and each query is
-   * answered only with some probability. If nobody answered the previous query, this node always answers, because there
-   * may be few other members on this LAN.
-   */
-  #filterIncoming(mdns: MdnsSocket, tag: string): void {
-    let isAnswered = false
-    let wasAnswered = false
-    let lastQueryAt = Number.NEGATIVE_INFINITY
-    /**
-     * The IP that sent the last mDNS query. A machine also responds to its own query, which must not count as an
-     * answer.
-     */
-    let querier = ''
-
+  /** Ignores the responses of connected peers and most queries, to save CPU time. */
+  #filterIncoming(mdns: MdnsSocket, tag: string, pacing: MdnsPacing): void {
     for (const handleResponse of mdns.listeners('response')) {
       mdns.removeListener('response', handleResponse)
       mdns.on('response', (packet, from) => {
-        if (from.address !== querier && packet.answers.some(({ name }) => name === tag)) isAnswered = true
+        if (packet.answers.some(({ name }) => name === tag))
+          pacing.recordResponse(from.address, performance.now())
         if (!packet.answers.some(({ data }) => this.#listener.isConnected(peerIdInRecord(data)))) {
           handleResponse(packet, from)
         }
@@ -329,17 +308,8 @@ class MdnsQuerier implements MdnsDiscovery {
       mdns.removeListener('query', handleQuery)
       mdns.on('query', (packet, from) => {
         if (!packet.questions.some(({ name }) => name === tag)) return
-
-        const now = performance.now()
-        // Note whether any node answered the previous mDNS query. Skip this if that query came only moments ago,
-        // because it is then the same query arriving over both IPv4 and IPv6, and nobody could have answered yet.
-        if (now - lastQueryAt >= DUPLICATE_QUERY_WINDOW_MS) wasAnswered = isAnswered
-        lastQueryAt = now
-        isAnswered = false
-        querier = from.address
-
-        const { peerCount, memberCount } = this.#listener
-        if (!wasAnswered || shouldAnswer(peerCount(), memberCount(), Math.random())) handleQuery(packet, from)
+        if (pacing.shouldAnswer(from.address, this.#listener.runningCount(), performance.now()))
+          handleQuery(packet, from)
       })
     }
   }
@@ -387,7 +357,8 @@ class MdnsQuerier implements MdnsDiscovery {
     const delayMs = this.#queryIntervalMs * (0.75 + Math.random() / 2)
     this.#timer = setTimeout(() => {
       // Skip this mDNS query if another node sent one recently. Responses are multicast, so we received them too.
-      if (performance.now() - this.#lastQueryAt >= this.#queryIntervalMs / 2) {
+      const now = performance.now()
+      if (now - this.#lastQueryAt >= this.#queryIntervalMs / 2 && this.#pacing.shouldQuery(now)) {
         this.#service.mdns?.query(buildQuestion(this.#tag))
       }
       this.#queryIntervalMs = nextPauseMs(

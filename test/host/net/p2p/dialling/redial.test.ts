@@ -2,6 +2,7 @@ import type { Connection, Libp2p } from '@libp2p/interface'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { Connections } from '../../../../../src/host/net/p2p/connections/connections.ts'
+import { DialSlots } from '../../../../../src/host/net/p2p/dialling/dial-slots.ts'
 import { PeerStore } from '../../../../../src/host/net/p2p/dialling/peer-store.ts'
 import { startRedial } from '../../../../../src/host/net/p2p/dialling/redial.ts'
 
@@ -24,7 +25,11 @@ function startFailing(error: string) {
     watch: () => undefined,
   } as unknown as Connections
   const targets = new PeerStore('self', never, never)
-  const redial = startRedial(node, connections, targets, { count: () => undefined })
+  const redial = startRedial(node, connections, targets, {
+    slots: new DialSlots(),
+    isUnknown: never,
+    count: () => undefined,
+  })
   onTestFinished(() => {
     redial.stop()
     vi.useRealTimers()

@@ -28,7 +28,7 @@ describe('the detection of cloned machines', () => {
     })
     // All of 127/8 reaches this machine, as a forwarded router port might.
     alone.network.dial(alone.id, [`/ip4/127.0.0.2/tcp/${port}`])
-    await vi.waitFor(() => expect(alone.count('network.stranger')).toBeGreaterThan(0), SOON)
+    await vi.waitFor(() => expect(alone.count('network.handshake.unfinished')).toBeGreaterThan(0), SOON)
     expect(detected).toEqual([])
   })
 })

@@ -17,7 +17,7 @@ await mdns.begin({
   onPeer: never,
   peerCount: () => 0,
   isConnected: never,
-  memberCount: () => 0,
+  runningCount: () => 0,
   isForming: never,
 })
 for (const tag of ['_b._udp.local', '_a._udp.local', '_b._udp.local']) {

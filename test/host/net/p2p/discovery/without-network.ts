@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { createLibp2p } from 'libp2p'
 import { parseAddress } from '../../../../../src/host/net/p2p/addresses/addresses.ts'
 import { watchConnections } from '../../../../../src/host/net/p2p/connections/connections.ts'
+import { DialSlots } from '../../../../../src/host/net/p2p/dialling/dial-slots.ts'
 import { PeerStore } from '../../../../../src/host/net/p2p/dialling/peer-store.ts'
 import { startRedial } from '../../../../../src/host/net/p2p/dialling/redial.ts'
 import { createMdnsDiscovery } from '../../../../../src/host/net/p2p/discovery/mdns.ts'
@@ -30,7 +31,7 @@ await mdns.begin({
   onPeer: never,
   peerCount: () => 0,
   isConnected: never,
-  memberCount: () => 0,
+  runningCount: () => 0,
   isForming: never,
 })
 await until(() => mdns.error() !== null)
@@ -45,7 +46,11 @@ const [query] = await once(listener, 'query')
 const targets = new PeerStore(node.peerId.toString(), never, never)
 targets.addConfigured(NAME, parseAddress(NAME))
 let failedDials = 0
-const redial = startRedial(node, watchConnections(node), targets, { count: () => void failedDials++ })
+const redial = startRedial(node, watchConnections(node), targets, {
+  slots: new DialSlots(),
+  isUnknown: never,
+  count: () => void failedDials++,
+})
 await until(() => failedDials >= 2)
 
 const hosts = [NAME, '192.0.2.7'].map((host) => ({ kind: 'optional', role: 'time server', host }) as const)
