@@ -13,6 +13,7 @@ import { failover } from './bench/failover.ts'
 import { type Figure, formatFigure, isMet, ratio, spread } from './bench/figure.ts'
 import { fleet } from './bench/fleet.ts'
 import { formation } from './bench/formation.ts'
+import { hundredMachines } from './bench/hundred.ts'
 import { idle } from './bench/idle.ts'
 import { k3sFormation } from './bench/k3s.ts'
 import { ready } from './bench/ready.ts'
@@ -56,6 +57,7 @@ const BENCHES: Readonly<Record<string, Measure>> = {
     ]
   }),
   thirty: thirtyMachines,
+  hundred: hundredMachines,
   fleet,
   updates,
   soak: inShop(soak),
