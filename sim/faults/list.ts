@@ -30,6 +30,7 @@ import { forget } from './forget.ts'
 import { guardedCommand } from './guarded-command.ts'
 import { install } from './install.ts'
 import { k3sBroken } from './k3s-broken.ts'
+import { k3sHang } from './k3s-hang.ts'
 import { manifest } from './manifest.ts'
 import { move } from './move.ts'
 import { oldCopy } from './old-copy.ts'
@@ -102,6 +103,7 @@ const KINDS = {
   'command-series': commandSeries,
   'delete-nodes': deleteNodes,
   'agent-off': agentOff,
+  'k3s-hang': k3sHang,
 }
 
 type Kinds = typeof KINDS

@@ -64,6 +64,7 @@ export interface DatastorePart extends Part {
   /** Whether the core's latest order is to stop the datastore. */
   isOrderedToStop(): boolean
   setBroken(isBroken: boolean): void
+  setHung(isHung: boolean): void
   deleteNode(): void
   /** Whether etcd lists this machine as a voter although it has lost its data. */
   isStale(): boolean
@@ -482,6 +483,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
       return k3s.disk
     },
     setBroken: k3s.setBroken,
+    setHung: k3s.setHung,
     deleteNode: k3s.deleteNode,
     hasBadSettings: () => order?.kind === 'k3s' && k3s.hasBadSettings(order),
     isOrderedToStop: () => order !== null && order.kind !== 'none' && order.action === 'stop',

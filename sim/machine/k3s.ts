@@ -55,6 +55,7 @@ export interface K3s {
   restore(copy: K3sCopy): void
   /** Makes k3s fail whenever it is started or reconfigured. */
   setBroken(isBroken: boolean): void
+  setHung(isHung: boolean): void
   /** Deletes a running server's Node, which only a restart registers again. */
   deleteNode(): void
   readonly disk: Readonly<Disk>
@@ -106,6 +107,7 @@ export function createK3s(world: World, machine: Machine): K3s {
   let snapshotAt: number | null = null
   let outUntil = 0
   let isBroken = false
+  let isHung = false
   /** Whether the agent process, or the server apart from its datastore, is running. */
   let isUp = false
   let isReady = false
@@ -322,6 +324,7 @@ export function createK3s(world: World, machine: Machine): K3s {
         running: order?.role === 'agent' ? isUp : base.running,
         healthy: order?.role === 'agent' ? isReady : base.healthy,
         ready: isReady && (order?.role === 'agent' || base.healthy),
+        ...(isHung && { ready: false, unready: 'api' }),
         prepared: wanted !== undefined && prepared.has(wanted) ? wanted : null,
         problems: problem === null ? base.problems : [...base.problems, problem],
       }
@@ -354,6 +357,9 @@ export function createK3s(world: World, machine: Machine): K3s {
     },
     setBroken: (now) => {
       isBroken = now
+    },
+    setHung: (now) => {
+      isHung = now
     },
     isReady: () => isReady,
     isBroken: () => isBroken,

@@ -79,6 +79,7 @@ export function createFailoverOracle(
   const read = new LastTimes()
   const decidedAt = new Map<Machine, number>()
   const marked = new Map<Machine, readonly string[]>()
+  const reportedStalls = new Map<Machine, FailoverSpec['stalled']>()
   let probes: FailedProbe[] = []
 
   /** Whether half of the machines have responded to the leader since `id` was unreachable for `failover_after`. */
@@ -115,6 +116,16 @@ export function createFailoverOracle(
     probe.isVoid = !hasHalfResponded(machine, plan, probe.target, world().now)
   }
 
+  const countStalls = (leader: Machine, stalled: FailoverSpec['stalled']): void => {
+    for (const { name, hasMissedFailure } of stalled) {
+      const before = reportedStalls.get(leader)?.find((stall) => stall.name === name)
+      if (before === undefined) world().counters.add('stalled machines')
+      if (hasMissedFailure && !before?.hasMissedFailure)
+        world().counters.add('stalled machines that missed a failure')
+    }
+    reportedStalls.set(leader, stalled)
+  }
+
   return {
     sent: (machine, to, { kind }) => {
       if (kind === 'probe') pinged.set(machine, to, world().now)
@@ -146,7 +157,8 @@ export function createFailoverOracle(
       probes = [...probes.filter((earlier) => now - earlier.startedAt < LONG_GONE_MS), probe]
       at(now + SLOW_CLOCK_MS, () => voidIfCutOff(machine, probe))
     },
-    ordered: (machine, { lost }) => {
+    ordered: (machine, { lost, stalled = [] }) => {
+      countStalls(machine, stalled)
       const names = lost.map(({ name }) => name)
       const before = marked.get(machine) ?? []
       marked.set(machine, names)

@@ -162,7 +162,6 @@ export class ShopCluster {
   async start(): Promise<void> {
     for (const host of this.members) await outputOf(host.exec(['sh', '-ec', IMAGE_LAYOUT]))
     await this.shop.start()
-    await this.shop.open(['shop'])
   }
 
   async #boot(host: LabHost): Promise<void> {
@@ -174,6 +173,7 @@ export class ShopCluster {
 export async function withShopCluster(
   parts: RealParts,
   use: (cluster: ShopCluster) => Promise<void>,
+  openApps = ({ shop }: ShopCluster): Promise<void> => shop.open(['shop']),
 ): Promise<void> {
   const agent = { args: WITH_ADD_ONS.filter((flag) => flag !== WITHOUT_METRICS) }
   const options = {
@@ -183,6 +183,7 @@ export async function withShopCluster(
   const run = async (setting: Setting): Promise<void> => {
     const cluster = new ShopCluster(setting, parts)
     await cluster.start()
+    await openApps(cluster)
     await use(cluster)
   }
   await withLab({ program: await findProgram() }, MACHINES, 'k3s', run, options)

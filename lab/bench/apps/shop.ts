@@ -99,9 +99,12 @@ export class Shop {
     await eventually('there are two Traefiks', async () => (await this.machinesOf(TRAEFIK)).length === 2)
   }
 
-  /** Applies the apps and starts the client. */
-  async open(sites: readonly Site[] = ['shop', 'single', 'till']): Promise<void> {
-    await this.apply('shop', sites.map((site) => APPS[site]).join('---\n'))
+  /** Applies the apps, after passing their manifests through `edit`, and starts the client. */
+  async open(
+    sites: readonly Site[] = ['shop', 'single', 'till'],
+    edit = (manifest: string, _site: Site): string => manifest,
+  ): Promise<void> {
+    await this.apply('shop', sites.map((site) => edit(APPS[site], site)).join('---\n'))
     const customer = await this.lab.addHost()
     this.lab.boostCpu(customer)
     const script = [process.execPath, join(import.meta.dirname, 'client.ts')]

@@ -32,10 +32,11 @@ import { settingsOf } from '../old-formats/plan.ts'
 import type { Member } from '../plan/genesis.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
 import type { Plan } from '../plan/plan.ts'
-import type { ObservedMeshState } from '../plan/specs.ts'
+import type { ObservedMeshState, StalledMachine } from '../plan/specs.ts'
 import type { MessageOf } from '../protocol.ts'
 import { isNodeReady } from '../rollouts/node-reports.ts'
 import type { NodeState } from '../state.ts'
+import { expediteStallCheck, updateStalledMachines } from './stalled-machines.ts'
 import type { FailoverState } from './state.ts'
 
 export const initialFailoverState = (): FailoverState => ({
@@ -45,6 +46,10 @@ export const initialFailoverState = (): FailoverState => ({
   checkAt: millis(0),
   probeRequestedAt: null,
   failedMachines: [],
+  lastFailureAt: null,
+  stalledSince: new Map(),
+  hasReportedStalled: false,
+  checkedViewVersion: 0,
 })
 
 /** Returns how long a machine must be unreachable before its pods are moved, or 0 if this node starts no failovers. */
@@ -65,10 +70,12 @@ export function tickFailover(step: Step, probe: (request: MessageOf<'probe'>) =>
   if (failoverAfterMs(plan) > 0 && leader !== null && leader !== state.id) failover.formerLeader = leader
   if (plan === null || failoverDelayMs(state) === 0) {
     failover.suspects.clear()
-    emitFailoverSpec(step, [])
+    failover.stalledSince.clear()
+    emitFailoverSpec(step, [], [])
     return
   }
 
+  expediteStallCheck(step)
   // Do not look for failed machines while received messages are unprocessed, because their senders would look dead.
   if (now < failover.checkAt || step.isBehind === true) return
 
@@ -87,7 +94,10 @@ export function tickFailover(step: Step, probe: (request: MessageOf<'probe'>) =>
   // A machine is failed over only if half of the members have responded since it became unreachable. Ping them now,
   // because waiting for their next heartbeats would delay the failover by seconds.
   if (hasNewSuspect && !isLargeCluster(plan)) ping(step, memberIds(plan))
-  emitFailoverSpec(step, lostMembers(step, plan))
+
+  const lost = lostMembers(step, plan)
+  if (lost.some(({ id }) => !failover.failedMachines.includes(id))) failover.lastFailureAt = now
+  emitFailoverSpec(step, lost, updateStalledMachines(step, plan))
 }
 
 const memberIds = ({ members }: Plan): NodeId[] => members.map(({ id }) => id)
@@ -212,10 +222,12 @@ function lostMembers({ state, now }: Step, plan: Plan): Member[] {
  * Requests that these machines be marked as failed in Kubernetes. The request expires unless it is repeated, so that a
  * stalled daemon does not mark a machine that has come back in the meantime.
  */
-function emitFailoverSpec(step: Step, lost: readonly Member[]): void {
+function emitFailoverSpec(step: Step, lost: readonly Member[], stalled: readonly StalledMachine[]): void {
   const { state } = step
   const failover = state.failover
-  if (lost.length === 0 && failover.failedMachines.length === 0) return
+  const wasEmpty = failover.failedMachines.length === 0 && !failover.hasReportedStalled
+  if (wasEmpty && lost.length === 0 && stalled.length === 0) return
+  failover.hasReportedStalled = stalled.length > 0
 
   for (const { id, name } of lost) {
     if (!failover.failedMachines.includes(id)) log(step, 'warn', 'failover.begun', { name })
@@ -241,6 +253,7 @@ function emitFailoverSpec(step: Step, lost: readonly Member[]): void {
         address,
         hostName: isHostNameUniqueAmongServers(id) ? hostNameOf(id) : null,
       })),
+      stalled,
       servers: apiServers(step).map(({ address }) => address),
       until: deadlineAfter(step, KUBELET_PROBE_INTERVAL_MS),
     },

@@ -23,6 +23,14 @@ export interface FailoverState {
   probeRequestedAt: Millis | null
   /** The failed machines that were last reported to the host layer. */
   failedMachines: readonly NodeId[]
+  /** When this leader last found another machine to have failed. */
+  lastFailureAt: Millis | null
+  /** When this leader learned that each stalled machine's Kubernetes API does not respond. */
+  readonly stalledSince: Map<NodeId, Millis>
+  /** Whether the last report to the host layer named a stalled machine. */
+  hasReportedStalled: boolean
+  /** The version of the leader's view that was last searched for new stalls. */
+  checkedViewVersion: number
 }
 
 /** The kubelet probe that the host layer is currently running. */

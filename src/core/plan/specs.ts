@@ -249,10 +249,18 @@ export interface ObservedAddressState {
 /** Tells the host layer which machines to mark as failed in Kubernetes (core/failover/lost-machines.ts). */
 export interface FailoverSpec {
   readonly lost: readonly LostMachine[]
+  readonly stalled: readonly StalledMachine[]
   /** The addresses of the reachable servers, in the order in which to try their Kubernetes APIs. */
   readonly servers: readonly string[]
   /** When this list of failed machines expires, on the monotonic clock. */
   readonly until: Millis
+}
+
+/** A machine whose daemon responds, but whose Kubernetes API does not (core/failover/stalled-machines.ts). */
+export interface StalledMachine {
+  readonly name: string
+  /** Whether another machine has failed since the stall began, so that this machine still routes to dead pods. */
+  readonly hasMissedFailure: boolean
 }
 
 export interface LostMachine {

@@ -1,6 +1,6 @@
 /** Finds running processes through /proc and sends them signals, even if this process did not start them. */
 
-import { readdir, readlink } from 'node:fs/promises'
+import { readdir, readFile, readlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorCode } from '../../core/base/error-text.ts'
@@ -94,3 +94,13 @@ export function processIdentity(pid: number, root = '/'): string | null {
 /** Whether the process with this result of {@link processIdentity} still runs. A reused PID does not count. */
 export const isProcessAlive = (identity: string, root = '/'): boolean =>
   processIdentity(Number(identity.split(' ')[0]), root) === identity
+
+/** Maps each running container's ID to one of its PIDs. The container IDs are read from /proc/PID/cgroup. */
+export async function runningContainers(): Promise<Map<string, string>> {
+  const containers = new Map<string, string>()
+  for (const pid of await listProcesses()) {
+    const cgroups = await readFile(`/proc/${pid}/cgroup`, 'utf8').catch(() => '')
+    for (const id of cgroups.match(/[0-9a-f]{64}/g) ?? []) containers.set(id, String(pid))
+  }
+  return containers
+}

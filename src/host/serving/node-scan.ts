@@ -2,6 +2,7 @@
 
 import { isIP } from 'node:net'
 import * as z from 'zod'
+import { INGRESS_CONTROLLER_NAMES } from '../../core/kubernetes/ingress-controllers.ts'
 import { asWorkloadPod, SKIP_ANNOTATION, workloadPodSchema } from '../../core/serving/verdict.ts'
 import type { KubernetesApi, KubernetesNode } from '../distribution/kubernetes/api.ts'
 import { CORDONED_ANNOTATION } from '../distribution/kubernetes/nodes/drain.ts'
@@ -111,8 +112,7 @@ export async function scanNode(
   }
 }
 
-const INGRESS_CONTROLLER_SELECTOR =
-  'app.kubernetes.io/name in (traefik,ingress-nginx,nginx-ingress,haproxy-ingress,kubernetes-ingress)'
+const INGRESS_CONTROLLER_SELECTOR = `app.kubernetes.io/name in (${INGRESS_CONTROLLER_NAMES.join()})`
 const BALANCER_LABEL_PREFIX = 'svccontroller.k3s.cattle.io/svc'
 
 /**

@@ -1,12 +1,11 @@
 /** Probes the network and the volumes from this machine, without sending requests to any app. */
 import { once } from 'node:events'
-import { access, constants, readFile } from 'node:fs/promises'
+import { access, constants } from 'node:fs/promises'
 import { connect } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import ipaddr from 'ipaddr.js'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { type CheckOutcome, failedOutcome, PASSED, skippedOutcome } from '../../core/serving/verdict.ts'
-import { listProcesses } from '../base/processes.ts'
 import type { EntryPoint, NodeScan, ProbeTarget } from './node-scan.ts'
 
 export const PROBE_TIMEOUT_MS = 2_000
@@ -79,16 +78,6 @@ export function findLocalAddressInSubnet(otherAddress: string | undefined): stri
     .filter(({ family, internal, address }) => family === 'IPv4' && !internal && address !== otherAddress)
     .find(({ cidr }) => cidr !== null && ipaddr.IPv4.parse(otherAddress).match(ipaddr.IPv4.parseCIDR(cidr)))
   return match?.address ?? null
-}
-
-/** Maps each running container's ID to one of its PIDs. The container IDs are read from /proc/PID/cgroup. */
-export async function runningContainers(): Promise<Map<string, string>> {
-  const containers = new Map<string, string>()
-  for (const pid of await listProcesses()) {
-    const cgroups = await readFile(`/proc/${pid}/cgroup`, 'utf8').catch(() => '')
-    for (const id of cgroups.match(/[0-9a-f]{64}/g) ?? []) containers.set(id, String(pid))
-  }
-  return containers
 }
 
 /** Checks that the directories of this machine's volumes exist and are writable, even if no pod uses them now. */

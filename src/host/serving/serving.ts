@@ -23,6 +23,7 @@ import { ControllerLoop } from '../base/controller-loop.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
 import { readJsonFile } from '../base/files/json.ts'
 import { readTextOrNull } from '../base/files/read.ts'
+import { runningContainers } from '../base/processes.ts'
 import { type LocalControlPlane, withLocalApi } from '../distribution/control-plane.ts'
 import { flagValues } from '../distribution/k3s/user-flags.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
@@ -39,7 +40,6 @@ import {
   probeEntryPoint,
   probeTcp,
   probeVolumes,
-  runningContainers,
   sendFullSize,
 } from './probes.ts'
 import { type CheckedMachine, RolloutChecks } from './rollout-checks.ts'

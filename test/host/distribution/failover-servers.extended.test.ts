@@ -51,6 +51,7 @@ async function failOver(...servers: (RequestListener | null)[]) {
   onTestFinished(failover.stop)
   failover.apply({
     lost: [{ name: 'rack-4', address: '10.86.0.4', hostName: null }],
+    stalled: [],
     servers: ADDRESSES.slice(0, servers.length),
     until: millis(performance.now() + 600_000),
   })

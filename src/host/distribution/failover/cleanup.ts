@@ -33,6 +33,10 @@ export function startFailoverCleanup(
   const isAlive = (name: string): boolean =>
     options.status().nodes.some((node) => node.name === name && node.alive)
 
+  // A slow kubelet renews its Lease now and then, but the leader would taint its Node again.
+  const isResponsive = (name: string): boolean =>
+    options.status().nodes.some((node) => node.name === name && node.alive && node.unready !== 'api')
+
   const logError = (error: unknown): void =>
     options.log('debug', 'failover.not-ended', { message: errorText(error) })
 
@@ -44,10 +48,13 @@ export function startFailoverCleanup(
       if (options.status().self.role !== 'server') return IDLE_POLL_INTERVAL_MS
 
       return await withApi(async (api) => {
-        const taintedNodes = await untaintReturned(api, isAlive)
+        const taintedNodes = await untaintReturned(api, isResponsive)
         const { cluster, self } = options.status()
         if (cluster.leader === self.id) {
-          for (const name of taintedNodes) await forceDeleteHelmPods(api, name).catch(logError)
+          // A stalled machine still runs its Helm jobs.
+          for (const name of taintedNodes.filter((tainted) => !isAlive(tainted))) {
+            await forceDeleteHelmPods(api, name).catch(logError)
+          }
         }
 
         const waitingPods = await resolveReleasedPods(

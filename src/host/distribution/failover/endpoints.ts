@@ -1,5 +1,6 @@
 /** Reads EndpointSlices, and marks the endpoints on a failed machine as not ready. */
 import * as z from 'zod'
+import type { ServiceEndpoint } from '../../../core/failover/stalled-pods.ts'
 import { type ApiRequester, listObjects, namespacedObjectPath, patchObject } from '../kubernetes/objects.ts'
 import { listSchema, metadataSchema } from '../kubernetes/schemas.ts'
 
@@ -25,11 +26,21 @@ export function readEndpointSlices(api: ApiRequester): Promise<Slice[]> {
 /** Whether an endpoint can take requests. `ready` is unsuitable: `publishNotReadyAddresses` makes it always true. */
 const isServing = ({ conditions }: Endpoint): boolean => conditions.serving !== false
 
+const serviceOf = ({ metadata }: Slice): string =>
+  `${metadata.namespace}/${metadata.labels['kubernetes.io/service-name']}`
+
+export const serviceEndpointsOf = (slices: readonly Slice[]): ServiceEndpoint[] =>
+  slices.flatMap((slice) =>
+    slice.endpoints.map((endpoint) => ({
+      service: serviceOf(slice),
+      node: endpoint.nodeName ?? '',
+      podUid: endpoint.targetRef?.uid ?? '',
+      isServing: isServing(endpoint) && !endpoint.conditions.terminating,
+    })),
+  )
+
 /** Returns the UIDs of the node's pods whose Services have no serving endpoint on any other node. */
 export function lastServingPodsOn(node: string, slices: readonly Slice[]): Set<string> {
-  const serviceOf = ({ metadata }: Slice): string =>
-    `${metadata.namespace}/${metadata.labels['kubernetes.io/service-name']}`
-
   const isServingElsewhere = (endpoint: Endpoint): boolean =>
     endpoint.nodeName !== node && isServing(endpoint) && !endpoint.conditions.terminating
 

@@ -1,7 +1,7 @@
 /**
- * Taints a failed machine's Node, so that no pods are scheduled there until its kubelet is back. The taint stores the
- * resourceVersion of the kubelet's Lease, so a different version shows that the kubelet is back. The Node also gets a
- * label, so that a label selector can find the tainted Nodes.
+ * Taints the Node of a failed or stalled machine, so that no pods are scheduled there until its kubelet is back. The
+ * taint stores the resourceVersion of the kubelet's Lease, so a different version shows that the kubelet is back. The
+ * Node also gets a label, so that a label selector can find the tainted Nodes.
  *
  * muster does not set the Node to NotReady, because the effect would depend on the state of kube-controller-manager. A
  * newly elected instance would mark all of the Node's pods as not ready, even pods that are reachable again. An
@@ -12,7 +12,7 @@ import { nodePath } from '../kubernetes/api.ts'
 import { type ApiRequester, listObjects, patchObject, readObject } from '../kubernetes/objects.ts'
 import { leaseSchema, type NodeObject, nodeSchema } from '../kubernetes/schemas.ts'
 
-const NO_LEASE = 'none'
+export const NO_LEASE = 'none'
 
 /** Returns the resourceVersion of the Node's Lease. A changed version shows that the kubelet has sent a heartbeat. */
 export async function readLeaseVersion(api: ApiRequester, { metadata }: NodeObject): Promise<string> {

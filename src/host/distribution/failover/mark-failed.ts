@@ -13,17 +13,11 @@ import { nodePath } from '../kubernetes/api.ts'
 import { type ApiRequester, patchObject, readObject } from '../kubernetes/objects.ts'
 import { claimsOf, deletePod, listPods, podPath } from '../kubernetes/pods.ts'
 import type { ReadReplicatedVolumes } from '../kubernetes/replicated-volumes.ts'
-import {
-  findCondition,
-  leaseSchema,
-  type NodeObject,
-  nodeSchema,
-  type Pod,
-  podSchema,
-} from '../kubernetes/schemas.ts'
+import { leaseSchema, type NodeObject, nodeSchema, type Pod, podSchema } from '../kubernetes/schemas.ts'
 import { disableEndpoints, lastServingPodsOn, readEndpointSlices } from './endpoints.ts'
 import { hasHeartbeatSinceTaint, taintAsLost } from './lost-taint.ts'
 import { isPinnedReplacement, mayMovePod, mayMoveWithClaims, UNREACHABLE_TAINT } from './movable-pods.ts'
+import { markNotReady } from './pod-readiness.ts'
 import { replacePod } from './released-pods.ts'
 
 const LOST_MESSAGE = 'muster: most servers reach neither the daemon nor the kubelet of this machine.'
@@ -121,23 +115,12 @@ const END_WHEN_LOST_ANNOTATION = 'muster.dev/end-when-lost'
 async function takePodOutOfService(api: ApiRequester, pod: Pod): Promise<void> {
   const { annotations, deletionTimestamp } = pod.metadata
   if (annotations[END_WHEN_LOST_ANNOTATION] !== 'true' || deletionTimestamp != null) {
-    return await markNotReady(api, pod)
+    return await markNotReady(api, pod, LOST_MESSAGE)
   }
 
   await deletePod(api, pod.metadata)
   const terminatingPod = await readObject(api, podPath(pod.metadata), podSchema)
-  if (terminatingPod?.metadata.uid === pod.metadata.uid) await markNotReady(api, terminatingPod)
-}
-
-async function markNotReady(api: ApiRequester, pod: Pod, message = LOST_MESSAGE): Promise<void> {
-  const readyCondition = findCondition(pod.status.conditions, 'Ready', 'True')
-  if (readyCondition === undefined) return
-
-  const lastTransitionTime = `${new Date().toISOString().slice(0, 19)}Z`
-  const conditions = pod.status.conditions.map((condition) =>
-    condition === readyCondition ? { ...condition, status: 'False', message, lastTransitionTime } : condition,
-  )
-  await patchObject(api, `${podPath(pod.metadata)}/status`, pod, { status: { conditions } })
+  if (terminatingPod?.metadata.uid === pod.metadata.uid) await markNotReady(api, terminatingPod, LOST_MESSAGE)
 }
 
 const LEASES_PATH = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases'

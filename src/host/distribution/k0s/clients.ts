@@ -55,7 +55,7 @@ export class K0sClients {
    * null would tell a drain that this machine has no Node.
    */
   async kubelet(spec: KubernetesSpec): Promise<KubernetesApi | null> {
-    const apiCredentials = await this.#kubeletCredentials(spec)
+    const apiCredentials = await this.kubeletCredentials(spec)
     const addresses = spec.role === 'server' ? [LOOPBACK] : spec.members.map(({ address }) => address)
 
     for (const address of apiCredentials === null ? [] : addresses) {
@@ -110,7 +110,7 @@ export class K0sClients {
     }
   }
 
-  #kubeletCredentials(spec: KubernetesSpec): Promise<ClientCredentials | null> {
+  kubeletCredentials(spec: KubernetesSpec): Promise<ClientCredentials | null> {
     // The kubelet keeps its current client certificate and private key together in this file.
     const certificatePath = join(this.#paths.kubeletPki, 'kubelet-client-current.pem')
     return readCredentials(
@@ -125,7 +125,7 @@ export class K0sClients {
     const { pki } = this.#paths
     const isServer = role === 'server'
     const [apiCredentials, etcdCredentials] = await Promise.all([
-      isServer ? this.admin() : this.#kubeletCredentials(spec),
+      isServer ? this.admin() : this.kubeletCredentials(spec),
       isServer
         ? readCredentials(
             join(pki, 'etcd/ca.crt'),

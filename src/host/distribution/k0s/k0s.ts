@@ -275,6 +275,10 @@ class K0sDistro implements Distro {
     return this.#clients.api
   }
 
+  kubeletCredentials(spec: KubernetesSpec): Promise<ClientCredentials | null> {
+    return this.#clients.kubeletCredentials(spec)
+  }
+
   adminCredentials(): Promise<ClientCredentials | null> {
     return this.#clients.admin()
   }

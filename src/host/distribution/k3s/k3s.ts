@@ -346,6 +346,10 @@ class K3sDistro implements Distro {
     return this.#clients.current?.api ?? null
   }
 
+  kubeletCredentials(): Promise<ClientCredentials | null> {
+    return apiCredentials(this.paths, 'agent')
+  }
+
   adminCredentials(): Promise<ClientCredentials | null> {
     return apiCredentials(this.paths, 'server')
   }

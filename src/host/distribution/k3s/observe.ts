@@ -93,6 +93,8 @@ export async function observeServer(
   // Do not query the API server until the local etcd serves clients. The request would hang, and muster cannot promote
   // the local etcd member from learner to voter until this poll returns.
   if (datastore?.isStarting === true) return { ...NOTHING_OBSERVED, ...datastore, clusterId }
+  // Report a hung k3s at once. Each further request would wait for its timeout, and delay the failover by as much.
+  if (clusterId === null && datastore?.memberState === 'unknown' && !isStarting) return NOTHING_OBSERVED
 
   const isReady = (await api?.isHealthy('/readyz')) ?? false
   // Until a starting API server passes /readyz, do not ask it for its version or Nodes. It would reject the requests,

@@ -120,6 +120,7 @@ export interface Distro {
   kubeletApi(spec: KubernetesSpec): Promise<KubernetesApi | null>
   /** Returns the client with which `observe` polls the local API server. The caller must not close it. */
   currentApi(): KubernetesApi | null
+  kubeletCredentials(spec: KubernetesSpec): Promise<ClientCredentials | null>
   adminCredentials(): Promise<ClientCredentials | null>
   close(): void
 }

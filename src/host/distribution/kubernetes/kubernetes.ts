@@ -14,7 +14,6 @@ import type { WriteLog } from '../../base/log/log.ts'
 import type { Variables } from '../../base/outbound/settings.ts'
 import { type DatastoreError, nothingToSave } from '../datastore-problems.ts'
 import { unchangedClusterIdWarning } from '../etcd/unchanged-cluster-id.ts'
-import { RestartHeartbeat } from '../failover/restart-heartbeat.ts'
 import { clearManifests } from '../manifests/files.ts'
 import type { DataState } from '../marker.ts'
 import type { DrainGuard, NodeDrainer } from '../node-drainer.ts'
@@ -46,7 +45,7 @@ import { EMPTY_VERSION_REPORT, type VersionQuery, type VersionReport } from './b
 import { checkClock } from './certificates/expiry.ts'
 import { InvalidCertificateWatch } from './certificates/invalid-certificate-watch.ts'
 import type { Distro, StartContext } from './distro.ts'
-import { HangWatch } from './hang-watch.ts'
+import { HangHandler } from './hang-handler.ts'
 import { buildKubeconfig } from './kubeconfig.ts'
 import { checkCgroups } from './machine/cgroups.ts'
 import { findExistingCluster } from './machine/existing-cluster.ts'
@@ -101,6 +100,8 @@ export interface KubernetesOptions {
   readonly outbound?: Variables
   /** Whether all other servers are at a different site than this machine. */
   isAway?(): boolean
+  /** The names of the members that do not respond. */
+  unreachableMachines?(): readonly string[]
   /** Returns the servers' versions, which limit the versions that this machine may start. */
   skewContext?(): SkewContext
   /** The IP addresses that the other members advertise. */
@@ -139,7 +140,6 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   readonly #tokens = new TokenChoice()
   readonly #outputErrors = new OutputErrors()
   readonly #certificates: InvalidCertificateWatch
-  readonly #hangWatch = new HangWatch()
   readonly #sharedFiles: SharedFiles
   readonly #checksums = new ChecksumCache()
   /** The revision of the cluster settings for which the k3s or k0s binary and all images have been downloaded. */
@@ -169,7 +169,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   readonly #isolation: IsolatedStart
   readonly #volatile: VolatileDirectoryGuard
   readonly #restoredNodes: RestoredNodes
-  readonly #heartbeat: RestartHeartbeat
+  readonly #hangs: HangHandler
 
   constructor(options: KubernetesOptions, distro: Distro, reconciler: ReconcilerHandle) {
     const { root, binary, content, serviceManager: chosenManager, requestBinary, releases, count } = options
@@ -193,10 +193,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
       connect: async () => connectKubernetes(serverUrl('127.0.0.1'), await distro.adminCredentials()),
     })
     this.#restoredNodes = new RestoredNodes(distro.hasNode)
-    this.#heartbeat = new RestartHeartbeat({
-      connect: async (address) => connectKubernetes(serverUrl(address), await distro.adminCredentials()),
-      log: options.log,
-    })
+    this.#hangs = new HangHandler(distro, () => this.#currentSpec(), options)
 
     this.#sharedFiles = new SharedFiles(content, count)
     this.#serverToJoin = new ServerToJoin(distro.isReachable)
@@ -237,9 +234,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
   #exitProblem(reason: ExitReason, exitStatus: string, failures: number): HostProblem | null {
     const spec = this.#currentSpec()
-    if (spec?.kind === 'k3s' && spec.role === 'server') {
-      this.#heartbeat.onExit(reason, spec.self.name, spec.servers)
-    }
+    this.#hangs.onExit(reason)
 
     if (isTokenError(reason) && !this.#distro.hasFormerToken(spec)) this.#tokens.switchToken()
     // Remember the first error of a crash loop, which may show the root cause. `failures === 1` marks a new crash loop,
@@ -569,9 +564,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     if (spec.action !== 'reset' && (await this.#certificates.mustRestart(spec))) {
       return 'its certificates are not valid by this machine’s clock, and a start renews them'
     }
-    if (!isAgent && this.#hangWatch.isHung(observed, performance.now())) {
-      return 'it hangs: neither its API nor its datastore has answered for minutes'
-    }
+    const hangReason = await this.#hangs.stopReason(spec, observed, this.service.pid)
+    if (hangReason !== null) return hangReason
 
     if (desired.installedBinary !== null) await this.#updateFiles(spec, desired, desired.installedBinary)
     if (!this.#usesCurrentToken && (isAgent || isHealthy(spec, observed))) {
@@ -672,7 +666,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   close(): void {
-    this.#hangWatch.reset()
+    this.#hangs.reset()
     this.#distro.close()
   }
 
@@ -771,7 +765,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   stop(): void {
-    this.#heartbeat.stop()
+    this.#hangs.stop()
     this.#preparations.stop()
     this.#supply?.stop()
   }

@@ -59,6 +59,9 @@ export function detachedService(options: DetachedServiceOptions, owner: ServiceO
     get isRunning() {
       return supervisor.process !== null
     },
+    get pid() {
+      return supervisor.process?.pid ?? null
+    },
     get args() {
       return supervisor.process?.args ?? []
     },

@@ -78,6 +78,10 @@ class ManagedService implements Service {
     return this.#lastStatus?.isActive ?? false
   }
 
+  get pid(): number | null {
+    return this.#lastStatus?.pid ?? null
+  }
+
   get failure(): HostProblem | null {
     return this.#failure
   }

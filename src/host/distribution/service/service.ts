@@ -21,6 +21,7 @@ export interface Launch {
 export interface Service {
   /** Whether the process was running or starting when muster last checked. */
   readonly isRunning: boolean
+  readonly pid: number | null
   /** The problem that explains why the process keeps exiting, or null if there is nothing to report yet. */
   readonly failure: HostProblem | null
   /** Whether the process last exited because the etcd cluster removed this member. */

@@ -1,26 +1,62 @@
-import { expect, it } from 'vitest'
-import { HangWatch, HUNG_AFTER_MS } from '../../../../src/host/distribution/kubernetes/hang-watch.ts'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { expect, it, onTestFinished } from 'vitest'
+import {
+  FROZEN_AFTER_MS,
+  type HangSample,
+  HangWatch,
+  HUNG_AFTER_MS,
+  isServerUnresponsive,
+} from '../../../../src/host/distribution/kubernetes/hang-watch.ts'
+import { readProcessActivity } from '../../../../src/host/distribution/kubernetes/process-activity.ts'
 import { NOTHING_OBSERVED } from '../../../../src/host/distribution/reconciler/observation.ts'
+import { defined } from '../../../defined.ts'
 
-const READY = { ...NOTHING_OBSERVED, apiReady: true, clusterId: 'ca', memberState: 'voter' } as const
+const WORKS: HangSample = { isUnresponsive: false, idleCpuTicks: null, unreachableMachines: [] }
+const BUSY: HangSample = { ...WORKS, isUnresponsive: true }
+const idle = (idleCpuTicks: number): HangSample => ({ ...BUSY, idleCpuTicks })
+const withFailure = (sample: HangSample): HangSample => ({ ...sample, unreachableMachines: ['rack-4'] })
 
-/** Feeds the watch one observation per timeout interval, and returns its results. */
-function verdicts(...seen: (Parameters<HangWatch['isHung']>[0] | 'ends')[]): boolean[] {
+/** Feeds the watch one sample per interval, and returns its last verdict. */
+function verdictAfter(intervalMs: number, ...samples: HangSample[]) {
   const watch = new HangWatch()
-  return seen.flatMap((each, i) => {
-    if (each !== 'ends') return watch.isHung(each, i * HUNG_AFTER_MS)
-    watch.reset()
-    return []
-  })
+  return samples.map((sample, index) => watch.judge(sample, index * intervalMs)).at(-1)
 }
 
-it('muster treats a previously ready Kubernetes process as hung after several minutes of unanswered health checks', () => {
-  expect(verdicts(READY, NOTHING_OBSERVED, NOTHING_OBSERVED)).toEqual([false, false, true])
-  expect(verdicts(READY, NOTHING_OBSERVED, READY, NOTHING_OBSERVED)).not.toContain(true)
+it('k3s counts as hung after three minutes without any answer', () => {
+  expect(verdictAfter(HUNG_AFTER_MS, WORKS, BUSY, BUSY)).toBe('hung')
+  expect(verdictAfter(HUNG_AFTER_MS - 1, WORKS, BUSY, BUSY)).toBeNull()
+  expect(verdictAfter(HUNG_AFTER_MS, BUSY, WORKS, BUSY)).toBeNull()
 })
 
-it('muster does not treat an unresponsive Kubernetes process as hung if the process has just restarted or its etcd member still responds', () => {
-  const voting = { ...NOTHING_OBSERVED, memberState: 'voter' } as const
-  expect(verdicts(READY, voting, voting)).not.toContain(true)
-  expect(verdicts(READY, 'ends', NOTHING_OBSERVED, NOTHING_OBSERVED)).not.toContain(true)
+it('a server is not unresponsive while it starts, or while its etcd member responds', () => {
+  const unanswered = { ...NOTHING_OBSERVED, unready: 'api' } as const
+  expect(isServerUnresponsive(unanswered)).toBe(true)
+  expect(isServerUnresponsive(NOTHING_OBSERVED)).toBe(false)
+  expect(isServerUnresponsive({ ...unanswered, memberState: 'voter' })).toBe(false)
+})
+
+it('a frozen k3s is restarted early only if another machine has failed since it last responded', () => {
+  expect(verdictAfter(FROZEN_AFTER_MS, WORKS, idle(7), withFailure(idle(7)))).toBe('frozen')
+  expect(verdictAfter(FROZEN_AFTER_MS, WORKS, idle(7), idle(7), idle(7))).toBeNull()
+  expect(verdictAfter(FROZEN_AFTER_MS, ...[WORKS, idle(7), idle(7)].map(withFailure))).toBeNull()
+})
+
+it.each([
+  ['uses the CPU now and then', [idle(7), idle(8), idle(9)]],
+  ['waits for the CPU or the disk', [BUSY, BUSY, BUSY]],
+  ['waits for the disk now and then', [idle(7), BUSY, idle(7)]],
+])('a slow k3s that %s is not restarted early, even if another machine fails', (_, samples) => {
+  expect(verdictAfter(FROZEN_AFTER_MS, WORKS, ...samples.map(withFailure))).toBeNull()
+})
+
+it('a process counts as idle only once its busy child has been stopped too', async () => {
+  const parent = spawn('sh', ['-c', '(while :; do :; done) & echo $!; wait'], { detached: true })
+  const pid = defined(parent.pid)
+  onTestFinished(() => void process.kill(-pid, 'SIGKILL'))
+  const child = Number(String(await once(parent.stdout, 'data')))
+  expect(await readProcessActivity(pid)).toEqual({ pids: [pid, child], idleCpuTicks: null })
+
+  process.kill(child, 'SIGSTOP')
+  await expect.poll(async () => (await readProcessActivity(pid)).idleCpuTicks).toBeTypeOf('number')
 })

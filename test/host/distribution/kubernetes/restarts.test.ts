@@ -71,6 +71,7 @@ function runningK3s(order: KubernetesSpec, output = '') {
 const EXPIRED = error(
   'Failed to validate connection to cluster at https://127.0.0.1:6443: x509: certificate has expired: now is after then',
 )
+const UNANSWERED = { unready: 'api' } as const
 const NO_ETCD = '{"level":"info","msg":"closed etcd server"}\n'
 
 it.each([
@@ -98,8 +99,13 @@ it('a k3s server with an expired certificate only gets a warning while its etcd 
 it('a k3s server that has worked is restarted once it has not answered for three minutes', async () => {
   const { pollAt } = runningK3s(k3sOrder())
   await pollAt(0, { apiReady: true, memberState: 'voter' })
-  expect([await pollAt(1), await pollAt(HUNG_AFTER_MS)]).toEqual([null, null])
-  expect(await pollAt(HUNG_AFTER_MS + 1)).toContain('it hangs')
+  expect([await pollAt(1, UNANSWERED), await pollAt(HUNG_AFTER_MS, UNANSWERED)]).toEqual([null, null])
+  expect(await pollAt(HUNG_AFTER_MS + 1, UNANSWERED)).toContain('it hangs')
+})
+
+it('a k3s agent is not restarted for getting no answer while no server answers', async () => {
+  const { pollAt } = runningK3s({ ...k3sOrder(), role: 'agent' })
+  expect([await pollAt(0, UNANSWERED), await pollAt(2 * HUNG_AFTER_MS, UNANSWERED)]).toEqual([null, null])
 })
 
 it('k3s is restarted if the clock jumps past the expiry of its certificates', async () => {

@@ -1,9 +1,8 @@
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
-import { RestartHeartbeat } from '../../../src/host/distribution/failover/restart-heartbeat.ts'
+import { SubstituteHeartbeat } from '../../../src/host/distribution/failover/substitute-heartbeat.ts'
 import { k3sExitReason } from '../../../src/host/distribution/k3s/exit-reason.ts'
 
 const LOST = 'E1226 10:00:00.000000 7 controllermanager.go:413] "leaderelection lost/stopped"'
-const SERVERS = ['a', 'b', 'c'].map((name) => ({ name, address: name }))
 const PRESSURE = { type: 'DiskPressure', status: 'False' }
 
 beforeEach(() => void vi.useFakeTimers({ now: 0, fakeNodeBuiltins: true }))
@@ -11,10 +10,11 @@ afterEach(() => void vi.useRealTimers())
 
 /** Sets up the heartbeat of the server `a`, and records its writes. */
 function setUp() {
-  const cluster = { lease: '1', ready: 'True', reachable: ['a', 'b', 'c'] }
+  const cluster = { lease: '1', ready: 'True', reachable: ['a', 'b', 'c'], shouldRun: true }
   const writes: { second: number; server: string; path: string; body: unknown }[] = []
-  const heartbeat = new RestartHeartbeat({
+  const heartbeat = new SubstituteHeartbeat({
     log: () => undefined,
+    target: () => (cluster.shouldRun ? { node: 'a', servers: ['b', 'c'] } : null),
     connect: async (server) => ({
       close: () => undefined,
       async request(method, path, body) {
@@ -29,10 +29,24 @@ function setUp() {
   })
   onTestFinished(() => heartbeat.stop())
   const exitAndWait = async (output: string, seconds: number): Promise<void> => {
-    heartbeat.onExit(k3sExitReason(output), 'a', SERVERS)
+    heartbeat.onExit(k3sExitReason(output))
     await vi.advanceTimersByTimeAsync(seconds * 1_000)
   }
-  return { cluster, writes, exitAndWait, seconds: () => writes.map(({ second }) => second) }
+  /** Reports an unanswered poll every second. */
+  const hangFor = async (seconds: number): Promise<void> => {
+    for (let second = 0; second < seconds; second++) {
+      heartbeat.onUnresponsive()
+      await vi.advanceTimersByTimeAsync(1_000)
+    }
+  }
+  return {
+    cluster,
+    writes,
+    heartbeat,
+    hangFor,
+    exitAndWait,
+    seconds: () => writes.map(({ second }) => second),
+  }
 }
 
 it.each([
@@ -93,3 +107,35 @@ it.each(['False', 'Unknown'])(
     expect(writes).toEqual([])
   },
 )
+
+it('muster keeps the Node of a hung k3s ready until a restart should have finished, and no longer', async () => {
+  const { hangFor, seconds } = setUp()
+  await hangFor(900)
+  expect(seconds()).toEqual(Array.from({ length: 33 }, (_, index) => index * 10))
+})
+
+it('the heartbeats for a hung k3s continue while it restarts, and end when the kubelet renews its Lease', async () => {
+  const { cluster, hangFor, seconds } = setUp()
+  await hangFor(1)
+  await vi.advanceTimersByTimeAsync(24_000)
+  cluster.lease = '2'
+  await vi.advanceTimersByTimeAsync(60_000)
+  expect(seconds()).toEqual([0, 10, 20])
+})
+
+it('the heartbeats for a hung k3s end when the machine should no longer run a kubelet', async () => {
+  const { cluster, hangFor, seconds } = setUp()
+  await hangFor(5)
+  cluster.shouldRun = false
+  await hangFor(60)
+  expect(seconds()).toEqual([0])
+})
+
+it('the kubelet counts as absent only while a server answers this machine', async () => {
+  const { cluster, heartbeat, hangFor } = setUp()
+  await hangFor(400)
+  expect(heartbeat.isKubeletAbsent).toBe(true)
+  cluster.reachable = []
+  await hangFor(31)
+  expect(heartbeat.isKubeletAbsent).toBe(false)
+})

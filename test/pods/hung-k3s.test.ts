@@ -1,0 +1,146 @@
+/**
+ * Freezes k3s on one of four machines, while a client requests three apps at the shared address five times a second.
+ * Prints each app's longest outage and failed requests. The tests share one cluster, and `-t` can select any of them.
+ */
+import { loadavg } from 'node:os'
+import { aroundAll, expect, it } from 'vitest'
+import { outageOf, rolesOf } from '../../lab/bench/apps/outage.ts'
+import { eventually, type Site, TRAEFIK } from '../../lab/bench/apps/shop.ts'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { signal } from '../../lab/machines/lab-machine.ts'
+import { HUNG_AFTER_MS } from '../../src/host/distribution/kubernetes/hang-watch.ts'
+import { defined } from '../defined.ts'
+import { logged } from '../e2e/cluster.ts'
+import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
+import { type ShopCluster, withShopCluster } from './shop-cluster.ts'
+
+const OUTAGE_MAX_S = 15
+/** Kubernetes marks a Node as not ready after 50 s without a heartbeat. */
+const PAST_GRACE_PERIOD_MS = 65_000
+const AFTERMATH_MS = 10_000
+
+const print = (line: string): void => void process.stderr.write(`${line}\n`)
+
+/** Runs a replica of `shop` on each machine, `single` on the agent, and `till` with its volume beside a Traefik. */
+async function openApps(cluster: ShopCluster): Promise<void> {
+  const agent = cluster.nameOf(await cluster.find('agent'))
+  const holder = cluster.nameOf(await cluster.holder())
+  const traefiks = await cluster.shop.machinesOf(TRAEFIK)
+  const server = traefiks.includes(holder) ? holder : traefiks[0]
+
+  await cluster.shop.open(['shop', 'single', 'till'], (manifest, site) => {
+    if (site === 'shop') return manifest.replace('replicas: 3', 'replicas: 4')
+    const selector = `nodeSelector: {kubernetes.io/hostname: ${site === 'single' ? agent : server}}`
+    return manifest.replace(/( +)containers:/, `$1${selector}\n$&`)
+  })
+}
+
+describeNeeds(['real', 'containerd', 'images'], 'an app is down for at most 15 seconds if k3s hangs', () => {
+  let cluster: ShopCluster
+
+  aroundAll((runTests) =>
+    withShopCluster(
+      { k3s: testedK3s.binary ?? '', images: testedK3s.images ?? '' },
+      (started) => {
+        cluster = started
+        return runTests()
+      },
+      openApps,
+    ),
+  )
+
+  /** Freezes k3s on the machine of this app's only pod. */
+  async function freezeMachineOf(site: Site) {
+    await cluster.untilSettled()
+    const [name] = await cluster.shop.machinesOf(`app=${site}`)
+    const host = defined(cluster.members.find((member) => cluster.nameOf(member) === name))
+    print(`k3s hangs on ${name}, which has ${await rolesOf(cluster.shop, { name: defined(name) })}`)
+
+    const pids = await host.processes(`k3s-${cluster.statusOf(host).self.role}`)
+    expect(pids).not.toEqual([])
+    const earlierStops = logged(host, 'datastore.ending').length
+    for (const pid of pids) signal(pid, 'SIGSTOP')
+    return {
+      host,
+      from: Date.now(),
+      isRestarted: () => logged(host, 'datastore.ending').length > earlierStops,
+      resume: () => {
+        for (const pid of pids) signal(pid, 'SIGCONT')
+      },
+    }
+  }
+
+  const untilRequestsReach = (time: number) =>
+    eventually('the client has sent its requests', () => (cluster.shop.requests.at(-1)?.at ?? 0) >= time)
+
+  const untilReady = (host: LabHost) =>
+    eventually('k3s is ready again', () => cluster.statusOf(host).self.stage === 'ready')
+
+  /** Counts from the first failed request to the last, so that several short outages add up. */
+  function expectShortOutages(sites: readonly Site[], from: number): void {
+    const { shop } = cluster
+    for (const site of sites) {
+      outageOf(shop, site, from, print)
+      const times = shop.failuresSince(site, from).map(({ at }) => at)
+      const seconds = times.length === 0 ? 0 : (Math.max(...times) - Math.min(...times)) / 1_000
+      const total = shop.requests.filter((request) => request.site === site && request.at >= from).length
+      print(`  ${site}: longest outage ${seconds} s, ${times.length} of ${total} requests failed`)
+      expect.soft(seconds, site).toBeLessThanOrEqual(OUTAGE_MAX_S)
+    }
+
+    for (const host of cluster.members) {
+      for (const event of ['failover.pod-withdrawn', 'failover.told', 'address.held', 'datastore.ending']) {
+        for (const { at, pod = '' } of logged(host, event)) {
+          const second = (Date.parse(at) - from) / 1_000
+          if (second >= 0) print(`  ${second} s: ${host.name} ${event} ${pod}`)
+        }
+      }
+    }
+    print(`  ${Math.round((Date.now() - from) / 1_000)} s at a load of ${loadavg()[0]}`)
+  }
+
+  it('on a server with Traefik, and the agent is disconnected ten seconds later', async () => {
+    const agent = await cluster.find('agent')
+    const { host, from } = await freezeMachineOf('till')
+    await untilRequestsReach(from + 10_000)
+    const { lab } = cluster.shop
+    await lab.cut(
+      [agent],
+      lab.hosts.filter((other) => other !== agent),
+    )
+    print(`  the agent is disconnected after ${(Date.now() - from) / 1_000} s`)
+
+    try {
+      await untilRequestsReach(from + 30_000)
+      await untilReady(host)
+      await cluster.shop.untilQuiet(Date.now(), AFTERMATH_MS, ['shop', 'till'])
+      expectShortOutages(['shop', 'till'], from)
+      const withdrawals = cluster.members.flatMap((member) => logged(member, 'failover.pod-withdrawn'))
+      expect(withdrawals).toContainEqual(
+        expect.objectContaining({ pod: expect.stringContaining('/traefik-') }),
+      )
+    } finally {
+      await lab.heal()
+    }
+  })
+
+  it('on the server with an app’s only pod, until muster restarts k3s after three minutes', async () => {
+    const { host, from, isRestarted } = await freezeMachineOf('till')
+    await eventually('muster restarts k3s', isRestarted)
+    expect(Date.now() - from).toBeGreaterThan(HUNG_AFTER_MS)
+
+    await untilReady(host)
+    await cluster.shop.untilQuiet(Date.now(), AFTERMATH_MS)
+    expectShortOutages(['shop', 'single', 'till'], from)
+  })
+
+  it('on the agent with an app’s only pod', async () => {
+    const { from, isRestarted, resume } = await freezeMachineOf('single')
+    await untilRequestsReach(from + PAST_GRACE_PERIOD_MS)
+    resume()
+
+    await cluster.shop.untilQuiet(Date.now(), AFTERMATH_MS)
+    expectShortOutages(['shop', 'single', 'till'], from)
+    expect(isRestarted()).toBe(false)
+  })
+})
