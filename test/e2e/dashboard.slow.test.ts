@@ -1,4 +1,3 @@
-import { writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { listenOnLoopback } from '../../lab/machines/free-port.ts'
@@ -6,7 +5,7 @@ import { useDaemon } from '../cli/daemon.ts'
 import { type ServedDashboard, serveDashboard } from '../cli/dashboard-client.ts'
 import { NOW } from '../cli/run.ts'
 import { eventually } from '../eventually.ts'
-import { type Browser, startBrowser } from '../features/dashboard/browser.ts'
+import { type Browser, expectToFit, startBrowser } from '../features/dashboard/browser.ts'
 import { busyStatus, longHistory, MARKUP } from '../features/dashboard/busy.ts'
 import { shopHealth, shopStatus, shopVolumes } from '../features/dashboard/shop.ts'
 import { historyOfThree, node, readyStatus } from '../host/api/fixtures.ts'
@@ -35,21 +34,6 @@ const reach = async (name: string, times = 1) => {
   }
 }
 
-/** Checks that the page fits a desktop and a phone. If SCREENSHOTS names a directory, saves an image of each. */
-async function expectToFit(name: string): Promise<void> {
-  for (const [width, scheme] of [
-    [1100, 'light'],
-    [360, 'dark'],
-  ] as const) {
-    await browser.resize(width, scheme)
-    await eventually(async () =>
-      expect(await browser.evaluate('document.documentElement.scrollWidth')).toBeLessThanOrEqual(width),
-    )
-    const directory = process.env.SCREENSHOTS
-    if (directory) writeFileSync(`${directory}/${name}-${width}.png`, await browser.screenshot())
-  }
-}
-
 describe('muster dashboard in a browser', () => {
   it('links to the apps, and sends the "allow-unchecked" option to the daemon if a user ticks that box when removing a machine', async () => {
     const { daemon } = lab()
@@ -62,11 +46,11 @@ describe('muster dashboard in a browser', () => {
     expect(await browser.evaluate('[...document.querySelectorAll("#apps a")].map((a) => a.href)')).toContain(
       'https://stock.shop.example/',
     )
-    await expectToFit('dashboard')
+    await expectToFit(browser, 'dashboard')
     await browser.click('remove', '#machines')
     await browser.waitForText('allow-unchecked')
     await browser.evaluate('document.querySelector("[name=allow-unchecked]").click()')
-    await expectToFit('node-remove')
+    await expectToFit(browser, 'node-remove')
     await browser.click('Continue')
     await browser.waitForText(/^done$/m)
     expect(daemon.orders).toMatchObject([{ command: { verb: 'remove' }, by: { allowUnchecked: true } }])
@@ -151,7 +135,7 @@ describe('muster dashboard in a browser', () => {
       await lab().stop()
       await browser.open(page.address())
       await browser.waitForText('This page cannot be shown')
-      await expectToFit('error')
+      await expectToFit(browser, 'error')
       await lab().start()
       await browser.waitForText('Machines')
     },
@@ -165,7 +149,7 @@ describe('muster dashboard in a browser', () => {
     await browser.type('rakc-1')
     await browser.press('Enter')
     await browser.waitForText('did you mean rack-1?')
-    await expectToFit('mistake')
+    await expectToFit(browser, 'mistake')
     expect(await browser.evaluate('[document.activeElement.name, document.activeElement.value]')).toEqual([
       'new',
       'rakc-1',

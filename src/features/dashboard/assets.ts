@@ -46,7 +46,7 @@ td { overflow-wrap: normal; } th[scope=row] { min-width: 9rem; }
 thead th { overflow-wrap: normal; border: 0; color: var(--faint); font-weight: normal; }
 svg { display: block; width: 100%; max-width: 45rem; margin: 1.5rem auto 0; }
 svg line { stroke: var(--good); stroke-width: 2; } svg line.relayed { stroke: var(--warn); stroke-dasharray: 6 4; }
-svg .alive { fill: var(--good); } svg .unreachable { fill: var(--card); stroke: var(--bad); stroke-width: 3; }
+svg .restarting { fill: var(--faint); } svg .alive { fill: var(--good); } svg .unreachable { fill: var(--card); stroke: var(--bad); stroke-width: 3; }
 svg text { fill: var(--ink); text-anchor: middle; font-size: 14px; paint-order: stroke; stroke: var(--card); stroke-width: 5px; }
 a { color: inherit; }
 .actions { display: flex; font-weight: normal; flex-wrap: wrap; gap: .4rem; margin: .25rem 0; }
@@ -61,7 +61,7 @@ dd { margin: 0; font-weight: bold; } #history ol { list-style: none; padding: 0;
 progress { width: 100%; accent-color: var(--good); vertical-align: middle; }
 summary { cursor: pointer; } th summary { color: var(--faint); font-weight: normal; font-size: .85rem; } :focus-visible { outline: 3px solid var(--warn); outline-offset: 2px; }
 input[aria-invalid]:not([type=checkbox]) { border: 2px solid var(--bad); } input[type=checkbox] { width: 1.1rem; height: 1.1rem; vertical-align: middle; }
-.work { margin: .75rem 0; }
+.work { margin: .75rem 0; } #ended:empty { margin: 0; }
 #offline { position: sticky; top: 0; margin: 0; padding: .75rem 1rem; background: var(--bad); color: var(--ground); }
 [hidden] { display: none !important; }
 @media (max-width: 40rem), (pointer: coarse) {

@@ -10,7 +10,7 @@ const HEIGHT = 340
 const MARGIN_X = 90
 const MARGIN_Y = 45
 
-export function networkDiagram({ nodes, self }: StatusDocument): Html {
+export function networkDiagram({ nodes, self }: StatusDocument, restarting: readonly string[]): Html {
   const peers = nodes.filter(({ id }) => id !== self.id)
   if (peers.length === 0 || peers.length >= MACHINES_MAX) return html``
 
@@ -39,7 +39,7 @@ export function networkDiagram({ nodes, self }: StatusDocument): Html {
   const directPeerCount = peers.filter((node) => node.alive && node.path === 'direct').length
 
   return html`<svg viewBox="0 ${top} ${WIDTH} ${height}" role="img" aria-label="${self.name} has a direct path to ${directPeerCount} of ${peers.length} other machines">
-${lines}${machines.map(({ node, x, y }) => renderMachine(node, x, y))}</svg>`
+${lines}${machines.map(({ node, x, y }) => renderMachine(node, x, y, restarting.includes(node.name)))}</svg>`
 }
 
 /**
@@ -50,8 +50,14 @@ const startAngle = (peerCount: number): number =>
   peerCount % 2 === 1 ? Math.PI / 2 : Math.PI / 2 - Math.PI / peerCount
 
 /** Draws a server as a square and any other machine as a circle, with its name on the side that has no lines. */
-const renderMachine = ({ role, alive, name }: StatusNode, x: number, y: number): Html => {
-  const tone = alive ? 'alive' : 'unreachable'
+const renderMachine = (
+  { role, alive, name }: StatusNode,
+  x: number,
+  y: number,
+  isRestarting: boolean,
+): Html => {
+  const downTone = isRestarting ? 'restarting' : 'unreachable'
+  const tone = alive ? 'alive' : downTone
   const shape =
     role === 'server'
       ? html`<rect class="${tone}" x="${x - 11}" y="${y - 11}" width="22" height="22" rx="4"/>`

@@ -26,7 +26,6 @@ import {
   hasKubernetes,
   rolloutKind,
   type StatusDocument,
-  type StatusLock,
   type StatusNode,
   type StatusRollout,
 } from '../../core/status/status.ts'
@@ -40,27 +39,26 @@ import { volumeTable } from './volume-table.ts'
 
 const HISTORY_EXPANDED_MAX = 8
 const HISTORY_MAX = 200
+const RESTARTING_TEXT = 'restarting as planned'
 
 /** Renders the action buttons, which only the private dashboard (`muster dashboard`) has. */
 export interface DashboardActions {
   readonly navigation: Html
-  /** The actions that the user has started, and that have not finished. */
-  readonly running: readonly Html[]
-  forCluster(status: StatusDocument): Html
-  forMachine(node: StatusNode, status: StatusDocument): Html
-  forRollout(rollout: StatusRollout): Html
-  forLock(lock: StatusLock): Html
+  forCluster(): Html
+  forMachine(node: StatusNode): Html
+  forWork(work: RunningWork): Html
+  /** Renders the user's unfinished actions that this list of work does not show. */
+  otherRuns(work: readonly RunningWork[]): Html[]
   forHint(hint: string): Html
 }
 
 const renderNothing = (): Html => html``
 const NO_ACTIONS: DashboardActions = {
   navigation: html``,
-  running: [],
   forCluster: renderNothing,
   forMachine: renderNothing,
-  forRollout: renderNothing,
-  forLock: renderNothing,
+  forWork: renderNothing,
+  otherRuns: () => [],
   forHint: renderNothing,
 }
 
@@ -90,6 +88,7 @@ export function renderDashboard(
   // The sections build the overview, so that an exception in it does not hide the machines and the history.
   const overview = (): Overview => (cachedOverview ??= buildOverview(status, health, now, showsNames))
 
+  const restarting = guarded(onBug, 'page.restarting', () => overview().restarting, [])
   const section = (id: string, render: () => Html): Html =>
     guarded(onBug, `page.${id}`, render, renderFailedSection(id))
 
@@ -104,12 +103,12 @@ export function renderDashboard(
     documentOptions,
     html`${actions.navigation}
 ${section('head', () => renderHeader(status, overview(), actions))}
+${section('work', () => renderWork(overview(), describeEndedRollout(status, history), actions))}
 ${section('apps', () => renderApps(status, health, overview(), showsNames))}
 ${showsNames ? section('volumes', () => renderVolumes(status, volumes, now)) : ''}
 ${section('problems', () => renderProblems(overview(), now, actions))}
-${section('work', () => renderWorkInProgress(overview(), actions))}
-${section('machines', () => renderMachines(status, health, actions))}
-${section('datastore', () => renderDatastore(status))}
+${section('machines', () => renderMachines(status, health, restarting, actions))}
+${section('datastore', () => renderDatastore(status, restarting))}
 ${section('history', () => renderHistory(history))}`,
   )
 }
@@ -134,70 +133,78 @@ ${problemCount === 0 ? '' : html`<p><a href="#problems">See ${problemCount === 1
 <ul class="facts">${figures.map(({ label, text: fact }) => html`<li><strong>${fact}</strong> ${label}</li>`)}</ul>
 <p><small>${leader === undefined ? html`<strong class="bad">No leader is reachable.</strong>` : `${leader.name} is the leader.`}
 Reported by ${self.name}, which is ${stageLabel(self.stage, self.unready)}.</small></p>
-${actions.forCluster(status)}</header>`
+${actions.forCluster()}</header>`
 }
 
 /** Prevents a line break inside a hyphenated name such as `rack-3`. */
 const noWrap = (word: string): Html => (word.includes('-') ? html`<span>${word}</span> ` : html`${word} `)
 
 function renderProblems({ problems }: Overview, now: Date, actions: DashboardActions): Html {
-  const isInfo = ({ severity }: OverviewProblem): boolean => severity === 'info'
-  const problemItems = problems
-    .filter((problem) => !isInfo(problem))
-    .map((problem) => renderProblem(problem, now, actions))
-  const noteItems = problems.filter(isInfo).map((problem) => renderProblem(problem, now, actions))
+  // A refresh recognises a problem by its ID. Several machines can have different problems with the same code.
+  const renderAll = (listed: readonly OverviewProblem[]): Html[] =>
+    listed.map((problem, index) => {
+      const earlier = listed.slice(0, index).filter(({ code }) => code === problem.code)
+      return renderProblem(problem, `${problem.severity}-${problem.code}-${earlier.length}`, now, actions)
+    })
+  const problemItems = renderAll(problems.filter(({ severity }) => severity !== 'info'))
+  const noteItems = renderAll(problems.filter(({ severity }) => severity === 'info'))
 
-  return html`${renderProblemList(problemItems)}
+  return html`<section id="problems" aria-live="polite" aria-labelledby="problems-title"${problemItems.length === 0 ? html` hidden` : ''}>
+<h2 id="problems-title">Problems</h2>
+${problemItems.length === 0 ? html`<p>None.</p>` : html`<ul class="cards">${problemItems}</ul>`}</section>
 <section id="notes" aria-label="Notes"${noteItems.length === 0 ? html` hidden` : ''}>
 <details id="notes-all"><summary>${noteItems.length === 1 ? '1 note' : `${noteItems.length} notes`}</summary><ul class="cards">${noteItems}</ul></details></section>`
 }
 
 const renderProblem = (
   { severity, tone, message, hint, since, code }: OverviewProblem,
+  id: string,
   now: Date,
   actions: DashboardActions,
-): Html => html`<li id="problem-${code}" class="${tone}">
+): Html => html`<li id="${id}" class="${tone}">
 <p><strong>${severity}</strong> ${renderWithCode(message)} <small>${since && `for ${ageText(since, now)}, `}<code>${code}</code></small></p>
 ${hint === '' ? '' : html`<p>${renderWithCode(hint)}</p>${actions.forHint(hint)}`}</li>`
 
-const renderProblemList = (problemItems: readonly Html[]): Html =>
-  html`<section id="problems" aria-live="polite" aria-labelledby="problems-title"${problemItems.length === 0 ? html` hidden` : ''}>
-<h2 id="problems-title">Problems</h2>
-${problemItems.length === 0 ? html`<p>None.</p>` : html`<ul class="cards">${problemItems}</ul>`}</section>`
+function renderWork({ work }: Overview, endedRollout: string | null, actions: DashboardActions): Html {
+  const items = [...actions.otherRuns(work), ...work.map((item) => renderWorkItem(item, actions))]
+  const announcement = work.some(({ kind }) => kind === 'rollout') ? null : endedRollout
 
-const renderWorkInProgress = ({ work }: Overview, actions: DashboardActions): Html =>
-  html`<section id="work" aria-labelledby="work-title"${work.length === 0 ? html` hidden` : ''}>
-<h2 id="work-title">In progress</h2>
-${work.map((item) => html`${renderWork(item, actions)}${item.waitsFor.map((text) => html`<p><small>${renderWithCode(text)}</small></p>`)}`)}</section>`
-
-function renderWork(work: RunningWork, actions: DashboardActions): Html {
-  if (work.kind === 'rollout') return renderRollout(work.rollout, actions)
-  if (work.kind === 'wait') return html`<p>waiting for ${renderWithCode(work.text)}</p>`
-  return html`<p>${work.text}</p>${work.kind === 'lock' ? actions.forLock(work.lock) : ''}`
+  return html`<section id="work" aria-label="In progress"${items.length === 0 && announcement === null ? html` hidden` : ''}>
+${items.length === 0 ? '' : html`<h2>In progress</h2>`}${items}
+<p id="ended" role="status">${announcement}</p></section>`
 }
 
-function rolloutSummary(rollout: StatusRollout): string {
-  const { done, all: total } = countDone(rollout)
-  const { target, command, state } = rollout
-  const targetText = target ?? (rolloutKind(rollout) === 'os' ? 'another OS image' : 'new settings')
-  const title =
-    command === undefined ? `Rollout ${rollout.number} to ${targetText}` : `Run ${command} on every machine`
-  return `${title}: ${state}, ${done} of ${total} machines done`
+function renderWorkItem(work: RunningWork, actions: DashboardActions): Html {
+  const { label, text, tone, waitsFor } = work
+  const name =
+    work.kind === 'rollout'
+      ? `${rolloutKind(work.rollout)}-${work.rollout.number}`
+      : work.kind === 'drain' && work.node.id
+
+  return html`<div class="work"${work.kind === 'wait' ? '' : html` id="${work.kind}-${name}"`}><p class="${tone}"><strong>${label}</strong> ${renderWithCode(text)}</p>
+${waitsFor.map((reason) => html`<p><small>${renderWithCode(reason)}</small></p>`)}
+${work.kind === 'rollout' ? renderRolloutProgress(work.rollout) : ''}${actions.forWork(work)}</div>`
 }
 
-function renderRollout(rollout: StatusRollout, actions: DashboardActions): Html {
+function renderRolloutProgress(rollout: StatusRollout): Html {
   const { done, all: total } = countDone(rollout)
-  const { reason, nodes } = rollout
-  const kind = rolloutKind(rollout)
+  return html`<progress max="${Math.max(total, 1)}" value="${done}" aria-label="machines done"></progress>
+<details><summary>Machines</summary><ul>${rollout.nodes.map(
+    ({ name, state, detail }) =>
+      html`<li>${name}: ${state}${detail === null ? '' : renderWithCode(`, ${detail}`)}</li>`,
+  )}</ul></details>`
+}
 
-  return html`<div class="rollout">
-<p><label for="rollout-${kind}">${rolloutSummary(rollout)}</label></p>
-<progress id="rollout-${kind}" max="${Math.max(total, 1)}" value="${done}"></progress>
-${reason === null ? '' : html`<p class="warn">${renderWithCode(reason)}</p>`}
-${actions.forRollout(rollout)}<details id="rollout-${kind}-machines"><summary>Machines</summary><ul>${nodes.map(
-    ({ name, state: nodeState, detail }) =>
-      html`<li>${name}: ${nodeState}${detail === null ? '' : renderWithCode(`, ${detail}`)}</li>`,
-  )}</ul></details></div>`
+function describeEndedRollout({ rollout }: StatusDocument, history: readonly HistoryEntry[]): string | null {
+  // Once a rollout of settings has ended, the status shows an earlier OS rollout again. Only the history tells the order.
+  const lastEntry = history.findLast(({ cause }) =>
+    ['rolled', 'upgrade-begun', 'rollback-begun', 'run-all'].includes(cause),
+  )
+  if (lastEntry?.cause === 'rolled') return `The last rollout has ended: ${lastEntry.text}.`
+  if (rollout?.state !== 'done') return null
+
+  const { done, all: total } = countDone(rollout)
+  return `The last rollout (${rollout.target ?? 'new settings'}) has ended: ${done} of ${total} machines done.`
 }
 
 const DISPLAYED_APPS_MAX = 60
@@ -289,7 +296,7 @@ function appBadge(app: AppHealth): { readonly tone: string; readonly state: stri
 
 function renderAppCard(app: AppHealth): Html {
   const { tone, state } = appBadge(app)
-  return html`<li class="${tone}"><strong>${app.name}</strong> <span class="${tone}">${state}</span>
+  return html`<li id="app-${app.kind}/${app.namespace}/${app.name}" class="${tone}"><strong>${app.name}</strong> <span class="${tone}">${state}</span>
 <div class="note">${app.namespace}, ${formatReplicaCount(app)}</div>${app.why === null ? '' : html`<p>${renderWithCode(app.why)}</p>`}
 ${app.endpoints?.map((endpoint) => html`<p>${endpointLink(endpoint)}</p>`)}</li>`
 }
@@ -308,14 +315,15 @@ ${volumeTable(listing, now)}</section>`
 function renderMachines(
   status: StatusDocument,
   health: ClusterHealth | null,
+  restarting: readonly string[],
   actions: DashboardActions,
 ): Html {
   const hasVersions = status.nodes.some(({ os }) => os.version !== null)
   const rows = status.nodes.map((node) => {
     const machineHealth = (node.alive && health?.machines.find(({ id }) => id === node.id)) || null
-    return html`<tr>
-<th scope="row">${node.name} <small class="mark">${formatRole(status, node)}</small>${actions.forMachine(node, status)}</th>
-<td data-name="state">${renderMachineState(node)}</td>
+    return html`<tr id="machine-${node.id}">
+<th scope="row">${node.name} <small class="mark">${formatRole(status, node)}</small>${actions.forMachine(node)}</th>
+<td data-name="state">${restarting.includes(node.name) ? RESTARTING_TEXT : renderMachineState(node)}</td>
 ${renderUsageMeters(machineHealth, node.alive)}
 <td data-name="address">${node.address ?? ''}</td>
 <td data-name="connection">${pathText(node)}</td>${hasVersions ? html`<td data-name="OS">${node.os.version ?? ''}</td>` : ''}</tr>`
@@ -326,7 +334,7 @@ ${renderUsageMeters(machineHealth, node.alive)}
 <table><thead><tr><th scope="col">name</th><th scope="col">state</th><th scope="col" title="one-minute load average per CPU core">load</th><th scope="col">memory</th>
 <th scope="col">disk</th><th scope="col">address</th><th scope="col">connection</th>${hasVersions ? html`<th scope="col">OS</th>` : ''}</tr></thead>
 <tbody>${rows}</tbody></table>
-${networkDiagram(status)}</section>`
+${networkDiagram(status, restarting)}</section>`
 }
 
 const formatRole = ({ cluster }: StatusDocument, { id, role }: StatusNode): string =>
@@ -354,7 +362,7 @@ const renderMeter = (name: string, usedFraction: number, isFull: boolean, detail
   html`<td data-name="${name}"><span class="meter"><progress class="${isFull ? 'bad' : 'good'}" max="100" value="${Math.min(100, Math.round(100 * usedFraction))}" aria-label="${name}"></progress>
 ${isFull ? html`<strong class="bad">${percent(usedFraction)} ${detail}</strong>` : percent(usedFraction)}</span></td>`
 
-function renderDatastore({ distribution }: StatusDocument): Html {
+function renderDatastore({ distribution }: StatusDocument, restarting: readonly string[]): Html {
   const { kind, version, members } = distribution
   const { tone, text } = datastoreHealth(distribution)
   return html`<section id="datastore" aria-labelledby="datastore-title"${kind === 'none' ? html` hidden` : ''}>
@@ -362,7 +370,7 @@ function renderDatastore({ distribution }: StatusDocument): Html {
 <p>${kind} ${version ?? ''} <span class="state ${tone}">${text}</span></p>
 <ul>${members.map(
     (member) =>
-      html`<li>${member.name}${member.voter ? '' : ', learner'}${member.healthy ? '' : html`, <strong class="bad">not healthy</strong>`}</li>`,
+      html`<li>${member.name}${member.voter ? '' : ', learner'}${member.healthy ? '' : html`, ${restarting.includes(member.name) ? RESTARTING_TEXT : html`<strong class="bad">not healthy</strong>`}`}</li>`,
   )}</ul></section>`
 }
 

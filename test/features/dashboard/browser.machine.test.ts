@@ -87,7 +87,7 @@ it('in a real browser, the dashboard shows "this key is not authorized" after th
   closing.push(browser.close, dashboard.stop, () => rmSync(directory, { recursive: true }))
   await browser.resize(1_100, 'light')
   await browser.open(dashboard.address())
-  await browser.waitForText(/kiosk.*till is down.*depot/s)
+  await browser.waitForText(/kiosk.*not up: shop\/till.*depot/s)
   expect(await browser.evaluate("document.querySelector('thead').offsetHeight")).toBeLessThan(48)
   await browser.click('shop')
   await browser.waitForText('History')

@@ -1,6 +1,6 @@
 /** Drives a real Chromium like a user, by visible text, clicks and key presses. */
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -26,6 +26,21 @@ export interface Browser {
   /** Captures the whole page as a PNG image. */
   screenshot(): Promise<Buffer>
   close(): Promise<void>
+}
+
+/** Checks that the page fits a desktop and a phone. If SCREENSHOTS names a directory, saves an image of each. */
+export async function expectToFit(browser: Browser, name: string): Promise<void> {
+  for (const [width, scheme] of [
+    [1100, 'light'],
+    [360, 'dark'],
+  ] as const) {
+    await browser.resize(width, scheme)
+    await eventually(async () =>
+      expect(await browser.evaluate('document.documentElement.scrollWidth')).toBeLessThanOrEqual(width),
+    )
+    const directory = process.env.SCREENSHOTS
+    if (directory) writeFileSync(`${directory}/${name}-${width}.png`, await browser.screenshot())
+  }
 }
 
 interface Message {

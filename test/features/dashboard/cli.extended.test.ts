@@ -104,7 +104,7 @@ describe('muster dashboard', () => {
   it('sends the matching request to the daemon when the user rolls back a rollout, breaks the disruption lock or saves a backup', async () => {
     const { home, read, send } = await open()
     lab().daemon.current = busyStatus()
-    expect(await read(home)).toMatch(/break the lock Rollout 3 .* resume abort roll back/)
+    expect(await read(home)).toMatch(/break the lock rollout to 2.1.0.* resume abort roll back/)
     await send(`${home}do/rollout-rollback?os=on`, { os: 'on', 'accept-downtime': 'on' })
     await send(`${home}do/lock-break?number=1`)
     expect(lab().daemon.orders.map(({ command }) => command)).toEqual([

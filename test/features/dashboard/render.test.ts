@@ -4,12 +4,14 @@ import type { ClusterHealth } from '../../../src/core/status/health.ts'
 import type { StatusRollout } from '../../../src/core/status/status.ts'
 import { actionLinks } from '../../../src/features/dashboard/cli/action-links.ts'
 import { renderDashboard } from '../../../src/features/dashboard/render.ts'
+import { defined } from '../../defined.ts'
 import { formingStatus, historyOfThree, node, readyStatus } from '../../host/api/fixtures.ts'
 import { healthOf, STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
 import { busyStatus, longHistory, MARKUP } from './busy.ts'
 import { shopHealth, shopStatus, shopVolumes } from './shop.ts'
 
 const ACTIONS = actionLinks('', {
+  status: readyStatus(),
   token: '',
   listLink: html``,
   readOnlyReason: null,
@@ -72,11 +74,61 @@ describe('the dashboard', () => {
   })
 
   it('hides its section for operations in progress, such as rollouts, if the cluster is idle', async () => {
-    expect(await page()).toContain('<section id="work" aria-labelledby="work-title" hidden>')
+    expect(await page()).toContain('<section id="work" aria-label="In progress" hidden>')
     const busy = await page(busyStatus())
-    expect(busy).toContain('<section id="work" aria-labelledby="work-title">')
-    expect(words(busy, 'work')).toContain('Rollout 3 to 2.1.0: halted, 1 of 4 machines done')
+    expect(busy).toContain('<section id="work" aria-label="In progress">')
+    expect(words(busy, 'work')).toContain('rollout to 2.1.0, halted (rack-2 failed its checks')
     expect(words(busy, 'work')).toContain('waiting for rack-2 to answer, for 2 min')
+  })
+
+  it('announces the end of the last rollout, be it of an image or of settings', async () => {
+    const running = defined(busyStatus().rollout)
+    const nodes = running.nodes.map((each) => ({ ...each, state: 'done' as const }))
+    const status = { ...readyStatus(), rollout: { ...running, state: 'done' as const, nodes } }
+    expect(words(await page(status), 'work')).toBe(
+      'The last rollout (2.1.0) has ended: 4 of 4 machines done.',
+    )
+    expect(await page(status)).toContain('<section id="work" aria-label="In progress">')
+
+    const rolled = {
+      ...defined(historyOfThree().at(-1)),
+      cause: 'rolled',
+      text: 'the cluster has the new settings everywhere',
+    }
+    expect(words(await page(status, [rolled]), 'work')).toContain(
+      'has ended: the cluster has the new settings',
+    )
+    expect(words(await page(busyStatus(), [rolled]), 'work')).not.toContain('has ended')
+  })
+
+  it('shows nothing in red while a server reboots under the disruption lock', async () => {
+    const { nodes, distribution, ...ready } = readyStatus()
+    const members = [{ name: 'rack-3', voter: true, healthy: false }]
+    const down = {
+      ...ready,
+      nodes: nodes.with(2, node(2, { alive: false, lastSeenMs: 20_000 })),
+      distribution: { ...distribution, members },
+    }
+    const red = /class="[^"]*(bad|unreachable)"/
+    expect(await page(down)).toMatch(red)
+
+    const planned = await page({ ...down, act: busyStatus().act })
+    expect(planned).not.toMatch(red)
+    expect(words(planned, 'machines')).toContain('rack-3 server restarting as planned')
+  })
+
+  it('labels times as UTC, for a browser without JavaScript', async () => {
+    expect(words(await page(), 'history')).toContain('2026-01-02 03:04 UTC')
+  })
+
+  it('shows a drain that a command elsewhere has started, with what it waits for and how to cancel it', async () => {
+    const health = healthOf()
+    const departures = [{ node: node(3).id, text: 'the drain waits for shop/till' }]
+    const machines = health.machines.map((machine) => ({ ...machine, departures }))
+    const shown = { status: readyStatus(), health: { ...health, machines }, history: [] }
+    expect(words(String(await renderDashboard(shown, NOW, ACTIONS)), 'work')).toMatch(
+      /rack-4: drain the drain waits for shop\/till .*Ctrl-C/,
+    )
   })
 
   it('shows every visitor how many apps are up, but shows the apps’ names only to authenticated users', async () => {
@@ -107,7 +159,7 @@ describe('the dashboard', () => {
     const command: StatusRollout = { ...rollout, kind: 'os', target: 'update', command: 'update' }
     const status = { ...readyStatus(), rollout, otherRollouts: [command] }
     const text = String(await renderDashboard({ status, health: null, history: [] }, NOW, ACTIONS))
-    expect(words(text, 'work')).toContain('Run update on every machine: running, 0 of 1 machines done')
+    expect(words(text, 'work')).toContain('rollout of update, deferred for unreachable agents: 0 of 1 done')
     expect(text).toContain('do/rollout-rollback?settings=on')
   })
 

@@ -129,9 +129,7 @@ describe('the unauthenticated dashboard that the daemon serves', () => {
     const other = createServer()
     const port = await listenOnLoopback(other)
     const page = open(port, ['127.0.0.1'])
-    await eventually(() =>
-      expect(page.problems()).toMatchObject([{ code: 'page.address' }]),
-    )
+    await eventually(() => expect(page.problems()).toMatchObject([{ code: 'page.address' }]))
     expect(page.problems()[0]?.message).toMatch(/the port is already in use/)
     other.close()
     await opened('127.0.0.1', port)

@@ -1,5 +1,7 @@
 /** Renders the action buttons for the cluster, each machine, a rollout, the disruption lock and problem hints. */
 import { html } from 'hono/html'
+import { DRAIN_TTL_MS } from '../../../core/departure-drain.ts'
+import type { RunningWork } from '../../../core/status/overview/work.ts'
 import {
   rolloutKind,
   type StatusDocument,
@@ -8,7 +10,7 @@ import {
 } from '../../../core/status/status.ts'
 import { type Html, renderWithCode } from '../markup.ts'
 import type { DashboardActions } from '../render.ts'
-import type { ActionRun } from './action-runs.ts'
+import { type ActionRun, machinesOfForm } from './action-runs.ts'
 import { DASHBOARD_ACTIONS } from './actions.ts'
 import { hiddenInput } from './forms.ts'
 
@@ -18,6 +20,7 @@ export const formPath = (command: string): string => `do/${command.replace(' ', 
 
 /** What the user of a private dashboard can do, and has started. */
 export interface UserSession {
+  readonly status: StatusDocument
   readonly token: string
   readonly listLink: Html
   /** Why the cluster would refuse all commands, or null if it accepts them. */
@@ -30,7 +33,7 @@ export interface UserSession {
 
 export function actionLinks(
   base: string,
-  { token, listLink, readOnlyReason, canBackUp, runs }: UserSession,
+  { status, token, listLink, readOnlyReason, canBackUp, runs }: UserSession,
 ): DashboardActions {
   const renderLinks = (links: readonly ActionLink[]): Html =>
     links.length === 0 || readOnlyReason !== null
@@ -40,37 +43,56 @@ export function actionLinks(
             html`<a href="${base}/${formPath(command)}?${new URLSearchParams(prefilled).toString()}">${label}</a>`,
         )}</div>`
 
+  const isWorkOf = (run: ActionRun, work: RunningWork): boolean =>
+    work.kind === 'drain' && machinesOfForm(run.form, status).includes(work.node.id)
+
+  function forWork(work: RunningWork): Html {
+    if (work.kind === 'rollout') return renderLinks(rolloutLinks(work.rollout))
+    if (work.kind === 'lock')
+      return renderLinks([['lock break', 'break the lock', { number: String(work.lock.attempt) }]])
+    if (work.kind === 'wait') return html``
+
+    // A drain lasts only for as long as its command keeps asking for it.
+    const ownRuns = runs.filter((run) => isWorkOf(run, work))
+    return ownRuns.length > 0
+      ? html`${ownRuns.map((run) => renderCancelButton(run, token))}`
+      : html`<p><small>This drain ends about ${DRAIN_TTL_MS / 1_000} s after its command is cancelled. If the command still runs in a terminal, press Ctrl-C there.</small></p>`
+  }
+
   return {
     navigation: listLink,
-    running: runs.map((run) => renderProgress(run, token)),
-    forCluster: (status) =>
+    forWork,
+    otherRuns: (allWork) =>
+      runs
+        .filter((run) => !allWork.some((work) => isWorkOf(run, work)))
+        .map((run) => renderProgress(run, token)),
+    forCluster: () =>
       readOnlyReason === null
         ? renderLinks(clusterLinks(status, canBackUp))
         : html`<p><small>This dashboard is read-only, because ${renderWithCode(readOnlyReason)}.</small></p>`,
-    forMachine(node, status) {
+    forMachine(node) {
       const links = readOnlyReason === null ? machineLinks(node, status) : []
       return links.length === 0
         ? html``
         : html`<details id="change-${node.id}"><summary>actions</summary>${renderLinks(links)}</details>`
     },
-    forRollout: (rollout) => renderLinks(rolloutLinks(rollout)),
-    forLock: ({ attempt: lockId }) =>
-      renderLinks([['lock break', 'break the lock', { number: String(lockId) }]]),
     forHint: (hint) => renderLinks(hintLinks(hint)),
   }
 }
 
 /** Shows what a running action waits for, with a button that cancels it. */
-export function renderProgress({ path, form, note, cancellation }: ActionRun, token: string): Html {
-  const { action, values } = form
+export function renderProgress(run: ActionRun, token: string): Html {
+  const { action, values } = run.form
   const args = action.fields.flatMap(({ name, isOptional }) => (isOptional ? [] : values.get(name)))
-  const cancel = cancellation.signal.aborted
+
+  return html`<div class="work" id="run-${values.get('answer')}"><p><a href="${run.path}">${[action.title, ...args].join(': ')}</a></p>
+<p role="status">${renderWithCode(run.note ?? 'In progress.')}</p>${action.isUninterruptible ? '' : renderCancelButton(run, token)}</div>`
+}
+
+const renderCancelButton = ({ path, cancellation }: ActionRun, token: string): Html =>
+  cancellation.signal.aborted
     ? html`<p>Cancelling. A request that the cluster has already received may still take effect.</p>`
     : html`<form method="post" action="${path}">${hiddenInput('token', token)}<button>Cancel</button></form>`
-
-  return html`<div class="work" id="run-${values.get('answer')}"><p><a href="${path}">${[action.title, ...args].join(': ')}</a></p>
-<p role="status">${renderWithCode(note ?? 'In progress.')}</p>${action.isUninterruptible ? '' : cancel}</div>`
-}
 
 function clusterLinks(
   { cluster, distribution, rollout, beside: siblingRollout }: StatusDocument,

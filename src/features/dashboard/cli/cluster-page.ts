@@ -127,6 +127,7 @@ class ClusterPageHandlers {
     ])
 
     const actions = actionLinks(base, {
+      status,
       token,
       listLink,
       readOnlyReason: await this.#readOnlyReason(status),
