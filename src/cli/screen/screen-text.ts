@@ -7,7 +7,7 @@ import { mapTexts, redactMusterMessage } from '../../core/base/redact.ts'
 import { buildOverview } from '../../core/status/overview/overview.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import type { Link } from '../network-interfaces.ts'
-import { formatClusterSummary, formatLocalNode, problemLines } from '../status/status-text.ts'
+import { formatClusterSummary, formatLocalNode, problemLines, withGaps } from '../status/status-text.ts'
 import { timeText } from '../status/watch.ts'
 import { sanitizeText } from '../terminal/sanitize.ts'
 import { detectTerminal, type Terminal, truncateText, wrapText } from '../terminal/terminal.ts'
@@ -46,10 +46,7 @@ export function screenText(rawInfo: ScreenInfo, now: Date): string {
     cloudConfig === null ? [] : explanationLines(terminal.warn('cloud-config:'), cloudConfig),
   ]
 
-  const spacedLines = blocks
-    .filter((lines) => lines.length > 0)
-    .flatMap((lines) => ['', ...lines])
-    .slice(1)
+  const spacedLines = withGaps(blocks)
   const lines =
     spacedLines.length <= STATUS_ROWS
       ? spacedLines
@@ -91,31 +88,32 @@ function musterLines(muster: ScreenInfo['muster'], now: Date, terminal: Terminal
   // The console refreshes all day on every machine, so it requests no health reports.
   const overview = buildOverview(status, null, now, false)
   const [worstProblem, ...otherProblems] = overview.problems
+  const view = { status, overview, now, terminal, isRemote: false }
   const waiting = overview.work.find(({ kind }) => kind === 'wait')
-  const moreProblemsText = `and ${otherProblems.length} more: \`muster status\` shows all`
-  return [
-    ...limitLines(wrapText('', formatClusterSummary(status, overview, terminal), CONSOLE_WIDTH)),
-    ...limitLines(wrapText('', formatLocalNode(status, terminal, false), CONSOLE_WIDTH)),
+  const lines = [
+    ...paragraph('', formatClusterSummary(view)),
+    ...paragraph('', formatLocalNode(view)),
     `its ID is ${status.self.id}`,
-    ...(waiting === undefined ? [] : limitLines(wrapText('waiting for ', waiting.text, CONSOLE_WIDTH))),
-    ...(worstProblem === undefined
-      ? []
-      : [
-          '',
-          ...limitLines(problemLines({ ...worstProblem, hint: '' }, now, terminal)),
-          ...hintLines(worstProblem.hint),
-        ]),
-    ...(otherProblems.length === 0 ? [] : [moreProblemsText]),
+    ...paragraph('waiting for ', waiting?.text),
   ]
+  if (worstProblem !== undefined) {
+    lines.push(
+      '',
+      ...limitLines(problemLines({ ...worstProblem, hint: '' }, view)),
+      ...paragraph('  hint: ', worstProblem.hint),
+    )
+  }
+  if (otherProblems.length > 0) lines.push(`and ${otherProblems.length} more: \`muster status\` shows all`)
+  return lines
 }
 
 const explanationLines = (label: string, { message, hint }: Explanation): string[] => [
-  ...limitLines(wrapText('', `${label} ${message}`, CONSOLE_WIDTH)),
-  ...hintLines(hint),
+  ...paragraph('', `${label} ${message}`),
+  ...paragraph('  hint: ', hint),
 ]
 
-const hintLines = (hint: string): string[] =>
-  hint === '' ? [] : limitLines(wrapText('  hint: ', hint, CONSOLE_WIDTH))
+const paragraph = (prefix: string, text: string | undefined): string[] =>
+  text ? limitLines(wrapText(prefix, text, CONSOLE_WIDTH)) : []
 
 const limitLines = (lines: readonly string[]): string[] =>
   lines.length <= MESSAGE_LINES_MAX

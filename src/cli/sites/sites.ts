@@ -296,48 +296,24 @@ function sitesTable(summaries: readonly SiteSummary[], now: Date, terminal: Term
 }
 
 function siteRow(site: SiteSummary, now: Date, terminal: Terminal): string[] {
-  const {
-    name,
-    state,
-    verdict,
-    alive,
-    machines,
-    rollout,
-    problem,
-    problems: problemCount,
-    seenAt,
-    fault: errorMessage,
-  } = site
-  if (verdict === null) {
-    const lastSeenText = seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`
-    return [
-      name,
-      terminal.bad(noAnswerText(site)),
-      `? of ${machines ?? '?'}`,
-      '',
-      '',
-      '',
-      '',
-      lastSeenText,
-      shortenProblem(errorMessage ?? ''),
-    ]
-  }
-
-  const paint = terminal[verdict.tone]
+  const { verdict, apps, seenAt, problems: problemCount } = site
+  const paint = terminal[verdict?.tone ?? 'bad']
+  const lastSeenText = seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`
+  const worstProblem = site.fault ?? site.problem?.message ?? (verdict?.tone === 'good' ? '' : verdict?.text)
   const moreProblemsText = problemCount > 1 ? ` (and ${problemCount - 1} more)` : ''
-  const worstProblem = problem?.message ?? (verdict.tone === 'good' ? '' : verdict.text)
+
   return [
-    name,
-    paint(state ?? ''),
-    `${alive} of ${machines}`,
-    site.apps?.all ? `${site.apps.up} of ${site.apps.all}` : '',
+    site.name,
+    paint(site.state ?? noAnswerText(site)),
+    `${site.alive ?? '?'} of ${site.machines ?? '?'}`,
+    apps?.all ? `${apps.up} of ${apps.all}` : '',
     Object.values(site.versions ?? {})
       .flatMap((versions) => versions.map((version) => version.replace(/\+.*/, '')).join('/') || [])
       .join(', '),
     String(site.level ?? ''),
-    rollout ?? '',
-    'now',
-    worstProblem && paint(shortenProblem(worstProblem)) + moreProblemsText,
+    site.rollout ?? '',
+    site.answers ? 'now' : lastSeenText,
+    worstProblem ? paint(shortenProblem(worstProblem)) + moreProblemsText : '',
   ]
 }
 

@@ -5,7 +5,13 @@ import type { ClusterHealth } from '../../core/status/health.ts'
 import { buildOverview, type Overview } from '../../core/status/overview/overview.ts'
 import type { OverviewProblem } from '../../core/status/overview/problems.ts'
 import { type Line, line } from '../../core/status/overview/tone.ts'
-import { listServerVersions, type StatusDocument, type StatusNode } from '../../core/status/status.ts'
+import {
+  listServerVersions,
+  type NodeStage,
+  nodeName,
+  type StatusDocument,
+  type StatusNode,
+} from '../../core/status/status.ts'
 import { ageText, datastoreHealth, durationText, pathText, stageText } from '../../host/api/status-text.ts'
 import { formatTable } from '../terminal/table.ts'
 import { type Terminal, wrapText } from '../terminal/terminal.ts'
@@ -16,70 +22,62 @@ export interface StatusExtras {
   readonly isRemote: boolean
 }
 
+/** Everything that the text of a status is rendered from. */
+export interface StatusView {
+  readonly status: StatusDocument
+  readonly overview: Overview
+  readonly isRemote: boolean
+  readonly now: Date
+  readonly terminal: Terminal
+}
+
 export function statusText(
   status: StatusDocument,
   now: Date,
   terminal: Terminal,
   { health, isRemote }: StatusExtras = { health: null, isRemote: false },
 ): string {
-  const overview = buildOverview(status, health, now)
-  const blocks = [
-    headerLines(status, overview, terminal, isRemote),
-    nodesTable(status, overview, terminal, isRemote),
-    detailLines(status, overview, terminal),
-    overview.problems.flatMap((problem) => problemLines(problem, now, terminal)),
-  ]
-  return blocks
-    .filter((lines) => lines.length > 0)
-    .map((lines) => lines.join('\n'))
-    .join('\n\n')
+  const view = { status, overview: buildOverview(status, health, now), isRemote, now, terminal }
+  return withGaps([headerLines(view), nodesTable(view), detailLines(view), allProblemLines(view)]).join('\n')
 }
 
-export function headerLines(
-  status: StatusDocument,
-  overview: Overview,
-  terminal: Terminal,
-  isRemote: boolean,
-): string[] {
+/** Puts an empty line between the blocks that are not empty. */
+export const withGaps = (blocks: readonly (readonly string[])[]): string[] =>
+  blocks.flatMap((lines) => (lines.length === 0 ? [] : ['', ...lines])).slice(1)
+
+export function headerLines(view: StatusView): string[] {
+  const { overview, terminal } = view
   const { tone, text } = overview.verdict
-  const summary = `${formatClusterSummary(status, overview, terminal)}; ${formatLocalNode(status, terminal, isRemote)}`
-  return [summary, terminal[tone](text)].flatMap((paragraph) => wrapText('', paragraph, terminal.width))
+  const paragraphs = [`${formatClusterSummary(view)}; ${formatLocalNode(view)}`, terminal[tone](text)]
+  return paragraphs.flatMap((paragraph) => wrapText('', paragraph, terminal.width))
 }
 
-export function formatClusterSummary(
-  status: StatusDocument,
-  { verdict }: Overview,
-  terminal: Terminal,
-): string {
-  const { cluster, nodes } = status
-  const network = terminal.strong(cluster.network)
-  const state = terminal[verdict.tone](formatClusterState(status))
+export function formatClusterSummary({ status, overview, terminal }: StatusView): string {
+  const { cluster, nodes, self } = status
+  const { network, state, expect, leader } = cluster
+  const title = `${terminal.strong(network)}: ${terminal[overview.verdict.tone](formatClusterState(status))}`
 
   if (!isFormed(status)) {
-    const discoveredCount = nodes.length
-    const count =
-      discoveredCount > cluster.expect
-        ? `${discoveredCount} machines`
-        : `${discoveredCount} of ${machineCountText(cluster.expect)}`
-    const expected = discoveredCount > cluster.expect ? `, ${cluster.expect} expected` : ''
-    return `${network}: ${state}, ${count} discovered${expected}`
+    return nodes.length > expect
+      ? `${title}, ${nodes.length} machines discovered, ${expect} expected`
+      : `${title}, ${nodes.length} of ${machineCountText(expect)} discovered`
   }
 
   const members = nodes.filter((node) => node.role !== 'pending')
-  const alive = members.filter((node) => node.alive).length
-  const pending = nodes.length - members.length
-  const waiting = pending === 0 ? '' : `, ${pending} more not admitted yet`
+  const parts = [
+    title,
+    `${members.filter((node) => node.alive).length} of ${machineCountText(members.length)}`,
+  ]
+  if (nodes.length > members.length) parts.push(`${nodes.length - members.length} more not admitted yet`)
 
-  // Do not print "no leader" on a machine that has not joined yet, because such a machine is not
-  // told who the leader is.
-  const isLeaderUnknown = status.self.role === 'pending' && cluster.state === 'formed'
-  const noLeaderText = isLeaderUnknown ? '' : `, ${terminal.bad('no leader')}`
-  const leader = cluster.leader === null ? noLeaderText : `, leader ${nameOf(status, cluster.leader)}`
-  return `${network}: ${state}, ${alive} of ${machineCountText(members.length)}${waiting}${leader}`
+  if (leader !== null) parts.push(`leader ${nodeName(status, leader)}`)
+  // A machine that has not joined yet is not told who the leader is.
+  else if (self.role !== 'pending' || state !== 'formed') parts.push(terminal.bad('no leader'))
+  return parts.join(', ')
 }
 
 /** Whether the status describes a formed cluster, meaning that at least one machine has been assigned a role. */
-export const isFormed = ({ nodes }: StatusDocument): boolean => nodes.some((node) => node.role !== 'pending')
+const isFormed = ({ nodes }: StatusDocument): boolean => nodes.some((node) => node.role !== 'pending')
 
 const machineCountText = (count: number): string => `${count} machine${count === 1 ? '' : 's'}`
 
@@ -90,95 +88,75 @@ function formatClusterState({ cluster: { state, id }, restore }: StatusDocument)
   return state === 'founding' ? 'forming' : state
 }
 
-function nameOf({ nodes }: StatusDocument, id: string): string {
-  return nodes.find((node) => node.id === id)?.name ?? shortId(id)
-}
-
-const shortId = (id: string): string => `…${id.slice(-8)}`
-
-export function formatLocalNode(status: StatusDocument, terminal: Terminal, isRemote: boolean): string {
-  const { self } = status
-  const roleAndAddress =
-    self.role === 'pending' ? '' : ` (${[self.role, self.address ?? []].flat().join(', ')})`
-  const stage = formatStage(self, status.distribution.kind, terminal)
-  return isRemote
-    ? `connected to ${self.name}${roleAndAddress}, which ${stage}`
-    : `this machine ${self.name}${roleAndAddress} ${stage}`
-}
-
-function formatStage({ stage, unready }: StatusDocument['self'], kind: string, terminal: Terminal): string {
-  switch (stage) {
-    case 'discovering':
-      return 'is looking for the others'
-    case 'founding':
-      return 'is forming the cluster'
-    case 'joining':
-      return 'is waiting to be admitted'
-    case 'meshing':
-      return 'is building its mesh'
-    case 'distributing':
-      if (unready === undefined) return `is bringing up ${kind}`
-      return `runs ${kind}, but ${terminal.warn(UNREADY_REASONS[unready])}`
-    case 'ready':
-      return `is ${terminal.good('ready')}`
-    case 'blocked':
-      return `is ${terminal.bad('blocked')} until an operator decides`
-    case 'leaving':
-      return 'is leaving'
-  }
-}
-
-function nodesTable(
-  status: StatusDocument,
-  overview: Overview,
-  terminal: Terminal,
-  isRemote: boolean,
-): string[] {
-  const names = status.nodes.map((node) => node.name)
-  const isAmbiguous = new Set(names).size < names.length
-
-  /** Creates a table column that stays empty if all machines have the same value. */
-  const columnIfMixed = (readValue: (node: StatusNode) => string | null | undefined) => {
-    const isMixed = new Set(status.nodes.flatMap((node) => readValue(node) ?? [])).size > 1
-    return (node: StatusNode): string => (isMixed ? (readValue(node) ?? '') : '')
-  }
-
-  const musterVersion = columnIfMixed(({ version }) => version)
-  const kubernetesVersion = columnIfMixed(({ distributionVersion }) => distributionVersion)
+export function formatLocalNode({ status, terminal, isRemote }: StatusView): string {
+  const { name, role, address, stage, unready } = status.self
   const { kind } = status.distribution
-  const systemVersion = columnIfMixed(({ os }) => os?.version)
+  const stageTexts: Record<NodeStage, string> = {
+    discovering: 'is looking for the others',
+    founding: 'is forming the cluster',
+    joining: 'is waiting to be admitted',
+    meshing: 'is building its mesh',
+    distributing: unready
+      ? `runs ${kind}, but ${terminal.warn(UNREADY_REASONS[unready])}`
+      : `is bringing up ${kind}`,
+    ready: `is ${terminal.good('ready')}`,
+    blocked: `is ${terminal.bad('blocked')} until an operator decides`,
+    leaving: 'is leaving',
+  }
 
-  const header = ['node', 'id', 'address', 'role', 'stage', 'seen', 'path', 'muster', kind, 'system', '']
-  const rows = status.nodes.map((node) => [
+  const machine = role === 'pending' ? name : `${name} (${[role, address ?? []].flat().join(', ')})`
+  return `${isRemote ? `connected to ${machine}, which` : `this machine ${machine}`} ${stageTexts[stage]}`
+}
+
+function nodesTable(view: StatusView): string[] {
+  const { status, terminal } = view
+  const { nodes, distribution } = status
+  const isAmbiguous = new Set(nodes.map((node) => node.name)).size < nodes.length
+
+  // A column of versions stays empty if all machines have the same one.
+  const versionsOf = (node: StatusNode) => [node.version, node.distributionVersion, node.os.version]
+  const isMixed = [0, 1, 2].map(
+    (column) => new Set(nodes.flatMap((node) => versionsOf(node)[column] ?? [])).size > 1,
+  )
+
+  const header = [
+    'node',
+    'id',
+    'address',
+    'role',
+    'stage',
+    'seen',
+    'path',
+    'muster',
+    distribution.kind,
+    'system',
+    '',
+  ]
+  const rows = nodes.map((node) => [
     node.name,
-    isAmbiguous ? shortId(node.id) : '',
+    isAmbiguous ? `…${node.id.slice(-8)}` : '',
     node.address ?? '',
-    isFormed(status) ? node.role : '',
-    ...livenessCells(node, overview, terminal),
-    pathText(node),
-    musterVersion(node),
-    kubernetesVersion(node),
-    systemVersion(node),
-    nodeMarks(status, node, isRemote),
+    ...stateCells(node, view),
+    ...versionsOf(node).map((version, column) => (isMixed[column] && version) || ''),
+    nodeMarks(node, view),
   ])
 
   const [headerLine = '', ...rowLines] = formatTable(header, rows)
   return [terminal.faint(headerLine), ...rowLines]
 }
 
-/** Returns a machine's stage, and when it was last seen. */
-export function livenessCells(
+export function stateCells(
   node: StatusNode,
-  { restarting }: Overview,
-  terminal: Terminal,
-): [string, string] {
+  { status, overview, terminal }: StatusView,
+): [role: string, stage: string, seen: string, path: string] {
   const { name, alive, lastSeenMs } = node
-  if (alive) return [stageText(node), 'alive']
+  const role = isFormed(status) ? node.role : ''
   const lastSeen = lastSeenMs === null ? 'not yet' : `${durationText(lastSeenMs)} ago`
-  return restarting.includes(name) ? ['restarting', lastSeen] : [stageText(node), terminal.bad(lastSeen)]
+  if (overview.restarting.includes(name)) return [role, 'restarting', lastSeen, '']
+  return [role, stageText(node), alive ? 'alive' : terminal.bad(lastSeen), pathText(node)]
 }
 
-export function nodeMarks({ self, cluster }: StatusDocument, { id }: StatusNode, isRemote: boolean): string {
+export function nodeMarks({ id }: StatusNode, { status: { self, cluster }, isRemote }: StatusView): string {
   const marks: string[] = []
   if (id === self.id) marks.push(isRemote ? 'connected' : 'this machine')
   if (id === cluster.leader) marks.push('leader')
@@ -186,12 +164,11 @@ export function nodeMarks({ self, cluster }: StatusDocument, { id }: StatusNode,
 }
 
 export function detailLines(
-  status: StatusDocument,
-  { work, figures, observations }: Overview,
-  terminal: Terminal,
+  { status, overview, terminal }: StatusView,
   progressLines: readonly Line[] = [],
 ): string[] {
   const { cluster } = status
+  const { work, figures, observations } = overview
   const lines = [line('datastore', formatDatastore(status, terminal))]
 
   if (cluster.id !== null) {
@@ -244,7 +221,10 @@ function formatDatastore(status: StatusDocument, terminal: Terminal): string {
   return `${kind}${version === null ? '' : ` ${version}`}, ${terminal[tone](text)}${memberList}`
 }
 
-export function problemLines(problem: OverviewProblem, now: Date, terminal: Terminal): string[] {
+export const allProblemLines = (view: StatusView): string[] =>
+  view.overview.problems.flatMap((problem) => problemLines(problem, view))
+
+export function problemLines(problem: OverviewProblem, { now, terminal }: StatusView): string[] {
   const { severity, tone, code, since, message, hint } = problem
   const age = since === undefined ? '' : `, for ${ageText(since, now)}`
   const label = terminal[tone === 'plain' ? 'strong' : tone](`${severity}:`)

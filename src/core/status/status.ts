@@ -119,9 +119,9 @@ export const osRolloutOf = ({ rollout, beside }: StatusDocument): StatusRollout 
 export const settingsRolloutOf = ({ rollout, otherRollouts = [] }: StatusDocument): StatusRollout | null =>
   [rollout, ...otherRollouts].find((candidate) => candidate?.kind === 'distribution') ?? null
 
-/** Returns a machine's name. The ID is absent from some reports of 0.9.0. */
+/** Returns a machine's name, or the end of its ID. The ID is absent from some reports of 0.9.0. */
 export const nodeName = ({ nodes }: StatusDocument, id: string | undefined): string =>
-  nodes.find((node) => node.id === id)?.name ?? 'another machine'
+  nodes.find((node) => node.id === id)?.name ?? (id === undefined ? 'another machine' : `…${id.slice(-8)}`)
 
 export const hasKubernetes = ({ distribution }: StatusDocument): boolean =>
   ['k3s', 'k0s'].includes(distribution.kind)

@@ -246,6 +246,15 @@ describe('saving that takes long', () => {
     expect(signals).toHaveLength(1)
   })
 
+  it('is visible in the server’s health report until it has ended', async () => {
+    const { saver, poll, finish } = slowSaver()
+    await poll('first')
+    expect(saver.progress()).toEqual([{ node: ID(1), text: 'muster is copying shop/till' }])
+    finish()
+    await poll('first')
+    expect(saver.progress()).toEqual([])
+  })
+
   it('starts again after a new drain, because the apps have run in between', async () => {
     const { poll, signals } = slowSaver()
     for (const drain of ['first', 'first', 'second']) await poll(drain)

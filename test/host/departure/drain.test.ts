@@ -102,6 +102,17 @@ describe('the removal of a reachable machine', () => {
     expect(steps).toEqual(['drain', 'remove'])
   })
 
+  it('is visible in the machine’s health report for as long as the machine stays drained', async () => {
+    const { own, member, remove, finishDrain } = await departingAgent()
+    await remove({ mode: 'poll' })
+    expect(own.progress()).toEqual([{ node: member.id, text: 'the drain waits for default/web to leave' }])
+    finishDrain()
+    await remove({ mode: 'poll' })
+    expect(own.progress()).toEqual([{ node: member.id, text: 'the drain has ended' }])
+    await vi.advanceTimersByTimeAsync(30_000)
+    expect(own.progress()).toEqual([])
+  })
+
   it('tells the command whether the machine has returned to service since the last request', async () => {
     const { remove, finishDrain } = await departingAgent()
     const execute = async (drainId: string) => acceptedAnswer(drainId)

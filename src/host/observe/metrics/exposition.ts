@@ -1,7 +1,7 @@
 /** Renders the metrics in Prometheus' text format. */
-import { Counter, Registry } from 'prom-client'
+import { Counter, Gauge, Registry } from 'prom-client'
 import { guarded, type OnBug } from '../../../core/status/guard.ts'
-import { addGauge, STATE_METRICS, type StateMetrics } from './state-metrics.ts'
+import { metricFactory, STATE_METRICS, type StateMetrics } from './state-metrics.ts'
 
 export function renderMetrics(
   counters: ReadonlyMap<string, ReadonlyMap<string, CounterSeries>>,
@@ -28,28 +28,18 @@ function exposeCounter(registry: Registry, name: string, allSeries: readonly Cou
   const fullName = `muster_${toMetricName(name)}_total`
   if (registry.getSingleMetric(fullName) !== undefined) return
 
-  const counter = new Counter({
-    name: fullName,
-    help: `How often: ${name}`,
-    labelNames,
-    registers: [registry],
-  })
+  const counter = metricFactory(Counter, registry)(fullName, `How often: ${name}`, ...labelNames)
   for (const series of allSeries) counter.inc(series.labels, series.count)
 }
 
 function exposeProcess(registry: Registry): void {
   const { user, system } = process.cpuUsage()
-  const cpuMetricName = 'process_cpu_seconds_total'
-  new Counter({ name: cpuMetricName, help: 'CPU time of this daemon', registers: [registry] }).inc(
+  metricFactory(Counter, registry)('process_cpu_seconds_total', 'CPU time of this daemon').inc(
     (user + system) / 1e6,
   )
-  addGauge(
-    registry,
-    'process_resident_memory_bytes',
-    'Resident memory of this daemon',
-    process.memoryUsage.rss(),
-  )
-  addGauge(registry, 'process_uptime_seconds', 'Time since this daemon started', process.uptime())
+  const gauge = metricFactory(Gauge, registry)
+  gauge('process_resident_memory_bytes', 'Resident memory of this daemon').set(process.memoryUsage.rss())
+  gauge('process_uptime_seconds', 'Time since this daemon started').set(process.uptime())
 }
 
 export type MetricLabels = Readonly<Record<string, string>>

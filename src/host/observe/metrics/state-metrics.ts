@@ -27,122 +27,95 @@ const CLUSTER_STATES: readonly StatusDocument['cluster']['state'][] = [
 
 export const STATE_METRICS: Readonly<Record<string, (registry: Registry, state: StateMetrics) => void>> = {
   cluster: exposeCluster,
-  problems: (registry, { status }) => exposeProblems(registry, status),
-  rollouts: (registry, { status }) => exposeRollouts(registry, status),
-  nodes: (registry, { status, traffic }) => exposeNodes(registry, status, traffic),
+  problems: exposeProblems,
+  rollouts: exposeRollouts,
+  nodes: exposeNodes,
   features(registry, { gauges }) {
-    for (const featureGauge of gauges?.() ?? []) addGauge(registry, ...featureGauge)
+    for (const [name, help, value] of gauges?.() ?? []) metricFactory(Gauge, registry)(name, help).set(value)
   },
 }
 
 function exposeCluster(registry: Registry, { version, status }: StateMetrics): void {
-  const { cluster, self, distribution } = status
+  const { cluster, self, distribution, act: lock, waitingFor } = status
+  const gauge = metricFactory(Gauge, registry)
+  const add = (name: string, help: string, value: number | boolean): void =>
+    gauge(name, help).set(Number(value))
 
-  const labelledGauge = <Name extends string>(name: string, help: string, labelNames: readonly Name[]) =>
-    new Gauge({ name, help, labelNames, registers: [registry] })
+  gauge('muster_build_info', 'Release of this daemon', 'version').set({ version }, 1)
+  gauge('muster_node_info', 'This machine', 'node', 'network', 'role')
+    .labels(self.name, cluster.network, self.role)
+    .set(1)
 
-  labelledGauge('muster_build_info', 'Release of this daemon', ['version']).set({ version }, 1)
-  labelledGauge('muster_node_info', 'This machine', ['node', 'network', 'role']).set(
-    { node: self.name, network: cluster.network, role: self.role },
-    1,
-  )
+  add('muster_ready', 'Whether this node is ready', self.stage === 'ready')
+  add('muster_leader', 'Whether this node is the leader', cluster.leader === self.id)
+  add('muster_has_leader', 'Whether this node knows a leader', cluster.leader !== null)
+  add('muster_expect', 'Machines expected at bootstrap', cluster.expect)
+  add('muster_term', 'Term of the leader', cluster.term)
+  if (cluster.planIndex !== null) add('muster_plan_index', 'Index of the plan', cluster.planIndex)
 
-  addGauge(registry, 'muster_ready', 'Whether this node is ready', Number(self.stage === 'ready'))
-  addGauge(registry, 'muster_leader', 'Whether this node is the leader', Number(cluster.leader === self.id))
-  addGauge(registry, 'muster_has_leader', 'Whether this node knows a leader', Number(cluster.leader !== null))
-  addGauge(registry, 'muster_expect', 'Machines expected at bootstrap', cluster.expect)
-  addGauge(registry, 'muster_term', 'Term of the leader', cluster.term)
-  if (cluster.planIndex !== null) {
-    addGauge(registry, 'muster_plan_index', 'Index of the plan', cluster.planIndex)
-  }
-
-  const stateGauge = labelledGauge(
+  const stateGauge = gauge(
     'muster_cluster_state',
     '1 for the state of the cluster, 0 for all others',
-    ['state'],
+    'state',
   )
-  for (const name of CLUSTER_STATES) stateGauge.set({ state: name }, Number(cluster.state === name))
+  for (const state of CLUSTER_STATES) stateGauge.set({ state }, Number(cluster.state === state))
 
-  addGauge(
-    registry,
-    'muster_distribution_healthy',
-    'Whether the datastore is healthy',
-    Number(distribution.healthy),
-  )
-  const memberHealth = labelledGauge(
+  add('muster_distribution_healthy', 'Whether the datastore is healthy', distribution.healthy)
+  const memberHealth = gauge(
     'muster_datastore_member_healthy',
     'Whether a member of the datastore is healthy',
-    ['node', 'voter'],
+    'node',
+    'voter',
   )
   for (const { name, voter, healthy } of distribution.members) {
-    memberHealth.set({ node: name, voter: String(voter) }, Number(healthy))
+    memberHealth.labels(name, String(voter)).set(Number(healthy))
   }
 
-  // `act` is the disruption lock.
-  addGauge(registry, 'muster_act', 'Whether a disruption lock is held', Number(status.act !== null))
-  addGauge(
-    registry,
-    'muster_act_age_seconds',
-    'How long the disruption lock has been held',
-    (status.act?.ageMs ?? 0) / 1_000,
-  )
-  addGauge(
-    registry,
-    'muster_waiting_for',
-    'How many things this node is waiting for',
-    status.waitingFor.length,
-  )
+  add('muster_act', 'Whether a disruption lock is held', lock !== null)
+  add('muster_act_age_seconds', 'How long the disruption lock has been held', (lock?.ageMs ?? 0) / 1_000)
+  add('muster_waiting_for', 'How many things this node is waiting for', waitingFor.length)
 }
 
-function exposeProblems(registry: Registry, { problems }: StatusDocument): void {
-  const problemCounts = new Gauge({
-    name: 'muster_problems',
-    help: 'Problems in this machine’s status document',
-    labelNames: ['severity'],
-    registers: [registry],
-  })
-  for (const severity of SEVERITIES) {
-    problemCounts.set({ severity }, problems.filter((problem) => problem.severity === severity).length)
+/** Each machine exposes only the problems that it detects itself, so that an alerting rule fires once. */
+function exposeProblems(registry: Registry, { status }: StateMetrics): void {
+  const gauge = metricFactory(Gauge, registry)
+  const counts = gauge('muster_problems', 'Problems that this machine has detected', 'severity')
+  const byCode = gauge(
+    'muster_problem',
+    '1 for each problem that this machine has detected',
+    'code',
+    'severity',
+  )
+
+  for (const severity of SEVERITIES) counts.set({ severity }, 0)
+  for (const { code, severity } of status.problems) {
+    counts.inc({ severity })
+    byCode.set({ code, severity }, 1)
   }
-
-  const problemGauge = new Gauge({
-    name: 'muster_problem',
-    help: '1 for each problem in this machine’s status document',
-    labelNames: ['code', 'severity'],
-    registers: [registry],
-  })
-  for (const { code, severity } of problems) problemGauge.set({ code, severity }, 1)
 }
 
-function exposeRollouts(
-  registry: Registry,
-  { rollout, beside: osRollout, otherRollouts = [] }: StatusDocument,
-): void {
-  const stateGauge = new Gauge({
-    name: 'muster_rollout_state',
-    help: '1 for the state of the last rollout of its kind, 0 for all others',
-    labelNames: ['kind', 'state'],
-    registers: [registry],
-  })
-  const machineCounts = new Gauge({
-    name: 'muster_rollout_machines',
-    help: 'Machines of the last rollout of its kind, by their state',
-    labelNames: ['kind', 'state'],
-    registers: [registry],
-  })
+function exposeRollouts(registry: Registry, { status }: StateMetrics): void {
+  const gauge = metricFactory(Gauge, registry)
+  const stateGauge = gauge(
+    'muster_rollout_state',
+    '1 for the state of the last rollout of its kind, 0 for all others',
+    'kind',
+    'state',
+  )
+  const machineCounts = gauge(
+    'muster_rollout_machines',
+    'Machines of the last rollout of its kind, by their state',
+    'kind',
+    'state',
+  )
 
   // The active command overwrites the queued ones, because it is listed before them.
-  for (const displayedRollout of [rollout, osRollout, ...otherRollouts].toReversed()) {
-    if (displayedRollout === null) continue
-    const kind = rolloutKind(displayedRollout)
-    for (const name of ROLLOUT_STATES) {
-      stateGauge.set({ kind, state: name }, Number(displayedRollout.state === name))
-    }
-    for (const name of MACHINE_STATES) {
-      machineCounts.set(
-        { kind, state: name },
-        displayedRollout.nodes.filter((node) => node.state === name).length,
-      )
+  for (const rollout of [status.rollout, status.beside, ...(status.otherRollouts ?? [])].toReversed()) {
+    if (rollout === null) continue
+    const kind = rolloutKind(rollout)
+    for (const state of ROLLOUT_STATES) stateGauge.set({ kind, state }, Number(rollout.state === state))
+    for (const state of MACHINE_STATES) {
+      machineCounts.set({ kind, state }, rollout.nodes.filter((node) => node.state === state).length)
     }
   }
 }
@@ -156,46 +129,29 @@ const MACHINE_STATES: readonly StatusRollout['nodes'][number]['state'][] = [
   'skipped',
 ]
 
-function exposeNodes(
-  registry: Registry,
-  { nodes, self }: StatusDocument,
-  traffic: readonly PeerTraffic[],
-): void {
-  const nodeCounts = new Gauge({
-    name: 'muster_nodes',
-    help: 'Known nodes',
-    labelNames: ['role', 'alive'],
-    registers: [registry],
-  })
+function exposeNodes(registry: Registry, { status: { nodes, self }, traffic }: StateMetrics): void {
+  const gauge = metricFactory(Gauge, registry)
+  const counter = metricFactory(Counter, registry)
+  const nodeCounts = gauge('muster_nodes', 'Known nodes', 'role', 'alive')
   for (const node of nodes) nodeCounts.inc({ role: node.role, alive: String(node.alive) })
 
-  const peerOptions = { labelNames: ['node'], registers: [registry] }
-  const alive = new Gauge({
-    ...peerOptions,
-    name: 'muster_peer_alive',
-    help: 'Whether another machine is alive',
-    labelNames: ['node', 'role'],
-  })
-  const direct = new Gauge({
-    ...peerOptions,
-    name: 'muster_peer_direct',
-    help: 'Whether the mesh has a direct path to the peer, not a relayed one',
-  })
-  const handshake = new Gauge({
-    ...peerOptions,
-    name: 'muster_peer_last_handshake_timestamp_seconds',
-    help: 'Time of the last WireGuard handshake with the peer',
-  })
-  const received = new Counter({
-    ...peerOptions,
-    name: 'muster_peer_received_bytes_total',
-    help: 'Bytes received from the peer through the mesh',
-  })
-  const sent = new Counter({
-    ...peerOptions,
-    name: 'muster_peer_sent_bytes_total',
-    help: 'Bytes sent to the peer through the mesh',
-  })
+  const alive = gauge('muster_peer_alive', 'Whether another machine is alive', 'node', 'role')
+  const direct = gauge(
+    'muster_peer_direct',
+    'Whether the mesh has a direct path to the peer, not a relayed one',
+    'node',
+  )
+  const handshake = gauge(
+    'muster_peer_last_handshake_timestamp_seconds',
+    'Time of the last WireGuard handshake with the peer',
+    'node',
+  )
+  const received = counter(
+    'muster_peer_received_bytes_total',
+    'Bytes received from the peer through the mesh',
+    'node',
+  )
+  const sent = counter('muster_peer_sent_bytes_total', 'Bytes sent to the peer through the mesh', 'node')
 
   const trafficById = new Map(traffic.map((peerTraffic) => [String(peerTraffic.id), peerTraffic]))
   for (const { id, name: node, role, alive: isAlive, path } of nodes) {
@@ -210,6 +166,16 @@ function exposeNodes(
   }
 }
 
-export function addGauge(registry: Registry, name: string, help: string, value: number): void {
-  new Gauge({ name, help, registers: [registry] }).set(value)
-}
+/** Returns a function that registers a gauge or a counter. */
+export const metricFactory =
+  <Metric>(
+    MetricType: new (options: {
+      name: string
+      help: string
+      labelNames: string[]
+      registers: Registry[]
+    }) => Metric,
+    registry: Registry,
+  ) =>
+  (name: string, help: string, ...labelNames: string[]): Metric =>
+    new MetricType({ name, help, labelNames, registers: [registry] })
