@@ -23,14 +23,14 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
   if (rollout === null) return 'there has been no rollout yet'
 
   const { done, all: total } = countDone(rollout)
-  const heading = `${describeRollout(rollout)}: ${formatRolloutState(rollout.state, terminal)}, ${done} of ${total} done`
+  const heading = `${describeRollout(rollout)}: ${formatState(rollout.state, terminal)}, ${done} of ${total} done`
   const reasonLines = rollout.reason === null ? [] : wrapText('  ', rollout.reason, terminal.width)
   const [header = '', ...lines] = formatTable(
     ['name', 'role', 'state', ''],
     rollout.nodes.map(({ name, role, state, detail }) => [
       name,
       role,
-      formatNodeState(state, terminal),
+      formatState(state, terminal),
       detail ?? '',
     ]),
   )
@@ -115,31 +115,18 @@ function describeRollout({ kind, number, target, command, isBack }: StatusRollou
   return `rollout ${number} to ${target === null ? 'settings' : targetText}`
 }
 
-function formatRolloutState(state: StatusRollout['state'], terminal: Terminal): string {
-  switch (state) {
-    case 'done':
-      return terminal.good(state)
-    case 'running':
-      return state
-    case 'halted':
-    case 'aborted':
-      return terminal.bad(state)
-    case 'paused':
-      return terminal.warn(state)
+function formatState(
+  state: StatusRollout['state'] | NodeState,
+  { good, warn, bad, faint }: Terminal,
+): string {
+  const styles = {
+    done: good,
+    changing: warn,
+    paused: warn,
+    halted: bad,
+    aborted: bad,
+    failed: bad,
+    skipped: faint,
   }
-}
-
-function formatNodeState(state: NodeState, terminal: Terminal): string {
-  switch (state) {
-    case 'done':
-      return terminal.good(state)
-    case 'failed':
-      return terminal.bad(state)
-    case 'changing':
-      return terminal.warn(state)
-    case 'waiting':
-      return state
-    case 'skipped':
-      return terminal.faint(state)
-  }
+  return state === 'running' || state === 'waiting' ? state : styles[state](state)
 }

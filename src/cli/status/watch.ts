@@ -36,10 +36,7 @@ export async function watchStatus(client: StatusClient, context: Context): Promi
   await watch({ status: readStatus }, context, {
     text: (status, { io, terminal, cluster }) =>
       statusText(status, io.now(), terminal, { health, isRemote: cluster() !== null }),
-    comparableState(status) {
-      const { verdict, problems } = buildOverview(status, health, context.io.now())
-      return [withoutAges(status), verdict.tone, problems.map(({ code }) => code)]
-    },
+    comparableState: (status) => comparableOverview(status, health),
     shouldStop: () => false,
   })
 }
@@ -117,5 +114,11 @@ export const withoutAges = (status: StatusDocument): unknown => ({
   nodes: status.nodes.map(({ lastSeenMs, ...node }) => node),
   act: status.act === null ? null : { ...status.act, ageMs: 0 },
 })
+
+/** Returns what must change in the status or the health reports before a view is printed again. */
+export function comparableOverview(status: StatusDocument, health: ClusterHealth | null): unknown {
+  const { verdict, problems } = buildOverview(status, health, new Date(0))
+  return [withoutAges(status), verdict.tone, problems.map(({ code }) => code)]
+}
 
 export const timeText = (time: Date): string => `${time.toISOString().slice(0, 19).replace('T', ' ')}Z`

@@ -11,7 +11,7 @@ import { UsageError } from '../framework/errors.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { formatLogLine } from '../logs.ts'
 import { statusOrUnavailable } from '../status/daemon-unavailable.ts'
-import { withoutAges } from '../status/watch.ts'
+import { comparableOverview } from '../status/watch.ts'
 import { sanitizeDeep, sanitizeText } from '../terminal/sanitize.ts'
 import { detectTerminal } from '../terminal/terminal.ts'
 import { findSelectedNode, INITIAL_STATE, KEY_HELP, stateAfterKey, type TopState } from './keys.ts'
@@ -150,9 +150,9 @@ class TopSession {
       }
 
       // With TERM=dumb, each redraw appends a full screen of text, so redraw only if the data has changed.
-      const { status: latestStatus, daemonError, log } = this.#data
+      const { status: latestStatus, health: latestHealth, daemonError, log } = this.#data
       const fingerprint = this.#isDumb
-        ? JSON.stringify([withoutAges(latestStatus), daemonError, log.at(-1)])
+        ? JSON.stringify([comparableOverview(latestStatus, latestHealth), daemonError, log.at(-1)])
         : null
       if (fingerprint !== drawnFingerprint) this.#redraw()
       drawnFingerprint = fingerprint ?? ''
