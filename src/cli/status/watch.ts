@@ -109,7 +109,7 @@ function printChanges(context: Context, view: WatchView): ResultPrinter {
 }
 
 /** Removes the elapsed times from a status, so that two polls can be compared. */
-export const withoutAges = (status: StatusDocument): unknown => ({
+const withoutAges = (status: StatusDocument): unknown => ({
   ...status,
   nodes: status.nodes.map(({ lastSeenMs, ...node }) => node),
   act: status.act === null ? null : { ...status.act, ageMs: 0 },

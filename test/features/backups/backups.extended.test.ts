@@ -216,7 +216,9 @@ describe('a server’s datastore backups', () => {
     expect(missing).toMatchObject([{ name: folder, why: expect.stringContaining('cannot be read') }])
     await first.backups.stop()
     const again = setUp({ folder }, 'k3s', first.directory)
-    await eventually(() => expect(again.backups.problems()).toMatchObject([{ code: 'backup.too-old' }]))
+    await eventually(() =>
+      expect(again.backups.problems()).toMatchObject([{ code: `backup.not-copied.${folder}` }]),
+    )
     await again.backups.stop()
     mkdirSync(folder)
     setUp({ folder }, 'k3s', first.directory)
