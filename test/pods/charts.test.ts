@@ -1,6 +1,6 @@
 /** Helm charts as apps on one server with the real k3s and Helm. Each test builds on those before it. */
 import { randomBytes } from 'node:crypto'
-import { rmSync } from 'node:fs'
+import { readFileSync, rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
 import { execa } from 'execa'
@@ -323,5 +323,39 @@ else
         stderr: expect.stringContaining('Restored shop/books'),
       })
       await expect.poll(page, SOON).toMatch(new RegExp(`^1.4.0 \\w+ ${data.split(' ')[1]}$`))
+    })
+
+    it('a hand-written HelmChart without a failure policy keeps its claim after a failed upgrade', async () => {
+      await publish('plain', '1.0.0', {
+        'templates/claim.yaml':
+          'apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: plain}\nspec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi} } }\n',
+        'templates/migrate.yaml': hook('plain', 'pre-upgrade'),
+      })
+      const apply = (migration: string) => {
+        const spec = {
+          targetNamespace: 'shop',
+          createNamespace: true,
+          chartContent: readFileSync(shared('plain-1.0.0.tgz'), 'base64'),
+          valuesContent: `migration: ${migration}`,
+        }
+        const metadata = { name: 'plain', namespace: 'kube-system' }
+        const chart = { apiVersion: 'helm.cattle.io/v1', kind: 'HelmChart', metadata, spec }
+        return muster(`app apply ${lab.share('plain.json', JSON.stringify(chart))} --yes`)
+      }
+      const claimId = () => kubectl('get pvc plain -o jsonpath={.metadata.uid}{.metadata.deletionTimestamp}')
+
+      await outputOf(apply('exit 0'))
+      const id = await eventually('Helm has created the claim', claimId)
+      await apply('exit 1')
+
+      // Each restart of Helm's container finds a failed release, and applies the policy.
+      const restarts = '-o jsonpath={.items[*].status.containerStatuses[0].restartCount}'
+      await expect
+        .poll(
+          () => kubectl(`-n kube-system get pods -l job-name=helm-install-plain ${restarts}`).then(Number),
+          SOON,
+        )
+        .toBeGreaterThanOrEqual(2)
+      expect(await claimId()).toBe(id)
     })
   })
