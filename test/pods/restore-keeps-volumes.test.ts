@@ -160,6 +160,7 @@ describeNeeds(['containerd', 'images'], 'after a datastore restore,', () => {
       await apply(app, "storageClassName: '', ")
     }
 
+    await apply('newer')
     await installOn('repathed', 'same-name', 'old')
     await installOn('replaced', 'old-name', 'old')
     await muster('snapshot save third')

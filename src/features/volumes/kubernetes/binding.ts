@@ -139,7 +139,8 @@ export async function replaceVolume(
  */
 async function fence(api: ApiRequester, existing: z.infer<typeof objectSchema>): Promise<void> {
   const annotations = { 'muster.dev/fence': existing.metadata.resourceVersion }
-  await patchObject(api, volumeApiPath(existing), existing, { metadata: { annotations } })
+  const path = `${VOLUMES_PATH}/${encodeURIComponent(existing.metadata.name)}`
+  await patchObject(api, path, existing, { metadata: { annotations } })
 }
 
 const claimSchema = z.object({ metadata: metadataSchema, status: z.object({ phase: z.string() }) })
