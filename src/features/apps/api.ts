@@ -23,6 +23,7 @@ import {
 } from './app-report.ts'
 import { versionSchema } from './core/history.ts'
 import { openRollbackSchema } from './core/outcomes.ts'
+import { readerSchema } from './core/restarts.ts'
 import { imageReportSchema } from './images/app-images.ts'
 
 export const APP_ROUTES = {
@@ -163,6 +164,12 @@ export const WORKLOAD_ROUTES = {
     request: z.object({ names: boundedText(4_096) }),
     answer: terminatingSchema,
     timeoutMs: COMMAND_TIMEOUT_MS,
+  }),
+  /** Lists the workloads that read ConfigMaps or Secrets, without any values. Releases up to 0.9.0 lack the route. */
+  configReaders: get('/v1/apps/config-readers', 'read', {
+    answer: z.object({ readers: z.array(readerSchema) }),
+    timeoutMs: COMMAND_TIMEOUT_MS,
+    needsServer: true,
   }),
   /** Returns a container's last log lines. Logs may contain secrets, so this needs the same right as the kubeconfig. */
   containerLog: post('/v1/apps/log', 'datastore', {

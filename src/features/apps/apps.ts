@@ -44,6 +44,8 @@ export interface Apps {
    * @param checked the app to check for missing Kubernetes objects, or ALL_APPS
    */
   list(withObjects: boolean, checked?: string): Promise<AppReport[]>
+  /** Returns the cached state of each app, without a request. */
+  states(): AppState[]
   /** Makes Kubernetes reapply an unchanged manifest. Returns false unless this machine is a server. */
   applyAgain(app: PlannedManifest): Promise<boolean>
   /**
@@ -121,6 +123,7 @@ export function startApps(options: AppsOptions): Apps {
   const monitor = new AppMonitor(options)
   return {
     list: (withObjects, checked) => monitor.list(withObjects, checked),
+    states: () => monitor.states(),
     peerCalls: monitor.peerCalls(),
     applyAgain: (app) => monitor.applyAgain(app),
     release: (request) => monitor.release(request),
@@ -151,7 +154,7 @@ class AppMonitor {
     this.#tracker.track(this.#manifests())
 
     const apps: AppReport[] = []
-    for (const app of this.#currentStates()) apps.push(await this.#localReport(app, withObjects, checked))
+    for (const app of this.states()) apps.push(await this.#localReport(app, withObjects, checked))
 
     const areObjectsMissing = withObjects && apps.some(({ objects }) => objects === null)
     const isCheckMissing = checked !== undefined && apps.length > 0 && !runsControlPlane(this.#options)
@@ -194,7 +197,7 @@ class AppMonitor {
   }
 
   problems(): HostProblem[] {
-    return this.#currentStates().flatMap((app) => (app.state === 'refused' ? [refusedAppProblem(app)] : []))
+    return this.states().flatMap((app) => (app.state === 'refused' ? [refusedAppProblem(app)] : []))
   }
 
   /** Returns the handlers with which this machine answers the peer RPCs of other members. */
@@ -237,7 +240,7 @@ class AppMonitor {
     if (runsControlPlane(this.#options)) return await this.#refreshFromLocalApi()
 
     const { clock } = this.#options
-    const intervalMs = queryIntervalMs(this.#currentStates(), isRequested)
+    const intervalMs = queryIntervalMs(this.states(), isRequested)
     if (this.#manifests().length === 0 || clock.monotonic() - this.#lastQueriedAt < intervalMs) return
 
     this.#lastQueriedAt = clock.monotonic()
@@ -266,7 +269,7 @@ class AppMonitor {
   }
 
   /** Returns a state for each manifest in the plan. A version without a cached state is pending. */
-  #currentStates(): AppState[] {
+  states(): AppState[] {
     return this.#manifests().map(({ name, sha256 }) => {
       const cached = this.#cachedStates.find((app) => app.name === name && app.sha256 === sha256)
       return cached ?? { name, sha256, state: 'pending', reason: null }
@@ -298,7 +301,7 @@ class AppMonitor {
     if (runsControlPlane(this.#options)) await this.#refreshBriefly()
     this.#tracker.track(this.#manifests())
 
-    for (const app of this.#currentStates()) {
+    for (const app of this.states()) {
       const { objects, strays = [] } = await this.#localReport(app, withObjects, checked)
       yield { app, hasObjects: objects !== null }
       for (const object of objects ?? []) yield { object }

@@ -31,7 +31,9 @@ import { type Readiness, workloadKindSchema } from './api.ts'
 import { type AppObject, formatAppObject, isCustomResource } from './app-report.ts'
 import { formatPodLocation } from './charts/helm-job.ts'
 import { CONFIG_HASH, readRevisions, releaseObjects } from './charts/release.ts'
+import { targetId } from './core/restarts.ts'
 import { readCronJobRuns } from './cron-jobs.ts'
+import type { ConfigState } from './restarts/controller.ts'
 
 type Blocker = Readiness['blockers'][number]
 
@@ -157,9 +159,16 @@ export function computeReadiness(
   manifest: readonly AppObject[],
   cluster: ClusterState,
   planAgeMs = 0,
+  config: ConfigState = { restarts: [], isCompared: true, error: null },
 ): Omit<Readiness, 'name' | 'sha256'> {
   const appObjects = selectAppObjects(manifest, cluster.objects)
-  const pods = appObjects.flatMap(({ key }) => cluster.pods.get(key) ?? [])
+  // The version is in effect only when the workloads that it has restarted are ready, even those of other apps.
+  const restartedKeys = config.restarts.map((restart) => toIndexKey(restart.kind, restart))
+  const runningObjects = new Set([
+    ...appObjects,
+    ...cluster.objects.filter(({ key }) => restartedKeys.includes(key)),
+  ])
+  const pods = [...runningObjects].flatMap(({ key }) => cluster.pods.get(key) ?? [])
 
   // Also check the PersistentVolumeClaims that the pods mount, because a StatefulSet's claims are not in the manifest.
   const mountedClaimKeys = new Set(
@@ -169,7 +178,7 @@ export function computeReadiness(
   )
   const mountedClaims = cluster.objects.filter(({ key }) => mountedClaimKeys.has(key))
 
-  const checkedObjects = [...new Set([...appObjects, ...mountedClaims])]
+  const checkedObjects = [...new Set([...runningObjects, ...mountedClaims])]
   const blockers = checkedObjects.flatMap((object) => findBlocker(object, cluster) ?? [])
   const missing = missingWorkloads(manifest, cluster)
 
@@ -182,7 +191,7 @@ export function computeReadiness(
       (pods.length === 0 && manifest.some(isCustomResource)) ||
       appObjects.some(({ key }) => cluster.uncheckable.has(key)),
     isUnreadable: appObjects.some(({ key }) => cluster.uncheckable.get(key) === 'unreadable'),
-    blockers: [...missing, ...blockers],
+    blockers: [...missing, ...configBlockers(config), ...blockers],
     failingCronJobs: failingCronJobs(appObjects, cluster),
     steadyMs: Math.min(
       planAgeMs,
@@ -213,6 +222,25 @@ function findBlocker(object: LiveObject, cluster: ClusterState): Blocker | null 
     object: { kind: object.kind, namespace: object.metadata.namespace, name: object.metadata.name },
     reason: `${formatAppObject({ ...object.metadata, kind: object.kind })}: ${blocker.reason}`,
   }
+}
+
+function configBlockers({ restarts, isCompared, error }: ConfigState): Blocker[] {
+  const errorSuffix = error === null ? '' : `: ${error}`
+  if (!isCompared) return [{ reason: `muster has not checked yet whether pods must restart${errorSuffix}` }]
+
+  return restarts
+    .filter(({ isSent }) => !isSent)
+    .map((restart) => {
+      const { kind, namespace, name, cause } = restart
+      const state =
+        kind === 'Pod'
+          ? 'delete the pod, and create it again'
+          : `muster has not restarted it yet${errorSuffix}`
+      return {
+        reason: `${targetId(restart)}: it started before ${cause} changed; ${state}`,
+        object: { kind, namespace, name },
+      }
+    })
 }
 
 /** Reports the workloads of the manifest that do not exist in Kubernetes. */

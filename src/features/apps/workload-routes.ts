@@ -23,6 +23,8 @@ import { type Apps, noKubernetesApiError, rethrowForClient } from './apps.ts'
 import { ClusterObjects } from './cluster-objects.ts'
 import { terminatingNamespaces } from './namespaces.ts'
 import { computeReadiness, readClusterForReadiness } from './readiness.ts'
+import { RestartController } from './restarts/controller.ts'
+import { listReaders } from './restarts/readers.ts'
 import { replaceStuckPods, restartIfUsing } from './rollback-pods.ts'
 
 const PLAN_POLL_INTERVAL_MS = 10_000
@@ -64,8 +66,11 @@ export function workloadRoutes(
   const withApi = <T>(use: (api: ApiRequester) => Promise<T>): Promise<T> =>
     withLocalApi(context, use).catch(rethrowForClient)
 
-  // A new ConfigMap or setting restarts no pod, so a change of the plan also ends an app's steady time.
+  // Not every new version restarts a pod, so a change of the plan also ends an app's steady time.
   const planAgeMs = trackPlanAge(context)
+  // Polling lets it notice a new plan without a request.
+  const stopPolling = pollEvery(PLAN_POLL_INTERVAL_MS, planAgeMs)
+  const restarts = new RestartController(context, apps)
 
   const redactReason = <T extends { readonly reason: string }>(entry: T): T => ({
     ...entry,
@@ -76,18 +81,20 @@ export function workloadRoutes(
     if (!runsControlPlane(context)) throw noKubernetesApiError()
 
     const reports = await apps.list(true)
+    const configStateOf = await restarts.check().catch(rethrowForClient)
     const cluster = await withApi((api) =>
       readClusterForReadiness(api, context.status(), context.clock.now()),
     )
 
-    for (const { name, sha256, objects } of reports) {
+    for (const report of reports) {
+      const { name, sha256, objects } = report
       if (objects === null || (app !== name && app !== ALL_APPS)) continue
       const {
         blockers,
         failingCronJobs = [],
         urls,
         ...details
-      } = computeReadiness(objects, cluster, planAgeMs())
+      } = computeReadiness(objects, cluster, planAgeMs(), configStateOf(report))
       yield {
         name,
         sha256,
@@ -101,8 +108,10 @@ export function workloadRoutes(
 
   return {
     readinessHere: () => Array.fromAsync(readLocalReadiness({ app: ALL_APPS })),
-    // Polling starts here, so that a new plan is noticed without a request. The result stops it.
-    stop: pollEvery(PLAN_POLL_INTERVAL_MS, planAgeMs),
+    stop() {
+      stopPolling()
+      restarts.stop()
+    },
     peerCalls: [
       handleCall(READINESS_CALL, readLocalReadiness),
       handleCall(KINDS_CALL, () => withApi((api) => new ClusterObjects(api, null).servedKinds())),
@@ -140,6 +149,11 @@ function bindWorkloadRoutes(
       if (answer === undefined) throw noKubernetesApiError('no server can list the namespaces')
       return answer
     },
+    configReaders: async () => ({
+      readers: (await withApi(listReaders)).flatMap(({ template: _, ...reader }) =>
+        reader.reads.length > 0 ? reader : [],
+      ),
+    }),
     async containerLog({ namespace, pod, container, previous }) {
       const query = new URLSearchParams({
         container,

@@ -27,6 +27,7 @@ import {
   withEffectiveNamespaces,
 } from './namespace.ts'
 import { portWarnings } from './port-conflicts.ts'
+import { restartLines } from './restart-preview.ts'
 import { findReturningClaims } from './returning-claims.ts'
 import type { AppTarget, DeployOptions } from './types.ts'
 import { readyLines, waitUntilAppReady } from './wait-ready.ts'
@@ -62,7 +63,10 @@ export async function deploy(
   const restores = options.isRollback
     ? await planClaimRestores(findReturningClaims(change), options, context)
     : []
-  const hints = options.isRollback ? restoreLines(restores) : await volumeHints(change, options, context)
+  const hints = [
+    ...(options.isRollback ? restoreLines(restores) : await volumeHints(change, options, context)),
+    ...(await restartLines(change, deployment.apps, context.connect(options))),
+  ]
   const changed = !isSameManifest || hasNewImages || missingObjects.length > 0
   const message = `${name} ${resultText(change, options.dryRun === true)}`
 

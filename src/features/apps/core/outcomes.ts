@@ -29,10 +29,12 @@ const isFinal = (version: VersionOutcome): boolean => readyMsOf(version) >= TRIA
 
 export const isProven = (version: VersionOutcome): boolean => readyMsOf(version) >= PROVEN_AFTER_MS
 
+export const hasStayedReady = (version: VersionOutcome): boolean => readyMsOf(version) > 0
+
 export const hasWorked = (version: VersionOutcome): boolean =>
   version.outcome === 'ready' || isSteady(version)
 
-export const wasReady = (version: VersionOutcome): boolean => hasWorked(version) || readyMsOf(version) > 0
+export const wasReady = (version: VersionOutcome): boolean => hasWorked(version) || hasStayedReady(version)
 
 export const hasFailed = ({ outcome }: VersionOutcome): boolean =>
   outcome === 'refused' || outcome === 'not-ready'
