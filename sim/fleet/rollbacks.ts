@@ -58,11 +58,17 @@ function readinessOf(versions: readonly Version[], now: number): Readiness {
   const running = versions.findLast(becomesReady)
   const wanted = versions.findLast(({ fate }) => fate !== 'refused')
   const ready = { blockers: [], restarts: 0, isUnknown: false, steadyMs: now - (running?.appliedAt ?? 0) }
-  const crashing = { ...ready, blockers: ['a crash'], restarts: 5, steadyMs: 0, sinceRestartMs: 0 }
+  const crashing = {
+    ...ready,
+    blockers: [{ reason: 'a crash' }],
+    restarts: 5,
+    steadyMs: 0,
+    sinceRestartMs: 0,
+  }
   if (wanted?.fate === 'crashes at once') return crashing
   if (hasCrashed(running, now))
     return { ...crashing, crashingRevision: wanted === running ? 'only' : 'previous' }
-  return wanted === running ? ready : { ...ready, blockers: ['a missing image'], steadyMs: 0 }
+  return wanted === running ? ready : { ...ready, blockers: [{ reason: 'a missing image' }], steadyMs: 0 }
 }
 
 function checkTarget(versions: readonly Version[], now: number): string | null {

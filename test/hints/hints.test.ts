@@ -101,6 +101,7 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/pods/app-undo.test.ts': ['app.history-trimmed'],
   'test/k3s/claim-deletion.test.ts': ['volume.not-deleted.NAME'],
   'test/pods/deleted-claim.test.ts': ['volume.last-not-copied.NAME'],
+  'test/pods/app-health.test.ts': ['app.cronjob-failing.NAME', 'app.job-failed.NAME'],
   'test/pods/app-images.test.ts': ['app.no-image.NAME'],
   'test/k3s/volumes.test.ts': [
     'volume.annotation.NAME',

@@ -213,13 +213,13 @@ describeNeeds(['containerd', 'images'], 'muster names the cause, and its remedy 
 
     await drainServer()
     expect(JSON.stringify(logged(server, 'drain.app-at-risk'))).toContain('interrupts the Job default/import')
-    const status = await untilStatusHas(/failed Job default\/import has no retries left/)
+    const status = await untilStatusHas(/Job default\/import has failed: it has no retries left/)
 
     await untilSchedulable()
     await shell(quotedCommand(status, 'kubectl -n default delete job'))
     await applyApp('import', job('import', server))
     await untilRunningOn(server, 'job-name=import')
-    await expect.poll(() => statusOn(server), SOON).not.toContain('failed Job')
+    await expect.poll(() => statusOn(server), SOON).not.toContain('default/import has failed')
     await muster('app remove import --yes')
 
     const protectedJobs = [

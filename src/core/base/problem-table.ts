@@ -101,7 +101,12 @@ export const PROBLEMS = {
   'address.own': error('The shared address is this machine’s own address.'),
   'address.taken': error('Another machine already uses the shared address, so no server takes it.'),
 
+  'app.cronjob-failing.NAME': warning('The last run of the CronJob NAME has failed, or its pod cannot run.', {
+    scope: 'shared',
+    alert: 'always',
+  }),
   'app.history-trimmed': warning('muster deleted old app versions and their uploaded images to free space.'),
+  'app.job-failed.NAME': warning('The Job NAME has failed.', { scope: 'shared', alert: 'always' }),
   'app.no-image.NAME': warning(
     'This machine cannot get or import an image of `muster app apply --image` for the app NAME.',
   ),

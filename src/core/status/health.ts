@@ -98,6 +98,8 @@ export const appSchema = z.object({
   isStarting: z.boolean().optional(),
   /** A pod is ready right now, but keeps restarting. */
   isCrashing: z.boolean().optional(),
+  /** The pods of the previous version serve, but their replacements cannot run. */
+  isUpdateStuck: z.boolean().optional(),
   /** The container restarts of the app's current pods. Absent if there are none. */
   restarts: z.number().optional(),
   /** How long the app has had no ready pod, estimated from its pods' timestamps. */
@@ -115,7 +117,7 @@ const linesSchema = z.array(z.string().max(8_192)).max(16)
 export const appWarningsSchema = z.object({
   /** Warnings about running apps that are unreachable from outside, each with its cause and fix. */
   unanswered: linesSchema,
-  /** Warnings about apps that would go down if one machine failed. */
+  /** Warnings about apps that would go down or become unreachable if one machine failed. */
   risks: linesSchema,
   /** The machines that lack images which a failover would need. Absent if there are none. */
   lackingImages: z.array(z.string().max(253)).max(MISSING_IMAGES_MAX).optional(),
@@ -123,8 +125,6 @@ export const appWarningsSchema = z.object({
   pressures: linesSchema.optional(),
   /** The pods that recently ran out of memory, by machine. Absent if there are none. */
   oomKills: linesSchema.optional(),
-  /** The Jobs that have failed after losing a pod. Absent if there are none, and in releases up to 0.8.0. */
-  interruptedJobs: linesSchema.optional(),
   /** How many volumes there are. */
   volumes: z.number(),
   /** The number of volumes with a backup, and the volumes with the oldest backups. Absent if there are none. */
@@ -189,7 +189,7 @@ export const describeOverloads = (machine: MachineHealth): string[] => [
 ]
 
 export const isAppUp = (app: AppHealth): boolean =>
-  app.ready >= app.wanted && !isAppDown(app) && !app.isCrashing
+  app.ready >= app.wanted && !isAppDown(app) && !app.isCrashing && !app.isUpdateStuck
 
 /** Whether the app should be running, but cannot serve any client. */
 export const isAppDown = ({ ready, wanted, isUnreachable }: AppHealth): boolean =>

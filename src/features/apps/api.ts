@@ -94,8 +94,8 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
     )
     .max(READINESS_LIST_LENGTH_MAX),
   /**
-   * The app's CronJobs whose latest Job has failed (`isFinal`), or has pods that cannot run. They do not make the app
-   * unready. Releases up to 0.5.0 omit the list.
+   * The app's CronJobs whose latest Job has failed (`isFinal`), or has pods that cannot run. They are separate from
+   * `blockers`, because they can be older than the version. Releases up to 0.5.0 omit the list.
    */
   failingCronJobs: z
     .array(

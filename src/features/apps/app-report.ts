@@ -52,7 +52,7 @@ export const appStateSchema = z.object({
 export type AppState = z.infer<typeof appStateSchema>
 
 export const STALLED_HINT =
-  'check the machines with `muster status`, and repair or remove one that is down or not ready; Kubernetes keeps trying'
+  'check the machines with `muster status`, and repair one that is down or not ready; Kubernetes keeps trying'
 
 export const appReportSchema = appStateSchema.extend({
   /** The app's Kubernetes objects. Null if they were not requested, or if no server could parse the manifest. */

@@ -393,5 +393,5 @@ const refusedAppProblem = ({ name, reason, isStalled }: AppState): HostProblem =
   message: `the manifest ${name} is ${isStalled ? 'still not applied' : 'refused by Kubernetes'}: ${reason}`,
   hint: isStalled
     ? STALLED_HINT
-    : `correct the manifest and run \`muster app apply FILE --name ${name}\`, or remove it with \`muster app remove ${name}\`; Kubernetes keeps retrying the manifest`,
+    : `correct the manifest and run \`muster app apply FILE --name ${name}\`, or undo an update with \`muster app rollback ${name}\`; Kubernetes keeps retrying the manifest`,
 })

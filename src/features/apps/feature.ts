@@ -27,6 +27,7 @@ import { readHistory, readVersionManifest } from './history/store.ts'
 import { collectImageReports, IMAGES_CALL, isDiskLow } from './image-reports.ts'
 import { AppImages } from './images/app-images.ts'
 import { localContainerd } from './images/containerd.ts'
+import { watchJobs } from './jobs/watch.ts'
 import { releaseRoutes } from './release-routes.ts'
 import { workloadRoutes } from './workload-routes.ts'
 
@@ -66,6 +67,7 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
     },
   })
 
+  const jobs = watchJobs(context)
   const workloads = workloadRoutes(context, apps)
   const history = new HistoryRecorder(context, {
     states: () => apps.list(false),
@@ -82,8 +84,8 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
   const diskPaths = [config.stateDirectory, dataDirectory ?? Object.values(DEFAULT_DATA_DIRECTORY)].flat()
   return {
     aroundCommand: guardAppCommands({ context, apps, history, volumes }),
-    stop: () => Promise.all([history.stop(), apps.stop(), images.stop(), workloads.stop()]),
-    problems: () => [...apps.problems(), ...images.problems(), ...history.problems()],
+    stop: () => Promise.all([history.stop(), apps.stop(), images.stop(), workloads.stop(), jobs.stop()]),
+    problems: () => [...apps.problems(), ...images.problems(), ...history.problems(), ...jobs.problems()],
     routes: appRoutes(apps, async ({ machines }) => ({
       archives: driver.plan()?.archives ?? [],
       machines: machines ? await collectImageReports(context) : [],

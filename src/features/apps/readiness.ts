@@ -32,7 +32,7 @@ import { type AppObject, formatAppObject, isCustomResource } from './app-report.
 import { formatPodLocation } from './charts/helm-job.ts'
 import { CONFIG_HASH, readRevisions, releaseObjects } from './charts/release.ts'
 import { targetId } from './core/restarts.ts'
-import { readCronJobRuns } from './cron-jobs.ts'
+import { readJobFailures } from './jobs/failures.ts'
 import type { ConfigState } from './restarts/controller.ts'
 
 type Blocker = Readiness['blockers'][number]
@@ -96,7 +96,10 @@ export async function readClusterForReadiness(
   return {
     index,
     objects,
-    cronJobRuns: await readCronJobRuns(api),
+    jobFailures: await readJobFailures(
+      (path, schema) => listObjects(api, path, schema),
+      async () => pods,
+    ),
     uncheckable: await uncheckableCharts(api, objects),
     undeployed: await undeployedCharts(api, objects),
     events: events.sort((a, b) => (a.lastTimestamp ?? 0) - (b.lastTimestamp ?? 0)),
@@ -192,7 +195,12 @@ export function computeReadiness(
       appObjects.some(({ key }) => cluster.uncheckable.has(key)),
     isUnreadable: appObjects.some(({ key }) => cluster.uncheckable.get(key) === 'unreadable'),
     blockers: [...missing, ...configBlockers(config), ...blockers],
-    failingCronJobs: failingCronJobs(appObjects, cluster),
+    failingCronJobs: cluster.jobFailures
+      .filter(
+        (failure) =>
+          failure.kind === 'CronJob' && appObjects.some(({ key }) => key === toIndexKey('CronJob', failure)),
+      )
+      .map((failure) => ({ name: fullName(failure), reason: failure.reason, isFinal: failure.isFinal })),
     steadyMs: Math.min(
       planAgeMs,
       ...pods.filter((pod) => !pod.isTerminated).map((pod) => computeSteadyMs(pod, cluster)),
@@ -272,18 +280,6 @@ function findCrashingRevision(pods: readonly AppPod[], cluster: ClusterState): R
   return undefined
 }
 
-function failingCronJobs(
-  appObjects: readonly LiveObject[],
-  cluster: ClusterState,
-): Readiness['failingCronJobs'] {
-  return cluster.cronJobRuns.flatMap(({ cronJob, failure, running }) => {
-    if (!appObjects.some(({ key }) => key === toIndexKey('CronJob', cronJob))) return []
-    const pods = running === null ? [] : (cluster.pods.get(toIndexKey('Job', running)) ?? [])
-    const reason = failure ?? pods.flatMap(podBlockers)[0]?.reason
-    return reason === undefined ? [] : [{ name: fullName(cronJob), reason, isFinal: failure !== null }]
-  })
-}
-
 /** Returns how long a pod has been ready without a restart. The kubelet's lease supplies the time by the same clock. */
 function computeSteadyMs(
   { machine, isReady, changedAt, startedAt }: AppPod,
@@ -342,9 +338,11 @@ function notReadyReason(object: LiveObject, cluster: ClusterState): string | nul
     case 'HelmChart':
       return undeployed.has(key) ? 'Helm has not deployed its release' : null
     case 'Job':
-      return condition('Complete') || spec.suspend
-        ? null
-        : (condition('Failed')?.message ?? 'it has not completed')
+      if (condition('Complete') || spec.suspend) return null
+      return (
+        cluster.jobFailures.find((failure) => toIndexKey(failure.kind, failure) === key)?.reason ??
+        'it has not completed'
+      )
     case 'Pod':
       return condition('Ready') || status.phase === 'Succeeded' ? null : 'it is not ready'
     case 'PersistentVolumeClaim': {

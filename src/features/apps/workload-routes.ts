@@ -21,6 +21,7 @@ import {
 import { ALL_APPS, REASON_LENGTH_MAX, servedKindSchema } from './app-report.ts'
 import { type Apps, noKubernetesApiError, rethrowForClient } from './apps.ts'
 import { ClusterObjects } from './cluster-objects.ts'
+import { judgeApp } from './core/verdict.ts'
 import { terminatingNamespaces } from './namespaces.ts'
 import { computeReadiness, readClusterForReadiness } from './readiness.ts'
 import { RestartController } from './restarts/controller.ts'
@@ -55,8 +56,8 @@ const NAMESPACES_CALL = peerCall({
 })
 
 export const readyApps = async (context: FeatureContext): Promise<string[]> =>
-  ((await itemsFromAnyServer(context, READINESS_CALL, { app: ALL_APPS })) ?? []).flatMap(
-    ({ name, blockers }) => (blockers.length === 0 ? name : []),
+  ((await itemsFromAnyServer(context, READINESS_CALL, { app: ALL_APPS })) ?? []).flatMap((app) =>
+    judgeApp({ state: 'applied' }, app).reasons.length === 0 ? app.name : [],
   )
 
 export function workloadRoutes(

@@ -28,7 +28,6 @@ const HEALTH: ClusterHealth = {
     risks: [text],
     pressures: [text],
     oomKills: [text],
-    interruptedJobs: [text],
     volumes: 2,
     saved: { count: 1, oldest: [{ claim: text, at: 1_000 }] },
     protection: {

@@ -76,7 +76,7 @@ function healthFromPods(workload: Workload, index: WorkloadIndex, wallMs: number
     ...(pods.some((pod) => findCrashLoop(pod, index) !== null) && { isCrashing: true }),
   }
 
-  if (isAppUp(app) || index.snapshot.placement === null) return app
+  if ((isAppUp(app) && !workload.isUpdating) || index.snapshot.placement === null) return app
 
   const reasons = pods.flatMap((pod) => findPodReason(pod, workload, index, wallMs) ?? [])
   if (failure !== null) reasons.push({ cause: 'stuck', text: withQuotaHint(failure, pods) })
@@ -87,13 +87,17 @@ function healthFromPods(workload: Workload, index: WorkloadIndex, wallMs: number
   const hasCause = (...causes: PodReason['cause'][]): boolean =>
     reasons.some(({ cause }) => causes.includes(cause))
 
+  // The previous version's pods keep serving, but the app is not healthy if their replacements cannot run.
+  if (isAppUp(app) && !hasCause('stuck')) return app
+
   const reason =
     topReason?.text ?? (pods.length === 0 ? 'it has no pods yet' : 'not all of its pods exist yet')
   const isNew = wallMs - workload.createdAt < APP_START_GRACE_MS
 
   return {
     ...app,
-    why: reason.slice(0, REASON_LENGTH_MAX),
+    why: `${isAppUp(app) ? 'its update is stuck: ' : ''}${reason}`.slice(0, REASON_LENGTH_MAX),
+    ...(isAppUp(app) && { isUpdateStuck: true }),
     isStarting: !hasCause('lost', 'left-behind') && (isNew || !hasCause('stuck')),
     ...(app.ready === 0 && pods.length > 0 && { downMs: Math.max(0, wallMs - lastServedAt(pods, index)) }),
   }
@@ -158,10 +162,11 @@ function findPodReason(
   const volumeMachine = index.localVolumeOf(pod)?.machine ?? null
   const volumeMachineError = volumeMachine === null ? null : machineError(volumeMachine, index)
   if (volumeMachineError !== null) {
-    return {
-      cause: 'lost',
-      text: `its volume is on ${volumeMachine}, which ${volumeMachineError}; if it is lost, use \`muster volume restore\``,
-    }
+    // A restore discards the writes since the last backup, which a machine that responds still has.
+    const hint = index.liveMachines.has(volumeMachine ?? '')
+      ? `the machine responds and keeps the data: run \`muster doctor\` there`
+      : 'if it is lost, use `muster volume restore`'
+    return { cause: 'lost', text: `its volume is on ${volumeMachine}, which ${volumeMachineError}; ${hint}` }
   }
 
   const error = pod.machine === null ? null : machineError(pod.machine, index)
@@ -213,16 +218,25 @@ function findPodReason(
 }
 
 /** Returns a phrase such as "is unreachable" for a machine that cannot run pods, or null if the machine works. */
-function machineError(name: string, { unreachable, nodes }: WorkloadIndex): string | null {
+function machineError(name: string, { unreachable, liveMachines, nodes }: WorkloadIndex): string | null {
   if (unreachable.has(name)) return 'is unreachable'
   const node = nodes.get(name)
-  if (node === undefined) return 'is not in the cluster'
+  if (node === undefined)
+    return liveMachines.has(name) ? 'has no Node in Kubernetes' : 'is not in the cluster'
   return node.isReady ? null : 'is not ready in Kubernetes'
 }
 
 /** Describes what happens next to a pod on a failed machine, based on the Node's taint and the pod's tolerations. */
-function evictionText(pod: AppPod, kind: Workload['kind'], { nodes }: WorkloadIndex, wallMs: number): string {
-  if (kind === 'StatefulSet') return '; a StatefulSet waits until that machine is back, or removed'
+function evictionText(
+  pod: AppPod,
+  kind: Workload['kind'],
+  { nodes, liveMachines }: WorkloadIndex,
+  wallMs: number,
+): string {
+  if (kind === 'StatefulSet') {
+    const isLive = liveMachines.has(pod.machine ?? '')
+    return `; a StatefulSet waits until that machine is ${isLive ? 'ready' : 'back, or removed'}`
+  }
   const taint = nodes.get(pod.machine ?? '')?.taint ?? null
   if (kind === 'DaemonSet' || pod.isTerminating || pod.isDetached || taint === null) return ''
 

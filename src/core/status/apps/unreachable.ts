@@ -9,6 +9,7 @@ import { type AppService, fullName, type WorkloadIndex } from './workloads.ts'
 /** The time that k3s is given to install Traefik and its load balancer, before they are reported as missing. */
 const INSTALL_GRACE_MS = 3 * 60_000
 const LISTED_CLASSES_MAX = 3
+const LOCAL_POLICY_HINT = 'run one on every server, or remove `externalTrafficPolicy: Local`'
 
 export function unreachableAppWarnings(
   index: WorkloadIndex,
@@ -89,38 +90,67 @@ function sharedAddressWarnings(
     ]
   }
 
-  const { services } = index.snapshot
-  const nodePortServices = joinNames(services.filter(({ type }) => type === 'NodePort').map(fullName))
+  const nodePortServices = joinNames(nodePortsOf(index).map(fullName))
   const proxyError = nodePortServices === '' ? null : nodePortError(args)
-
-  const isBalancedByK3s = balancedByK3s(index)
-  const localServices = services
-    .filter((service) => service.isLocal && (service.type === 'NodePort' || isBalancedByK3s(service)))
-    .map((service) => ({
-      name: fullName(service),
-      machines: index.machinesOf(index.workloadsBehind(service)),
-    }))
-    .filter(({ machines }) => machines.size > 0)
-
-  const servers = status.nodes.filter(({ role, alive }) => role === 'server' && alive)
-  const unreachableNow = localServices.filter(({ machines }) => holder !== null && !machines.has(holder))
-  const unreachableAfterMove = localServices.filter(({ machines }) =>
-    servers.some(({ name }) => !machines.has(name)),
-  )
-  const names = joinNames(
-    (unreachableNow.length > 0 ? unreachableNow : unreachableAfterMove).map(({ name }) => name),
-  )
-  const condition =
-    unreachableNow.length > 0 ? `: ${holder} has the address, but` : ', once that moves to a server with'
+  const names = holder === null ? '' : localNodePortsMissingOn([holder], index)
 
   return [
     ...(proxyError === null ? [] : [`the NodePort ${nodePortServices} at ${address}: ${proxyError}`]),
     ...(names === ''
       ? []
       : [
-          `the Service ${names} at ${address}${condition} none of its pods; run one on every server, or remove \`externalTrafficPolicy: Local\``,
+          `the NodePort ${names} at ${address}: ${holder} has the address, but none of its pods; ${LOCAL_POLICY_HINT}`,
         ]),
   ]
+}
+
+/** Lists what may keep clients from an app at the shared address, but is not known to do so now. */
+export function sharedAddressRisks(
+  index: WorkloadIndex,
+  { cluster, nodes }: StatusDocument,
+  settings: Pick<KubernetesSettings, 'server'> | null,
+): string[] {
+  if (cluster.address === undefined || cluster.address.address.includes(':')) return []
+  const { address, holder } = cluster.address
+
+  const otherServers = nodes.filter(({ name, role, alive }) => role === 'server' && alive && name !== holder)
+  const names = localNodePortsMissingOn(
+    otherServers.map(({ name }) => name),
+    index,
+  )
+  const nodePortServices = joinNames(nodePortsOf(index).map(fullName))
+  const lacksProxy = parseFlags(settings?.server.args ?? [], {}).some(
+    ({ name, value }) => name === 'disable-kube-proxy' && value !== 'false',
+  )
+
+  return [
+    ...(names === ''
+      ? []
+      : [
+          `the NodePort ${names} will not answer at ${address} once that moves to a server with none of its pods; ${LOCAL_POLICY_HINT}`,
+        ]),
+    ...(lacksProxy && nodePortServices !== ''
+      ? [
+          `the NodePort ${nodePortServices} may be closed at ${address} without kube-proxy, because Cilium serves only one address of a network interface`,
+        ]
+      : []),
+  ]
+}
+
+const nodePortsOf = ({ snapshot }: WorkloadIndex): AppService[] =>
+  snapshot.services.filter(({ type }) => type === 'NodePort')
+
+/**
+ * Names the running NodePort Services with `externalTrafficPolicy: Local` that lack a pod on one of the machines. The
+ * policy does not affect the port of k3s' load balancer, whose pod forwards the traffic from inside the cluster.
+ */
+function localNodePortsMissingOn(machines: readonly string[], index: WorkloadIndex): string {
+  const isMissing = (service: AppService): boolean => {
+    const podMachines = index.machinesOf(index.workloadsBehind(service))
+    return service.isLocal && podMachines.size > 0 && machines.some((name) => !podMachines.has(name))
+  }
+
+  return joinNames(nodePortsOf(index).filter(isMissing).map(fullName))
 }
 
 /**
@@ -129,9 +159,6 @@ function sharedAddressWarnings(
  */
 function nodePortError(args: readonly string[]): string | null {
   const flags = parseFlags(args, {})
-  if (flags.some(({ name, value }) => name === 'disable-kube-proxy' && value !== 'false')) {
-    return 'without kube-proxy the port may be closed on that address, because Cilium serves only one address of a network interface'
-  }
 
   const kubeProxyArgument = (argumentName: string): string | undefined =>
     flags

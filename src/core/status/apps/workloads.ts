@@ -224,6 +224,8 @@ export class WorkloadIndex {
   readonly nodes: ReadonlyMap<string, AppNode>
   /** The unreachable members, and when each was last seen. Their pods count as down, whatever Kubernetes says. */
   readonly unreachable: ReadonlyMap<string, number>
+  /** The members whose daemon or kubelet responds. Their disks exist, whatever Kubernetes says about their Nodes. */
+  readonly liveMachines: ReadonlySet<string>
   /** The Nodes that are ready and reachable. */
   readonly workingNodes: readonly AppNode[]
   /** Whether at least two working Nodes accept apps. A Node whose taints keep all apps away does not count. */
@@ -254,6 +256,9 @@ export class WorkloadIndex {
 
     const unreachable = members.filter((member) => isUnreachableMember(member) && !hasKubelet(member))
     this.unreachable = new Map(unreachable.map(({ name, lastSeenMs }) => [name, wallMs - (lastSeenMs ?? 0)]))
+    this.liveMachines = new Set(
+      members.filter((member) => member.alive || hasKubelet(member)).map(({ name }) => name),
+    )
     this.workingNodes = nodes.filter(({ name, isReady }) => isReady && !this.unreachable.has(name))
 
     const apps = snapshot.workloads.filter(

@@ -29,7 +29,6 @@ export function listObservations(status: StatusDocument, health: ClusterHealth |
   add('no answer', 'warn', remarks?.unanswered)
   add('pressure', 'warn', remarks?.pressures)
   add('out of memory', 'warn', remarks?.oomKills)
-  add('failed Job', 'warn', remarks?.interruptedJobs)
   for (const { id, heavyPods: { cpu, memory, logs } = {} } of machines) {
     const addPod = (text: string): void => add('heavy pod', 'plain', [`${nodeName(status, id)}: ${text}`])
     if (cpu) addPod(`${cpu.pod} uses ${cpu.amount.toFixed(1)} CPU cores`)

@@ -277,7 +277,7 @@ async function requireAppliedAndComplete(
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       `the app ${name} is still missing ${formatAppObjects(missing)}, which Kubernetes has not finished deleting`,
-      'run the command again after the deletion has finished; Kubernetes deletes a PersistentVolumeClaim only when no pod uses it, so delete that pod. `muster volume restore` then brings the data back',
+      'run the command again after the deletion has finished; Kubernetes deletes a PersistentVolumeClaim only when no pod uses it, so delete that pod. `muster volume restore` then restores its last backup',
     )
   }
 
@@ -296,5 +296,5 @@ function refusalHint(name: string, kubernetesError: string | null): string {
   const fix = missingNamespace
     ? `add that Namespace to the manifest or pass \`--namespace ${missingNamespace}\``
     : 'correct and reapply the manifest'
-  return `${fix}, undo an update with \`muster app rollback ${name}\`, or remove it with \`muster app remove ${name}\``
+  return `${fix}, undo an update with \`muster app rollback ${name}\`, or remove the app and its volumes with \`muster app remove ${name}\``
 }

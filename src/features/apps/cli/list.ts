@@ -14,6 +14,7 @@ import { formatTable } from '../../../cli/terminal/table.ts'
 import { isOldHelmFailure } from '../../../core/old-formats/legacy-text.ts'
 import { APP_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
 import { ALL_APPS, type AppReport } from '../app-report.ts'
+import { judgeApp } from '../core/verdict.ts'
 import { EMPTY_MANIFEST_SHA256 } from '../manifest-content.ts'
 import { fetchRelease } from './charts/release.ts'
 import { formatAppObjects, listStrays } from './deletions.ts'
@@ -38,16 +39,22 @@ export function addAppList(app: CliCommand, context: Context): void {
 
       // Without an answer, the readiness of every app is shown as unknown.
       const readinessReports = readiness.kind === 'answered' ? readiness.value.apps : []
-      const apps = reports.map(toRow).map((row) => {
+      const apps = reports.map((report) => {
+        const row = toRow(report)
         const appReadiness = readinessReports.find(
           ({ name, sha256 }) => name === row.name && sha256 === row.sha256,
         )
-        const waitingFor = appReadiness?.blockers.map(({ reason }) => reason) ?? []
-        const hasNoBlockers = row.state === 'applied' && waitingFor.length === 0
-        // Readiness is unknown (null) without a report, or if nothing blocks an app that muster cannot check.
-        const ready =
-          appReadiness === undefined || (hasNoBlockers && appReadiness.isUnknown) ? null : hasNoBlockers
-        return { ...row, ready, urls: appReadiness?.urls ?? [], waitingFor }
+        const { verdict, reasons } = judgeApp(
+          row.state === 'applied' ? report : { state: 'pending' },
+          appReadiness,
+        )
+        const isUnknown = appReadiness === undefined || verdict === 'unknown' || verdict === 'unchecked'
+        return {
+          ...row,
+          ready: isUnknown ? null : verdict === 'ready',
+          urls: appReadiness?.urls ?? [],
+          waitingFor: reasons,
+        }
       })
 
       const helmFailures = reports.filter(

@@ -14,6 +14,7 @@ import { durationText } from '../../../host/api/status-text.ts'
 import { type Readiness, WORKLOAD_ROUTES } from '../api.ts'
 import type { AppObject, AppReport } from '../app-report.ts'
 import { isCustomResource } from '../app-report.ts'
+import { judgeApp } from '../core/verdict.ts'
 import { type AppOptions, sanitizeIndentedLine } from './app-options.ts'
 import { formatAppObjects } from './deletions.ts'
 import { concurrentChangeError } from './manifest-requests.ts'
@@ -64,10 +65,15 @@ export async function waitUntilAppReady(
     }
     if (app?.sha256 !== sha256) continue
 
-    // A poll counts only if nothing blocks the app, and no container has restarted since the previous poll.
-    stablePolls =
-      app.blockers.length === 0 && app.restarts === (lastReadiness ?? app).restarts ? stablePolls + 1 : 0
-    if (stablePolls === STABLE_POLLS) return app.urls
+    // A CronJob's failure can be older than this version, and its next run can be days away, so it is only reported.
+    const { verdict, reasons } = judgeApp({ state: 'applied' }, app)
+    const isInEffect = ['ready', 'unchecked', 'failing'].includes(verdict)
+    const hasRestarted = app.restarts !== (lastReadiness ?? app).restarts
+    stablePolls = isInEffect && !hasRestarted ? stablePolls + 1 : 0
+    if (stablePolls === STABLE_POLLS) {
+      for (const reason of reasons) context.printNote(`warning: ${reason}`)
+      return app.urls
+    }
     lastReadiness = app
 
     await printBlockers(
@@ -77,8 +83,8 @@ export async function waitUntilAppReady(
     )
     for (const { reason } of app.blockers) printedReasons.add(reason)
 
-    const jobFailure = app.blockers.find(({ isFinal }) => isFinal)?.reason
-    if (jobFailure !== undefined) {
+    if (verdict === 'failed') {
+      const [jobFailure] = reasons
       throw new CliError(
         'MUSTER_E_REFUSED',
         `${name} is applied, but a Job has failed: ${jobFailure}`,
@@ -89,11 +95,12 @@ export async function waitUntilAppReady(
   }
 
   if (lastError !== null) throw cannotTellError(`${name} is ready`, lastError)
-  const reasons = lastReadiness?.blockers.map(({ reason }) => reason) ?? ['no server reports its readiness']
+  const { verdict, reasons: knownReasons } = judgeApp({ state: 'applied' }, lastReadiness)
+  const reasons = verdict === 'unknown' ? ['no server reports its readiness'] : knownReasons
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `${name} is applied, but not ready after ${durationText(timeoutMs)}: ${reasons.join('; ') || 'it has not stayed ready for long enough'}`,
-    'Kubernetes keeps trying. Fix the cause and apply the app again, or watch it with `muster app list`',
+    'the version stays applied. Fix the cause and apply the app again, or watch it with `muster app list`',
     { name, reasons },
   )
 }

@@ -1,5 +1,6 @@
 /** Decides whether a version of an app has worked, and to which version a rollback returns. */
 import * as z from 'zod'
+import { type AppFindings, type ApplyState, judgeApp } from './verdict.ts'
 
 /**
  * How a version has fared. `steady` has stayed ready, and `applied` is applied but its readiness cannot be checked.
@@ -44,16 +45,8 @@ const STEADY_AFTER_MS = 30_000
 /** A crashing container without a readiness probe is briefly ready after each restart. */
 const RESTART_GRACE_MS = 6_000
 
-interface ApplyState {
-  readonly state: 'applied' | 'pending' | 'refused'
-  readonly isStalled?: boolean | undefined
-}
-
-interface ReadinessState {
-  readonly blockers: readonly unknown[]
+interface ReadinessState extends AppFindings {
   readonly restarts: number
-  readonly isUnknown: boolean
-  readonly isUnreadable?: boolean | undefined
   readonly steadyMs?: number | undefined
   readonly sinceRestartMs?: number | undefined
   readonly crashingRevision?: 'only' | 'previous' | undefined
@@ -61,16 +54,16 @@ interface ReadinessState {
 
 /** Returns the outcome of an app's current version, or null if this observation does not tell. */
 export function computeOutcome(
-  { state, isStalled }: ApplyState,
+  app: ApplyState & { readonly isStalled?: boolean | undefined },
   readiness: ReadinessState | undefined,
 ): Outcome | null {
-  if (state === 'pending') return null
-  if (state === 'refused') return isStalled ? 'not-ready' : 'refused'
-  if (readiness === undefined || readiness.isUnreadable) return null
+  const { verdict } = judgeApp(app, readiness)
+  if (verdict === 'pending' || verdict === 'unknown') return null
+  if (verdict === 'refused' && !app.isStalled) return 'refused'
+  if (verdict === 'unchecked') return 'applied'
+  if (verdict !== 'ready') return 'not-ready'
 
-  const { blockers, isUnknown, restarts, steadyMs = 0 } = readiness
-  if (blockers.length > 0) return 'not-ready'
-  if (isUnknown) return 'applied'
+  const { restarts = 0, steadyMs = 0 } = readiness ?? {}
   if (steadyMs >= STEADY_AFTER_MS) return 'steady'
   if (restarts > 0 && steadyMs < RESTART_GRACE_MS) return null
   return 'ready'
@@ -88,7 +81,7 @@ const hasJustRestarted = ({ sinceRestartMs }: ReadinessState): boolean =>
 
 /** Whether an app is not ready, or is ready only since a recent restart of a container. */
 const isFailing = (readiness: ReadinessState): boolean =>
-  readiness.blockers.length > 0 || hasJustRestarted(readiness)
+  judgeApp({ state: 'applied' }, readiness).reasons.length > 0 || hasJustRestarted(readiness)
 
 /** Returns the version that has stayed ready for longest. Among equals, it returns the newest. */
 export function longestReadyVersion<V extends VersionOutcome>(versions: readonly V[]): V | undefined {

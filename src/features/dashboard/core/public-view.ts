@@ -124,7 +124,7 @@ export function publicHealth(health: ClusterHealth, status: StatusDocument): Clu
 
 /** Only the components of Kubernetes keep their names. */
 const publicApp = (app: AppHealth): AppHealth => ({
-  ...pick(app, ['kind', 'ready', 'wanted', 'isUnreachable', 'isStarting', 'isCrashing']),
+  ...pick(app, ['kind', 'ready', 'wanted', 'isUnreachable', 'isStarting', 'isCrashing', 'isUpdateStuck']),
   ...(isSystemApp(app) ? pick(app, ['namespace', 'name']) : { namespace: '', name: '' }),
   why: null,
 })
@@ -134,7 +134,6 @@ const publicWarnings = (warnings: AppWarnings): AppWarnings => ({
   risks: warnings.risks.map(() => SEE_STATUS_HINT),
   pressures: warnings.pressures?.map(() => SEE_STATUS_HINT),
   oomKills: warnings.oomKills?.map(() => SEE_STATUS_HINT),
-  interruptedJobs: warnings.interruptedJobs?.map(() => SEE_STATUS_HINT),
   volumes: warnings.volumes,
   saved: warnings.saved && {
     count: warnings.saved.count,

@@ -11,6 +11,7 @@ import { formatAppObjects, listStrays } from '../../apps/cli/deletions.ts'
 import { executeChange } from '../../apps/cli/execute-change.ts'
 import { fetchInstalledApps, requireManifestAccepted } from '../../apps/cli/manifest-requests.ts'
 import { executeRemoval, readRemoval } from '../../apps/cli/remove.ts'
+import { restartLines } from '../../apps/cli/restart-preview.ts'
 import { findReturningClaims } from '../../apps/cli/returning-claims.ts'
 import { wholeAppPlaceholder } from '../../apps/manifest-content.ts'
 import { commonObjects, withoutObjects } from '../../apps/object-identity.ts'
@@ -147,6 +148,7 @@ export const compareApp =
         ...warnings.filter((line) => !sharingWarnings.includes(line)),
         ...backupLines(claims, options),
         ...restoreLines(restores),
+        ...(await restartLines(change, apps, context.connect({}))),
         ...(isSameManifest ? [] : await replacementLines(app, change, site)),
       ],
       async guard() {

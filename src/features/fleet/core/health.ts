@@ -6,6 +6,7 @@ import {
   type StatusDocument,
   settingsRolloutOf,
 } from '../../../core/status/status.ts'
+import { type AppFindings, type ApplyState, judgeApp } from '../../apps/core/verdict.ts'
 import { appPart, type Part } from './parts.ts'
 
 export interface Fault {
@@ -25,24 +26,14 @@ export interface OpenRollout {
   readonly why: string
 }
 
-export interface ObservedApp {
+export interface ObservedApp extends ApplyState {
   readonly name: string
   readonly sha256: string
-  readonly state: 'applied' | 'pending' | 'refused'
   readonly reason: string | null
 }
 
-interface Blocker {
-  readonly reason: string
-  readonly isFinal?: boolean | undefined
-}
-
-export interface ObservedReadiness extends Pick<ObservedApp, 'name' | 'sha256'> {
-  readonly blockers: readonly Blocker[]
-  readonly failingCronJobs?: readonly (Blocker & { readonly name: string })[] | undefined
+export interface ObservedReadiness extends Pick<ObservedApp, 'name' | 'sha256'>, AppFindings {
   readonly restarts: number
-  readonly isUnknown: boolean
-  readonly isUnreadable?: boolean | undefined
   readonly steadyMs?: number | undefined
 }
 
@@ -120,7 +111,7 @@ export function appHealth(
     const part = appPart(app.name)
     const isChecked = !unchecked.includes(app.name)
     const appReadiness = readiness.find(({ name, sha256 }) => name === app.name && sha256 === app.sha256)
-    const fault = applyFault(app) ?? (isChecked ? readinessFault(app.name, appReadiness) : null)
+    const fault = isChecked || app.state !== 'applied' ? appFault(app, appReadiness) : null
     if (fault !== null) faults.push({ ...fault, id: part, part })
 
     if (!isChecked) continue
@@ -137,25 +128,38 @@ export function appHealth(
   return { faults, apps: readiness.filter(({ name }) => !unchecked.includes(name)) }
 }
 
-type FaultDetails = Pick<Fault, 'kind' | 'why'> | null
-
-function applyFault({ name, state, reason }: ObservedApp): FaultDetails {
-  if (state === 'refused') {
-    return { kind: 'broken', why: `Kubernetes cannot apply the app ${name}: ${reason}` }
+function appFault(
+  app: ObservedApp,
+  readiness: ObservedReadiness | undefined,
+): Pick<Fault, 'kind' | 'why'> | null {
+  const subject = `the app ${app.name}`
+  const { verdict, reasons } = judgeApp(app, readiness)
+  switch (verdict) {
+    case 'refused':
+      return { kind: 'broken', why: `Kubernetes cannot apply ${subject}: ${app.reason}` }
+    case 'pending':
+      return { kind: 'unknown', why: `${subject} is not applied yet` }
+    case 'unknown':
+      return {
+        kind: 'unknown',
+        why: readiness
+          ? `the Helm release of ${subject} cannot be read`
+          : `the readiness of ${subject} is unknown`,
+      }
+    case 'failed':
+    case 'not-ready':
+      return {
+        kind: verdict === 'failed' ? 'broken' : 'unready',
+        why: `${subject} is not ready: ${reasons[0]}`,
+      }
+    case 'unchecked':
+      return {
+        kind: 'broken',
+        why: `${subject} has custom resources and no pods, so its readiness is unknown: list it under \`unchecked\``,
+      }
+    // Each failing CronJob is a fault of its own, so that a site can have had it before the release.
+    case 'failing':
+    case 'ready':
+      return null
   }
-  return state === 'pending' ? { kind: 'unknown', why: `the app ${name} is not applied yet` } : null
-}
-
-function readinessFault(name: string, appReadiness: ObservedReadiness | undefined): FaultDetails {
-  const app = `the app ${name}`
-  if (appReadiness === undefined) return { kind: 'unknown', why: `the readiness of ${app} is unknown` }
-
-  const blocker = appReadiness.blockers.find(({ isFinal }) => isFinal) ?? appReadiness.blockers[0]
-  if (blocker !== undefined) {
-    return { kind: blocker.isFinal ? 'broken' : 'unready', why: `${app} is not ready: ${blocker.reason}` }
-  }
-
-  if (appReadiness.isUnreadable) return { kind: 'unknown', why: `the Helm release of ${app} cannot be read` }
-  const description = `${app} has custom resources and no pods, so its readiness is unknown: list it under \`unchecked\``
-  return appReadiness.isUnknown ? { kind: 'broken', why: description } : null
 }

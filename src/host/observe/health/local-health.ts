@@ -3,10 +3,9 @@
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { evaluateApps } from '../../../core/status/apps/app-health.ts'
 import { listEndpoints } from '../../../core/status/apps/endpoints.ts'
-import { listInterruptedJobs } from '../../../core/status/apps/interrupted-jobs.ts'
 import { listOomKills, listPressures } from '../../../core/status/apps/pressure.ts'
 import { findMachinesMissingImages, listRisks } from '../../../core/status/apps/risks.ts'
-import { unreachableAppWarnings } from '../../../core/status/apps/unreachable.ts'
+import { sharedAddressRisks, unreachableAppWarnings } from '../../../core/status/apps/unreachable.ts'
 import { type Volume, type VolumeAge, volumeBackupSummary } from '../../../core/status/apps/volumes.ts'
 import {
   isUnreachableMember,
@@ -25,7 +24,7 @@ import type { ReadReplicatedVolumes } from '../../distribution/kubernetes/replic
 import { PeerCallError } from '../../net/rpc/protocol.ts'
 import { APPS_MAX, type MachineHealthReport } from './health-poller.ts'
 import { measureMachineHealth } from './machine.ts'
-import { observeKubernetes, readJobs, readVolumes, readWorkloads } from './read-workloads.ts'
+import { observeKubernetes, readVolumes, readWorkloads } from './read-workloads.ts'
 
 /**
  * Reads the health of this machine, and of the cluster's apps and volumes. All methods except `machine` need a working
@@ -83,13 +82,8 @@ export function createLocalHealth({
       return apps.map((app) => ({ ...app, endpoints: endpoints.get(workloadKey(app)) }))
     },
     async appWarnings() {
-      const [workloads, jobs] = await Promise.all([
-        reader.readCached(),
-        // Only one warning needs the Jobs, so a failure to list them must not hide the other warnings.
-        readForPeer(controlPlane, ({ api }) => readJobs(api)).catch(() => []),
-      ])
-      const index = buildIndex(workloads)
-      const interruptedJobs = listInterruptedJobs(jobs, workloads.placement?.pods ?? [])
+      const index = buildIndex(await reader.readCached())
+      const status = controlPlane.status()
       const pressures = listPressures(index)
       const oomKills = listOomKills(index)
       const machinesMissingImages = findMachinesMissingImages(index).slice(0, MISSING_IMAGES_MAX)
@@ -97,9 +91,8 @@ export function createLocalHealth({
       return {
         ...(pressures.length > 0 && { pressures }),
         ...(oomKills.length > 0 && { oomKills }),
-        ...(interruptedJobs.length > 0 && { interruptedJobs }),
-        unanswered: unreachableAppWarnings(index, controlPlane.status(), settings(), Date.now()),
-        risks: listRisks(index),
+        unanswered: unreachableAppWarnings(index, status, settings(), Date.now()),
+        risks: [...listRisks(index), ...sharedAddressRisks(index, status, settings())],
         ...(machinesMissingImages.length > 0 && { lackingImages: machinesMissingImages }),
         volumes: index.snapshot.placement?.volumes.length ?? 0,
         ...volumeBackupSummary((await volumeAges?.()) ?? []),

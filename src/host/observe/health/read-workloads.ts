@@ -5,7 +5,6 @@
 
 import type * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
-import type { AppJob } from '../../../core/status/apps/interrupted-jobs.ts'
 import type { Volume } from '../../../core/status/apps/volumes.ts'
 import type { AppPod, Observation, Placement, Workloads } from '../../../core/status/apps/workloads.ts'
 import {
@@ -21,7 +20,6 @@ import {
   appNodeSchema,
   ingressClassSchema,
   ingressSchema,
-  jobSchema,
   persistentVolumeSchema,
   serviceSchema,
   toAppPod,
@@ -85,9 +83,6 @@ export const readPods = async (api: ApiRequester, options: PodListOptions): Prom
 
 export const readVolumes = (api: ApiRequester): Promise<Volume[]> =>
   listObjects(api, VOLUMES_PATH, persistentVolumeSchema)
-
-export const readJobs = (api: ApiRequester): Promise<AppJob[]> =>
-  listObjects(api, '/apis/batch/v1/jobs', jobSchema)
 
 async function readPlacement(api: ApiRequester, list: ListCollection): Promise<Placement> {
   const [pods, nodes, leases, volumes] = await Promise.all([

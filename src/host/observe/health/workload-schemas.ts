@@ -2,7 +2,6 @@
 import * as z from 'zod'
 import { nodeSelectorTermsSchema } from '../../../core/kubernetes/node-affinity.ts'
 import { tolerationsSchema } from '../../../core/kubernetes/tolerations.ts'
-import type { AppJob } from '../../../core/status/apps/interrupted-jobs.ts'
 import type { Volume } from '../../../core/status/apps/volumes.ts'
 import {
   type AppIngress,
@@ -104,20 +103,6 @@ export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
         failure: findCondition(status.conditions, 'ReplicaFailure', 'True')?.message ?? null,
       }
     })
-
-export const jobSchema: z.ZodType<AppJob> = z
-  .object({
-    metadata: metadataSchema,
-    spec: section({ template: section({ spec: section({ restartPolicy: optionalText }) }) }),
-    status: section({ failed: countOrZero, conditions }),
-  })
-  .transform(({ metadata, spec, status }) => ({
-    ...toIdentity(metadata),
-    cronJob: metadata.ownerReferences.find(({ kind }) => kind === 'CronJob')?.name ?? null,
-    failedPods: status.failed,
-    isOutOfRetries: findCondition(status.conditions, 'Failed', 'True')?.reason === 'BackoffLimitExceeded',
-    keepsFailedPods: spec.template.spec.restartPolicy === 'Never',
-  }))
 
 export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
   ...toIdentity(metadata),

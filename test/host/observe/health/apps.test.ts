@@ -3,7 +3,7 @@ import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/setti
 import { evaluateApps } from '../../../../src/core/status/apps/app-health.ts'
 import { listOomKills, listPressures } from '../../../../src/core/status/apps/pressure.ts'
 import { listRisks } from '../../../../src/core/status/apps/risks.ts'
-import { unreachableAppWarnings } from '../../../../src/core/status/apps/unreachable.ts'
+import { sharedAddressRisks, unreachableAppWarnings } from '../../../../src/core/status/apps/unreachable.ts'
 import { WorkloadIndex } from '../../../../src/core/status/apps/workloads.ts'
 import { isAppUp } from '../../../../src/core/status/health.ts'
 import { readVolumes, readWorkloads } from '../../../../src/host/observe/health/read-workloads.ts'
@@ -147,6 +147,23 @@ describe('a pod on an unreachable machine', () => {
   })
 })
 
+it('an app is not up if its update is stuck, although its previous pods serve', async () => {
+  const deployments = [{ ...workload('till'), status: { replicas: 2, readyReplicas: 1, updatedReplicas: 1 } }]
+  const healthWith = async (status: object) => {
+    const app = await appHealth({
+      deployments,
+      pods: [pod('till', 'rack-1'), pod('till', 'rack-2', { status, age: 5 })],
+    })
+    return { isUp: app && isAppUp(app), why: app?.why }
+  }
+
+  expect(await healthWith(UNREADY)).toEqual({ isUp: true, why: null })
+  expect(await healthWith(waiting('ErrImagePull'))).toEqual({
+    isUp: false,
+    why: expect.stringMatching(/^its update is stuck: cannot get its image/),
+  })
+})
+
 describe('the health check for apps with volumes', () => {
   const spec = specWithClaim('data')
   const unplaced = { conditions: [{ type: 'PodScheduled', status: 'False', message: '0/3 nodes' }] }
@@ -165,6 +182,21 @@ describe('the health check for apps with volumes', () => {
       'its volume is on rack-9, which is not in the cluster; if it is lost, use `muster volume restore`',
     )
   })
+
+  it.for([
+    ['is not ready in Kubernetes', [kubernetesNode('rack-2', 'Unknown')]],
+    ['has no Node in Kubernetes', []],
+  ] as const)(
+    'does not recommend a restore if the volume’s machine responds, but %s',
+    async ([state, nodes]) => {
+      const pods = [pod('till', 'rack-2', { spec, status: UNREADY })]
+      expect(
+        (await appHealth({ pods, nodes, persistentvolumes: [localVolume('data', 'rack-2')] }))?.why,
+      ).toBe(
+        `its volume is on rack-2, which ${state}; the machine responds and keeps the data: run \`muster doctor\` there`,
+      )
+    },
+  )
 
   it('explains that an app is down because the directory of its local volume is missing', async () => {
     const failed = (message: string, age: number) => ({
@@ -265,12 +297,17 @@ describe('the check for single points of failure', () => {
 })
 
 describe('the check that apps are reachable from outside the cluster', () => {
-  const findings = async (lists: Lists, args: string[] = [], address = '192.0.2.10', holder = 'rack-1') => {
+  const warningsOf = async (lists: Lists, args: string[] = [], address = '192.0.2.10', holder = 'rack-1') => {
     const { cluster, ...status } = readyStatus()
     const server = { ...defaultKubernetesSettings().server, args }
     const seen = { ...status, cluster: { ...cluster, address: { address, holder } } }
-    return unreachableAppWarnings(await indexOf(lists), seen, { server }, Date.now())
+    const index = await indexOf(lists)
+    return {
+      unanswered: unreachableAppWarnings(index, seen, { server }, Date.now()),
+      risks: sharedAddressRisks(index, seen, { server }),
+    }
   }
+  const findings = async (...args: Parameters<typeof warningsOf>) => (await warningsOf(...args)).unanswered
   const PORT = { ...SHOP, services: [service('till', { type: 'NodePort' })] }
   const one = (text: string) => [expect.stringContaining(text)]
 
@@ -291,17 +328,30 @@ describe('the check that apps are reachable from outside the cluster', () => {
     expect(hint).toContain('the NodePort shop/till at 192.0.2.10')
     expect(await findings(PORT, [...nftables, fix])).toEqual([])
     expect(await findings(SHOP, nftables)).toEqual([])
-    expect(await findings(PORT, ['--disable-kube-proxy'])).toEqual(one('Cilium'))
+    expect(await warningsOf(PORT, ['--disable-kube-proxy'])).toEqual({ unanswered: [], risks: one('Cilium') })
   })
 
-  it('warns about a Service with `externalTrafficPolicy: Local` unless every server runs one of the Service’s pods', async () => {
+  it('warns about a NodePort with `externalTrafficPolicy: Local` unless every server runs one of the Service’s pods', async () => {
     const local = {
       ...SHOP,
       services: [service('till', { type: 'NodePort', externalTrafficPolicy: 'Local' })],
     }
     expect(await findings(local)).toEqual(one('rack-1 has the address, but none of its pods'))
-    expect(await findings(local, [], '192.0.2.10', 'rack-2')).toEqual(one('once that moves'))
+    expect(await warningsOf(local, [], '192.0.2.10', 'rack-2')).toEqual({
+      unanswered: [],
+      risks: one('once that moves'),
+    })
     expect(await findings({ ...local, pods: members().map(({ name }) => pod('till', name)) })).toEqual([])
+  })
+
+  it('does not warn about `externalTrafficPolicy: Local` behind k3s’ load balancer, which forwards the traffic', async () => {
+    const label = 'svccontroller.k3s.cattle.io/svc'
+    const labels = { [`${label}namespace`]: 'shop', [`${label}name`]: 'till' }
+    const daemonsets = [
+      { metadata: named('svclb-till', 'kube-system'), spec: { template: { metadata: { labels } } } },
+    ]
+    const services = [service('till', { type: 'LoadBalancer', externalTrafficPolicy: 'Local' })]
+    expect(await warningsOf({ ...SHOP, daemonsets, services })).toEqual({ unanswered: [], risks: [] })
   })
 
   it('warns about an Ingress that has no controller, unless the Ingress was only just created', async () => {

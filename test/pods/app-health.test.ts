@@ -1,11 +1,15 @@
-/** Checks on one real k3s server that a changed ConfigMap or Secret is in effect when an app is ready. */
+/** Checks on one real k3s server that a ready app has its current configuration, and that failing Jobs are reported. */
+import { join } from 'node:path'
+import { execa } from 'execa'
 import { afterAll, beforeAll, it } from 'vitest'
 import { supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { type Cluster, createCluster, startAll } from '../e2e/cluster.ts'
 import { serversOf } from '../k3s/clusters.ts'
 import { callApi, K3S_LAB, TIMEOUT_MS } from '../k3s/machines.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
+import { writeChart } from '../k3s/till-chart.ts'
 import { SOON, succeeds } from '../k3s/volume-checks.ts'
 
 const configMap = (name: string, price: string, note = ''): string => `---
@@ -36,7 +40,7 @@ spec:
           readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}
 `
 
-describeNeeds(['containerd', 'images'], 'an app whose configuration changes', () => {
+describeNeeds(['containerd', 'images'], 'on one server, an app', () => {
   let cluster: Cluster
   let host: LabHost
 
@@ -76,6 +80,48 @@ describeNeeds(['containerd', 'images'], 'an app whose configuration changes', ()
     await serversOf(cluster, [host])
   })
   afterAll(() => cluster?.lab.destroy())
+
+  it.concurrent('with a failing CronJob or Job is not ready, and sends one alert for each until they pass', async ({
+    expect,
+  }) => {
+    const podSpec = `{restartPolicy: Never, containers: [{name: main, image: "docker.io/library/busybox:1.37.0", command: [busybox, sh, -c, 'exit $PRICE'], envFrom: [{configMapRef: {name: exit-code}}]}]}`
+    const jobSpec = `{backoffLimit: 0, template: {spec: ${podSpec}}}`
+    const cronJob = `{apiVersion: batch/v1, kind: CronJob, metadata: {name: report}, spec: {schedule: "* * * * *", jobTemplate: {spec: ${jobSpec}}}}`
+    const job = `{apiVersion: batch/v1, kind: Job, metadata: {name: import}, spec: ${jobSpec}}`
+    const json = async (line: string) =>
+      JSON.parse((await host.muster([...line.split(' '), '--json'])).stdout)
+    const problems = async () =>
+      ((await host.status())?.problems ?? []).filter(({ code }) => /^app\./.test(code))
+    const isReady = async (name: string): Promise<boolean> =>
+      (await json('app list')).apps.find((row: { name: string }) => row.name === name).ready
+    const alerts = async (): Promise<string[]> =>
+      (await json('events --all')).events
+        .filter(({ message }: { message: string }) => /default\/(report|import)/.test(message))
+        .map(({ event }: { event: string }) => event)
+
+    await succeeds(apply('exit-code', configMap('exit-code', '1'), '--json'))
+    await succeeds(apply('report', `---\n${cronJob}`, '--json'))
+    await succeeds(apply('import', `---\n${job}`, '--json'))
+    await expect
+      .poll(async () => (await problems()).map(({ code }) => code).sort(), SOON)
+      .toEqual(['app.cronjob-failing.default/report', 'app.job-failed.default/import'])
+    expect([await isReady('report'), await isReady('import')]).toEqual([false, false])
+    expect((await json('app history report')).versions[0].outcome).toBe('not-ready')
+    await expect
+      .poll(alerts, { timeout: 300_000, interval: 10_000 })
+      .toEqual(['problem.appeared', 'problem.appeared'])
+
+    await succeeds(apply('exit-code', configMap('exit-code', '0'), '--json'))
+    for (const { hint } of await problems()) {
+      const [, command = ''] = /`(kubectl -n default (?:delete|create) [^`]+)`/.exec(hint) ?? []
+      await succeeds(host.exec([testedK3s.binary ?? '', ...command.split(' ')]))
+    }
+    await succeeds(apply('import', `---\n${job}`))
+    await expect
+      .poll(alerts, SOON)
+      .toEqual(['problem.appeared', 'problem.appeared', 'problem.gone', 'problem.gone'])
+    expect([await isReady('report'), await isReady('import')]).toEqual([true, true])
+  })
 
   it.concurrent('restarts for a key that its pods read, and for nothing else', async ({ expect }) => {
     const manifest = (price: string, note = '', tag = 'first'): string =>
@@ -122,6 +168,31 @@ describeNeeds(['containerd', 'images'], 'an app whose configuration changes', ()
     })
     await succeeds(app('rollback tariff --wait'))
     expect(await pricesOf('till')).toEqual(['2'])
+  })
+
+  it.concurrent('from a chart restarts for a changed value, and keeps its pods through another upgrade', async ({
+    expect,
+  }) => {
+    const shared = join(cluster.lab.directory, 'shared')
+    writeChart(join(shared, 'menu'), 'menu', '1.0.0', {
+      'templates/config.yaml': configMap('menu', '{{ .Values.price }}', '{{ .Values.note }}'),
+      'templates/server.yaml': server('DaemonSet', 'menu', 'configMapKeyRef: {name: menu, key: PRICE}'),
+    })
+    await execa('tar', ['czf', 'menu-1.0.0.tgz', 'menu'], { cwd: shared })
+    const applyChart = (values: string) =>
+      succeeds(
+        app(
+          `apply ${SHARED_PATH}/menu-1.0.0.tgz --values ${cluster.lab.share('values.yaml', values)} --yes --wait`,
+        ),
+      )
+
+    await applyChart('{price: 1, note: a}')
+    await applyChart('{price: 2, note: a}')
+    expect(await pricesOf('menu')).toEqual(['2'])
+
+    const pods = await podsOf('menu')
+    await applyChart('{price: 2, note: b}')
+    expect(await podsOf('menu')).toEqual(pods)
   })
 
   it.concurrent('is not ready while a pod without a controller has the old value', async ({ expect }) => {
