@@ -24,6 +24,7 @@ import type { HistoryEntry, StatusDocument, StatusRollout } from '../../src/core
 import { APP_ROUTES, HISTORY_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../src/features/apps/api.ts'
 import type { AppReport } from '../../src/features/apps/app-report.ts'
 import { toAppObject } from '../../src/features/apps/cli/manifest-source.ts'
+import type { Reader } from '../../src/features/apps/core/restarts.ts'
 import { type Drift, RELEASE_ROUTES, type ReleaseRecord } from '../../src/features/apps/release-api.ts'
 import { CLAIM_ROUTES, VOLUME_ROUTES } from '../../src/features/volumes/api.ts'
 import type { DaemonView } from '../../src/host/api/handlers.ts'
@@ -63,6 +64,7 @@ export class FakeSite {
   rollout: StatusRollout | null = null
   /** The state that the next image rollout reaches. Like 0.4.0, the site reports no digests for it. */
   nextRollout: Partial<StatusRollout> = {}
+  readers: Reader[] = []
   /** Returns overrides for the default app readiness, which is a full day without restarts or blockers. */
   readiness = (_app: string): Partial<Readiness> => ({})
 
@@ -201,6 +203,7 @@ export class FakeSite {
             ...RELEASE_ROUTES,
             readiness: WORKLOAD_ROUTES.readiness,
             finishRollback: WORKLOAD_ROUTES.finishRollback,
+            configReaders: WORKLOAD_ROUTES.configReaders,
           },
           {
             apps: () => {
@@ -233,6 +236,7 @@ export class FakeSite {
                 else this.#record[part] = entry
               return {}
             },
+            configReaders: () => ({ readers: this.readers }),
             appImages: () => ({ archives: [], machines: [] }),
             hasLeftovers: () => ({
               apiVersion,

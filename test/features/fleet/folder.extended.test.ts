@@ -14,6 +14,30 @@ const configMap = (name: string): string => APP.replace('till', `'${name}'`)
 const secret = (password: string): string =>
   `---\napiVersion: v1\nkind: Secret\nmetadata: {name: db}\nstringData: {pin: ${password}}\n`
 
+it('a dry run names the workloads that read a changed value, and what happens to them', async () => {
+  const { a, write, apply } = await setUp()
+  const reader = (kind: 'Deployment' | 'StatefulSet' | 'Pod', name: string, key: string) => ({
+    kind,
+    namespace: 'default',
+    name,
+    reads: [{ id: 'ConfigMap default/till', key }],
+    isManual: kind !== 'Deployment',
+  })
+  a.readers = [
+    reader('Deployment', 'web', 'price'),
+    reader('Deployment', 'printer', 'paper'),
+    reader('StatefulSet', 'db', 'price'),
+    reader('Pod', 'probe', 'price'),
+  ]
+  write('till.yaml', `${APP}data: {price: '2'}\n`)
+
+  expect((await apply('--dry-run')).stdout.match(/\w+ \S+ reads the changed .*/g)).toEqual([
+    'Deployment default/web reads the changed ConfigMap default/till: its pods restart',
+    expect.stringMatching(/^StatefulSet default\/db .* until you delete them$/),
+    expect.stringMatching(/^Pod default\/probe .* it has no controller/),
+  ])
+})
+
 it('a dry run names drift, a replaced hot fix, other apps and contexts in no wave, and --diff shows changed lines without secrets', async () => {
   const { a, b, write, apply } = await setUp()
   a.setApp('till', `${APP}data: {price: '1', db_password: hunter2}\n${secret('first')}`)
