@@ -61,7 +61,7 @@ dd { margin: 0; font-weight: bold; } #history ol { list-style: none; padding: 0;
 progress { width: 100%; accent-color: var(--good); vertical-align: middle; }
 summary { cursor: pointer; } th summary { color: var(--faint); font-weight: normal; font-size: .85rem; } :focus-visible { outline: 3px solid var(--warn); outline-offset: 2px; }
 input[aria-invalid]:not([type=checkbox]) { border: 2px solid var(--bad); } input[type=checkbox] { width: 1.1rem; height: 1.1rem; vertical-align: middle; }
-.work { margin: .75rem 0; } #ended:empty { margin: 0; }
+.work, .work form { margin: .5rem 0; } #ended:empty { margin: 0; }
 #offline { position: sticky; top: 0; margin: 0; padding: .75rem 1rem; background: var(--bad); color: var(--ground); }
 [hidden] { display: none !important; }
 @media (max-width: 40rem), (pointer: coarse) {

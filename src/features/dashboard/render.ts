@@ -88,6 +88,9 @@ export function renderDashboard(
   // The sections build the overview, so that an exception in it does not hide the machines and the history.
   const overview = (): Overview => (cachedOverview ??= buildOverview(status, health, now, showsNames))
 
+  // The figures name no volumes, which have a table of their own.
+  const figures = (): Overview['figures'] =>
+    (showsNames ? buildOverview(status, health, now, false) : overview()).figures
   const restarting = guarded(onBug, 'page.restarting', () => overview().restarting, [])
   const section = (id: string, render: () => Html): Html =>
     guarded(onBug, `page.${id}`, render, renderFailedSection(id))
@@ -102,7 +105,7 @@ export function renderDashboard(
   return htmlDocument(
     documentOptions,
     html`${actions.navigation}
-${section('head', () => renderHeader(status, overview(), actions))}
+${section('head', () => renderHeader(status, overview(), figures(), actions))}
 ${section('work', () => renderWork(overview(), describeEndedRollout(status, history), actions))}
 ${section('apps', () => renderApps(status, health, overview(), showsNames))}
 ${showsNames ? section('volumes', () => renderVolumes(status, volumes, now)) : ''}
@@ -113,12 +116,20 @@ ${section('history', () => renderHistory(history))}`,
   )
 }
 
+function titledSection(title: string, body: Html, isShown = true): Html {
+  const id = title.toLowerCase()
+  return html`<section id="${id}" aria-labelledby="${id}-title"${isShown ? '' : html` hidden`}>
+<h2 id="${id}-title">${title}</h2>
+${body}</section>`
+}
+
 const renderFailedSection = (id: string): Html =>
   html`<section id="${id}"><p class="warn">This section (${id}) cannot be shown because of a bug in muster.</p></section>`
 
 function renderHeader(
   status: StatusDocument,
-  { verdict, problems, figures }: Overview,
+  { verdict, problems }: Overview,
+  figures: Overview['figures'],
   actions: DashboardActions,
 ): Html {
   const { cluster, self, nodes } = status
@@ -218,11 +229,13 @@ function renderApps(
   const apps = health && groupAppsByOwner(health)
   const sharedAddress = status.cluster.address?.address
 
-  return html`<section id="apps" aria-labelledby="apps-title"${apps !== null || hasKubernetes(status) ? '' : html` hidden`}>
-<h2 id="apps-title">Apps</h2>
-${renderAppHealth(apps, showsNames)}
+  return titledSection(
+    'Apps',
+    html`${renderAppHealth(apps, showsNames)}
 ${renderWarnings(overview, showsNames)}
-${sharedAddress === undefined ? '' : html`<p><small>The cluster’s shared address is <code>${sharedAddress}</code>.</small></p>`}</section>`
+${sharedAddress === undefined ? '' : html`<p><small>The cluster’s shared address is <code>${sharedAddress}</code>.</small></p>`}`,
+    apps !== null || hasKubernetes(status),
+  )
 }
 
 function renderAppHealth(apps: Apps | null, showsNames: boolean): Html {
@@ -307,9 +320,7 @@ const formatReplicaCount = ({ ready, wanted: desired }: AppHealth): string =>
 function renderVolumes(status: StatusDocument, listing: VolumeListing | null, now: Date): Html {
   const isVisible =
     listing === null ? hasKubernetes(status) : listing.volumes.length + listing.unsaved.length > 0
-  return html`<section id="volumes" aria-labelledby="volumes-title"${isVisible ? '' : html` hidden`}>
-<h2 id="volumes-title">Volumes</h2>
-${volumeTable(listing, now)}</section>`
+  return titledSection('Volumes', volumeTable(listing, now), isVisible)
 }
 
 function renderMachines(
@@ -329,12 +340,13 @@ ${renderUsageMeters(machineHealth, node.alive)}
 <td data-name="connection">${pathText(node)}</td>${hasVersions ? html`<td data-name="OS">${node.os.version ?? ''}</td>` : ''}</tr>`
   })
 
-  return html`<section id="machines" aria-labelledby="machines-title">
-<h2 id="machines-title">Machines</h2>
-<table><thead><tr><th scope="col">name</th><th scope="col">state</th><th scope="col" title="one-minute load average per CPU core">load</th><th scope="col">memory</th>
+  return titledSection(
+    'Machines',
+    html`<table><thead><tr><th scope="col">name</th><th scope="col">state</th><th scope="col" title="one-minute load average per CPU core">load</th><th scope="col">memory</th>
 <th scope="col">disk</th><th scope="col">address</th><th scope="col">connection</th>${hasVersions ? html`<th scope="col">OS</th>` : ''}</tr></thead>
 <tbody>${rows}</tbody></table>
-${networkDiagram(status, restarting)}</section>`
+${networkDiagram(status, restarting)}`,
+  )
 }
 
 const formatRole = ({ cluster }: StatusDocument, { id, role }: StatusNode): string =>
@@ -365,13 +377,15 @@ ${isFull ? html`<strong class="bad">${percent(usedFraction)} ${detail}</strong>`
 function renderDatastore({ distribution }: StatusDocument, restarting: readonly string[]): Html {
   const { kind, version, members } = distribution
   const { tone, text } = datastoreHealth(distribution)
-  return html`<section id="datastore" aria-labelledby="datastore-title"${kind === 'none' ? html` hidden` : ''}>
-<h2 id="datastore-title">Datastore</h2>
-<p>${kind} ${version ?? ''} <span class="state ${tone}">${text}</span></p>
+  return titledSection(
+    'Datastore',
+    html`<p>${kind} ${version ?? ''} <span class="state ${tone}">${text}</span></p>
 <ul>${members.map(
-    (member) =>
-      html`<li>${member.name}${member.voter ? '' : ', learner'}${member.healthy ? '' : html`, ${restarting.includes(member.name) ? RESTARTING_TEXT : html`<strong class="bad">not healthy</strong>`}`}</li>`,
-  )}</ul></section>`
+      (member) =>
+        html`<li>${member.name}${member.voter ? '' : ', learner'}${member.healthy ? '' : html`, ${restarting.includes(member.name) ? RESTARTING_TEXT : html`<strong class="bad">not healthy</strong>`}`}</li>`,
+    )}</ul>`,
+    kind !== 'none',
+  )
 }
 
 function renderHistory(history: readonly HistoryEntry[]): Html {
@@ -383,9 +397,9 @@ function renderHistory(history: readonly HistoryEntry[]): Html {
     }</li>`
 
   const olderEntries = newestFirst.slice(HISTORY_EXPANDED_MAX)
-  return html`<section id="history" aria-labelledby="history-title">
-<h2 id="history-title">History</h2>
-<ol>${newestFirst.slice(0, HISTORY_EXPANDED_MAX).map(renderEntry)}</ol>
-${olderEntries.length === 0 ? '' : html`<details id="history-older"><summary>${olderEntries.length} earlier</summary><ol>${olderEntries.map(renderEntry)}</ol></details>`}
-</section>`
+  return titledSection(
+    'History',
+    html`<ol>${newestFirst.slice(0, HISTORY_EXPANDED_MAX).map(renderEntry)}</ol>
+${olderEntries.length === 0 ? '' : html`<details id="history-older"><summary>${olderEntries.length} earlier</summary><ol>${olderEntries.map(renderEntry)}</ol></details>`}`,
+  )
 }

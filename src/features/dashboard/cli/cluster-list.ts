@@ -38,7 +38,7 @@ function renderClusterRow(site: SiteSummary, base: string, now: Date): Html {
       ? ''
       : html`<span class="${problem.severity === 'error' ? 'bad' : 'warn'}">${renderWithCode(problem.message)}</span>${problemCount > 1 ? ` (and ${problemCount - 1} more)` : ''}`
 
-  return html`<tr id="cluster-${name}"><th scope="row"><a href="${base}/${CLUSTER_PATH}/${name}/">${name}</a></th>
+  return html`<tr id="cluster-${name}"><th scope="row"><a href="${base}/${CLUSTER_PATH}/${encodeURIComponent(name)}/">${name}</a></th>
 <td data-name="state"><span class="${tone}">${isReachable ? state : noAnswerText(site)}</span></td>
 <td data-name="alive">${isReachable ? `${alive} of ${machines}` : ''}</td>
 <td data-name="rollout">${rollout ?? ''}</td>
