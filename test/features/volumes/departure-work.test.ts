@@ -74,6 +74,25 @@ it.for([
   },
 )
 
+it.for([
+  ['no claim has ever used', undefined, 0],
+  ['is reserved for a claim', { namespace: 'shop', name: 'old' }, 1],
+] as const)(
+  'an available volume that %s counts accordingly when its machine leaves',
+  async ([, claimRef, count]) => {
+    const { server, kubernetes } = serverWithPeers()
+    const volume = localVolume('old', 'd')
+    kubernetes.put('persistentvolumes', {
+      ...volume,
+      spec: { ...volume.spec, claimRef },
+      status: { phase: 'Available' },
+    })
+
+    const data = await describeDepartingVolumes(server, leaving('d'), signal)
+    expect(data.filter(({ state }) => state === 'at-risk')).toHaveLength(count)
+  },
+)
+
 it('a volume that muster backs up is not also named as unsupported if another volume is', async () => {
   const { server, kubernetes, putClaim } = serverWithPeers()
   const volume = localVolume('raw', 'd')

@@ -307,6 +307,11 @@ describe('a repair', () => {
       facts(null, null, { ...boundTo('pvc-1'), ...usedBy('shop/other') }),
     ],
     ['the claim that got other storage does not exist', ON_NFS, facts(null, null)],
+    [
+      'the claim that got other storage is terminating',
+      ON_NFS,
+      facts(volumeOn('a'), null, boundTo('pvc-1', true)),
+    ],
     ['the claim that got other storage is not bound', ON_NFS, facts(null, null, boundTo(''))],
     [
       'the restored volume is the other storage',

@@ -114,7 +114,7 @@ const isProvisioned = (object: object): boolean =>
 /** The kubelet creates the missing directory of a hostPath volume, but refuses to mount a missing `local` volume. */
 export const isCreatedOnMount = (object: object): boolean => 'hostPath' in templateSchema.parse(object).spec
 
-export const isReservedByRollback = (object: object): boolean =>
+const isReservedByRollback = (object: object): boolean =>
   RESERVED_ANNOTATION in templateSchema.parse(object).metadata.annotations
 
 const isForeign = ({ record }: LocalVolume, cluster: string): boolean =>
@@ -243,8 +243,9 @@ export function chooseRepair(placement: Placement, facts: ClaimFacts): Repair {
   // An interrupted repair may have begun to delete the PersistentVolume that it had just created.
   const isReplacing = facts.isRepairing && placement.replacement !== undefined
   if (placement.isDeleted && otherStorage !== null && !isReplacing) return { kind: 'none' }
+  // A terminating claim would take the newest data with it, so it gets neither storage nor a directory.
   if (placement.replacement !== undefined) {
-    return claim?.volumeName && !isForeignVolume
+    return claim?.volumeName && !claim.isDeleted && !isForeignVolume
       ? { kind: 'replace', volume: claim.volumeName, replacement: placement.replacement }
       : { kind: 'none' }
   }
@@ -254,7 +255,6 @@ export function chooseRepair(placement: Placement, facts: ClaimFacts): Repair {
   if (claim?.volumeName === name) return { kind: 'rebind', volume: name }
   if (placement.isDeleted) return { kind: 'none' }
 
-  // A terminating claim would take the directory with it.
   if (claim?.isDeleted || (claim === null && volume === null)) return { kind: 'reserve' }
   if (isForeignVolume) return { kind: 'none' }
   // A claim's volume name is immutable, so the PersistentVolume of that name takes over the newest directory.

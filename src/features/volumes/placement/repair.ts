@@ -9,13 +9,7 @@ import { deletePod } from '../../../host/distribution/kubernetes/pods.ts'
 import type { BackupServer } from '../backup-server/backup-server.ts'
 import { withDeadline } from '../backup-server/deadlines.ts'
 import { isSameDirectory } from '../core/copies.ts'
-import {
-  type ClaimFacts,
-  chooseRepair,
-  isReservedByRollback,
-  type Placement,
-  renewed,
-} from '../core/placement.ts'
+import { type ClaimFacts, chooseRepair, type Placement, renewed } from '../core/placement.ts'
 import { isAlive, machineNamed, type VolumeRecord } from '../core/record.ts'
 import { bindVolume, deleteVolumeObject, replaceVolume, triggerClaimRebind } from '../kubernetes/binding.ts'
 import { type StoredClaim, setVolumeName } from '../kubernetes/claims.ts'
@@ -104,11 +98,8 @@ async function rebind(
   const { api, clock, log } = server
   const { claim, machine, path } = placement
   const object = toVolumeObject(placement, storedClaim?.metadata.uid ?? null)
-  // A volume that a rollback has reserved counts as empty, so it is created again without that mark.
-  const isElsewhere =
-    volume === null ||
-    !isSameDirectory(volume, placement) ||
-    (storedClaim === null && isReservedByRollback(volume.object))
+  // Without a claim, the volume may still have the mark of a rollback's empty volume, so it is created again.
+  const isElsewhere = volume === null || !isSameDirectory(volume, placement) || storedClaim === null
 
   await confirmLease()
   await changeRecord(server, { name: placement.object.metadata.name, claim, record: null }, (record) => ({
