@@ -1,8 +1,9 @@
 import { describe, expect, test } from 'vitest'
 import { OS_ROLLOUT_STEP_TIMEOUT_MS, UPGRADE_ERROR_GRACE_MS } from '../../src/core/base/timing.ts'
+import { isProposed } from '../../src/core/consensus/replication.ts'
 import { DEFAULT_ROLLOUT_POLICY } from '../../src/core/plan/os.ts'
 import { atLeast, defined } from '../defined.ts'
-import { type Actor, followersOf, leaderOf, planIn, statusIn } from './harness.ts'
+import { type Actor, followersOf, leaderOf, planIn, sendCommand, statusIn } from './harness.ts'
 import { configure } from './k3s-harness.ts'
 import {
   answerTo,
@@ -62,6 +63,20 @@ describe('an OS rollout that every machine has finished', () => {
     expect(steer(world, to)).toBe('the rollout has already ended, so nothing was changed')
     expect(planIn(leaderOf(world)).plan).toEqual(plan)
     expect(statusIn(world, leaderOf(world)).rollout?.state).toBe('done')
+  })
+
+  test('is not reopened by a pause that arrives while its last step is being committed', async () => {
+    const world = await upgrading({ count: 3 })
+    world.reconcileUntil(() => osIn(world)?.moved.length === 2 && planIn(leaderOf(world)).plan.act !== null)
+    const isEnding = ({ state }: Actor): boolean => isProposed(state, ({ kind }) => kind === 'rebooted')
+    world.drop = (from) => isEnding(from)
+    world.reconcileUntil(() => world.actors.some(isEnding))
+
+    const answer = sendCommand(world, leaderOf(world), { verb: 'rollout', to: 'pause' })
+    world.drop = () => false
+    world.until(() => answer() !== undefined)
+    expect(answer()?.message).toContain('has already ended')
+    expect(osIn(world)?.state).toBe('running')
   })
 })
 
