@@ -67,6 +67,13 @@ describe('the verdict', () => {
     expect(summary(readyStatus(), busy)).toContain('on rack-2 the CPU is overloaded')
   })
 
+  it('does not depend on the order in which the health reports have arrived', () => {
+    const machines = idle.map((machine) => ({ ...machine, load: 3 }))
+    expect(summary(readyStatus(), { ...WELL, machines: machines.toReversed() })).toBe(
+      summary(readyStatus(), { ...WELL, machines }),
+    )
+  })
+
   it('shows the number of discovered machines before bootstrap', () => {
     expect(summary(formingStatus(), null)).toBe('warn: There is no cluster yet: 2 of 3 machines were found.')
   })

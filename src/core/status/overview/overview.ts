@@ -2,9 +2,10 @@
  * Builds the overview of a cluster from a member's status and the members' health reports. `muster status`,
  * `muster top`, `muster sites`, the console and both dashboards only render it, so they always agree.
  */
+import { compareText } from '../../base/ids.ts'
 import { MAINTENANCE_EVENT_DELAY_MS, machinesInMaintenance } from '../cluster-events.ts'
 import type { ClusterHealth } from '../health.ts'
-import type { StatusDocument } from '../status.ts'
+import { nodeName, type StatusDocument } from '../status.ts'
 import { listFigures } from './figures.ts'
 import { listObservations } from './observations.ts'
 import { mergeProblems, type OverviewProblem } from './problems.ts'
@@ -25,15 +26,22 @@ export interface Overview {
 }
 
 /**
- * @param health null if it was not requested, or the request failed
+ * @param reports null if they were not requested, or the request failed
  * @param showsNames whether the verdict and the figures may name apps and volumes
  */
 export function buildOverview(
   status: StatusDocument,
-  health: ClusterHealth | null,
+  reports: ClusterHealth | null,
   now: Date,
   showsNames = true,
 ): Overview {
+  // Each member receives the reports in another order, which must not change the verdict.
+  const health = reports && {
+    ...reports,
+    machines: reports.machines.toSorted((a, b) =>
+      compareText(nodeName(status, a.id), nodeName(status, b.id)),
+    ),
+  }
   const restarting = restartingMachines(status)
   const findings = {
     restarting,

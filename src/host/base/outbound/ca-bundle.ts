@@ -86,7 +86,6 @@ function unusableFileProblems(files: readonly CaFile[]): HostProblem[] {
   return [
     {
       code: 'config.file-unusable',
-      severity: 'warning',
       message: files.map(({ error }) => error).join('; '),
       hint: 'restore the file, and muster uses it within a minute. Or remove the variable from /etc/default/muster or /etc/environment, and restart muster',
     },
