@@ -4,6 +4,7 @@ import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
+import { isServer } from '../../../core/plan/plan.ts'
 import { ControllerLoop } from '../../../host/base/controller-loop.ts'
 import { writeDurably } from '../../../host/base/files/durable-file.ts'
 import { readJsonFile } from '../../../host/base/files/json.ts'
@@ -46,11 +47,12 @@ export function watchJobs(context: FeatureContext): { problems(): HostProblem[];
   }
 
   async function update(): Promise<void> {
-    const isServer = context.status().self.role === 'server'
-    if (isServer && !runsControlPlane(context)) return
+    const plan = context.driver.plan()
+    const isWatching = plan !== null && isServer(plan, context.self)
+    if (isWatching && !runsControlPlane(context)) return
 
     const previous = failures
-    failures = isServer ? await readFailures() : []
+    failures = isWatching ? await readFailures() : []
     if (!isDeepStrictEqual(failures, previous)) await writeDurably(path, JSON.stringify(failures))
   }
 

@@ -2,6 +2,7 @@
 import { readFile } from 'node:fs/promises'
 import { backOffMs } from '../../../core/base/back-off.ts'
 import { errorText } from '../../../core/base/error-text.ts'
+import { isServer } from '../../../core/plan/plan.ts'
 import { ControllerLoop } from '../../../host/base/controller-loop.ts'
 import type { FeatureContext } from '../../../host/daemon/feature.ts'
 import { runsControlPlane, withLocalApi } from '../../../host/distribution/control-plane.ts'
@@ -62,10 +63,13 @@ export class RestartController {
   }
 
   async #reconcileIfChanged(): Promise<void> {
+    const plan = this.#context.driver.plan()
+    if (plan === null || !isServer(plan, this.#context.self)) return
+
     const states = this.#apps.states()
     if (states.length === 0 && this.#reconciledKey === '') return
 
-    const key = JSON.stringify([this.#context.driver.plan()?.datastore.epoch, states])
+    const key = JSON.stringify([plan.datastore.epoch, states])
     if (key !== this.#reconciledKey && (await this.#reconcile())) this.#reconciledKey = key
   }
 
