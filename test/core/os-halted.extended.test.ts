@@ -68,7 +68,7 @@ describe('an OS rollout that every machine has finished', () => {
   test('is not reopened by a pause that arrives while its last step is being committed', async () => {
     const world = await upgrading({ count: 3 })
     world.reconcileUntil(() => osIn(world)?.moved.length === 2 && planIn(leaderOf(world)).plan.act !== null)
-    const isEnding = ({ state }: Actor): boolean => isProposed(state, ({ kind }) => kind === 'rebooted')
+    const isEnding = ({ state }: Actor): boolean => isProposed(state, ({ kind }) => kind === 'landed')
     world.drop = (from) => isEnding(from)
     world.reconcileUntil(() => world.actors.some(isEnding))
 
