@@ -70,8 +70,8 @@ function isKnown(command: K3sCommand, flag: string): boolean {
 function parseInto(command: K3sCommand, flags: K3sFlags, args: readonly string[]): void {
   const left = [...args]
   for (let argument = left.shift(); argument !== undefined; argument = left.shift()) {
-    if (!argument.startsWith('-')) {
-      flags.rest.push(argument, ...left)
+    if (!argument.startsWith('-') || argument === '-' || argument === '--') {
+      flags.rest.push(...(argument === '--' ? [] : [argument]), ...left)
       return
     }
     const [, given = '', , inline] = /^--?([^=]*)(=([\s\S]*))?$/.exec(argument) ?? []
@@ -133,7 +133,7 @@ function readConfig(file: string): NonNullable<z.infer<typeof Config>> {
 
 function parseYaml(file: string): unknown {
   try {
-    return parse(readFileSync(file, 'utf8'))
+    return parse(readFileSync(file, 'utf8'), { version: '1.1', uniqueKeys: false })
   } catch (error) {
     throw new Fatal(`yaml: ${errorText(error)}`)
   }

@@ -10,13 +10,13 @@ const words = (text: string): string[] => text.trim().split(/\s+/)
 
 const BOTH = {
   boolean: words(`debug alsologtostderr with-node-id docker disable-default-registry-endpoint
-    protect-kernel-defaults rootless prefer-bundled-bin selinux enable-pprof disable-apiserver-lb`),
+    protect-kernel-defaults rootless prefer-bundled-bin selinux enable-pprof disable-apiserver-lb nonroot-devices`),
   list: words(`node-label node-taint airgap-extra-registry node-ip node-external-ip node-internal-dns
     node-external-dns kubelet-arg kube-proxy-arg`),
   text: words(`config v vmodule log bind-address token token-file server data-dir node-name default-runtime
     image-credential-provider-bin-dir image-credential-provider-config container-runtime-endpoint
     image-service-endpoint pause-image snapshotter private-registry resolv-conf flannel-iface flannel-conf
-    flannel-cni-conf vpn-auth vpn-auth-file lb-server-port nonroot-devices`),
+    flannel-cni-conf vpn-auth vpn-auth-file lb-server-port`),
 }
 
 const SERVER = {

@@ -37,6 +37,7 @@ describe('muster doctor', () => {
       'token',
       'mounts',
       'programs',
+      'settings',
       'ranges',
       'ports',
       'disk',

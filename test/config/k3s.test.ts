@@ -245,10 +245,17 @@ describe('validation of the configured k3s arguments', () => {
   })
 
   it('rejects a list item that is neither a flag nor the value of the preceding flag', () => {
-    const words = ['server', '--debug', 'disable: traefik', '\u2013disable=traefik', 'traefik']
-    expect(errorsIn(`args: ${JSON.stringify(words)}`)).toEqual(
-      [0, 3, 4].map((i) => errorAt(`4 muster.distribution.args.${i}`, 'begin with --', `"${words[i]}"`)),
-    )
+    for (const word of ['server', 'disable: traefik', '\u2013disable=traefik', '--']) {
+      expect(errorsIn(`args: ${JSON.stringify(['--v=1', word, '--debug'])}`)).toEqual([
+        errorAt('4 muster.distribution.args.1', 'begin with --', 'all later arguments'),
+      ])
+    }
+  })
+
+  it('rejects a switch with a separate value, but lets a machine with such a configuration join', () => {
+    const args = 'args: [--etcd-expose-metrics, "true"]'
+    expect(errorsIn(args)).toEqual([errorAt('4 muster.distribution.args.1', 'takes no separate value')])
+    expect(read([write(args)], { mayBeMember: true }).newMachineErrors).toEqual([])
   })
 
   it('removes shell-style quotes around an argument or its value', () => {
@@ -272,7 +279,7 @@ describe('validation of the configured k3s arguments', () => {
 
   it('warns about an argument that contains a secret, and redacts the secret in the printed configuration', () => {
     const config = withKeys(
-      `args: ["--etcd-s3", "--etcd-s3-secret-key=${PASSWORD}", "--vpn-auth", "${PASSWORD}", "--token-ttl=1h"]`,
+      `args: ["--etcd-s3", "--etcd-s3-secret-key=${PASSWORD}", "--etcd-s3-session-token", "${PASSWORD}", "--token-ttl=1h"]`,
       `agent: {env: {DB_PASSWORD: ${PASSWORD}, HTTPS_PROXY: "http://me:${PASSWORD}@proxy:3128", NO_PROXY: a.b}}`,
       `hooks: {before: ["curl http://me:${PASSWORD}@proxy"]}`,
     )

@@ -17,9 +17,9 @@ import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts
 import type { KubernetesSpec } from '../../src/core/plan/specs.ts'
 import { problemFromError } from '../../src/host/distribution/datastore-problems.ts'
 import { etcdVersion } from '../../src/host/distribution/etcd/process.ts'
-import { checkDropIns } from '../../src/host/distribution/k3s/drop-ins.ts'
 import { k3sPaths } from '../../src/host/distribution/k3s/paths.ts'
 import { missingMirrorsWarning } from '../../src/host/distribution/k3s/registry-mirrors.ts'
+import { k3sSettingProblems } from '../../src/host/distribution/k3s/setting-problems.ts'
 import { findBinary } from '../../src/host/distribution/kubernetes/binary/binary.ts'
 import { hostArchitecture } from '../../src/host/distribution/kubernetes/binary/elf.ts'
 import { ChecksumCache } from '../../src/host/distribution/kubernetes/binary/fetch.ts'
@@ -176,7 +176,19 @@ const dropIn =
   ({ root }: HintMachine): HintScenario => {
     const file = put(root, 'etc/rancher/k3s/config.yaml.d/own.yaml', text, 0o600)
     return {
-      problems: () => refusal(() => checkDropIns(join(root, 'etc/rancher/k3s/config.yaml'))),
+      problems: async () =>
+        k3sSettingProblems({
+          cluster: {
+            ...SETTINGS,
+            distribution: 'k3s',
+            vpnMode: 'wireguard',
+            k3s: defaultKubernetesSettings(),
+          },
+          mayServe: true,
+          interfaceName: 'muster0',
+          stateDirectory: root,
+          root,
+        }),
       follow: (hint) => {
         if (!/remove .* from|correct or remove the file/.test(hint)) throw new Error(hint)
         rmSync(file)
@@ -195,6 +207,7 @@ export const MACHINE_SCENARIOS: HintScenarios = {
     createHash('sha256').update(script(VERSION)).digest('hex'),
   ),
   'KIND.reserved-argument': dropIn('cluster-init: true\n'),
+  'k3s.setting-conflict': dropIn('flannel-iface: eth0\n'),
   'KIND.unreadable-config': dropIn('token: [\n'),
   'k3s.no-mirrors': ({ root }) => {
     const file = put(root, 'etc/rancher/k3s/registries.yaml', 'configs: {}\n', 0o600)

@@ -97,6 +97,49 @@ describe.each([
     await a.untilReady()
   })
 
+  itNeeds(
+    ['night'],
+    `${name} restarts k3s with a new drop-in only after muster has approved it`,
+    async () => {
+      const dropIn = '/etc/rancher/k3s/config.yaml.d/site.yaml'
+      const write = (text: string) =>
+        succeeded(
+          a.machine.host.exec(['sh', '-ec', 'mkdir -p "$(dirname "$0")"; echo "$1" >"$0"', dropIn, text]),
+        )
+
+      await write('kubelet-arg: node-ip=192.0.2.1')
+      await a.machine.kill()
+      await a.machine.until('the service waits for the approval', async () => {
+        const { stdout } = await a.machine.host.exec(['pgrep', '-f', '^sleep 1$'])
+        return stdout !== ''
+      })
+      await a.until('it names the drop-in', ({ problems }) =>
+        problems.some(({ hint }) => hint.includes(dropIn)),
+      )
+      expect(await a.machine.isRunning()).toBe(false)
+
+      await write('tls-san: shop.example.org')
+      await a.machine.until('k3s runs again', () => a.machine.isRunning())
+      await a.untilReady()
+    },
+  )
+
+  itNeeds(['night'], `${name} passes no reserved variable of the owner to k3s`, async () => {
+    const clusterId = a.facts?.clusterId ?? null
+    await a.killDaemon()
+    const file = name === 'systemd' ? '/etc/systemd/system/k3s.service.env' : '/etc/rancher/k3s/k3s.env'
+    const script = `printf 'K3S_CONFIG_FILE=/dev/null\\n' >>${file}`
+    await succeeded(a.machine.host.exec(['sh', '-ec', script]))
+    await manager.stopUnit(a.machine)
+    manager.startUnit(a.machine)
+    await a.machine.until('k3s runs again', () => a.machine.isRunning())
+
+    // With that variable, k3s would not read muster's config.yaml, and would never become this cluster's server.
+    a.start(K3S, { serviceManager: null, within: manager.within() }).apply('run', { clusterId })
+    await a.untilReady()
+    expect((await a.machine.host.exec(['grep', 'K3S_CONFIG_FILE', file])).exitCode).toBe(0)
+  })
+
   itNeeds(['night'], `muster also disables the ${name} service for k3s when stopping k3s`, async () => {
     a.apply('stop', { clusterId: a.facts?.clusterId ?? null })
     await a.until('it has ended', ({ running }) => !running)

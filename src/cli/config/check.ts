@@ -2,7 +2,7 @@
 
 import { statSync } from 'node:fs'
 import type { Command } from 'commander'
-import { type ConfigIssue, formatIssueLine } from '../../config/config-error.ts'
+import { type ConfigIssue, formatIssueLine, NO_LOCATION } from '../../config/config-error.ts'
 import { readDiskConfig } from '../../config/image/disk-config.ts'
 import { readSystemRecipe } from '../../config/image/system-recipe.ts'
 import { KNOWN_BLOCKS } from '../../config/kairos/kairos.ts'
@@ -10,16 +10,21 @@ import { appliesCloudConfig } from '../../config/machine/at-boot.ts'
 import { OEM_CLOUD_CONFIG_PATH } from '../../config/machine/embedded-settings.ts'
 import { validateWithImageTools } from '../../config/machine/image-validators.ts'
 import { readMachineFile, reviewMachineConfig } from '../../config/machine/machine-config.ts'
+import type { NodeConfig } from '../../config/node-config.ts'
 import { withDecryption } from '../../config/reading/decrypting.ts'
 import { ConfigDocument } from '../../config/reading/document.ts'
 import { ConfigError, readClusterFiles, readConfig, refuseWeakToken } from '../../config.ts'
-import { withSeverity } from '../../core/base/problem.ts'
+import { type HostProblem, severityOf, withSeverity } from '../../core/base/problem.ts'
+import { k3sSettingProblems } from '../../host/distribution/k3s/setting-problems.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { sanitizeDeep, sanitizeText } from '../terminal/sanitize.ts'
 
 const HELP = `
 On an image from \`muster image build\`, running this command without a file also checks the other keys of
 /oem/90_custom.yaml, such as \`network:\`.
+
+As root, the command also checks this machine's k3s files, /etc/rancher/k3s/config.yaml and config.yaml.d. If you pass
+files, which may be meant for another machine, a conflict with those k3s files is only a warning.
 
 If you pass a cloud-config, the command also lists errors that \`muster image build\` would report ("imageFaults"), and
 parts that only a build can check ("notChecked"). Neither affects the exit code, because the file may be meant for
@@ -53,6 +58,17 @@ async function checkLocalCloudConfig(): Promise<string[]> {
 
   if (errors.length > 0) throw new ConfigError(errors)
   return review?.warnings.map(formatIssueLine) ?? []
+}
+
+/** Checks this machine's k3s files. Throws on errors if `isLocal` is set, and otherwise returns them as warnings. */
+function checkK3sFiles(config: NodeConfig, isLocal: boolean): HostProblem[] {
+  const { cluster, serverPreference } = config.settings
+  const problems = k3sSettingProblems({ ...config, cluster, mayServe: serverPreference !== 'never' })
+
+  const errors = isLocal ? problems.filter((problem) => severityOf(problem) === 'error') : []
+  if (errors.length > 0)
+    throw new ConfigError(errors.map(({ message, hint }) => ({ ...NO_LOCATION, message, hint })))
+  return problems.map((problem) => ({ ...problem, severity: 'warning' }))
 }
 
 /** Skips pipes and other special files, which can be read only once. */
@@ -107,7 +123,10 @@ async function checkConfig(
   { json }: JsonOption,
   { io, terminal, print, printJson }: Context,
 ): Promise<void> {
-  const { sources, warnings: problems, settings } = readAnyConfig(files, io.env)
+  const config = readAnyConfig(files, io.env)
+  const { sources, settings } = config
+  const checksK3sFiles = config.settings !== null && process.getuid?.() === 0
+  const problems = [...config.warnings, ...(checksK3sFiles ? checkK3sFiles(config, files.length === 0) : [])]
   const warnings = problems.map((problem) => withSeverity(problem))
   const imageConfigFiles = files.filter(hasMachineSettings)
   const imageErrors = imageConfigFiles.flatMap((file) => imageBuildErrors(file, settings?.expect === 1))

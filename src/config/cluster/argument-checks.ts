@@ -5,17 +5,11 @@
 
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { KubernetesKind } from '../../core/base/settings.ts'
+import { argumentConflicts, type K3sConflict } from '../../core/kubernetes/k3s-conflicts.ts'
+import type { K3sRole } from '../../core/kubernetes/k3s-flags.ts'
 import { refusedKubeletArguments } from '../../core/kubernetes/kubelet-arguments.ts'
-import {
-  firstReservedFlag,
-  firstReservedVariable,
-  parseFlags,
-  RESERVED_NAMES,
-  type ReservedName,
-  reservedKubeletFlag,
-  reservedReason,
-} from '../../core/kubernetes/reserved-flags.ts'
-import type { K3sArguments } from '../../core/kubernetes/settings.ts'
+import { firstReservedFlag, firstReservedVariable } from '../../core/kubernetes/reserved-flags.ts'
+import type { K3sArguments, KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { type ConfigIssue, type ConfigLocation, describeValue, formatLocation } from '../config-error.ts'
 import { withoutSecrets } from '../reading/secrecy.ts'
 
@@ -42,12 +36,44 @@ export interface ArgumentLocations {
   variable(name: string): ConfigLocation
 }
 
-/** Returns errors for malformed arguments, and for flags and variables that muster must set itself. */
+/**
+ * Returns errors for malformed arguments, and for flags and variables that muster must set itself.
+ * @param mayBeMember omits what a running cluster may have accepted, so that a machine with such a configuration can
+ *   still join it. The preflight checks keep that machine from forming a new cluster.
+ */
 export function startArgumentErrors(
   kind: KubernetesKind,
-  { args, env }: Pick<K3sArguments, 'args' | 'env'>,
+  settings: KubernetesSettings,
+  role: K3sRole,
   locations: ArgumentLocations,
+  mayBeMember: boolean,
 ): ConfigIssue[] {
+  const { args, env } = settings[role]
+  const isError = ({ kind: conflictKind, origin }: K3sConflict): boolean =>
+    conflictKind === 'reserved' ? origin.kind === 'argument' : conflictKind === 'managed' || !mayBeMember
+
+  const errors =
+    kind === 'k0s'
+      ? k0sArgumentErrors(args, locations)
+      : argumentConflicts(settings, role)
+          .filter(isError)
+          .map(({ origin, message, hint }) => ({ ...locationOf(origin, locations), message, hint }))
+
+  // The list of reserved variables also has those of older releases.
+  const variable = firstReservedVariable(kind, env)
+  if (variable !== null) {
+    const message = `cannot be set here: ${variable.why}`
+    errors.push({ ...locations.variable(variable.name), message, hint: 'remove it' })
+  }
+  return errors
+}
+
+const locationOf = (origin: K3sConflict['origin'], locations: ArgumentLocations): ConfigLocation =>
+  origin.kind === 'variable'
+    ? locations.variable(origin.name)
+    : locations.argument(origin.kind === 'argument' ? origin.index : 0)
+
+function k0sArgumentErrors(args: readonly string[], locations: ArgumentLocations): ConfigIssue[] {
   const errors: ConfigIssue[] = []
 
   for (const [index, argument] of args.entries()) {
@@ -58,21 +84,15 @@ export function startArgumentErrors(
       errors.push({
         ...location,
         message,
-        hint: `write the argument in the form that ${kind} expects, such as --disable=traefik`,
+        hint: 'write the argument in the form that k0s expects, such as --disable-components=metrics-server',
       })
     }
 
-    const conflict =
-      previousArgument === '--kubelet-extra-args' ? null : findReservedFlag(kind, argument, args[index + 1])
+    const flagArgs = argument === '--kubelet-extra-args' ? args.slice(index, index + 2) : [argument]
+    const conflict = previousArgument === '--kubelet-extra-args' ? null : firstReservedFlag('k0s', flagArgs)
     if (conflict === null) continue
     const message = `--${conflict.name} cannot be set here: ${conflict.why}`
     errors.push({ ...location, message, hint: 'remove it' })
-  }
-
-  const variable = firstReservedVariable(kind, env)
-  if (variable !== null) {
-    const message = `cannot be set here: ${variable.why}`
-    errors.push({ ...locations.variable(variable.name), message, hint: 'remove it' })
   }
   return errors
 }
@@ -127,38 +147,3 @@ const proxyPasswordWarning = (name: string, locations: ArgumentLocations): HostP
 })
 
 const FLAG_WITHOUT_VALUE = /^--?[A-Za-z][A-Za-z0-9-]*$/
-
-function findReservedFlag(
-  kind: KubernetesKind,
-  argument: string,
-  nextArgument: string | undefined,
-): ReservedName | null {
-  const flagArgs = argument === '--kubelet-extra-args' ? [argument, nextArgument ?? ''] : [argument]
-  const [flag] = parseFlags([argument], RESERVED_NAMES[kind].shortFlags)
-
-  // Reject the kubelet flags that muster sets itself. This check is not repeated when k3s starts, so that existing
-  // clusters with such a flag keep working.
-  if (kind === 'k3s' && flag?.name === 'kubelet-arg') {
-    return reservedKubeletFlag(flag.value ?? nextArgument ?? '')
-  }
-  const reason = flag === undefined ? null : reservedReason(kind, flag.name)
-  return flag !== undefined && reason !== null
-    ? { name: flag.name, why: reason }
-    : firstReservedFlag(kind, flagArgs)
-}
-
-/** Returns the value and index of the last occurrence of a flag, or null if the flag is absent. */
-export function flagValue(
-  args: readonly string[],
-  flag: string,
-): { readonly value: string; readonly index: number } | null {
-  let lastOccurrence: { readonly value: string; readonly index: number } | null = null
-  for (const [index, argument] of args.entries()) {
-    if (argument === `--${flag}`) {
-      lastOccurrence = { value: args[index + 1] ?? '', index }
-    } else if (argument.startsWith(`--${flag}=`)) {
-      lastOccurrence = { value: argument.slice(flag.length + 3), index }
-    }
-  }
-  return lastOccurrence
-}

@@ -2,9 +2,11 @@
  * Reads the cluster-wide k3s settings from `muster.distribution:`, falling back to the Kairos blocks. k0s.ts shares the
  * readers and checks for downloads, image archives, arguments and node rules.
  */
+
 import ipaddr from 'ipaddr.js'
 import type { KubernetesKind, VpnMode } from '../../core/base/settings.ts'
 import { K3S_FILES, type ReleaseArchitecture } from '../../core/kubernetes/k3s-release.ts'
+import { clusterK3sSettings, type K3sSettings } from '../../core/kubernetes/k3s-settings.ts'
 import { releasesWithMissingFeature } from '../../core/kubernetes/releases.ts'
 import {
   defaultKubernetesSettings,
@@ -24,7 +26,6 @@ import type { KairosArguments } from '../kairos/types.ts'
 import { fileNameFromUrl, readChecksum } from '../reading/checksums.ts'
 import {
   type ArgumentLocations,
-  flagValue,
   kubeletErrors,
   secretArgumentWarnings,
   startArgumentErrors,
@@ -67,7 +68,8 @@ export function readK3sSettings(
     rules: readNodeRules(inputs),
   }
 
-  checkRanges(inputs, settings.server.args, vpn)
+  const server = clusterK3sSettings(settings, 'server')
+  checkRanges(inputs, server, vpn)
   checkKubernetesArguments(inputs, 'k3s', settings)
   return validateKubernetesSettings(inputs, 'k3s', settings, errorCountBefore)
 }
@@ -75,7 +77,7 @@ export function readK3sSettings(
 export function checkKubernetesArguments(
   { muster, kairos, bootstrapErrors, warnings, mayBeMember }: KubernetesInputs,
   kind: KubernetesKind,
-  { server, agent }: KubernetesSettings,
+  settings: KubernetesSettings,
 ): void {
   const buildLocations = (musterKey: string, kairosKey: string): ArgumentLocations => ({
     argument: (index) =>
@@ -89,11 +91,12 @@ export function checkKubernetesArguments(
   })
 
   const roles = [
-    [server, buildLocations('distribution', 'k3s')],
-    [agent, buildLocations('distribution.agent', 'k3s-agent')],
+    ['server', buildLocations('distribution', 'k3s')],
+    ['agent', buildLocations('distribution.agent', 'k3s-agent')],
   ] as const
-  for (const [roleArgs, locations] of roles) {
-    bootstrapErrors.push(...startArgumentErrors(kind, roleArgs, locations))
+  for (const [role, locations] of roles) {
+    const roleArgs = settings[role]
+    bootstrapErrors.push(...startArgumentErrors(kind, settings, role, locations, mayBeMember === true))
     // Skip this check for a possible member. A new machine must still be able to join from an image that contains such an
     // argument, because the cluster has removed the argument or does not use it.
     if (mayBeMember !== true) bootstrapErrors.push(...kubeletErrors(kind, roleArgs.args, locations))
@@ -337,10 +340,10 @@ interface KubernetesRanges {
 /** Checks the pod and service ranges of k3s, against each other and against the range of the mesh. */
 function checkRanges(
   inputs: KubernetesInputs,
-  args: readonly string[],
+  server: K3sSettings,
   { mode, cidr }: { readonly mode: VpnMode; readonly cidr: string },
 ): void {
-  const ranges = readRanges(inputs, args)
+  const ranges = readRanges(inputs, server)
   const syntaxError = rangeSyntaxError(ranges)
   if (syntaxError !== null) {
     inputs.errors.push(syntaxError)
@@ -352,17 +355,17 @@ function checkRanges(
   checkPodServiceOverlap(inputs, ranges)
 }
 
-function readRanges({ muster, kairos }: KubernetesInputs, args: readonly string[]): KubernetesRanges[] {
+function readRanges({ muster, kairos }: KubernetesInputs, server: K3sSettings): KubernetesRanges[] {
   const hasMusterArgs = muster.values.distribution?.args !== undefined
 
   return KUBERNETES_RANGES.map(({ flag, what, range }) => {
-    const flagOccurrence = flagValue(args, flag)
-    if (flagOccurrence === null) return { flag, description: what, location: null, prefixes: [range] }
+    const origin = server.effective(flag).at(-1)?.origin
+    if (origin?.kind !== 'argument') return { flag, description: what, location: null, prefixes: [range] }
 
     const location = hasMusterArgs
-      ? muster.locationOf(`distribution.args.${flagOccurrence.index}`)
+      ? muster.locationOf(`distribution.args.${origin.index}`)
       : kairos.locationOf('k3s.args')
-    return { flag, description: what, location, prefixes: flagOccurrence.value.split(',') }
+    return { flag, description: what, location, prefixes: server.items(flag) }
   })
 }
 

@@ -1,8 +1,10 @@
 /** Reads the key `address`: the cluster's virtual IP address, which one healthy server holds at a time. */
+
 import { isIP } from 'node:net'
 import { type DistributionKind, isKubernetes } from '../../core/base/settings.ts'
+import { bootstrapValue } from '../../core/kubernetes/bootstrap-flags.ts'
+import { clusterK3sSettings } from '../../core/kubernetes/k3s-settings.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
-import { flagValue } from './argument-checks.ts'
 import type { KubernetesInputs } from './manifests.ts'
 import { K0S_RANGES, KUBERNETES_RANGES, rangesOverlap } from './mesh-range.ts'
 
@@ -65,8 +67,8 @@ function kubernetesRanges({
 }: ClusterNetwork): readonly { readonly what: string; readonly range: string }[] {
   if (kind === 'k0s') return K0S_RANGES
   if (k3s === null) return []
-  return KUBERNETES_RANGES.flatMap(({ flag, what, range }) =>
-    (flagValue(k3s.server.args, flag)?.value ?? range)
+  return KUBERNETES_RANGES.flatMap(({ flag, what }) =>
+    bootstrapValue(clusterK3sSettings(k3s, 'server'), flag)
       .split(',')
       .map((prefix) => ({ what, range: prefix.trim() })),
   )

@@ -5,6 +5,7 @@
  * While the upgrade is in progress, the machine applies the settings directly from the image. Once the upgrade has
  * succeeded, they are saved to the cloud-config in /oem, where users can edit them and later OS images read them.
  */
+
 import { existsSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
@@ -13,6 +14,7 @@ import * as z from 'zod'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { readPart } from '../../host/base/files/file-part.ts'
 import { jsonOrNull } from '../../host/base/files/json.ts'
+import { keepCopyOf, sealState, withSeal } from '../../host/base/files/owner-text.ts'
 import { ConfigError, type ConfigIssue } from '../config-error.ts'
 import { ConfigDocument } from '../reading/document.ts'
 import { isPrivateMode, MACHINE_KEYS, readMachineFile } from './machine-config.ts'
@@ -183,8 +185,15 @@ export function commitEmbeddedSettings(root: string): void {
     record.system === imageUuid ? record.before : { system: record.system, keys: machine }
 
   writeRecord(root, { system: imageUuid, isWritten: false, before: previousSettings })
-  writeDurablySync(join(root, OEM_CLOUD_CONFIG_PATH), rest + keys)
+  writeCloudConfig(root, rest + keys)
   writeRecord(root, { system: imageUuid, isWritten: true, before: previousSettings })
+}
+
+/** Keeps a copy of the owner's file, because the new text has neither its comments nor its machine settings. */
+function writeCloudConfig(root: string, text: string): void {
+  const path = join(root, OEM_CLOUD_CONFIG_PATH)
+  if (sealState(readPart(path, 0).toString()) !== 'intact') keepCopyOf(path)
+  writeDurablySync(path, withSeal(text.endsWith('\n') ? text : `${text}\n`))
 }
 
 /** Restores the previous image's machine settings before a rollback. */
@@ -193,7 +202,7 @@ export function revertEmbeddedSettings(root: string): void {
   if (imageUuid === '' || record.system !== imageUuid) return
 
   writeRecord(root, { ...record, isWritten: false })
-  writeDurablySync(join(root, OEM_CLOUD_CONFIG_PATH), splitCloudConfig(root).rest + record.before.keys)
+  writeCloudConfig(root, splitCloudConfig(root).rest + record.before.keys)
   writeRecord(root, { ...record, system: record.before.system, isWritten: true })
 }
 

@@ -21,7 +21,7 @@ export const PROBLEMS = {
   ),
   'KIND.duplicate-name': error('The datastore already has a member with this machine’s name.'),
   'KIND.file-aside': info(
-    'muster moved an existing k3s or k0s configuration file aside, so it has no effect.',
+    'muster replaced text that it had not written in a file for k3s or k0s, and kept a copy.',
   ),
   'KIND.former-address': error(
     'k3s or k0s exits because the cluster has a different IP address for this node.',
@@ -389,6 +389,9 @@ export const PROBLEMS = {
   'k3s.on-its-way': info('This machine is still downloading k3s, from its peers or from a URL.'),
   'k3s.pods-cut-off': warning(
     'Pods on this machine lost their network when the mesh interface was recreated.',
+  ),
+  'k3s.setting-conflict': error(
+    'A drop-in or an argument hides or replaces a k3s setting on which muster relies.',
   ),
 
   'kernel.modules-missing': error('The kernel lacks modules that Kubernetes needs.'),

@@ -9,11 +9,12 @@ import { isClusterBelieved, isOrphanDataBelieved } from './joining.ts'
 export type BootstrapRefusal = MessageOf<'founding.refused'>['reason']
 
 /**
- * Whether a problem must be fixed before the cluster forms. Overlapping address ranges are hard to change later. A port
- * conflict, an existing Kubernetes or a volatile data directory on one server would block the other servers.
+ * Whether a problem must be fixed before the cluster forms. Address ranges and some k3s settings cannot change later.
+ * A port conflict, an existing Kubernetes or a volatile data directory on one server would block the other servers.
  */
 export const blocksBootstrap = (code: string): boolean =>
   code.endsWith('.range-overlap') ||
+  ['k3s.setting-conflict', 'k3s.reserved-argument', 'k3s.unreadable-config'].includes(code) ||
   ['datastore.port-taken', 'datastore.foreign-data', 'disk.ephemeral'].includes(code)
 
 /** Returns the reason that keeps this node from taking part in bootstrap, or null if there is none. */

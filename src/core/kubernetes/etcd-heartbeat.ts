@@ -1,5 +1,7 @@
 /** Chooses etcd's heartbeat interval from the latency between the servers. */
+
 import type { ClusterSettings, DistributionKind } from '../base/settings.ts'
+import { clusterK3sSettings } from './k3s-settings.ts'
 import type { KubernetesSettings } from './settings.ts'
 
 /**
@@ -55,11 +57,18 @@ export const effectiveHeartbeatInterval = (settings: ClusterSettings): number | 
   (settings.k3s ?? settings).etcdHeartbeatMs ?? allowedHeartbeatIntervals(settings.distribution)[0] ?? null
 
 /** Whether the user controls etcd's timing, by setting it explicitly or by replacing all server arguments. */
-export const isHeartbeatUserDefined = ({ server: { args, env, replaceArgs } }: KubernetesSettings): boolean =>
-  replaceArgs ||
-  'ETCD_HEARTBEAT_INTERVAL' in env ||
-  'ETCD_ELECTION_TIMEOUT' in env ||
-  args.some((arg) => /(^|=|-)(heartbeat-interval|election-timeout)=/.test(arg))
+export function isHeartbeatUserDefined(settings: KubernetesSettings): boolean {
+  const { env, replaceArgs } = settings.server
+  const server = clusterK3sSettings(settings, 'server')
+  return (
+    replaceArgs ||
+    'ETCD_HEARTBEAT_INTERVAL' in env ||
+    'ETCD_ELECTION_TIMEOUT' in env ||
+    ['heartbeat-interval', 'election-timeout'].some(
+      (name) => server.componentValue('etcd-arg', name) !== null,
+    )
+  )
+}
 
 /** Returns the etcd heartbeat interval to store, or undefined if the default or a user's setting applies. */
 export const heartbeatToStore = (

@@ -10,8 +10,8 @@ import type { KubernetesSettings } from './settings.ts'
 
 export interface K3sConfigFile {
   readonly path: string
-  /** The top-level keys in the file's order, with their values as text. A key may occur more than once. */
-  readonly entries: readonly (readonly [key: string, values: readonly string[]])[]
+  /** The top-level keys in the file's order, with their values as text, or null for none. A key may be repeated. */
+  readonly entries: readonly (readonly [key: string, values: readonly string[] | null])[]
 }
 
 export interface K3sInput {
@@ -109,8 +109,10 @@ export function k3sSettings({ role, args, env = {}, files = [] }: K3sInput): K3s
 }
 
 /** Returns the settings that the cluster gives to every machine of a role, without any machine's own files. */
-export const clusterK3sSettings = (settings: KubernetesSettings | null, role: K3sRole): K3sSettings =>
-  k3sSettings({ role, args: settings?.[role].args ?? [], env: settings?.[role].env ?? {} })
+export const clusterK3sSettings = <Role extends K3sRole>(
+  settings: Pick<KubernetesSettings, Role> | null,
+  role: Role,
+): K3sSettings => k3sSettings({ role, args: settings?.[role].args ?? [], env: settings?.[role].env ?? {} })
 
 /** Splits a value of a flag such as `kubelet-arg`. With `name+=` or `name-=`, k3s adds the value to its own. */
 export function componentArgument(text: string): { readonly name: string; readonly value: string } {
@@ -137,19 +139,31 @@ const readVariables = (env: Readonly<Record<string, string>>, kinds: FlagKinds):
 function mergeFiles(files: readonly K3sConfigFile[]): { assignments: Assignment[]; replaced: Assignment[] } {
   const assignmentsByKey = new Map<string, Assignment[]>()
   const replaced: Assignment[] = []
+  const nullKeys = new Set<string>()
 
   for (const { path, entries } of files) {
     for (const [key, values] of entries) {
       const name = key.replace(/\+$/, '')
-      const added = values.map((value): Assignment => {
+      const earlier = assignmentsByKey.get(name)
+      const appends = name !== key && earlier !== undefined
+
+      // A key without a value sets the empty text, but counts as an empty list on either side of an append.
+      const added = (values ?? (appends ? [] : [''])).map((value): Assignment => {
         // k3s writes `--KEY=VALUE`, so a key that contains `=` sets the flag before that character.
         const [flag = '', ...valueParts] = `${name}=${value}`.split('=')
         return { flag: longName(flag), value: valueParts.join('='), origin: { kind: 'file', path, key } }
       })
 
-      const earlier = assignmentsByKey.get(name) ?? []
-      if (name === key) replaced.push(...earlier)
-      assignmentsByKey.set(name, name === key ? added : [...earlier, ...added])
+      const kept = appends && !nullKeys.has(name) ? earlier : []
+      assignmentsByKey.set(name, [...kept, ...added])
+      if (values === null && !appends) nullKeys.add(name)
+      else nullKeys.delete(name)
+
+      if (!appends) replaced.push(...(earlier ?? []))
+      // An empty list yields no flag, but still removes the earlier values.
+      if (name === key && added.length === 0) {
+        replaced.push({ flag: longName(name), value: '', origin: { kind: 'file', path, key } })
+      }
     }
   }
 

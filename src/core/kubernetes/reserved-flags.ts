@@ -1,8 +1,10 @@
 /**
- * Parses arguments as k3s and k0s do, and lists the flags and variables that muster reserves. The same list is checked
- * when the configuration is read and when the distribution starts, so the two checks agree.
+ * Lists the flags and variables that muster reserves. The same list is checked when the configuration is read and when
+ * the distribution starts, so the two checks agree.
  */
 import type { KubernetesKind } from '../base/settings.ts'
+import { K3S_SHORT_FLAGS } from './k3s-flags.ts'
+import { k3sSettings } from './k3s-settings.ts'
 
 export interface Flag {
   /** The flag's long name, without leading dashes. */
@@ -10,7 +12,10 @@ export interface Flag {
   readonly value: string | null
 }
 
-/** Parses `--name=value`, `--name value`, `-n value` and `--name`. Other arguments are skipped. */
+/**
+ * Parses `--name=value`, `--name value`, `-n value` and `--name`, and skips other arguments. It serves k0s, the kubelet
+ * and the conversion of Kairos' arguments. What k3s makes of its arguments is in k3s-settings.ts.
+ */
 export function parseFlags(args: readonly string[], shortFlags: Readonly<Record<string, string>>): Flag[] {
   const flags: Flag[] = []
   for (const [index, arg] of args.entries()) {
@@ -36,6 +41,7 @@ const RESET_REASON = 'only an operator may reset a datastore'
 const CONTROL_PLANE_REASON = 'with muster, every server runs the whole control plane'
 const PORT_REASON = 'muster needs the default port'
 const BIND_REASON = 'the API server must listen on both the loopback and the mesh address'
+const VPN_REASON = 'it would replace the addresses that muster gives to the nodes'
 const DATA_DIR_HINT = 'use muster.distribution.data_dir instead'
 const EXTERNAL_DB_HINT = 'use muster.distribution.external_db instead, which is kept secret'
 const RULES_HINT = 'use muster.distribution.rules instead'
@@ -58,7 +64,7 @@ interface ReservedNames {
 
 export const RESERVED_NAMES: Readonly<Record<KubernetesKind, ReservedNames>> = {
   k3s: {
-    shortFlags: { c: 'config', d: 'data-dir', i: 'node-ip', o: 'write-kubeconfig', s: 'server', t: 'token' },
+    shortFlags: Object.fromEntries(K3S_SHORT_FLAGS),
     flags: {
       'advertise-address': PLAN_REASON,
       'agent-token': tokenReason('k3s'),
@@ -103,7 +109,10 @@ export const RESERVED_NAMES: Readonly<Record<KubernetesKind, ReservedNames>> = {
       'disable-scheduler': CONTROL_PLANE_REASON,
       'embedded-registry': 'use muster.distribution.registry instead',
       'flannel-backend': 'use muster.distribution.flannel instead',
-      'flannel-iface': PLAN_REASON,
+      'flannel-iface': 'pod traffic would leave the encrypted mesh',
+      rootless: 'muster runs k3s as root',
+      'vpn-auth': VPN_REASON,
+      'vpn-auth-file': VPN_REASON,
     },
   },
   k0s: {
@@ -127,6 +136,45 @@ export const RESERVED_NAMES: Readonly<Record<KubernetesKind, ReservedNames>> = {
 
 /** The reserved kubelet flags, which k0s would pass on from `--kubelet-extra-args`. */
 const RESERVED_KUBELET_FLAGS: Reasons = { 'hostname-override': PLAN_REASON, 'node-ip': PLAN_REASON }
+
+const RANGE_HINT = 'use --cluster-cidr or --service-cidr instead'
+const RESERVED_CONTROLLER_FLAGS: Reasons = {
+  'cluster-cidr': RANGE_HINT,
+  'service-cluster-ip-range': RANGE_HINT,
+}
+
+/** For each k3s flag that passes arguments to a component, the arguments that would override what muster relies on. */
+const RESERVED_COMPONENT_FLAGS = new Map<string, Reasons>([
+  ['kubelet-arg', RESERVED_KUBELET_FLAGS],
+  ['kube-proxy-arg', { 'cluster-cidr': RANGE_HINT, 'hostname-override': PLAN_REASON }],
+  ['kube-controller-manager-arg', RESERVED_CONTROLLER_FLAGS],
+  ['kube-controller-arg', RESERVED_CONTROLLER_FLAGS],
+  [
+    'kube-apiserver-arg',
+    {
+      'advertise-address': PLAN_REASON,
+      'etcd-servers': EXTERNAL_DB_HINT,
+      'secure-port': PORT_REASON,
+      'service-cluster-ip-range': RANGE_HINT,
+    },
+  ],
+  [
+    'etcd-arg',
+    {
+      'advertise-client-urls': PLAN_REASON,
+      'data-dir': DATA_DIR_HINT,
+      'force-new-cluster': RESET_REASON,
+      'initial-advertise-peer-urls': PLAN_REASON,
+      'initial-cluster': JOIN_REASON,
+      'initial-cluster-state': JOIN_REASON,
+      name: PLAN_REASON,
+      'wal-dir': DATA_DIR_HINT,
+    },
+  ],
+])
+
+export const reservedComponentReason = (flag: string, name: string): string | null =>
+  findReserved([{ name }], RESERVED_COMPONENT_FLAGS.get(flag) ?? {})?.why ?? null
 
 const KUBELET_ARGS_FLAG = '--kubelet-extra-args'
 
@@ -167,8 +215,15 @@ const withValues = ({ name, value }: Flag): { readonly name: string }[] => [
 
 export function firstReservedFlag(kind: KubernetesKind, args: readonly string[]): ReservedName | null {
   const { shortFlags, flags } = RESERVED_NAMES[kind]
-  const { k0s: distributionArgs, kubelet: kubeletArgs } =
-    kind === 'k0s' ? splitKubeletArguments(args) : { k0s: args, kubelet: [] }
+  if (kind === 'k3s') {
+    const { assignments, mistakes } = k3sSettings({ role: 'server', args })
+    return findReserved(
+      [...assignments, ...mistakes].map(({ flag }) => ({ name: flag ?? '' })),
+      flags,
+    )
+  }
+
+  const { k0s: distributionArgs, kubelet: kubeletArgs } = splitKubeletArguments(args)
   const kubeletWords = kubeletArgs.flatMap((text) => text.split(/\s+/))
 
   return (
@@ -176,10 +231,6 @@ export function firstReservedFlag(kind: KubernetesKind, args: readonly string[])
     findReserved(parseFlags(kubeletWords, {}), RESERVED_KUBELET_FLAGS)
   )
 }
-
-/** Checks whether a kubelet argument such as `node-ip=…` is reserved. Leading dashes are optional. */
-export const reservedKubeletFlag = (argument: string): ReservedName | null =>
-  findReserved(parseFlags([`--${argument.replace(/^-+/, '')}`], {}), RESERVED_KUBELET_FLAGS)
 
 export const firstReservedVariable = (
   kind: KubernetesKind,

@@ -3,7 +3,9 @@
  * joined, or k3s exits with "critical configuration value mismatch between servers". After joining, the new server gets
  * the newest settings.
  */
+
 import type { NodeId } from '../base/ids.ts'
+import { clusterK3sSettings } from '../kubernetes/k3s-settings.ts'
 import type { KubernetesSettings } from '../kubernetes/settings.ts'
 import type { Plan } from './plan.ts'
 import { findRevision, newestSettings, revisionsInUse } from './revisions.ts'
@@ -43,8 +45,23 @@ export function buildJoinSettings(plan: Plan, isReachable: (member: NodeId) => b
 }
 
 /** The flags that must match between k3s servers (`CriticalControlArgs`), except those that muster sets. */
-const CRITICAL_FLAGS_PATTERN =
-  /^--?(cluster-cidr|service-cidr|cluster-dns|cluster-domain|disable|disable-cloud-controller|disable-helm-controller|disable-network-policy|secrets-encryption|secrets-encryption-provider|flannel-ipv6-masq|flannel-ip-masq-disable-random-fully|flannel-external-ip|egress-selector-mode|supervisor-metrics)(=|$)/
+const CRITICAL_FLAGS = [
+  'cluster-cidr',
+  'service-cidr',
+  'cluster-dns',
+  'cluster-domain',
+  'disable',
+  'disable-cloud-controller',
+  'disable-helm-controller',
+  'disable-network-policy',
+  'secrets-encryption',
+  'secrets-encryption-provider',
+  'flannel-ipv6-masq',
+  'flannel-ip-masq-disable-random-fully',
+  'flannel-external-ip',
+  'egress-selector-mode',
+  'supervisor-metrics',
+]
 
 /**
  * Returns a key that is equal for k3s servers that can join each other. The key includes the k3s version, because newer
@@ -54,13 +71,8 @@ function compatibilityKey(settings: KubernetesSettings | undefined): string {
   if (settings === undefined) return ''
 
   const { version, flannel, registry, server } = settings
-  const flags = server.args.flatMap((argument, index) => {
-    const [, , separator] = CRITICAL_FLAGS_PATTERN.exec(argument) ?? []
-    // Without `=`, as in `--disable servicelb`, the value is the next argument.
-    return separator === undefined
-      ? []
-      : [separator === '=' ? argument : `${argument}=${server.args[index + 1] ?? ''}`]
-  })
+  const effective = clusterK3sSettings(settings, 'server')
+  const flags = CRITICAL_FLAGS.map((flag) => effective.items(flag).sort())
 
-  return JSON.stringify([version, flannel, registry, server.replaceArgs, flags.sort()])
+  return JSON.stringify([version, flannel, registry, server.replaceArgs, flags])
 }

@@ -2,7 +2,8 @@
 
 import type { HostProblem } from '../base/problem.ts'
 import { isKubernetes } from '../base/settings.ts'
-import { bootstrapFlagValue, POD_RANGE } from '../kubernetes/bootstrap-flags.ts'
+import { bootstrapValue, POD_RANGE } from '../kubernetes/bootstrap-flags.ts'
+import { clusterK3sSettings } from '../kubernetes/k3s-settings.ts'
 import { prefixLength } from '../plan/mesh-addresses.ts'
 import type { Plan } from '../plan/plan.ts'
 
@@ -17,12 +18,13 @@ export function podRangeProblems({
   readonly settings: Pick<Plan['settings'], 'distribution' | 'k3s'>
 }): HostProblem[] {
   const { distribution, k3s } = settings
-  const args = k3s?.server.args ?? []
+  const server = clusterK3sSettings(k3s, 'server')
   // Skip the check if `--kube-controller-manager-arg=node-cidr-mask-size` changes the subnet size per node.
-  if (!isKubernetes(distribution) || args.join().includes('node-cidr-mask-size')) return []
+  const hasOtherSubnets = server.assignments.some(({ value }) => value.includes('node-cidr-mask-size'))
+  if (!isKubernetes(distribution) || hasOtherSubnets) return []
 
   // Find the pod CIDR, to count how many nodes fit. For k0s, k3s' default CIDR stands in, as it is equally large.
-  const ranges = distribution === 'k3s' ? bootstrapFlagValue(args, 'cluster-cidr') : POD_RANGE
+  const ranges = distribution === 'k3s' ? bootstrapValue(server, 'cluster-cidr') : POD_RANGE
   const range = ranges.split(',').find((cidr) => !cidr.includes(':'))
   const nodeCapacity =
     range === undefined ? Number.POSITIVE_INFINITY : 2 ** (NODE_PREFIX_LENGTH - prefixLength(range))

@@ -3,12 +3,12 @@
 import { join } from 'node:path'
 import { manifestObjects } from '../../config.ts'
 import { isKubernetes } from '../../core/base/settings.ts'
+import { clusterK3sSettings } from '../../core/kubernetes/k3s-settings.ts'
 import { fileNameSchema } from '../../core/kubernetes/settings.ts'
 import { type BoundRoute, bindRoutes, type Handlers } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { withLocalApi } from '../../host/distribution/control-plane.ts'
 import { hasNode } from '../../host/distribution/k0s/arguments.ts'
-import { isFlagSet } from '../../host/distribution/k3s/user-flags.ts'
 import type { ApiRequester } from '../../host/distribution/kubernetes/objects.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../../host/distribution/kubernetes/paths.ts'
 import {
@@ -53,7 +53,7 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
       if (settings === null || context.status().self.role !== 'server') return true
       return distribution === 'k0s'
         ? hasNode({ role: 'server', settings })
-        : !isFlagSet(settings.server.args, 'disable-agent')
+        : !clusterK3sSettings(settings, 'server').isOn('disable-agent')
     },
     containerd(stopped) {
       const kind = context.settings().distribution

@@ -5,11 +5,14 @@ import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
 import * as z from 'zod'
 import { withDefaults } from '../../core/base/setting-keys.ts'
-import { BOOTSTRAP_FLAGS, bootstrapFlagValue } from '../../core/kubernetes/bootstrap-flags.ts'
+import { BOOTSTRAP_FLAGS, bootstrapFlagValue, bootstrapValue } from '../../core/kubernetes/bootstrap-flags.ts'
+import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { MANIFESTS_MAX, manifestListSchema } from '../../core/kubernetes/settings.ts'
 import { keyLabelsSchema } from '../../core/plan/key-labels.ts'
 import { revokedKeysSchema } from '../../core/plan/revoked-keys.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
+import { ownerK3sSettings } from '../../host/distribution/k3s/drop-ins.ts'
+import { K3S_CONFIG_PATH } from '../../host/distribution/k3s/paths.ts'
 import { type ClusterSetup, setupSchema } from './core/setup.ts'
 
 /** The local volumes in a datastore backup, from which a recovery can be previewed without starting that datastore. */
@@ -67,6 +70,12 @@ export const buildClusterSetup = ({ settings, config, driver }: FeatureContext):
 export const extractFixedFlags = (args: readonly string[]): SavedSettings['fixed'] =>
   Object.fromEntries(BOOTSTRAP_FLAGS.map((flag) => [flag, bootstrapFlagValue(args, flag)]))
 
+/** Includes this server's drop-ins, in which a cluster of an earlier release may have these flags. */
+export function fixedFlagsOnServer(settings: KubernetesSettings | null): SavedSettings['fixed'] {
+  const server = ownerK3sSettings(settings, 'server', `/${K3S_CONFIG_PATH}`)
+  return Object.fromEntries(BOOTSTRAP_FLAGS.map((flag) => [flag, bootstrapValue(server, flag)]))
+}
+
 /**
  * Collects the cluster settings and manifests for a backup. `find` returns the path of the file with a given checksum.
  */
@@ -84,5 +93,5 @@ export async function settingsToSave(
     savedManifests.push({ ...manifest, packed: packed?.toString('base64') ?? null })
   }
 
-  return { manifests: savedManifests, fixed: kind === 'k3s' ? extractFixedFlags(args) : {}, args, setup }
+  return { manifests: savedManifests, fixed: kind === 'k3s' ? fixedFlagsOnServer(k3s) : {}, args, setup }
 }

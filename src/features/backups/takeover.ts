@@ -14,7 +14,8 @@ import { containersOf, valueAtPath } from '../../config/manifest/object-checks.t
 import { manifestObjects } from '../../config.ts'
 import { SETTINGS } from '../../core/base/setting-keys.ts'
 import { BOOTSTRAP_FLAGS } from '../../core/kubernetes/bootstrap-flags.ts'
-import { parseFlags, RESERVED_NAMES } from '../../core/kubernetes/reserved-flags.ts'
+import { k3sSettings } from '../../core/kubernetes/k3s-settings.ts'
+import { type Flag, parseFlags, RESERVED_NAMES } from '../../core/kubernetes/reserved-flags.ts'
 import {
   type KubernetesSettings,
   type Manifest,
@@ -26,7 +27,7 @@ import { writeDurably } from '../../host/base/files/durable-file.ts'
 import type { Content } from '../../host/downloads/content.ts'
 import { BackupError } from './backup-errors.ts'
 import { type ClusterSetup, differingSettings } from './core/setup.ts'
-import { extractFixedFlags, type SavedSettings } from './saved-settings.ts'
+import { extractFixedFlags, fixedFlagsOnServer, type SavedSettings } from './saved-settings.ts'
 
 /** What a datastore restore adopts from a backup besides the data. */
 export interface Takeover {
@@ -87,17 +88,22 @@ export function buildTakeover(
  */
 function checkFixedFlags(
   fixed: SavedSettings['fixed'],
-  { server }: KubernetesSettings,
+  settings: KubernetesSettings,
   backupLabel: string,
 ): string[] {
-  const currentFlags = extractFixedFlags(server.args)
+  const currentFlags = fixedFlagsOnServer(settings)
+  // An earlier release recorded only the arguments, and spelled their values as the owner had.
+  const argumentFlags = extractFixedFlags(settings.server.args)
+  const savedFlags = extractFixedFlags(Object.entries(fixed).map(([flag, value]) => `--${flag}=${value}`))
 
   const formatFlags = (flags: readonly string[], values: SavedSettings['fixed']): string[] =>
     flags.map((flag) => `--${flag}=${values[flag]}`)
 
   const unrecordedFlags = BOOTSTRAP_FLAGS.filter((flag) => fixed[flag] === undefined)
   const differing = BOOTSTRAP_FLAGS.filter(
-    (flag) => !unrecordedFlags.includes(flag) && fixed[flag] !== currentFlags[flag],
+    (flag) =>
+      !unrecordedFlags.includes(flag) &&
+      ![currentFlags[flag], argumentFlags[flag]].includes(savedFlags[flag]),
   )
   if (differing.length === 0) return formatFlags(unrecordedFlags, currentFlags)
 
@@ -110,13 +116,19 @@ function checkFixedFlags(
   )
 }
 
+function readFlags(kind: RestoringCluster['kind'], args: readonly string[]): Flag[] {
+  if (kind === 'k0s') return parseFlags(args, RESERVED_NAMES.k0s.shortFlags)
+  const { assignments } = k3sSettings({ role: 'server', args })
+  return assignments.map(({ flag, value }) => ({ name: flag, value: value === 'true' ? null : value }))
+}
+
 /**
  * Warns if the backup's k3s or k0s server arguments differ from the cluster's. A restore keeps the cluster's arguments,
  * because they may be specific to its site.
  */
 function argumentWarnings(saved: readonly string[], { kind, settings }: RestoringCluster): string[] {
   const [backupFlags = [], clusterFlags = []] = [saved, settings.server.args].map((args) =>
-    parseFlags(args, RESERVED_NAMES[kind].shortFlags)
+    readFlags(kind, args)
       .filter(({ name }) => !BOOTSTRAP_FLAGS.some((flag) => flag === name))
       .map(({ name, value }) => (value === null ? `--${name}` : `--${name}=${value}`)),
   )

@@ -1,11 +1,13 @@
 /** Determines the cluster's pod and service CIDRs. Both lists are empty in a cluster without Kubernetes. */
+
 import { type ClusterSettings, isKubernetes } from '../../core/base/settings.ts'
+import { clusterK3sSettings } from '../../core/kubernetes/k3s-settings.ts'
 import type { ClusterRange } from '../net/ranges/conflicts.ts'
 import { type Cidrs, k3sCidrs } from './k3s/cidrs.ts'
 
 export function clusterCidrs({ distribution, k3s }: Pick<ClusterSettings, 'distribution' | 'k3s'>): Cidrs {
   if (!isKubernetes(distribution)) return { 'cluster-cidr': [], 'service-cidr': [] }
-  return distribution === 'k3s' ? k3sCidrs(k3s?.server.args ?? []) : K0S_CIDRS
+  return distribution === 'k3s' ? k3sCidrs(clusterK3sSettings(k3s, 'server')) : K0S_CIDRS
 }
 
 export const cidrFlagFor = (purpose: ClusterRange['purpose']): keyof Cidrs =>

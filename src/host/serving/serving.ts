@@ -6,6 +6,7 @@ import * as z from 'zod'
 import { backOffMs } from '../../core/base/back-off.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
+import { clusterK3sSettings } from '../../core/kubernetes/k3s-settings.ts'
 import type { ServingSpec } from '../../core/serving/types.ts'
 import {
   baselineSchema,
@@ -25,7 +26,6 @@ import { readJsonFile } from '../base/files/json.ts'
 import { readTextOrNull } from '../base/files/read.ts'
 import { runningContainers } from '../base/processes.ts'
 import { type LocalControlPlane, withLocalApi } from '../distribution/control-plane.ts'
-import { flagValues } from '../distribution/k3s/user-flags.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
 import { handleCall, type PeerCallHandler, peerCall } from '../net/rpc/call.ts'
 import { type ClusterCaller, itemsFrom, itemsFromAnyServer } from '../net/rpc/collect.ts'
@@ -308,7 +308,7 @@ export function isSandboxImage(
   serverImage: string | null,
   k3s: ClusterSettings['k3s'],
 ): boolean {
-  const configured = flagValues(k3s?.agent.args ?? [], 'pause-image')
+  const configured = clusterK3sSettings(k3s, 'agent').items('pause-image')
   const allowedImages = [
     ...DEFAULT_PAUSE_IMAGES,
     ...configured,

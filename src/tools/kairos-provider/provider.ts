@@ -15,11 +15,13 @@
  *     init.provider.info        not answered: Kairos keeps only the last plugin's answer, so an answer could
  *                               hide the k3s version that another plugin reports
  */
+
 import { existsSync } from 'node:fs'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
+import { writeManagedFile } from '../../host/distribution/kubernetes/managed-files.ts'
 import { KAIROS_CLOUD_CONFIG, LAST_CLOUD_CONFIG } from '../../host/os/kairos/cloud-config.ts'
 import {
   type CloudConfig,
@@ -216,7 +218,8 @@ async function startOpenRc(machine: ProviderMachine): Promise<PluginResponse> {
     shippedScript !== installedScript &&
     (installedScript === null || installedScript.includes(OPENRC_MARKER))
   ) {
-    await installFile(machine, service, shippedScript, 0o755)
+    await mkdir(join(root, dirname(service)), { recursive: true })
+    await writeManagedFile(join(root, service), shippedScript, { mode: 0o755 })
   }
 
   const command = /^command="\$\{MUSTER_COMMAND:-([^}]+)\}"/m.exec(

@@ -363,6 +363,19 @@ describe('cloud-config settings embedded in an OS upgrade image', () => {
     expect(bootSystem(2, CARL)).toEqual(['carl'])
   })
 
+  it('leave a copy of each cloud-config that the owner wrote or edited, and of no other', () => {
+    const original = textOf(OEM)
+    for (const system of [1, 2]) {
+      bootSystem(system, CARL)
+      commitEmbeddedSettings(files.directory)
+    }
+    files.write(OEM, textOf(OEM).replace('carl', 'dora'))
+    revertEmbeddedSettings(files.directory)
+
+    expect(textOf(`${OEM}.before-muster`)).toBe(original)
+    expect(textOf(`${OEM}.before-muster.2`)).toContain('dora')
+  })
+
   it('are undone by an OS rollback, even if a power cut interrupted saving the settings', () => {
     bootSystem(1, CARL)
     commitEmbeddedSettings(files.directory)

@@ -34,6 +34,12 @@ test('appending to a scalar replaces it, and a short key sets the long flag', ()
   expect(settings.value('data-dir')).toBe('/data')
 })
 
+test('a key without a value sets the empty text, but appends nothing', () => {
+  expect(server([], ['node-name: a', 'node-name:']).value('node-name')).toBe('')
+  expect(server([], ['node-name: a', 'node-name+:']).value('node-name')).toBe('a')
+  expect(server([], ['tls-san:', 'tls-san+: a']).items('tls-san')).toEqual(['a'])
+})
+
 test('a word after a switch hides all later arguments', () => {
   const settings = server(['--etcd-expose-metrics', 'false', '--cluster-init'])
 

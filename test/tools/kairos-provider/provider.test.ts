@@ -111,7 +111,8 @@ describe('at boot, muster’s Kairos provider plugin', () => {
     make('usr/share/muster/muster.initd', service)
     make('etc/init.d/muster', service.replace('respawn_delay=2', 'respawn_delay=60'))
     await bootstrap(WITH_TOKEN)
-    expect(installedScript()).toBe(service)
+    expect(installedScript()).toContain(service)
+    expect(readFileSync(join(root, 'etc/init.d/muster.before-muster'), 'utf8')).toContain('respawn_delay=60')
     const own = '#!/sbin/openrc-run\ncommand="/usr/bin/muster"\n'
     make('etc/init.d/muster', own)
     await bootstrap(WITH_TOKEN)

@@ -1,6 +1,7 @@
 /** Explains why running apps are unreachable through the cluster's virtual IP, an Ingress or a load balancer. */
+
 import { joinNames } from '../../base/join-names.ts'
-import { parseFlags } from '../../kubernetes/reserved-flags.ts'
+import { clusterK3sSettings, type K3sSettings } from '../../kubernetes/k3s-settings.ts'
 import type { KubernetesSettings } from '../../kubernetes/settings.ts'
 import type { StatusDocument } from '../status.ts'
 import { listIngressGroups } from './ingress.ts'
@@ -50,7 +51,7 @@ export function unreachableAppWarnings(
       : [
           `the LoadBalancer ${joinNames(servicesWithoutAddress.map(fullName))}: no load balancer gives it an address; install one, or use its NodePort`,
         ]),
-    ...sharedAddressWarnings(index, status, settings?.server.args ?? []),
+    ...sharedAddressWarnings(index, status, clusterK3sSettings(settings ?? null, 'server')),
   ]
 }
 
@@ -77,11 +78,7 @@ export function balancedByK3s({ snapshot }: WorkloadIndex): (service: AppService
   return (service) => names.has(fullName(service))
 }
 
-function sharedAddressWarnings(
-  index: WorkloadIndex,
-  status: StatusDocument,
-  args: readonly string[],
-): string[] {
+function sharedAddressWarnings(index: WorkloadIndex, status: StatusDocument, server: K3sSettings): string[] {
   if (status.cluster.address === undefined) return []
   const { address, holder } = status.cluster.address
   if (address.includes(':')) {
@@ -91,7 +88,7 @@ function sharedAddressWarnings(
   }
 
   const nodePortServices = joinNames(nodePortsOf(index).map(fullName))
-  const proxyError = nodePortServices === '' ? null : nodePortError(args)
+  const proxyError = nodePortServices === '' ? null : nodePortError(server)
   const names = holder === null ? '' : localNodePortsMissingOn([holder], index)
 
   return [
@@ -119,9 +116,7 @@ export function sharedAddressRisks(
     index,
   )
   const nodePortServices = joinNames(nodePortsOf(index).map(fullName))
-  const lacksProxy = parseFlags(settings?.server.args ?? [], {}).some(
-    ({ name, value }) => name === 'disable-kube-proxy' && value !== 'false',
-  )
+  const lacksProxy = clusterK3sSettings(settings, 'server').isOn('disable-kube-proxy')
 
   return [
     ...(names === ''
@@ -154,21 +149,13 @@ function localNodePortsMissingOn(machines: readonly string[], index: WorkloadInd
 }
 
 /**
- * Returns why the given k3s arguments make NodePorts unreachable on the cluster's virtual IP, or null if they do not.
+ * Returns why the given k3s settings make NodePorts unreachable on the cluster's virtual IP, or null if they do not.
  * k0s needs no such check, because its kube-proxy runs in iptables mode.
  */
-function nodePortError(args: readonly string[]): string | null {
-  const flags = parseFlags(args, {})
-
-  const kubeProxyArgument = (argumentName: string): string | undefined =>
-    flags
-      .flatMap(({ name, value }) => (name === 'kube-proxy-arg' ? [(value ?? '').replace(/^-+/, '')] : []))
-      .findLast((argument) => argument.startsWith(`${argumentName}=`))
-      ?.slice(argumentName.length + 1)
-
-  const addresses = kubeProxyArgument('nodeport-addresses')
+function nodePortError(server: K3sSettings): string | null {
+  const addresses = server.componentValue('kube-proxy-arg', 'nodeport-addresses')
   if (addresses === 'primary') return 'kube-proxy’s `nodeport-addresses=primary` excludes that address'
-  return addresses === undefined && kubeProxyArgument('proxy-mode') === 'nftables'
+  return addresses === null && server.componentValue('kube-proxy-arg', 'proxy-mode') === 'nftables'
     ? 'in nftables mode, kube-proxy does not serve that address; run `muster config add distribution.args --kube-proxy-arg=nodeport-addresses=0.0.0.0/0`'
     : null
 }

@@ -6,7 +6,6 @@
  */
 
 import { existsSync, readFileSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { parse } from 'yaml'
 import * as z from 'zod'
@@ -28,11 +27,11 @@ import type {
   StartContext,
 } from '../kubernetes/distro.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
-import { backUpUnmanagedFile, writeIfChanged } from '../kubernetes/managed-files.ts'
+import { writeIfChanged, writeManagedFile } from '../kubernetes/managed-files.ts'
 import { DepartedNodes, type RemovedNode } from '../kubernetes/nodes/departed-nodes.ts'
 import { syncLabelsAndTaints } from '../kubernetes/nodes/sync-labels.ts'
 import { ETCD_CLIENT_PORT, type PathOptions, SEARCH_PATH, serverUrl } from '../kubernetes/paths.ts'
-import { syncDropInPath, writeSyncDropIn } from '../kubernetes/power-cut/synced-images.ts'
+import { removeSyncDropIn, writeSyncDropIn } from '../kubernetes/power-cut/synced-images.ts'
 import { kubernetesExitProblem } from '../kubernetes/problems/exit-problem.ts'
 import { promoteLearner } from '../kubernetes/promote-learner.ts'
 import type { PodNetworkState } from '../kubernetes/restore/reset-pod-network.ts'
@@ -45,7 +44,6 @@ import { EVICT_AFTER_MS, UNSTARTED_LEARNER_GRACE_MS } from '../timing.ts'
 import {
   hasNode,
   ISOLATION_FLAGS,
-  K0S_CONFIG_HEADER,
   k0sArguments,
   k0sClusterConfig,
   k0sEnvironment,
@@ -113,7 +111,7 @@ class K0sDistro implements Distro {
     const hasContainerd2 = releasesWithMissingFeature('containerd-2', version) === null
     // 3 is the version of containerd's configuration format.
     if (hasContainerd2) await writeSyncDropIn(this.paths.binaryInfo, dropInDirectory, 3)
-    else await rm(syncDropInPath(dropInDirectory), { force: true })
+    else await removeSyncDropIn(this.paths.binaryInfo, dropInDirectory)
     return []
   }
 
@@ -137,8 +135,10 @@ class K0sDistro implements Distro {
     if (token !== null) await writeIfChanged(this.paths.joinToken, token)
     if (spec.role === 'agent') return
 
-    await backUpUnmanagedFile(this.paths.config, (text) => text.startsWith(K0S_CONFIG_HEADER))
-    await writeIfChanged(this.paths.config, k0sYaml(k0sClusterConfig(spec, context)))
+    await writeManagedFile(this.paths.config, k0sYaml(k0sClusterConfig(spec, context)), {
+      // The addresses in the certificate may change during an update of muster.
+      isFormerLine: (line) => /^ +- [\d.]+$/.test(line),
+    })
   }
 
   restartFingerprint(spec: KubernetesSpec): string {

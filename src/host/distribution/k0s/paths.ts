@@ -37,6 +37,7 @@ export function k0sPaths({
     images: join(dataDirectory, 'images'),
     manifests: join(dataDirectory, 'manifests'),
     config: join(root, 'etc/k0s/k0s.yaml'),
+    etc: join(root, 'etc'),
     binary: join(binDirectory ?? join(directory, 'bin'), 'k0s'),
     log: join(directory, 'k0s.log'),
     etcd: join(dataDirectory, 'etcd'),

@@ -1,5 +1,5 @@
 /** Collects warnings about k0s: an old version, expiring certificates and outdated network settings. */
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { parseDocument } from 'yaml'
 import * as z from 'zod'
 import type { HostProblem } from '../../../core/base/problem.ts'
@@ -40,7 +40,7 @@ export async function k0sWarnings(
   const hasNoBalancer =
     role === 'agent' && arch === 'arm' && !settings.artefacts.some((artefact) => artefact.arch === 'arm')
   return [
-    ...(await movedFileWarnings('k0s', paths.config)),
+    ...movedFileWarnings(paths, [join(dirname(paths.config), 'containerd.d')]),
     ...missingFeatureProblems.slice(0, 1),
     ...(hasNoBalancer ? [noBalancer()] : []),
     ...(role === 'agent' ? [] : await expiryWarnings(role, paths, join(paths.pki, 'admin.crt'))),

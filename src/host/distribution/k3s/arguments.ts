@@ -9,6 +9,7 @@
 import { stringify } from 'yaml'
 import { ELECTION_HEARTBEATS } from '../../../core/kubernetes/etcd-heartbeat.ts'
 import { settingsFetchedByAgents } from '../../../core/kubernetes/fetched-settings.ts'
+import { clusterK3sSettings } from '../../../core/kubernetes/k3s-settings.ts'
 import { mayKubeletSetLabel } from '../../../core/kubernetes/labels.ts'
 import { releasesWithMissingFeature } from '../../../core/kubernetes/releases.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
@@ -23,7 +24,6 @@ import { serverUrl } from '../kubernetes/paths.ts'
 import { K3S } from './binary.ts'
 import type { K3sPaths } from './paths.ts'
 import { agentPassword, serverPassword } from './tokens.ts'
-import { isFlagSet } from './user-flags.ts'
 
 export interface K3sConfigInput extends StartContext {
   readonly paths: K3sPaths
@@ -45,11 +45,12 @@ export const configYaml = memoize(
 export function k3sConfig(spec: KubernetesSpec, input: K3sConfigInput): K3sConfig {
   const { role, self, settings } = spec
   const { paths, machine, target } = input
-  const { args, replaceArgs } = settings[role]
+  const { replaceArgs } = settings[role]
+  const owner = clusterK3sSettings(settings, role)
   const labelsAndTaints = computeLabelsAndTaints(settings.rules, self.name, role)
   const labels = Object.entries(labelsAndTaints.labels).filter(([label]) => mayKubeletSetLabel(label))
   const { outsideAddress } = machine
-  const managesFlannel = !replaceArgs && settings.flannel !== 'none' && !isFlagSet(args, 'flannel-iface')
+  const managesFlannel = !replaceArgs && settings.flannel !== 'none' && owner.value('flannel-iface') === null
 
   return {
     'data-dir': paths.data,
@@ -79,7 +80,7 @@ function serverConfig(spec: KubernetesSpec, input: K3sConfigInput): K3sConfig {
   const extraAddresses = [machine.lanAddress, settings.kubevip?.eip ?? null, address].filter(
     (name) => name !== null,
   )
-  const { replaceArgs, args } = settings.server
+  const { replaceArgs } = settings.server
 
   return {
     'advertise-address': self.address,
@@ -89,7 +90,7 @@ function serverConfig(spec: KubernetesSpec, input: K3sConfigInput): K3sConfig {
     ...(isRooted ? { 'write-kubeconfig': paths.kubeconfig } : {}),
     ...(sharesImages(settings, version) ? { 'embedded-registry': true } : {}),
     ...etcdConfig(settings, version),
-    ...(replaceArgs || isFlagSet(args, 'flannel-backend')
+    ...(replaceArgs || clusterK3sSettings(settings, 'server').value('flannel-backend') !== null
       ? {}
       : {
           'flannel-backend': settings.flannel,
@@ -103,8 +104,8 @@ function serverConfig(spec: KubernetesSpec, input: K3sConfigInput): K3sConfig {
  * Whether setting an external IP would bypass the mesh. With `--flannel-external-ip`, k3s sends pod traffic and kubelet
  * requests to that IP, which is unreachable behind NAT. Without an external IP, k3s uses the mesh address.
  */
-const bypassesMesh = ({ server }: KubernetesSettings, { isTunnel }: MachineNetwork): boolean =>
-  isTunnel && isFlagSet(server.args, 'flannel-external-ip')
+const bypassesMesh = (settings: KubernetesSettings, { isTunnel }: MachineNetwork): boolean =>
+  isTunnel && clusterK3sSettings(settings, 'server').isOn('flannel-external-ip')
 
 function etcdConfig(settings: KubernetesSettings, version: string | null): K3sConfig {
   const heartbeatMs = settings.etcdHeartbeatMs ?? null
@@ -119,7 +120,21 @@ export const sharesImages = ({ registry }: KubernetesSettings, version: string |
 
 /** Builds k3s' command line. `extra` holds flags for this start only, such as `--cluster-reset`. */
 export function k3sArguments(spec: KubernetesSpec, paths: K3sPaths, extra: readonly string[]): string[] {
-  return [spec.role, '--config', paths.config, ...spec.settings[spec.role].args, ...extra]
+  const { role, settings } = spec
+  // The start that initialises a cluster gets `--cluster-init` appended.
+  const hasMoreFlags = extra.length > 0 || spec.action === 'initialise'
+  const args = settings[role].args.slice(0, hasMoreFlags ? readArgumentCount(spec) : undefined)
+  return [role, '--config', paths.config, ...args, ...extra]
+}
+
+/**
+ * Counts the owner's arguments that k3s reads as flags. An earlier release may have accepted a word at which k3s stops,
+ * or a last flag without its value. Either would hide the flags that muster appends, so muster leaves it out.
+ */
+function readArgumentCount({ role, settings }: KubernetesSpec): number {
+  const { mistakes } = clusterK3sSettings(settings, role)
+  const origin = mistakes.find(({ kind }) => kind === 'ends-flags' || kind === 'no-value')?.origin
+  return origin?.kind === 'argument' ? origin.index : settings[role].args.length
 }
 
 /** Builds k3s' environment. PATH is always set, because k3s exits if kube-proxy cannot find iptables. */

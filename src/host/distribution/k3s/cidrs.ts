@@ -1,17 +1,10 @@
-/** Determines k3s' pod and service CIDRs from the user's flags, or else from k3s' defaults. */
-import { POD_RANGE, SERVICE_RANGE } from '../../../core/kubernetes/bootstrap-flags.ts'
-import { flagValues } from './user-flags.ts'
+/** Determines k3s' pod and service CIDRs. */
+import { bootstrapValue } from '../../../core/kubernetes/bootstrap-flags.ts'
+import type { K3sSettings } from '../../../core/kubernetes/k3s-settings.ts'
 
 export type Cidrs = Readonly<Record<'cluster-cidr' | 'service-cidr', readonly string[]>>
 
-export function k3sCidrs(args: readonly string[]): Cidrs {
-  const valuesOf = (flag: keyof Cidrs, defaultCidr: string): string[] => {
-    const values = flagValues(args, flag)
-    return values.length > 0 ? values : [defaultCidr]
-  }
-
-  return {
-    'cluster-cidr': valuesOf('cluster-cidr', POD_RANGE),
-    'service-cidr': valuesOf('service-cidr', SERVICE_RANGE),
-  }
-}
+export const k3sCidrs = (settings: K3sSettings): Cidrs => ({
+  'cluster-cidr': bootstrapValue(settings, 'cluster-cidr').split(','),
+  'service-cidr': bootstrapValue(settings, 'service-cidr').split(','),
+})

@@ -3,6 +3,7 @@
  * (https://docs.k3s.io/cli/etcd-snapshot). k3s drops all other etcd members and exits; they rejoin later. k3s leaves a
  * flag file that blocks a second reset. muster deletes that file, so that an interrupted reset can be retried.
  */
+
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
@@ -17,12 +18,14 @@ import { SEARCH_PATH } from '../kubernetes/paths.ts'
 import { addressMissing } from '../kubernetes/problems/kubernetes-problems.ts'
 import { resetFailed } from '../kubernetes/problems/restore-problems.ts'
 import { WEBHOOK_PLUGINS } from '../kubernetes/restore/isolated-start.ts'
+import { checkReservedSettings } from '../kubernetes/start/reserved-settings.ts'
 import { isEarlierEpoch, writeMarker } from '../marker.ts'
 import { readOpenedBackup } from '../opened-backup.ts'
 import { DATASTORE_RESET_TIMEOUT_MS } from '../timing.ts'
 import { type K3sConfig, k3sArguments, k3sEnvironment } from './arguments.ts'
 import { writeK3sFiles } from './config-files.ts'
 import { readData } from './data.ts'
+import { checkConfigFiles } from './drop-in-guard.ts'
 import { k3sExitReason } from './exit-reason.ts'
 import type { K3sPaths } from './paths.ts'
 import { recordRestore } from './restored-token.ts'
@@ -47,6 +50,8 @@ export async function resetDatastore(
   { install, loop, logEvent }: ResetContext,
 ): Promise<void> {
   const { server } = paths
+  checkReservedSettings('k3s', spec)
+  checkConfigFiles(spec, context.machine, paths)
   const backup = spec.backup === undefined ? null : await readOpenedBackup(paths.state, spec.backup)
 
   // Roll back any interrupted restore, which may have left partial data. Its k3s may outlive the daemon that ran it.

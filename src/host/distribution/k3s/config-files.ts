@@ -5,8 +5,10 @@ import { parseDocument } from 'yaml'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
-import { backUpUnmanagedFile, writeIfChanged } from '../kubernetes/managed-files.ts'
+import { writeIfChanged, writeManagedFile } from '../kubernetes/managed-files.ts'
 import { configYaml, K3S_CONFIG_HEADER, type K3sConfig } from './arguments.ts'
+import { approveConfigFiles } from './drop-in-guard.ts'
+import { restoreReplacedLists } from './drop-ins.ts'
 import { writeKubeVip } from './kube-vip.ts'
 import { writeKubeletDefaults } from './kubelet-defaults.ts'
 import type { K3sPaths } from './paths.ts'
@@ -14,15 +16,21 @@ import { writeMirrors } from './registry-mirrors.ts'
 import { passwordOfBackup } from './restored-token.ts'
 import { agentPassword, pinnedToken, serverPassword } from './tokens.ts'
 
+/** The lines of config.yaml that follow the addresses of the machines, and so may change during an update of muster. */
+const ADDRESS_LINE = /^(?:server: https:\/\/[\d.]+:6443|node-external-ip:| {2}- [\d.]+)$/
+
 export async function writeK3sFiles(
   spec: KubernetesSpec,
   configuration: K3sConfig,
   paths: K3sPaths,
   { machine, version }: Pick<StartContext, 'machine' | 'version'>,
 ): Promise<void> {
-  await backUpUnmanagedFile(paths.config, (text) => text.startsWith(K3S_CONFIG_HEADER))
   await writeTokens(spec, paths)
-  await writeIfChanged(paths.config, configYaml(configuration))
+  await writeManagedFile(paths.config, configYaml(configuration), {
+    isFormerLine: (line) => ADDRESS_LINE.test(line),
+  })
+  await restoreReplacedLists(paths.config, configuration)
+  await approveConfigFiles(spec, machine, paths)
   await writeMirrors(spec.settings, paths, version)
   await writeKubeletDefaults(paths)
   if (spec.role === 'agent') return

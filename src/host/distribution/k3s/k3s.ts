@@ -3,6 +3,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
+import { clusterK3sSettings } from '../../../core/kubernetes/k3s-settings.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { iptablesBackEnds } from '../../base/system/kernel-modules.ts'
 import { listQuarantined, quarantineDirectory } from '../data-directory.ts'
@@ -51,6 +52,8 @@ import { ISOLATION_FLAGS, resetDatastore, SERVER_PASSWORD } from './cluster-rese
 import { readConfiguredEndpoint, writeK3sFiles } from './config-files.ts'
 import { ensureNodePassword, syncCredentials } from './credentials.ts'
 import { readData } from './data.ts'
+import { approveConfigFiles, awaitApprovalScript } from './drop-in-guard.ts'
+import { ownerK3sSettings } from './drop-ins.ts'
 import { reissueServingCertificate } from './future-certificates.ts'
 import { PodNameServers } from './name-servers.ts'
 import { setInternalIp } from './node-address.ts'
@@ -71,7 +74,6 @@ import { StrandedPods } from './stranded-pods.ts'
 import { answersPing, deleteNodePassword } from './supervisor-api.ts'
 import { ensureNewToken } from './token-rotation.ts'
 import { extractTokenPassword, serverPassword } from './tokens.ts'
-import { isFlagSet } from './user-flags.ts'
 import { k3sWarnings } from './warnings.ts'
 
 export interface K3sOptions extends PathOptions {
@@ -171,6 +173,7 @@ class K3sDistro implements Distro {
       role: spec.role,
       args: k3sArguments(spec, this.paths, isIsolated ? ISOLATION_FLAGS : []),
       oneTimeArgs: isNew ? ['--cluster-init'] : [],
+      precondition: awaitApprovalScript(this.paths),
       environment: {
         ...iptablesMode(this.#root),
         ...withNoProxy(k3sEnvironment(spec, SEARCH_PATH), spec, machine),
@@ -192,7 +195,10 @@ class K3sDistro implements Distro {
     const backend = spec.settings.flannel === 'none' ? null : readFlannelBackend(this.paths.agent)
     this.#podNetwork.check(backend, machine.interface, performance.now())
 
-    const warnings = await k3sWarnings(spec, this.paths, version)
+    const warnings = [
+      ...(await approveConfigFiles(spec, machine, this.paths)),
+      ...(await k3sWarnings(spec, this.paths, version)),
+    ]
     if (isEndpointMissing(spec, this.#externalDatastore())) {
       warnings.push({ ...noEndpoint('k3s').problem, severity: 'warning' })
     }
@@ -242,7 +248,7 @@ class K3sDistro implements Distro {
   }
 
   readonly hasNode = ({ role, settings }: KubernetesSpec): boolean =>
-    role === 'agent' || !isFlagSet(settings.server.args, 'disable-agent')
+    role === 'agent' || !clusterK3sSettings(settings, 'server').isOn('disable-agent')
 
   hasFormerToken(spec: KubernetesSpec | null): boolean {
     return spec !== null && hasFormerToken(this.paths, spec)
@@ -377,7 +383,8 @@ class K3sDistro implements Distro {
     localNode: KubernetesNode | null,
   ): Promise<void> {
     const api = this.currentApi()
-    const isSetByUser = isFlagSet(settings[role].args, 'node-external-ip')
+    const isSetByUser =
+      ownerK3sSettings(settings, role, this.paths.config).effective('node-external-ip').length > 0
     if (api === null || localNode === null || this.#config === null || isSetByUser) return
 
     // Ignore a failure to update the Node's external IP, because the next poll retries.

@@ -5,13 +5,15 @@
 import { join } from 'node:path'
 import { stringify } from 'yaml'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
-import { removeManagedFile, writeIfChanged } from '../kubernetes/managed-files.ts'
+import { readIfExists, removeManagedFile, writeManagedFile } from '../kubernetes/managed-files.ts'
 import { API_PORT } from '../kubernetes/paths.ts'
 import { K3S_CONFIG_HEADER } from './arguments.ts'
+import { ownerK3sSettings } from './drop-ins.ts'
 import type { K3sPaths } from './paths.ts'
-import { flagValues } from './user-flags.ts'
 
 type Kubevip = NonNullable<KubernetesSettings['kubevip']>
+
+const KUBE_VIP_FILE = 'muster-kube-vip.yaml'
 
 export async function writeKubeVip(
   settings: KubernetesSettings,
@@ -20,16 +22,19 @@ export async function writeKubeVip(
 ): Promise<void> {
   const { kubevip } = settings
   const files = {
-    manifest: join(paths.server, 'manifests/muster-kube-vip.yaml'),
-    'static-pod': join(paths.agent, 'pod-manifests/muster-kube-vip.yaml'),
+    manifest: join(paths.server, 'manifests', KUBE_VIP_FILE),
+    'static-pod': join(paths.agent, 'pod-manifests', KUBE_VIP_FILE),
   }
-  const kubeconfig = flagValues(settings.server.args, 'write-kubeconfig').at(-1) ?? paths.kubeconfig
+  const kubeconfig =
+    ownerK3sSettings(settings, 'server', paths.config).value('write-kubeconfig') ?? paths.kubeconfig
+  // The kubelet would run a copy in its directory as another pod.
+  const options = { copyDirectory: paths.agent }
 
   for (const mode of ['manifest', 'static-pod'] as const) {
     if (kubevip?.mode === mode) {
-      await writeIfChanged(files[mode], renderManifest(kubevip, kubeconfig, lanInterface))
-    } else {
-      await removeManagedFile(files[mode], (text) => text.includes(K3S_CONFIG_HEADER))
+      await writeManagedFile(files[mode], renderManifest(kubevip, kubeconfig, lanInterface), options)
+    } else if ((await readIfExists(files[mode]))?.includes(K3S_CONFIG_HEADER) === true) {
+      await removeManagedFile(files[mode], '', options)
     }
   }
 }

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { stringify } from 'yaml'
 import { fileHeader } from '../kubernetes/binary/binary-info.ts'
-import { writeIfChanged } from '../kubernetes/managed-files.ts'
+import { writeManagedFile } from '../kubernetes/managed-files.ts'
 import type { K3sPaths } from './paths.ts'
 
 const KUBELET_DEFAULTS = {
@@ -23,9 +23,10 @@ const KUBELET_DEFAULTS = {
  * k3s 1.32 and later read the file when they start. Its name sorts after k3s' defaults, and before k3s' copy of the
  * user's kubelet configuration. Kubelet flags override all files.
  */
-export async function writeKubeletDefaults({ agent, binaryInfo }: K3sPaths): Promise<void> {
-  await writeIfChanged(
-    join(agent, 'etc/kubelet.conf.d/00-muster.conf'),
-    `${fileHeader(binaryInfo)}\n${stringify(KUBELET_DEFAULTS)}`,
-  )
+export async function writeKubeletDefaults(paths: K3sPaths): Promise<void> {
+  const text = `${fileHeader(paths.binaryInfo)}\n${stringify(KUBELET_DEFAULTS)}`
+  await writeManagedFile(kubeletDefaultsPath(paths), text)
 }
+
+export const kubeletDefaultsPath = ({ agent }: K3sPaths): string =>
+  join(agent, 'etc/kubelet.conf.d/00-muster.conf')

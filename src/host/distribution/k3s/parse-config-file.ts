@@ -20,7 +20,9 @@ export function parseK3sConfigFile(path: string, text: string): K3sConfigFile {
   const entries = contents.items.map(({ key, value }) => {
     const node = isAlias(value) ? value.resolve(document) : value
     const items = isSeq(node) ? node.items : [node]
-    return [toText(key, document), items.map((item) => toText(item, document))] as const
+    const texts = items.map((item) => toText(item, document))
+    const isNull = node === null || (isScalar(node) && node.type === 'PLAIN' && texts[0] === '')
+    return [toText(key, document), isNull ? null : texts] as const
   })
   // k3s loses what a merge key (`<<`) adds at the top level.
   return { path, entries: entries.filter(([key]) => key !== '<<') }

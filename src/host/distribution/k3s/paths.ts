@@ -14,6 +14,9 @@ export interface K3sPaths extends KubernetesPaths {
   readonly savedNodePassword: string
 }
 
+/** The path of k3s' configuration file, relative to the root directory. */
+export const K3S_CONFIG_PATH = 'etc/rancher/k3s/config.yaml'
+
 export type ServerPaths = Pick<KubernetesPaths, 'server' | 'etcd' | 'marker'>
 
 export function serverPaths(dataDirectory: string): ServerPaths {
@@ -41,7 +44,8 @@ export function k3sPaths({
     agent,
     images: join(agent, 'images'),
     manifests: join(server, 'manifests'),
-    config: join(root, 'etc/rancher/k3s/config.yaml'),
+    config: join(root, K3S_CONFIG_PATH),
+    etc: join(root, 'etc'),
     kubeconfig: join(root, 'etc/rancher/k3s/k3s.yaml'),
     registries: join(root, 'etc/rancher/k3s/registries.yaml'),
     serverToken: join(directory, 'server-token'),

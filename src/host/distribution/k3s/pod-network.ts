@@ -5,10 +5,12 @@
  * Since 0.27.4 (k3s of November 2025), flannel recreates the device; without IPv6 it panics, and muster restarts k3s.
  * Earlier releases create the device only at startup, and no release restores the routes.
  */
+
 import { readFileSync, statSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import { join } from 'node:path'
 import * as z from 'zod'
+import { clusterK3sSettings } from '../../../core/kubernetes/k3s-settings.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { isZeroHex, parseKernelRoutes, readKernelRoutes } from '../../net/mesh/pod-routes.ts'
 import { interfaceAttribute } from '../../net/p2p/addresses/interfaces.ts'
@@ -48,16 +50,16 @@ export function readFlannelBackend(agentDirectory: string): FlannelBackend {
 
 /** Lists the network state that flannel creates, for cleanup. `meshInterface` is used to reach other nodes. */
 export function flannelState(
-  { flannel, server }: KubernetesSettings,
+  settings: KubernetesSettings,
   meshInterface: string | null,
   dataDirectory: string,
 ): PodNetworkState {
-  const ranges = k3sCidrs(server.args)['cluster-cidr'].flatMap((list) => list.split(','))
+  const ranges = k3sCidrs(clusterK3sSettings(settings, 'server'))['cluster-cidr']
   return {
     rangeFile: SUBNET_FILE,
     interfaces: ['cni0', VXLAN_DEVICE, 'flannel-v6.1', 'flannel-wg', 'flannel-wg-v6'],
     routes:
-      flannel === 'none' || meshInterface === null
+      settings.flannel === 'none' || meshInterface === null
         ? []
         : ranges.map((range) => ['root', range, 'dev', meshInterface, 'scope', 'global']),
     bundledTools: join(dataDirectory, 'data/current/bin/aux'),

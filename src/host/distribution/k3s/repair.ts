@@ -6,16 +6,19 @@ import { discardTornCredentials, ensureNodePassword } from './credentials.ts'
 import { removeFutureCertificates } from './future-certificates.ts'
 import type { K3sPaths } from './paths.ts'
 
+/** k3s releases since March 2026 import containerd drop-ins from the directory for the version of the template. */
+export const containerdDropInDirectories = ({ agent }: K3sPaths): Readonly<Record<2 | 3, string>> => ({
+  2: join(agent, 'etc/containerd/config.toml.d'),
+  3: join(agent, 'etc/containerd/config-v3.toml.d'),
+})
+
 /** Repairs k3s' files after a power cut or a clock change. Returns the discarded paths, which k3s regenerates. */
 export async function repairK3sFiles(paths: K3sPaths): Promise<string[]> {
   const discardedPaths = [...(await removeTornVersions(paths.data)), ...(await discardTornCredentials(paths))]
   await ensureNodePassword(paths)
 
-  // k3s releases since March 2026 import containerd drop-ins from config-v3.toml.d, or from config.toml.d if the user's
-  // containerd template has version 2.
-  const containerdDirectory = join(paths.agent, 'etc/containerd')
-  await writeSyncDropIn(paths.binaryInfo, join(containerdDirectory, 'config-v3.toml.d'), 3)
-  await writeSyncDropIn(paths.binaryInfo, join(containerdDirectory, 'config.toml.d'), 2)
+  const directories = containerdDropInDirectories(paths)
+  for (const format of [2, 3] as const) await writeSyncDropIn(paths.binaryInfo, directories[format], format)
 
   return [...discardedPaths, ...(await removeFutureCertificates(paths))]
 }

@@ -7,7 +7,7 @@ import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../kubernetes/paths.ts'
 import { noAgentSecret, noEndpoint, rangesOverlap } from '../kubernetes/problems/kubernetes-problems.ts'
 import { checkReservedSettings } from '../kubernetes/start/reserved-settings.ts'
-import { checkDropIns } from './drop-ins.ts'
+import { checkConfigFiles } from './drop-in-guard.ts'
 import type { K3sPaths } from './paths.ts'
 
 /** Whether a server lacks the URL of its external datastore. k3s would then start on an empty SQLite database. */
@@ -22,7 +22,7 @@ export async function checkK3sSpec(
 ): Promise<void> {
   const { role, agentSecret } = spec
   checkReservedSettings('k3s', spec)
-  await checkDropIns(paths.config)
+  checkConfigFiles(spec, machine, paths)
   if (role === 'agent' && agentSecret === null) throw noAgentSecret('k3s')
   if (isEndpointMissing(spec, endpoint)) throw noEndpoint('k3s')
 

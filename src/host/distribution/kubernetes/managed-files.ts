@@ -1,14 +1,17 @@
-/** Reads and writes the files that muster manages for k3s and k0s. A header line marks the files as generated. */
+/** Reads and writes the files that muster manages for k3s and k0s. It keeps a copy of any text that is not its own. */
 
 import { statSync } from 'node:fs'
-import { readFile, rename, rm } from 'node:fs/promises'
-import { dirname } from 'node:path'
+import { readFile, rm } from 'node:fs/promises'
+import { basename, dirname, join } from 'node:path'
 import { errorCode } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import type { KubernetesKind } from '../../../core/base/settings.ts'
 import { makeDirectoryDurably, writeDurably } from '../../base/files/durable-file.ts'
+import { keepCopyOf, originalOfCopy, sealState, withSeal } from '../../base/files/owner-text.ts'
+import { listDirectoryNames } from '../data-directory.ts'
+import type { KubernetesPaths } from './paths.ts'
 import { movedFileProblem } from './problems/kubernetes-problems.ts'
 
+/** Writes a file that only muster uses, such as a token or a record. */
 export async function writeIfChanged(path: string, text: string, mode = 0o600): Promise<boolean> {
   if ((await readIfExists(path)) === text) return false
   await makeDirectoryDurably(dirname(path))
@@ -16,28 +19,76 @@ export async function writeIfChanged(path: string, text: string, mode = 0o600): 
   return true
 }
 
-/** Renames an existing file that muster did not generate, so that muster does not overwrite it. */
-export async function backUpUnmanagedFile(path: string, isManaged: (text: string) => boolean): Promise<void> {
-  const text = await readIfExists(path)
-  if (text !== null && !isManaged(text)) await rename(path, backupPathOf(path))
+export interface ManagedFileOptions {
+  readonly mode?: number
+  /** Recognises a line that 0.9.0, which sealed no files, may have written, although the new text lacks the line. */
+  readonly isFormerLine?: (line: string) => boolean
+  /** The directory for the copy, if a program would read the copy beside the file. */
+  readonly copyDirectory?: string
 }
 
-const backupPathOf = (path: string): string => `${path}.before-muster`
-
-export async function movedFileWarnings(kind: KubernetesKind, path: string): Promise<HostProblem[]> {
-  const backupPath = backupPathOf(path)
-  return (await readIfExists(backupPath)) === null ? [] : [movedFileProblem(kind, backupPath)]
+/** Writes a file in which `#` starts a comment. Returns whether the file has changed. */
+export async function writeManagedFile(
+  path: string,
+  text: string,
+  options: ManagedFileOptions = {},
+): Promise<boolean> {
+  const current = await readIfExists(path)
+  if (current !== null && !isUnedited(current, text, options)) await keepEdit(path, current, options)
+  return writeIfChanged(path, withSeal(text), options.mode)
 }
 
-/** Deletes the file only if muster generated it. Returns whether the file was deleted. */
+/** Deletes a file. `text` is what muster last wrote, if that is known. */
 export async function removeManagedFile(
   path: string,
-  isManaged: (text: string) => boolean,
-): Promise<boolean> {
-  const text = await readIfExists(path)
-  if (text === null || !isManaged(text)) return false
-  await rm(path)
-  return true
+  text = '',
+  options: ManagedFileOptions = {},
+): Promise<void> {
+  const current = await readIfExists(path)
+  if (current === null) return
+  if (!isUnedited(current, text, options)) await keepEdit(path, current, options)
+  await rm(path, { force: true })
+}
+
+/** Seals a file of 0.9.0 without changing its settings, if it has only lines that muster would write now. */
+export async function sealIfUnedited(path: string, text: string): Promise<void> {
+  const current = await readIfExists(path)
+  if (current !== null && sealState(current) === 'missing' && isUnedited(current, text, {})) {
+    await writeIfChanged(path, withSeal(current))
+  }
+}
+
+function isUnedited(current: string, text: string, { isFormerLine }: ManagedFileOptions): boolean {
+  const seal = sealState(current)
+  if (seal !== 'missing') return seal === 'intact'
+  if (!current.includes('# Written by muster')) return current === text
+
+  const lines = new Set(text.split('\n'))
+  return current.split('\n').every((line) => line === '' || lines.has(line) || isFormerLine?.(line) === true)
+}
+
+/** Keeps a copy, unless there is an equal one, as after a provisioning tool has written the same file again. */
+async function keepEdit(path: string, text: string, options: ManagedFileOptions): Promise<void> {
+  const namePath = join(options.copyDirectory ?? dirname(path), basename(path))
+  for (const copy of listCopies(dirname(namePath))) {
+    if (originalOfCopy(copy) === namePath && (await readIfExists(copy)) === text) return
+  }
+  keepCopyOf(path, namePath)
+}
+
+const listCopies = (directory: string): string[] =>
+  listDirectoryNames(directory)
+    .filter((name) => originalOfCopy(name) !== null)
+    .sort()
+    .map((name) => join(directory, name))
+
+/** Reports the copies that muster has kept. `directories` has those that only k3s or only k0s uses. */
+export function movedFileWarnings(paths: KubernetesPaths, directories: readonly string[]): HostProblem[] {
+  const unitDirectories = ['systemd/system', 'init.d'].map((directory) => join(paths.etc, directory))
+  const copies = [dirname(paths.config), paths.manifests, ...unitDirectories, ...directories].flatMap(
+    listCopies,
+  )
+  return copies.length === 0 ? [] : [movedFileProblem(paths.binaryInfo.kind, copies)]
 }
 
 /** A file that changed this recently could change again without getting a new timestamp. */

@@ -30,6 +30,8 @@ export interface KubernetesPaths {
   readonly images: string
   readonly manifests: string
   readonly config: string
+  /** The machine's /etc. */
+  readonly etc: string
   /** The path at which muster installs a downloaded k3s or k0s binary. */
   readonly binary: string
   readonly log: string

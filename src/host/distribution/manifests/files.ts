@@ -8,11 +8,13 @@
  * empty, but changes nothing while a file cannot be read. A manifest is therefore withdrawn by deleting it for
  * k3s, and by replacing it with an invalid manifest for k0s.
  */
+import { hash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
 import { makeDirectoryDurably, writeDurably } from '../../base/files/durable-file.ts'
+import { keepCopyOf } from '../../base/files/owner-text.ts'
 import { nullIfMissing } from '../../base/files/read.ts'
 import { replaceFile } from '../kubernetes/binary/binary.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../kubernetes/paths.ts'
@@ -83,6 +85,16 @@ export async function installEditedManifest(
 ): Promise<void> {
   await makeDirectoryDurably(directory.path)
   await writeDurably(manifestPath(directory, name), text)
+}
+
+/** Keeps a copy of a manifest whose checksum is not the one that muster installed, unless it is only withdrawn. */
+export async function keepEditedManifest(
+  directory: ManifestDirectory,
+  name: string,
+  sha256: string,
+): Promise<void> {
+  if (sha256 === hash('sha256', `${WITHDRAWN_TEXT}\n`)) return
+  keepCopyOf(manifestPath(directory, name), join(directory.path, `edited-app-${name}.yaml`))
 }
 
 /** Withdraws a manifest, so that k3s or k0s neither applies it nor deletes its objects. */

@@ -22,6 +22,7 @@ import { type ChartPolicy, editedTrailer } from './chart-policy.ts'
 import {
   installEditedManifest,
   installManifest,
+  keepEditedManifest,
   type ManifestDirectory,
   manifestDirectory,
   manifestNames,
@@ -141,6 +142,7 @@ export class ManifestReconciler {
     // Withdraw outdated manifests before any slower work. Other servers may be about to apply a newer version, and the
     // local k3s or k0s could overwrite that version with the outdated file.
     for (const name of await manifestNames(directory)) {
+      await this.#keepEdit(directory, name)
       const manifest = spec.planned.find((planned) => planned.name === name)
       const isUpToDate = manifest !== undefined && (await this.#isPlaced(directory, manifest))
       if (!isUpToDate) this.#placed.delete(name)
@@ -172,6 +174,15 @@ export class ManifestReconciler {
     }
 
     if (upToDateNames.size > 0) this.#ensureGuard(directory)
+  }
+
+  async #keepEdit(directory: ManifestDirectory, name: string): Promise<void> {
+    const placed = this.#placed.get(name)
+    const sha256 = await this.#checksums.sha256(manifestPath(directory, name))
+    if (placed === undefined || sha256 === null || sha256 === placed.sha256) return
+
+    // A failure must not delay the withdrawal of an outdated manifest. The copy is only a link, and needs no space.
+    await keepEditedManifest(directory, name, sha256).catch(() => undefined)
   }
 
   async #isPlaced(directory: ManifestDirectory, { name, sha256 }: Manifest): Promise<boolean> {

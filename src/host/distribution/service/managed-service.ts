@@ -5,11 +5,23 @@ import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
 import { type BinaryInfo, fileHeader, type NodeRole } from '../kubernetes/binary/binary-info.ts'
-import { backUpUnmanagedFile, readIfExists, writeIfChanged } from '../kubernetes/managed-files.ts'
+import {
+  readIfExists,
+  removeManagedFile,
+  sealIfUnedited,
+  writeManagedFile,
+} from '../kubernetes/managed-files.ts'
 import { existingInstallation } from '../kubernetes/problems/kubernetes-problems.ts'
 import { type ExitReason, reasonWhileRunning } from './exit-reason.ts'
 import type { Launch, Service, ServiceOwner } from './service.ts'
-import { environmentText, permitPath, permitText, startPath, startVariable } from './unit.ts'
+import {
+  environmentText,
+  isFormerUnitLine,
+  permitPath,
+  permitText,
+  startPath,
+  startVariable,
+} from './unit.ts'
 
 export interface ServiceStatus {
   readonly pid: number | null
@@ -144,8 +156,7 @@ class ManagedService implements Service {
       await this.#removeUnit(otherRole)
     }
 
-    await backUpUnmanagedFile(manager.unitPath(launch.role), (text) => this.#hasMusterHeader(text))
-    await writeIfChanged(
+    await writeManagedFile(
       manager.environmentPath(launch.role),
       environmentText(this.#binaryInfo, launch.environment),
     )
@@ -190,6 +201,8 @@ class ManagedService implements Service {
     await rm(startPath(this.#runDirectory), { force: true })
     // The permit of muster 0.9.0 is empty, and so allows any binary.
     if ((await readIfExists(permitPath(this.#runDirectory))) === '') await this.#writePermit(launch)
+    const environment = environmentText(this.#binaryInfo, launch.environment)
+    await sealIfUnedited(this.#manager.environmentPath(launch.role), environment)
     await this.#writeUnit(launch)
     await this.#manager.enable(launch.role)
   }
@@ -235,9 +248,9 @@ class ManagedService implements Service {
     await this.#writePermit(launch)
   }
 
-  async #writePermit({ binary }: Launch): Promise<void> {
+  async #writePermit({ binary, precondition = '' }: Launch): Promise<void> {
     const text = permitText(this.#runDirectory, await stat(binary, { bigint: true }))
-    await writeDurably(permitPath(this.#runDirectory), text)
+    await writeDurably(permitPath(this.#runDirectory), precondition + text)
   }
 
   /** Writes the unit and its drop-ins, and reloads the init system if any of them has changed. */
@@ -247,7 +260,8 @@ class ManagedService implements Service {
 
     let isChanged = false
     for (const { path, text } of [...manager.dropIns(launch), unit]) {
-      if (await writeIfChanged(path, text, manager.unitMode)) isChanged = true
+      const isFormerLine = (line: string): boolean => isFormerUnitLine(line, text)
+      if (await writeManagedFile(path, text, { mode: manager.unitMode, isFormerLine })) isChanged = true
     }
     if (isChanged) await manager.reload()
   }
@@ -257,7 +271,7 @@ class ManagedService implements Service {
     const manager = this.#manager
     await manager.disable(role)
     for (const path of [manager.unitPath(role), manager.environmentPath(role)]) {
-      await rm(path, { force: true })
+      await removeManagedFile(path)
     }
     await manager.reload()
   }

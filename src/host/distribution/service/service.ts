@@ -15,6 +15,8 @@ export interface Launch {
    * Arguments for this start only. Repeating one such as `--cluster-init` after a reboot could create a second cluster.
    */
   readonly oneTimeArgs: readonly string[]
+  /** A shell script that systemd or OpenRC runs before every start, including the restarts that muster does not see. */
+  readonly precondition?: string
   readonly environment: Readonly<Record<string, string>>
 }
 

@@ -1,11 +1,12 @@
 /** Manages the k3s or k0s service under systemd, using `systemctl` and `journalctl`. */
-import { rm } from 'node:fs/promises'
+
 import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
 import { ResidentShell } from '../../base/resident-shell.ts'
 import { type ProgramOutcome, runProgram } from '../../base/run-program.ts'
 import type { NodeRole } from '../kubernetes/binary/binary-info.ts'
+import { removeManagedFile } from '../kubernetes/managed-files.ts'
 import type { KubernetesPaths } from '../kubernetes/paths.ts'
 import { serviceFailed } from '../kubernetes/problems/kubernetes-problems.ts'
 import { type EndedRun, environmentFilePath, type InitSystem, type ServiceStatus } from './managed-service.ts'
@@ -132,7 +133,7 @@ class Systemd implements InitSystem {
   }
 
   async disable(role: NodeRole): Promise<void> {
-    for (const path of [this.#commandDropInPath(role), this.#sliceDropInPath]) await rm(path, { force: true })
+    for (const path of [this.#commandDropInPath(role), this.#sliceDropInPath]) await removeManagedFile(path)
     await systemctl(this.binaryInfo.kind, 'disable', this.#unitName(role))
   }
 

@@ -5,9 +5,11 @@
  * That file is a shell script, which both units run before every start. It withdraws the permission if the binary has
  * been replaced, so that they never restart a version that muster has not checked (rule 36 of docs/protocol.md).
  */
+
 import type { BigIntStats } from 'node:fs'
 import { join } from 'node:path'
 import { shellQuotedIfNeeded } from '../../../core/base/shell-quoted.ts'
+import { RESERVED_NAMES } from '../../../core/kubernetes/reserved-flags.ts'
 import { type BinaryInfo, fileHeader, type NodeRole } from '../kubernetes/binary/binary-info.ts'
 import type { KubernetesPaths } from '../kubernetes/paths.ts'
 import type { Launch } from './service.ts'
@@ -47,7 +49,17 @@ export const startVariable = ({ kind }: BinaryInfo): string => `MUSTER_${kind.to
 
 /** Generates a systemd drop-in that replaces any other ExecStart of the unit with muster's command line. */
 export const systemdCommand = (settings: UnitSettings): string =>
-  `${fileHeader(settings.binaryInfo)}\n[Service]\nExecStart=\n${execStart(settings)}\n`
+  `${fileHeader(settings.binaryInfo)}\n[Service]\nExecStart=\n${execStart(settings)}\nUnsetEnvironment=${reservedVariables(settings)}\n`
+
+/** Lists the variables that would override muster's settings if an owner's drop-in or conf.d file passed them on. */
+const reservedVariables = ({ binaryInfo }: UnitSettings): string =>
+  Object.keys(RESERVED_NAMES[binaryInfo.kind].variables)
+    .filter((name) => !(name in binaryInfo.environment({ data: '' })))
+    .join(' ')
+
+/** Recognises the two lines of 0.9.0's OpenRC script that ran the binary without a shell. */
+export const isFormerUnitLine = (line: string, text: string): boolean =>
+  /^command(?:_args)?=/.test(line) && text.includes(line.replace(/^\w+="?/, ''))
 
 /**
  * Matches the directories from which SELinux lets systemd execute a binary directly. For a binary elsewhere, such as in
@@ -138,6 +150,7 @@ set -o allexport
 [ -r ${shellQuotedIfNeeded(startPath(runDirectory))} ] && . ${shellQuotedIfNeeded(startPath(runDirectory))}
 set +o allexport
 export PATH="$openrc_path:$PATH"
+unset ${reservedVariables(settings)}
 command_args="${shellArgs.map(shellQuotedIfNeeded).map(escapeForDoubleQuotes).join(' ')} \${${startVariable(binaryInfo)}}"
 
 depend() {

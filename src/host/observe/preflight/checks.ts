@@ -2,6 +2,7 @@
  * Defines the preflight checks that a machine runs before the cluster forms. A check changes nothing, and reports the
  * same problem as the component that would otherwise fail later.
  */
+
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
@@ -16,6 +17,7 @@ import { isKernelModuleMissing } from '../../base/system/kernel-modules.ts'
 import { DatastoreError } from '../../distribution/datastore-problems.ts'
 import { etcdVersion } from '../../distribution/etcd/process.ts'
 import { checkPortFree, PROBE_ADDRESS } from '../../distribution/free-port.ts'
+import { k3sSettingProblems } from '../../distribution/k3s/setting-problems.ts'
 import { hostArchitecture } from '../../distribution/kubernetes/binary/elf.ts'
 import { API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../../distribution/kubernetes/paths.ts'
 import { noVxlan } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
@@ -40,6 +42,7 @@ const CHECKS = {
     ...checkPodNetwork(config),
     ...(await checkEtcdBinary(config)),
   ],
+  settings: async (config) => k3sSettingProblems(config),
   ranges: newClusterRangeProblems,
   ports: async (config) => [...(await checkMeshPort(config)), ...(await checkDatastorePorts(config))],
   disk: async (config) => [...(await volatileDataProblems(config)), ...(await checkDiskSpace(config))],
@@ -48,7 +51,7 @@ export type CheckName = keyof typeof CHECKS
 export const CHECK_NAMES = Object.keys(CHECKS) as readonly CheckName[]
 /**
  * The preflight checks that can be repeated while the cluster runs. The port and IP range checks are excluded, because
- * they would report the cluster's own ports and routes as conflicts.
+ * they would report the cluster's own ports and routes as conflicts. A running daemon reports conflicting settings itself.
  */
 export const CHECKS_WHILE_RUNNING: readonly CheckName[] = ['programs', 'disk']
 

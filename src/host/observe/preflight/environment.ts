@@ -1,4 +1,5 @@
 /** Defines the checks that only `muster doctor` runs. They never delay cluster bootstrap. */
+
 import { existsSync, globSync } from 'node:fs'
 import { release } from 'node:os'
 import { join } from 'node:path'
@@ -10,7 +11,8 @@ import type { Variables } from '../../base/outbound/settings.ts'
 import { isBusyBox } from '../../base/system/busybox.ts'
 import { installHint } from '../../base/system/packages.ts'
 import type { EtcdArchives } from '../../distribution/etcd/release.ts'
-import { isFlagSet } from '../../distribution/k3s/user-flags.ts'
+import { ownerK3sSettings } from '../../distribution/k3s/drop-ins.ts'
+import { K3S_CONFIG_PATH } from '../../distribution/k3s/paths.ts'
 import { noCgroups } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
 import { parseAddress } from '../../net/p2p/addresses/addresses.ts'
 import type { KnownHost } from '../../net/ranges/known-hosts.ts'
@@ -116,7 +118,9 @@ function clockProblems(root: string, now: number): HostProblem[] {
 function checkSelinux({ distribution: kind, k3s }: ClusterSettings, root: string): CheckResult[] {
   if (readTextOrNull(join(root, 'sys/fs/selinux/enforce'))?.trim() !== '1') return []
 
-  const isEnabled = k3s !== null && [k3s.server, k3s.agent].every(({ args }) => isFlagSet(args, 'selinux'))
+  const isEnabled = (['server', 'agent'] as const).every((role) =>
+    ownerK3sSettings(k3s, role, join(root, K3S_CONFIG_PATH)).isOn('selinux'),
+  )
   const problem: HostProblem = {
     code: 'selinux.unconfined',
     message: `SELinux is enforcing, but by default ${kind} does not use it to separate pods from each other and from the host`,

@@ -1,9 +1,10 @@
 /** Reports the addresses that both this machine and the cluster use, before and after the cluster has formed. */
+
 import { networkInterfaces } from 'node:os'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { type ClusterSettings, isKubernetes } from '../../../core/base/settings.ts'
+import { clusterK3sSettings } from '../../../core/kubernetes/k3s-settings.ts'
 import { cidrFlagFor, kubernetesRanges } from '../../distribution/cluster-cidrs.ts'
-import { isFlagSet } from '../../distribution/k3s/user-flags.ts'
 import { rangeTakenError } from '../../net/mesh/mesh-problems.ts'
 import { routesOfAllTables } from '../../net/mesh/network-scan.ts'
 import { readKernelRoutes } from '../../net/mesh/pod-routes.ts'
@@ -94,7 +95,9 @@ function isIntended(
   if (use.kind === 'network' || use.kind === 'server') return false
   // Only flannel's VXLAN keeps all of its routes on its own interfaces.
   const isVxlan =
-    distribution === 'k3s' && k3s?.flannel === 'vxlan' && !isFlagSet(k3s.server.args, 'flannel-backend')
+    distribution === 'k3s' &&
+    k3s?.flannel === 'vxlan' &&
+    clusterK3sSettings(k3s, 'server').value('flannel-backend') === null
   if (use.kind === 'route' || use.device !== undefined) return range.purpose === 'pod' && !isVxlan
   return range.purpose === 'service' || members.map(asCidr).includes(use.cidr)
 }

@@ -31,7 +31,7 @@ export async function volatileDataProblems({
     ? volatileDirectories(
         { kind, role: mayServe ? 'server' : 'agent' },
         k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind],
-        cluster.k3s?.server.args ?? [],
+        cluster.k3s,
         root,
       )
     : []

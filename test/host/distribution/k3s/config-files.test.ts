@@ -173,7 +173,7 @@ describe('the k3s configuration and token files that muster writes', () => {
     putFile(paths.config, 'cluster-init: true\n')
     await write(k3sOrder())
     expect(read(`${paths.config}.before-muster`)).toBe('cluster-init: true')
-    expect(await movedFileWarnings('k3s', paths.config)).toMatchObject([{ code: 'k3s.file-aside' }])
+    expect(movedFileWarnings(paths, [])).toMatchObject([{ code: 'k3s.file-aside' }])
   })
 })
 

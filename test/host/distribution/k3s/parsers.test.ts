@@ -3,16 +3,11 @@ import { describe, expect, it } from 'vitest'
 import {
   firstReservedFlag,
   firstReservedVariable,
+  parseFlags,
   reservedReason,
 } from '../../../../src/core/kubernetes/reserved-flags.ts'
 import { K3S } from '../../../../src/host/distribution/k3s/binary.ts'
 import { k3sExitReason } from '../../../../src/host/distribution/k3s/exit-reason.ts'
-import {
-  flagValues,
-  isFlagSet,
-  parseFlags,
-  reservedKey,
-} from '../../../../src/host/distribution/k3s/user-flags.ts'
 import { parseBinaryVersion } from '../../../../src/host/distribution/kubernetes/binary/binary-info.ts'
 import {
   hostArchitecture,
@@ -26,22 +21,6 @@ import { parseEndedRun, parseShow } from '../../../../src/host/distribution/serv
 import { pathsIn } from './fixtures.ts'
 
 describe('parsing user arguments for k3s', () => {
-  it.each([
-    [['--disable=traefik'], [{ name: 'disable', value: 'traefik' }]],
-    [['--disable', 'traefik', 'x'], [{ name: 'disable', value: 'traefik' }]],
-    [['-t', 'x'], [{ name: 'token', value: 'x' }]],
-    [
-      ['--debug', '--v=1'],
-      [
-        { name: 'debug', value: null },
-        { name: 'v', value: '1' },
-      ],
-    ],
-    [['--kubelet-arg=a=b=c'], [{ name: 'kubelet-arg', value: 'a=b=c' }]],
-  ])('extracts the flag names and values from the argument list %j', (args, flags) => {
-    expect(parseFlags(args)).toEqual(flags)
-  })
-
   it.each([...['--cluster-init', '-cluster-init', '--server=https://x', '-s', '--token', '--node-name=x']])(
     'treats %s as a flag that only muster may set',
     (word) => {
@@ -58,22 +37,11 @@ describe('parsing user arguments for k3s', () => {
     expect(
       firstReservedFlag('k3s', ['--disable=traefik', '--kubelet-arg=max-pods=200', '--debug']),
     ).toBeNull()
-    expect(reservedKey(['disable', 'tls-san+'])).toBeNull()
     expect(firstReservedVariable('k3s', { HTTP_PROXY: 'http://proxy' })).toBeNull()
   })
 
-  it('detects configuration keys and environment variables that only muster may set, such as cluster-init and K3S_URL', () => {
-    expect(reservedKey(['disable', 'cluster-init'])).toBe('cluster-init')
-    expect(reservedKey(['server+'])).toBe('server+')
+  it('detects environment variables that only muster may set, such as K3S_URL', () => {
     expect(firstReservedVariable('k3s', { K3S_URL: 'https://x' })?.name).toBe('K3S_URL')
-  })
-
-  it('collects all values of a repeated flag such as --cluster-cidr', () => {
-    expect(
-      flagValues(['--cluster-cidr=10.1.0.0/16,fd00::/56', '--cluster-cidr', '10.2.0.0/16'], 'cluster-cidr'),
-    ).toEqual(['10.1.0.0/16', 'fd00::/56', '10.2.0.0/16'])
-    expect(isFlagSet(['--disable-agent=false'], 'disable-agent')).toBe(false)
-    expect(isFlagSet(['--disable-agent'], 'disable-agent')).toBe(true)
   })
 
   it('detects the forbidden flag --cluster-init at any position, with one dash or two', () => {
@@ -125,8 +93,8 @@ describe('the parsers for k3s versions and flags', () => {
     fc.assert(
       fc.property(name, value, (flag, text) => {
         const read = [{ name: flag, value: text }]
-        expect(parseFlags([`--${flag}=${text}`])).toEqual(read)
-        expect(parseFlags([`--${flag}`, text])).toEqual(read)
+        expect(parseFlags([`--${flag}=${text}`], {})).toEqual(read)
+        expect(parseFlags([`--${flag}`, text], {})).toEqual(read)
       }),
     )
   })

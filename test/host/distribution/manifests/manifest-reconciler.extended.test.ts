@@ -181,6 +181,18 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
     await expect.poll(() => readdirSync(directory.path)).toEqual(['traefik.yaml'])
   })
 
+  test('keeps a copy of a manifest that the owner has edited, before it restores the manifest', async () => {
+    const { directory, order, seen, write, logged } = await server(kind)
+    await order({ shop: ONE })
+    await expect.poll(() => logged).toContain('manifest.placed')
+
+    write('shop', `${TWO} # edited`)
+    await expect.poll(() => seen('shop'), { timeout: 10_000 }).toBe(ONE)
+    expect(readFileSync(join(directory.path, 'edited-app-shop.yaml.before-muster'), 'utf8')).toContain(
+      '# edited',
+    )
+  })
+
   test('immediately stops applying the old version of a changed manifest, even if the new version cannot be applied yet', async () => {
     const { order, seen } = await server(kind)
     for (const more of [{ due: [] }, { planned: [{ name: 'shop', url: null, sha256: 'a'.repeat(64) }] }]) {

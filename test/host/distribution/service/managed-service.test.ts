@@ -91,7 +91,7 @@ describe('the k3s system service', () => {
     expect(existsSync(permitPath(run))).toBe(true)
     expect(readFileSync(startPath(run), 'utf8')).toContain('MUSTER_K3S_START="--cluster-init"')
     expect(readFileSync(unitPath('server'), 'utf8')).not.toContain('cluster-init')
-    expect(readFileSync(`${unitPath('server')}.d/last.conf`, 'utf8')).toBe('ExecStart=\n')
+    expect(readFileSync(`${unitPath('server')}.d/last.conf`, 'utf8')).toMatch(/^ExecStart=\n#/)
     await service.enable(LAUNCH)
     expect(existsSync(startPath(run))).toBe(false)
     await service.end('the test ends')

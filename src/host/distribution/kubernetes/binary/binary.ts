@@ -2,6 +2,7 @@
  * Finds or downloads the k3s or k0s binary, and verifies its checksum, architecture and version. Downloads are stored
  * in the state directory, because /usr may be read-only. At startup, a symbolic link selects the binary to run.
  */
+
 import { constants } from 'node:fs'
 import { chmod, copyFile, lstat, mkdir, readdir, readlink, rename, rm, stat, symlink } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
@@ -9,6 +10,7 @@ import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
 import { computeFileSha256 } from '../../../base/files/checksum.ts'
 import { moveDurably, syncDirectory } from '../../../base/files/durable-file.ts'
+import { keepCopyOf } from '../../../base/files/owner-text.ts'
 import { isExecutable } from '../../../base/files/read.ts'
 import { runProgram } from '../../../base/run-program.ts'
 import type { Progress } from '../../../downloads/content.ts'
@@ -340,7 +342,7 @@ export async function activateBinary(
 
   if ((await readlink(paths.binary).catch(() => null)) !== target) {
     const existing = await lstat(paths.binary).catch(() => null)
-    if (existing?.isFile()) await rename(paths.binary, `${paths.binary}.before-muster`)
+    if (existing?.isFile()) keepCopyOf(paths.binary)
     const temporaryPath = `${paths.binary}.new`
     await rm(temporaryPath, { force: true })
     await symlink(target, temporaryPath)

@@ -6,10 +6,10 @@
  */
 import { join } from 'node:path'
 import { type BinaryInfo, fileHeader } from '../binary/binary-info.ts'
-import { writeIfChanged } from '../managed-files.ts'
+import { removeManagedFile, writeManagedFile } from '../managed-files.ts'
 
 /** Returns the path of muster's containerd drop-in. Its name sorts first, so that the user's drop-ins override it. */
-export const syncDropInPath = (directory: string): string => join(directory, '00-muster.toml')
+const syncDropInPath = (directory: string): string => join(directory, '00-muster.toml')
 
 /**
  * Writes the containerd drop-in. `format` is its configuration version, which must not be higher than the version of
@@ -20,11 +20,15 @@ export async function writeSyncDropIn(
   directory: string,
   format: 2 | 3,
 ): Promise<void> {
-  const text = `${fileHeader(binaryInfo)}
+  await writeManagedFile(syncDropInPath(directory), dropInText(binaryInfo, format))
+}
+
+export const removeSyncDropIn = (binaryInfo: BinaryInfo, directory: string): Promise<void> =>
+  removeManagedFile(syncDropInPath(directory), dropInText(binaryInfo, 3))
+
+const dropInText = (binaryInfo: BinaryInfo, format: 2 | 3): string => `${fileHeader(binaryInfo)}
 version = ${format}
 
 [plugins."io.containerd.service.v1.diff-service"]
 sync_fs = true
 `
-  await writeIfChanged(syncDropInPath(directory), text)
-}

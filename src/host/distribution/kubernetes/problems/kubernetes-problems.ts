@@ -462,10 +462,10 @@ export const serviceFailed = (kind: KubernetesKind, operation: string, output: s
     `muster keeps trying; \`systemctl status ${kind === 'k3s' ? 'k3s k3s-agent' : 'k0scontroller k0sworker'}\` shows more`,
   )
 
-export const movedFileProblem = (kind: KubernetesKind, path: string): HostProblem => ({
+export const movedFileProblem = (kind: KubernetesKind, copies: readonly string[]): HostProblem => ({
   code: `${kind}.file-aside`,
-  message: `${path} was written before muster was installed, and ${kind} no longer reads the file`,
-  hint: 'copy the settings that you need into muster.distribution.args, then delete the file; muster never deletes the file itself',
+  message: `muster replaced text that it had not written, and kept it in ${copies.join(', ')}, which ${kind} does not read`,
+  hint: 'copy the settings that you need into muster’s configuration or into a drop-in of your own, then delete the file; muster never deletes the file itself',
 })
 
 export const notReady = (kind: KubernetesKind, name: string, detail: string): HostProblem => ({

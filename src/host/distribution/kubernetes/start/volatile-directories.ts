@@ -1,12 +1,13 @@
 /** Keeps k3s and k0s from storing the datastore, its snapshots or volumes where a reboot would erase them. */
 import { join } from 'node:path'
 import type { HostProblem } from '../../../../core/base/problem.ts'
+import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { resolveSymlinks } from '../../../base/files/mounts.ts'
 import { volatileMountReason } from '../../../state/ephemeral.ts'
 import { DatastoreError } from '../../datastore-problems.ts'
-import { dropInValues } from '../../k3s/drop-ins.ts'
-import { flagValues } from '../../k3s/user-flags.ts'
+import { ownerK3sSettings } from '../../k3s/drop-ins.ts'
+import { K3S_CONFIG_PATH } from '../../k3s/paths.ts'
 import type { KubernetesPaths } from '../paths.ts'
 import { readLastStart, writeLastStart } from './last-start.ts'
 
@@ -27,7 +28,7 @@ const K3S_FLAGS = { agent: AGENT_FLAGS, server: { ...AGENT_FLAGS, 'etcd-snapshot
 export function volatileDirectories(
   { kind, role }: Pick<KubernetesSpec, 'kind' | 'role'>,
   dataDirectory: string,
-  serverArguments: readonly string[],
+  settings: KubernetesSettings | null,
   root: string,
 ): VolatileDirectory[] {
   const directories = DATA_PARTS[kind].map((part) => ({
@@ -37,13 +38,8 @@ export function volatileDirectories(
   }))
 
   for (const [flag, contents] of kind === 'k3s' ? Object.entries(K3S_FLAGS[role]) : []) {
-    // k3s uses the last value, and its arguments override its files.
-    const values = [
-      ...dropInValues(join(root, 'etc/rancher/k3s/config.yaml'), flag),
-      ...flagValues(serverArguments, flag),
-    ]
-    const path = values.at(-1)
-    if (path !== undefined) directories.push({ path, contents, setting: `--${flag}` })
+    const path = ownerK3sSettings(settings, 'server', join(root, K3S_CONFIG_PATH)).value(flag)
+    if (path) directories.push({ path, contents, setting: `--${flag}` })
   }
 
   return directories.flatMap((directory) => {
@@ -92,7 +88,7 @@ export class VolatileDirectoryGuard {
   }
 
   #directories(spec: GuardedSpec): VolatileDirectory[] {
-    return volatileDirectories(spec, this.#paths.data, spec.settings.server.args, this.#root)
+    return volatileDirectories(spec, this.#paths.data, spec.settings, this.#root)
   }
 }
 
