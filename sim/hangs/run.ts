@@ -10,7 +10,7 @@ import { type Random, randomFrom } from '../engine/random.ts'
 
 const RUN_S = 1_500
 /** How long a machine takes to report a stall, and the leader to mark a machine as failed. */
-const NOTICE_S = 9
+const NOTICE_S = 12
 const NODE_GRACE_S = 50
 const WINDOW_MS = 330_000
 const OUTAGE_MAX_S = 15

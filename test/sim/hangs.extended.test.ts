@@ -62,8 +62,8 @@ async function countsAfter(afterMs: number, faults: Fault[], failoverAfterMs = 6
   ]
 }
 
-test.each([0, 1, 2, 3])('the leader routes around machine %i within 5 s of its report', async (machine) => {
-  expect(await countsAfter(5_000, [hang(machine, 60_000)])).toEqual([1, 0, 1])
+test.each([0, 1, 2, 3])('the leader routes around machine %i within 3 s of its stall', async (machine) => {
+  expect(await countsAfter(3_000, [hang(machine, 60_000)])).toEqual([1, 0, 1])
 })
 
 test('a machine is no longer stalled once it is ready again', async () => {
@@ -75,7 +75,6 @@ test('a stalled machine has missed a failure that follows its stall, but not an 
   expect(await countsAfter(25_000, [hang(1, 60_000), crash(AT - 40_000, 3, 100_000)])).toEqual([1, 0, 1])
 })
 
-test('the leader does nothing after one slow poll, or with `failover_after: never`', async () => {
-  expect(await countsAfter(20_000, [hang(3, 1_000)])).toEqual([0, 0, 0])
+test('the leader does nothing with `failover_after: never`', async () => {
   expect(await countsAfter(20_000, [hang(3, 60_000)], 0)).toEqual([0, 0, 0])
 })

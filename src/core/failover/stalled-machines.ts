@@ -10,8 +10,6 @@ import type { Plan } from '../plan/plan.ts'
 import type { StalledMachine } from '../plan/specs.ts'
 import { nodeReport } from '../rollouts/node-reports.ts'
 
-/** How long a machine must stay unready before the leader acts, so that a single slow response changes nothing. */
-const STALLED_AFTER_MS = 1_500
 /** How long after its API stopped responding a machine reports that, at the latest. */
 const REPORT_DELAY_MS = 15_000
 
@@ -42,7 +40,6 @@ export function updateStalledMachines(step: Step, plan: Plan): StalledMachine[] 
     failover.stalledSince.set(id, since)
 
     failover.checkAt = millis(Math.min(failover.checkAt, now + MEMBERSHIP_CHECK_INTERVAL_MS))
-    if (now < since + STALLED_AFTER_MS) return []
 
     const { lastFailureAt } = failover
     return [{ name, hasMissedFailure: lastFailureAt !== null && lastFailureAt >= since - REPORT_DELAY_MS }]

@@ -4,7 +4,6 @@
  * machines. It uses the API of any server that works, because the leader's own k3s may be down or hung.
  */
 
-import { isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { FailoverSpec } from '../../../core/plan/specs.ts'
@@ -14,9 +13,9 @@ import { type LocalControlPlane, parseKubeconfig, withLocalApi } from '../contro
 import { connectKubernetes, type KubernetesApi, KubernetesApiError } from '../kubernetes/api.ts'
 import { serverUrl } from '../kubernetes/paths.ts'
 import type { ReadReplicatedVolumes } from '../kubernetes/replicated-volumes.ts'
-import { bypassStalled } from './bypass-stalled.ts'
 import { startFailoverCleanup } from './cleanup.ts'
 import { markAsFailed } from './mark-failed.ts'
+import { StallController } from './stall-controller.ts'
 
 export interface Failover {
   apply(spec: FailoverSpec): void
@@ -36,9 +35,6 @@ const FAST_RETRIES_MAX = 20
  * scheduled on the machine, or a controller with a stale cache may have undone muster's changes.
  */
 const REPEAT_INTERVAL_MS = 5_000
-/** How often a stalled machine's pods are checked. A withdrawn pod must return soon if it has become the last one. */
-const STALLED_INTERVAL_MS = 2_000
-const BYPASS_RECHECK_INTERVAL_MS = 30_000
 const IDLE_INTERVAL_MS = 3_600_000
 
 interface FailoverOptions extends LocalControlPlane {
@@ -52,7 +48,7 @@ class FailoverController implements Failover {
   readonly #options: FailoverOptions
   readonly #loop: ControllerLoop
   readonly #cleanup: ControllerLoop
-  readonly #bypass: ControllerLoop
+  readonly #stalls: StallController
   #spec: FailoverSpec | null = null
   /** The lost machines that have been marked as failed at least once. */
   #markedNames = new Set<string>()
@@ -61,30 +57,22 @@ class FailoverController implements Failover {
   readonly #errors = new Map<string, unknown>()
   /** The server whose API was used for the last successful attempt. */
   #workingServer: string | null = null
-  #bypassFailures = 0
 
   constructor(options: FailoverOptions) {
     this.#options = options
     this.#cleanup = startFailoverCleanup(options, (use) => this.#withWorkingApi(use))
     this.#loop = new ControllerLoop({ reconcile: () => this.#reconcile() })
-    this.#bypass = new ControllerLoop({
-      reconcile: () => this.#bypassStalled(),
-      onError: (error, failures) => {
-        this.#bypassFailures += 1
-        options.log('debug', 'failover.retry', { message: errorText(error) })
-        return failures < FAST_RETRIES_MAX ? RETRY_DELAY_MS : REPEAT_INTERVAL_MS
-      },
+    this.#stalls = new StallController({
+      withApiOf: (server, use) => this.#withApiOf(server, use),
+      onTainted: () => this.#cleanup.wake(),
+      log: options.log,
     })
   }
 
   apply = (spec: FailoverSpec): void => {
     const lostBefore = new Set(this.#lostMachines().map(({ name }) => name))
-    if (!isDeepStrictEqual(bypassInputs(spec), bypassInputs(this.#currentSpec()))) {
-      this.#bypassFailures = 0
-      this.#bypass.wake()
-    }
-
     this.#spec = spec
+    this.#stalls.apply(spec)
     this.#markedNames = new Set(
       spec.lost.map(({ name }) => name).filter((name) => this.#markedNames.has(name)),
     )
@@ -110,15 +98,11 @@ class FailoverController implements Failover {
   }
 
   stop = async (): Promise<void> => {
-    await Promise.all([this.#loop.stop(), this.#cleanup.stop(), this.#bypass.stop()])
-  }
-
-  #currentSpec(): FailoverSpec | null {
-    return this.#spec !== null && performance.now() < this.#spec.until ? this.#spec : null
+    await Promise.all([this.#loop.stop(), this.#cleanup.stop(), this.#stalls.stop()])
   }
 
   #lostMachines(): FailoverSpec['lost'] {
-    return this.#currentSpec()?.lost ?? []
+    return this.#spec !== null && performance.now() < this.#spec.until ? this.#spec.lost : []
   }
 
   async #reconcile(): Promise<number> {
@@ -156,24 +140,6 @@ class FailoverController implements Failover {
     for (const result of results) if (result.status === 'rejected') throw result.reason
   }
 
-  async #bypassStalled(): Promise<number> {
-    const spec = this.#currentSpec()
-    const server = spec?.servers[this.#bypassFailures % spec.servers.length]
-    if (spec === null || server === undefined || spec.stalled.length === 0) {
-      this.#bypassFailures = 0
-      return IDLE_INTERVAL_MS
-    }
-
-    const results = await this.#withApiOf(server, (api) =>
-      Promise.allSettled(spec.stalled.map(({ name }) => bypassStalled(api, name, spec, this.#options.log))),
-    )
-    this.#cleanup.wake()
-    for (const result of results) if (result.status === 'rejected') throw result.reason
-
-    const isNeeded = results.some((result) => result.status === 'fulfilled' && result.value)
-    return isNeeded ? STALLED_INTERVAL_MS : BYPASS_RECHECK_INTERVAL_MS
-  }
-
   #forgetFailures(): void {
     this.#failures = 0
     this.#errors.clear()
@@ -202,8 +168,6 @@ class FailoverController implements Failover {
     }
   }
 }
-
-const bypassInputs = (spec: FailoverSpec | null): unknown => spec && [spec.stalled, spec.lost, spec.servers]
 
 const isRefusal = (error: unknown): boolean =>
   error instanceof KubernetesApiError && error.code === 'MUSTER_E_KUBERNETES_REFUSED'

@@ -1,35 +1,26 @@
 /**
- * Routes requests and new pods around the machines whose k3s does not respond (core/failover/stalled-pods.ts). No pod
- * is deleted. When the kubelet is back, it marks its pods as ready, and its Lease ends the taint (lost-taint.ts).
+ * Withdraws a stalled machine's pods from their Services, or restores them (core/failover/stalled-pods.ts). No pod is
+ * deleted. When the kubelet is back, it marks its pods as ready again.
  */
 import { type StalledPod, stalledPodAction } from '../../../core/failover/stalled-pods.ts'
 import { INGRESS_CONTROLLER_NAMES } from '../../../core/kubernetes/ingress-controllers.ts'
 import type { FailoverSpec } from '../../../core/plan/specs.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { nodePath } from '../kubernetes/api.ts'
-import { type ApiRequester, readObject } from '../kubernetes/objects.ts'
+import type { ApiRequester } from '../kubernetes/objects.ts'
 import { listPods } from '../kubernetes/pods.ts'
-import { findCondition, nodeSchema, type Pod } from '../kubernetes/schemas.ts'
+import type { Pod } from '../kubernetes/schemas.ts'
 import { disableEndpoints, readEndpointSlices, serviceEndpointsOf } from './endpoints.ts'
-import { taintAsLost } from './lost-taint.ts'
 import { isMarkedNotReady, markNotReady, markReady } from './pod-readiness.ts'
 
 const WITHDRAWN_MESSAGE =
   'muster: Kubernetes does not respond on this machine, so this pod has outdated routes.'
 
-/** Returns false if Kubernetes has marked the Node as not ready, and has thereby taken over. */
-export async function bypassStalled(
+export async function updateStalledPods(
   api: ApiRequester,
   name: string,
   spec: Pick<FailoverSpec, 'stalled' | 'lost'>,
   log: WriteLog,
-): Promise<boolean> {
-  const node = await readObject(api, nodePath(name), nodeSchema)
-  if (node === null || findCondition(node.status.conditions, 'Ready', 'True') === undefined) return false
-
-  // The Node stays ready, so the scheduler would assign pods to it that no kubelet starts.
-  await taintAsLost(api, node)
-
+): Promise<void> {
   const [pods, slices] = await Promise.all([
     listPods(api, { fieldSelector: `spec.nodeName=${name}` }),
     readEndpointSlices(api),
@@ -50,7 +41,6 @@ export async function bypassStalled(
   // Do not wait for the EndpointSlice controller. If it ran in the hung k3s, it takes 15 s to move.
   const sparedPods = new Set(endpoints.map(({ podUid }) => podUid)).difference(withdrawnPods)
   for (const slice of slices) await disableEndpoints(api, slice, name, sparedPods)
-  return true
 }
 
 function describePod(pod: Pod): StalledPod {
