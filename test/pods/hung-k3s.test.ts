@@ -55,7 +55,10 @@ describeNeeds(['real', 'containerd', 'images'], 'an app is down for at most 15 s
     const [name] = await cluster.shop.machinesOf(`app=${site}`)
     const host = defined(cluster.members.find((member) => cluster.nameOf(member) === name))
     print(`k3s hangs on ${name}, which has ${await rolesOf(cluster.shop, { name: defined(name) })}`)
+    return await freeze(host)
+  }
 
+  async function freeze(host: LabHost) {
     const pids = await host.processes(`k3s-${cluster.statusOf(host).self.role}`)
     expect(pids).not.toEqual([])
     const earlierStops = logged(host, 'datastore.ending').length
@@ -124,23 +127,25 @@ describeNeeds(['real', 'containerd', 'images'], 'an app is down for at most 15 s
     }
   })
 
-  it('on the server with an app’s only pod, until muster restarts k3s after three minutes', async () => {
+  it('on the server with an app’s only pod until muster restarts k3s, and meanwhile on the agent with another', async () => {
+    const agent = await cluster.find('agent')
     const { host, from, isRestarted } = await freezeMachineOf('till')
+
+    // Until then, the agent may lose its own heartbeats, because it is connected to the hung server.
+    await untilRequestsReach(from + PAST_GRACE_PERIOD_MS + AFTERMATH_MS)
+    const frozenAgent = await freeze(agent)
+    print(`  k3s also hangs on the agent after ${(frozenAgent.from - from) / 1_000} s`)
+    await untilRequestsReach(frozenAgent.from + PAST_GRACE_PERIOD_MS)
+    frozenAgent.resume()
+    print(
+      `  the agent resumes, after ${cluster.shop.requests.filter(({ at, failure }) => at >= from && failure).length} failed requests`,
+    )
+
     await eventually('muster restarts k3s', isRestarted)
     expect(Date.now() - from).toBeGreaterThan(HUNG_AFTER_MS)
-
     await untilReady(host)
     await cluster.shop.untilQuiet(Date.now(), AFTERMATH_MS)
     expectShortOutages(['shop', 'single', 'till'], from)
-  })
-
-  it('on the agent with an app’s only pod', async () => {
-    const { from, isRestarted, resume } = await freezeMachineOf('single')
-    await untilRequestsReach(from + PAST_GRACE_PERIOD_MS)
-    resume()
-
-    await cluster.shop.untilQuiet(Date.now(), AFTERMATH_MS)
-    expectShortOutages(['shop', 'single', 'till'], from)
-    expect(isRestarted()).toBe(false)
+    expect(frozenAgent.isRestarted()).toBe(false)
   })
 })
