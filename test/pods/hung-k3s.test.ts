@@ -6,8 +6,7 @@ import { loadavg } from 'node:os'
 import { aroundAll, expect, it } from 'vitest'
 import { outageOf, rolesOf } from '../../lab/bench/apps/outage.ts'
 import { eventually, type Site, TRAEFIK } from '../../lab/bench/apps/shop.ts'
-import type { LabHost } from '../../lab/machines/host.ts'
-import { signal } from '../../lab/machines/lab-machine.ts'
+import { type LabHost, outputOf } from '../../lab/machines/host.ts'
 import { HUNG_AFTER_MS } from '../../src/host/distribution/kubernetes/hang-watch.ts'
 import { defined } from '../defined.ts'
 import { logged } from '../e2e/cluster.ts'
@@ -59,17 +58,15 @@ describeNeeds(['real', 'containerd', 'images'], 'an app is down for at most 15 s
   }
 
   async function freeze(host: LabHost) {
-    const pids = await host.processes(`k3s-${cluster.statusOf(host).self.role}`)
-    expect(pids).not.toEqual([])
+    const pid = String(defined(logged(host, 'datastore.started').at(-1)?.pid))
+    const send = (signal: string) => outputOf(host.exec(['sh', '-c', `kill -${signal} ${pid}`]))
     const earlierStops = logged(host, 'datastore.ending').length
-    for (const pid of pids) signal(pid, 'SIGSTOP')
+    await send('STOP')
     return {
       host,
       from: Date.now(),
       isRestarted: () => logged(host, 'datastore.ending').length > earlierStops,
-      resume: () => {
-        for (const pid of pids) signal(pid, 'SIGCONT')
-      },
+      resume: () => send('CONT'),
     }
   }
 
@@ -136,7 +133,7 @@ describeNeeds(['real', 'containerd', 'images'], 'an app is down for at most 15 s
     const frozenAgent = await freeze(agent)
     print(`  k3s also hangs on the agent after ${(frozenAgent.from - from) / 1_000} s`)
     await untilRequestsReach(frozenAgent.from + PAST_GRACE_PERIOD_MS)
-    frozenAgent.resume()
+    await frozenAgent.resume()
     print(
       `  the agent resumes, after ${cluster.shop.requests.filter(({ at, failure }) => at >= from && failure).length} failed requests`,
     )

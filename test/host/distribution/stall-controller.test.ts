@@ -22,7 +22,7 @@ function setUp() {
         },
       }),
   })
-  onTestFinished(() => controller.stop())
+  onTestFinished(() => void controller.stop())
 
   const report = async (names: string[], seconds: number, validSeconds = seconds + 1): Promise<void> => {
     const stalled = names.map((name) => ({ name, hasMissedFailure: false }))

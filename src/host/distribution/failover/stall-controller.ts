@@ -101,7 +101,7 @@ export class StallController {
     stall.apiWorksSince ??= now
     const remainingMs = stall.apiWorksSince + CONFIRMATION_MS - now
     stall.isConfirmed ||= remainingMs <= 0
-    if (!stall.isConfirmed) return Math.min(remainingMs, POLL_INTERVAL_MS)
+    if (!stall.isConfirmed) return Math.min(Math.ceil(remainingMs), POLL_INTERVAL_MS)
     if (node === null || findCondition(node.status.conditions, 'Ready', 'True') === undefined) {
       return NOT_READY_POLL_INTERVAL_MS
     }
