@@ -22,7 +22,7 @@ const TRACKED_CANDIDATES_MAX = 1_024
 const MACHINES_PER_INTERVAL = 8
 const SLOWDOWN_MAX = 16
 /** Only this many candidates get extra time, so that fake machines cannot multiply the delay that they cause. */
-const SLOWED_CANDIDATES_MAX = 4
+const SLOWED_CANDIDATES_MAX = 16
 
 /**
  * Returns the factor by which the intervals of bootstrap grow with the number of machines. A candidate must connect to

@@ -39,6 +39,7 @@ import {
   RECORDS_PER_MESSAGE,
   RESTARTED_PEER_CHECK_WINDOW_MS,
   RESTARTED_PEERS_CHECKED_MAX,
+  STABLE_DISCOVERY_WINDOW_MS,
   TIMER_SLACK_MS,
 } from '../base/timing.ts'
 import { nodeRank } from '../plan/genesis.ts'
@@ -86,7 +87,19 @@ export const isNodePresent = (state: NodeState, knownRecord: KnownRecord, now: M
   isRecordFresh(state, knownRecord, now) || state.links.has(knownRecord.signed.record.id)
 
 export const isRecordFresh = (state: NodeState, { signed, advancedAt }: KnownRecord, now: Millis): boolean =>
-  signed.record.id === state.id || now - advancedAt < RECORD_TTL_MS
+  signed.record.id === state.id ||
+  now - advancedAt < (signed.record.founding ? discoverySlowdown(state) : 1) * RECORD_TTL_MS
+
+const DISCOVERY_SLOWDOWN_MAX = 8
+
+/**
+ * Returns the factor by which machines without a cluster renew their records less often, and keep them for longer. Every
+ * machine verifies every renewal, which would otherwise leave overloaded machines no time to form the cluster.
+ */
+const discoverySlowdown = ({ genesisId, gossip }: NodeState): number =>
+  genesisId === null
+    ? Math.min(1 + Math.floor(gossip.records.size / LARGE_CLUSTER_MIN_MEMBERS), DISCOVERY_SLOWDOWN_MAX)
+    : 1
 
 const localLevel = ({ state, now }: Step): number =>
   advertisedLevel(state.id, state.durable.certified?.plan, () =>
@@ -132,7 +145,9 @@ export function renewRecord(step: Step): void {
  */
 function renewalIntervalMs(step: Step): number {
   const { state, now } = step
-  if (state.genesisId === null) return RECORD_RENEW_INTERVAL_MS
+  if (state.genesisId === null) {
+    return (mayTakePartInBootstrap(state) ? discoverySlowdown(state) : 1) * RECORD_RENEW_INTERVAL_MS
+  }
 
   let isAnyNodeSearching = false
   for (const { signed, advancedAt } of state.gossip.records.values()) {
@@ -323,6 +338,9 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
   if (previous === undefined) {
     if (gossip.records.size >= RECORDS_MAX && !evictNonMember(step)) return false
     gossip.newcomerAt = step.now
+    if (step.state.genesisId === null && gossip.buckets !== null) {
+      gossip.nextRoundAt = millis(Math.min(gossip.nextRoundAt, step.now + BOOTSTRAP_GOSSIP_INTERVAL_MS))
+    }
     if (id !== step.state.id && durable.certified === null) {
       log(step, 'info', 'node.found', { id, name: signed.record.claim.name })
     }
@@ -432,18 +450,25 @@ export function tickGossip(step: Step): void {
   }
   const formedIntervalMs =
     restartSeenAt.size > 0 || gossip.buckets !== null ? FORMED_GOSSIP_INTERVAL_MS : IDLE_GOSSIP_INTERVAL_MS
-  // In a large network some record is always being renewed, so every round ends in a full exchange.
-  const isLarge = gossip.buckets !== null
-  const bootstrapIntervalMs = (isLarge ? 2 : 1) * BOOTSTRAP_GOSSIP_INTERVAL_MS
-  const intervalMs = isBootstrapping ? bootstrapIntervalMs : formedIntervalMs
+  const intervalMs = isBootstrapping ? bootstrapGossipIntervalMs(step) : formedIntervalMs
   gossip.nextRoundAt = millis(now + intervalMs + jitter(state, intervalMs / 4))
 
   const restartedPeers = [...restartSeenAt.keys()].filter((id) => state.links.has(id))
   const peers = new Set([
     ...restartedPeers,
-    ...samplePeers(state, isBootstrapping && !isLarge ? GOSSIP_FANOUT : 1),
+    ...samplePeers(state, isBootstrapping && gossip.buckets === null ? GOSSIP_FANOUT : 1),
   ])
   for (const peer of peers) sendDigest(step, peer, true)
+}
+
+/**
+ * In a large network, some record has always just been renewed, so every round ends in a full exchange. Rounds are
+ * therefore frequent only while they spread the news of a new machine.
+ */
+function bootstrapGossipIntervalMs({ state, now }: Step): number {
+  const slowdown = discoverySlowdown(state)
+  const hasNews = now - state.gossip.newcomerAt < STABLE_DISCOVERY_WINDOW_MS
+  return (slowdown === 1 || hasNews ? 1 : 2 * slowdown) * BOOTSTRAP_GOSSIP_INTERVAL_MS
 }
 
 export function gossipDeadlines({ gossip, genesisId }: NodeState): Deadline[] {

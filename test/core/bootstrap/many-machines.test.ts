@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { sortedBy } from '../../../src/core/base/codec.ts'
 import { CANDIDATE_STAGGER_DELAY_MS } from '../../../src/core/base/timing.ts'
+import { eligibleBootstrapMembers } from '../../../src/core/bootstrap/bootstrap.ts'
 import { nodeRank } from '../../../src/core/plan/genesis.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, createWorld, type TestWorld } from '../harness.ts'
@@ -53,9 +54,17 @@ test('a candidate dials the machines that it knows only from gossip', async () =
   expect(candidate.effects.filter(({ kind }) => kind === 'dial')).toMatchObject([{ peer: distant.id }])
 })
 
-test('in a large network, a machine starts at most one gossip exchange in two seconds', async () => {
+test('forty machines that wait for more renew their records and gossip less often, but keep counting each other', async () => {
   const world = await createWorld({ count: MACHINES, expect: 100 })
-  const before = sentCount(world.actor(0), 'digest')
+  const actor = world.actor(0)
+  world.pass(10_000)
+  const before = { digests: sentCount(actor, 'digest'), seq: actor.state.gossip.seq }
+  world.switchOff(world.actor(1))
+
+  world.pass(40_000)
+  expect(sentCount(actor, 'digest') - before.digests).toBeLessThanOrEqual(10)
+  expect(actor.state.gossip.seq - before.seq).toBe(2)
+  expect(eligibleBootstrapMembers(actor.state, world.now)).toHaveLength(MACHINES)
   world.pass(20_000)
-  expect(sentCount(world.actor(0), 'digest') - before).toBeLessThanOrEqual(10)
+  expect(eligibleBootstrapMembers(actor.state, world.now)).toHaveLength(MACHINES - 1)
 })

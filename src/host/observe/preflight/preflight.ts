@@ -6,6 +6,7 @@
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
+import { LARGE_CLUSTER_MIN_MEMBERS } from '../../../core/base/timing.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { coalescedSleep } from '../../base/shared-timer.ts'
@@ -283,14 +284,16 @@ class PeerChecks {
       (peer) => self.stage !== 'ready' || (directPeers.has(peer) && !this.#verifiedPeers.has(peer)),
     )
 
-    return [...new Set([...suspects, ...this.#nextBatch(duePeers)])]
+    // An exchange builds the status, whose cost grows with the number of machines.
+    const batchSize = nodes.length < LARGE_CLUSTER_MIN_MEMBERS ? PEERS_PER_ROUND_MAX : 1
+    return [...new Set([...suspects, ...this.#nextBatch(duePeers, batchSize)])]
   }
 
   /** Takes a different batch of the peers in each round. */
-  #nextBatch(peers: readonly NodeId[]): NodeId[] {
-    const offset = peers.length === 0 ? 0 : (this.#round * PEERS_PER_ROUND_MAX) % peers.length
+  #nextBatch(peers: readonly NodeId[], size: number): NodeId[] {
+    const offset = peers.length === 0 ? 0 : (this.#round * size) % peers.length
     this.#round += 1
-    return [...peers.slice(offset), ...peers.slice(0, offset)].slice(0, PEERS_PER_ROUND_MAX)
+    return [...peers.slice(offset), ...peers.slice(0, offset)].slice(0, size)
   }
 
   async #exchangeReports(peer: NodeId, network: PeerNetwork, stopSignal: AbortSignal): Promise<void> {
