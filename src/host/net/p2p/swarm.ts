@@ -22,18 +22,14 @@ import type { NetworkCallbacks } from './network-callbacks.ts'
 
 /** The connect timeout, for addresses that drop packets. Even satellite links connect within a second. */
 const TCP_DIAL_OPTIONS: TCPSocketOptions & { readonly timeout: number } = { timeout: 4_000 }
-/** The handshake timeout. It is long, because handshakes take several seconds when many machines boot together. */
-const HANDSHAKE_TIMEOUT_MS = 10_000
+/** The handshake timeout. It is long, because each of a handshake's round trips takes seconds under overload. */
+const HANDSHAKE_TIMEOUT_MS = 30_000
 
 const CONNECTION_LIMITS = {
   maxConnections: NON_MEMBER_CONNECTIONS_MAX,
   // These limits allow a whole rack to boot at once. libp2p's defaults are 5 connections a second and 10 pending.
   inboundConnectionThreshold: 100,
   maxIncomingPendingConnections: 100,
-  /**
-   * Time out inbound handshakes, because data from a host without the token decrypts to random bytes, which can look
-   * like the start of a long message that never completes.
-   */
   inboundUpgradeTimeout: HANDSHAKE_TIMEOUT_MS,
   /** The timeout for dialling one of a peer's addresses, after which libp2p tries the next address. */
   addressDialTimeout: HANDSHAKE_TIMEOUT_MS,

@@ -10,10 +10,12 @@ describe('in a large cluster,', () => {
       configuredAs: null,
       requestedUntil: id === 4 ? 2 : 0,
       failure: null,
+      nextDialAt: 0,
     }))
     const chosen = (room: number, relayedRoom = 8): number[] =>
       choosePeers(absent, {
         freeSlots: room,
+        freeUnknownSlots: 0,
         freeUpgradeSlots: relayedRoom,
         isRelayed: ({ id }) => id === 3,
         isUnknown: () => false,
@@ -28,22 +30,24 @@ describe('in a large cluster,', () => {
     expect(chosen(0, -1)).toEqual([4])
   })
 
-  it('a machine dials a peer that it has never tried before it retries peers that did not answer', () => {
+  it('a machine dials peers in the order of the requests, and then retries the unreachable peer that has waited longest', () => {
     const failure = { kind: 'unreachable', text: 'no answer' } as const
-    const wanted = [failure, failure, null].map((each, id) => ({
+    const wanted = [failure, failure, null, null].map((each, id) => ({
       id,
       configuredAs: null,
-      requestedUntil: 2,
+      requestedUntil: 9 - id,
       failure: each,
+      nextDialAt: -id,
     }))
     const chosen = choosePeers(wanted, {
       freeSlots: 0,
+      freeUnknownSlots: 0,
       freeUpgradeSlots: 0,
       isRelayed: () => false,
       isUnknown: () => false,
       now: 1,
     })
-    expect(chosen.map(({ id }) => id)).toEqual([2, 0, 1])
+    expect(chosen.map(({ id }) => id)).toEqual([3, 2, 1, 0])
   })
 
   it('a machine with many peers and a cluster sends mDNS queries rarely', () => {

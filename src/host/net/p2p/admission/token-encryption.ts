@@ -38,8 +38,8 @@ export function encryptWithToken(keyring: Keyring): () => ConnectionProtector {
       const isOutbound = connection.direction === 'outbound'
       const address = addressOf(connection)
       const keys = isOutbound ? ([keyring.chooseKeyForDial(address)] as const) : keyring.keys
-      return new PrivateStream(bytes.unwrap(), nonces, keys, (key, isMatch) => {
-        if (!isMatch) return keyring.recordForeignKey(connection)
+      return new PrivateStream(bytes.unwrap(), nonces, keys, (key) => {
+        if (key === undefined) return keyring.recordForeignKey(connection)
         keyring.recordConnectionKey(connection, key)
         if (isOutbound) keyring.recordDialSuccess(address)
       })
@@ -89,20 +89,20 @@ class PrivateStream extends AbstractMessageStream {
   readonly #inner: MessageStream
   readonly #nonces: Nonces
   readonly #keys: Keys
-  readonly #onKey: (key: Uint8Array, isMatch: boolean) => void
+  readonly #onKey: (key: Uint8Array | undefined) => void
   #bufferedBytes = new Uint8Array()
   #inbound: XSalsa20 | null = null
   #outbound: XSalsa20 | null = null
 
   /**
    * Wraps `inner` in encryption. `onKey` is called with the pre-shared key in `keys` that the peer turns out to use. If
-   * the peer uses none of them, `onKey` gets the first key and `isMatch: false`.
+   * the peer uses none of them, `onKey` gets undefined, and the connection is closed.
    */
   constructor(
     inner: MessageStream,
     nonces: Nonces,
     keys: Keys,
-    onKey: (key: Uint8Array, isMatch: boolean) => void,
+    onKey: (key: Uint8Array | undefined) => void,
   ) {
     super({ direction: inner.direction, log: inner.log.newScope('pnet') })
     this.#inner = inner
@@ -129,9 +129,13 @@ class PrivateStream extends AbstractMessageStream {
 
     this.#bufferedBytes = Buffer.concat([this.#bufferedBytes, chunk])
     if (this.#bufferedBytes.length < PROBE_BYTES) return
-    const matchingKey = this.#keys.find((key) => this.#decryptsHeader(key))
-    const key = matchingKey ?? this.#keys[0]
-    this.#onKey(key, matchingKey !== undefined)
+    const key = this.#keys.find((candidate) => this.#decryptsHeader(candidate))
+    this.#onKey(key)
+    // Without the key, the data decrypts to random bytes, which can look like a message that never completes.
+    if (key === undefined) {
+      this.abort(new Error('the peer uses another network token'))
+      return
+    }
 
     this.#inbound = new XSalsa20(key, this.#nonces.remote)
     this.#outbound ??= new XSalsa20(key, this.#nonces.local)

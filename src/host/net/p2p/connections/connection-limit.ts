@@ -11,8 +11,6 @@ export interface ConnectionCounter {
  * a large cluster.
  */
 export const TARGET_CONNECTIONS = 32
-/** How many connections a node opens proactively while handshakes are slow. These are enough for gossip. */
-export const OVERLOADED_TARGET_CONNECTIONS = 4
 /**
  * The number of connections allowed in addition to one per member. A limit is needed, because anyone with the token can
  * create any number of peer IDs.

@@ -8,7 +8,7 @@ import type { Connection, Libp2p } from '@libp2p/interface'
 import { shuffled } from '../../../base/shuffled.ts'
 import { withoutPeerId } from '../addresses/addresses.ts'
 import { HANDSHAKE_STARTED } from '../admission/handshake-tracker.ts'
-import { OVERLOADED_TARGET_CONNECTIONS, TARGET_CONNECTIONS } from '../connections/connection-limit.ts'
+import { TARGET_CONNECTIONS } from '../connections/connection-limit.ts'
 import type { Connections } from '../connections/connections.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'
 import { type AdaptivePolling, startAdaptivePolling } from './adaptive-polling.ts'
@@ -30,7 +30,7 @@ const FORGET_INTERVAL_MS = 60_000
 /** A connection that closes sooner than this counts as rejected and does not reset the backoff. */
 const STABLE_AFTER_MS = 5_000
 /** The timeout for dialling a peer. It allows for two addresses that drop packets and a slow handshake at a third. */
-const DIAL_TIMEOUT_MS = 20_000
+const DIAL_TIMEOUT_MS = 40_000
 const BACKOFF_MIN_MS = 500
 const BACKOFF_MAX_MS = 10_000
 /** The maximum backoff for direct dials to a peer that is already connected through a relay. */
@@ -41,6 +41,8 @@ const BACKOFF_RATIO = 1 / 8
 const BACKOFF_PER_TARGET_MS = 500
 /** The machine with the larger ID delays its dial, so that two machines do not dial each other simultaneously. */
 const LARGER_ID_DELAY_MS = 400
+/** With fewer peers than this, a machine connects to all of them even while handshakes are slow. */
+const PACED_PEERS_MIN = 16
 const CONCURRENT_UPGRADE_DIALS_MAX = 8
 /**
  * How long to wait before redialling a configured peer address that turned out to be this machine's own. The address
@@ -95,6 +97,7 @@ class Redialler implements Redial {
   readonly #options: RedialOptions
   readonly #self: string
   readonly #polling: AdaptivePolling
+  #isRoundScheduled = false
   #lastForgetAt = performance.now()
   #isStopped = false
 
@@ -119,7 +122,7 @@ class Redialler implements Redial {
 
     if (hasJustAnnounced) learnt.target.failure = null
     this.#dialNoLaterThan(learnt.target, performance.now() + this.#tieBreakMs(peer))
-    this.#dialDuePeers()
+    this.#dialSoon()
   }
 
   readonly remember = ({ id, addresses }: KnownPeer): void => {
@@ -134,7 +137,7 @@ class Redialler implements Redial {
       // callers ask for a connection.
       if (target.failure === null) this.#dialNoLaterThan(target, now)
     }
-    this.#dialDuePeers()
+    this.#dialSoon()
   }
 
   readonly begin = (): void => this.#polling.wake()
@@ -164,25 +167,50 @@ class Redialler implements Redial {
     return this.#peerStore.all().some((target) => target.addresses.size > 0 && !this.#isReached(target))
   }
 
+  /**
+   * Dials once the waiting announcements have been read. Machines that start together would otherwise all dial the
+   * machine that announced itself first.
+   */
+  #dialSoon(): void {
+    if (this.#isRoundScheduled) return
+    this.#isRoundScheduled = true
+    setImmediate(() => {
+      this.#isRoundScheduled = false
+      if (!this.#isStopped) this.#dialDuePeers()
+    })
+  }
+
   #dialDuePeers(): void {
     const now = performance.now()
-    const dueTargets = this.#peerStore
-      .all()
-      .filter(
-        ({ isDialling, nextDialAt, addresses }) => !isDialling && nextDialAt <= now && addresses.size > 0,
-      )
+    const { slots } = this.#options
+    if (!slots.hasFreeSlot(now)) return
+
+    const targets = this.#peerStore.all()
+    const dueTargets = targets.filter(
+      ({ isDialling, nextDialAt, addresses }) => !isDialling && nextDialAt <= now && addresses.size > 0,
+    )
     // Also redial configured peer addresses that led to this machine itself last time, because a DNS name may now point
     // to another machine.
     for (const target of dueTargets) if (target.peer === this.#self) target.peer = null
 
-    const { slots, isUnknown } = this.#options
-    const targetConnections = slots.isPaused(now) ? OVERLOADED_TARGET_CONNECTIONS : TARGET_CONNECTIONS
+    const isPaced = targets.length >= PACED_PEERS_MIN
+    const connectedCount = this.#connections.peers().length
+    const targetConnections = isPaced ? slots.targetConnections(connectedCount, now) : TARGET_CONNECTIONS
+
+    // One connection brings news of many unknown peers, so an overloaded machine tries them one at a time.
+    const isUnknown = ({ peer }: StoredPeer): boolean => peer !== null && this.#options.isUnknown(peer)
+    const isMeeting = (target: StoredPeer): boolean =>
+      target.isDialling && target.failure === null && isUnknown(target)
+    const freeUnknownSlots =
+      isPaced && slots.isPaused(now) ? Number(!targets.some(isMeeting)) : targets.length
+
     const unreachedTargets = dueTargets.filter((target) => !this.#isReached(target))
     const chosenTargets = choosePeers(unreachedTargets, {
-      freeSlots: targetConnections - this.#connections.peers().length - slots.activeDials,
+      freeSlots: targetConnections - connectedCount - slots.activeDials,
+      freeUnknownSlots,
       freeUpgradeSlots: CONCURRENT_UPGRADE_DIALS_MAX - slots.activeDials,
       isRelayed: (target) => this.#peerStore.isConnected(target),
-      isUnknown: ({ peer }) => peer !== null && isUnknown(peer),
+      isUnknown,
       now,
     })
 
@@ -211,6 +239,7 @@ class Redialler implements Redial {
 
     target.isDialling = false
     this.#options.slots.release(target, isConnected, performance.now())
+    if (isConnected) this.#dialSoon()
   }
 
   async #dialAddresses(target: StoredPeer): Promise<Connection> {
@@ -340,6 +369,8 @@ async function resolveHostNames(target: StoredPeer): Promise<void> {
 interface DialBudget<T> {
   /** How many more peers this node may dial before it reaches its target number of connections. */
   readonly freeSlots: number
+  /** How many peers that gossip has not reported may be dialled now. */
+  readonly freeUnknownSlots: number
   /** How many more direct dials may be started now to peers that are connected only through a relay. */
   readonly freeUpgradeSlots: number
   readonly isRelayed: (target: T) => boolean
@@ -351,9 +382,11 @@ interface DialBudget<T> {
  * Orders the peers to dial: the unknown, configured and requested ones, then random others up to the connection target,
  * then relayed peers for which a direct connection is tried.
  */
-export function choosePeers<T extends Pick<StoredPeer, 'configuredAs' | 'requestedUntil' | 'failure'>>(
+export function choosePeers<
+  T extends Pick<StoredPeer, 'configuredAs' | 'requestedUntil' | 'failure' | 'nextDialAt'>,
+>(
   candidates: readonly T[],
-  { freeSlots, freeUpgradeSlots, isRelayed, isUnknown, now }: DialBudget<T>,
+  { freeSlots, freeUnknownSlots, freeUpgradeSlots, isRelayed, isUnknown, now }: DialBudget<T>,
 ): T[] {
   const isRequested = (target: T): boolean => target.configuredAs !== null || target.requestedUntil > now
   const disconnected = candidates.filter((target) => !isRelayed(target))
@@ -362,15 +395,18 @@ export function choosePeers<T extends Pick<StoredPeer, 'configuredAs' | 'request
   // into groups that connect only among themselves.
   const others = shuffled(disconnected.filter((target) => !isRequested(target)))
   // Dial unknown peers even with enough connections. Two groups would otherwise never meet, and form two clusters.
-  const unknown = others.filter(isUnknown)
+  const unknown = others.filter(isUnknown).slice(0, freeUnknownSlots)
   const randomPeers = others
     .filter((target) => !isUnknown(target))
     .slice(0, Math.max(freeSlots - unknown.length, 0))
   const relayed = shuffled(candidates.filter(isRelayed)).slice(0, Math.max(freeUpgradeSlots, 0))
 
-  // Peers with a failed dial come last. They may still be powered off, and would hold up the dials to reachable peers.
-  const needed = [...unknown, ...disconnected.filter(isRequested)].sort(
-    (a, b) => Number(a.failure !== null) - Number(b.failure !== null),
-  )
-  return [...needed, ...randomPeers, ...relayed]
+  // Peers are dialled in the order of the requests. Those with a failed dial come last and take turns, because they may
+  // still be powered off, and would hold up the dials to reachable peers.
+  const needed = [...unknown, ...disconnected.filter(isRequested)]
+  const untried = needed
+    .filter(({ failure }) => failure === null)
+    .sort((a, b) => a.requestedUntil - b.requestedUntil)
+  const failed = needed.filter(({ failure }) => failure !== null).sort((a, b) => a.nextDialAt - b.nextDialAt)
+  return [...untried, ...failed, ...randomPeers, ...relayed]
 }

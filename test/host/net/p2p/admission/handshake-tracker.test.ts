@@ -32,7 +32,7 @@ async function breakOffHandshakes(peerToken: number, durationMs: number) {
       gatekeeper.protector().protect(inbound),
     ])
     dialler?.send(bytes('\x13/multistream/1.0.0\n'))
-    await eventually(() => expect(listener?.readBufferLength).toBeGreaterThan(0))
+    await eventually(() => expect(inbound.status !== 'open' || listener?.readBufferLength !== 0).toBe(true))
 
     now += durationMs
     inbound.abort(new Error('the handshake broke off'))

@@ -7,7 +7,7 @@ import { DialSlots } from '../../../../../src/host/net/p2p/dialling/dial-slots.t
 import { PeerStore } from '../../../../../src/host/net/p2p/dialling/peer-store.ts'
 import { startRedial } from '../../../../../src/host/net/p2p/dialling/redial.ts'
 
-const HANDSHAKE_TIMEOUT_MS = 10_000
+const HANDSHAKE_TIMEOUT_MS = 30_000
 const CONNECT_TIMEOUT_MS = 4_000
 const never = (): boolean => false
 const wait = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
@@ -61,29 +61,23 @@ function startDialling(handshakeMs: HandshakeMs, isUnknown: (peer: string) => bo
 
 it('handshakes that time out lead to fewer at once, which then succeed', async () => {
   const { discover, connected, handshaking } = startDialling(
-    (_, concurrency) => concurrency * 4_000,
+    (_, concurrency) => concurrency * 9_000,
     () => true,
   )
   discover('peer', 100)
 
   await vi.advanceTimersByTimeAsync(5_000)
   expect(handshaking.size).toBe(4)
-  await vi.advanceTimersByTimeAsync(7_000)
-  // One handshake is with a new peer, and one repeats a handshake that timed out.
-  expect(handshaking.size).toBe(2)
-  await vi.advanceTimersByTimeAsync(30_000)
-  expect(connected.size).toBeGreaterThanOrEqual(4)
+  await vi.advanceTimersByTimeAsync(60_000)
+  expect(handshaking.size).toBeLessThanOrEqual(2)
+  expect(connected.size).toBeGreaterThan(0)
 })
 
-it('quick handshakes raise the limit again', async () => {
-  let isOverloaded = true
-  const { discover, connected } = startDialling(() => (isOverloaded ? Number.POSITIVE_INFINITY : 100))
+it('quick handshakes raise the limit', async () => {
+  const { discover, handshaking } = startDialling(() => 100)
   discover('peer', 100)
-  await vi.advanceTimersByTimeAsync(20_000)
-
-  isOverloaded = false
-  await vi.advanceTimersByTimeAsync(4_000)
-  expect(connected.size).toBe(32)
+  await vi.advanceTimersByTimeAsync(250)
+  expect(handshaking.size).toBe(16)
 })
 
 it('while handshakes are slow, a machine with a few connections dials only requested and unknown peers', async () => {
@@ -93,17 +87,48 @@ it('while handshakes are slow, a machine with a few connections dials only reque
   )
   discover('peer', 100)
   await vi.advanceTimersByTimeAsync(20_000)
-  expect([...connected]).toEqual(['peer0', 'peer1', 'peer2', 'peer3'])
+  expect(connected.size).toBe(4)
 
-  redial.requestConnection('peer50')
+  discover('requested', 1)
+  redial.requestConnection('requested0')
   discover('unknown', 1)
   await vi.advanceTimersByTimeAsync(3_000)
-  expect([...connected].slice(4)).toEqual(['peer50', 'unknown0'])
+  expect([...connected].slice(4).sort()).toEqual(['requested0', 'unknown0'])
+})
+
+it('after a pause, a machine opens one more connection, and the rest once handshakes are quick', async () => {
+  let handshakeMs = 4_000
+  const { discover, connected } = startDialling(() => handshakeMs)
+  discover('peer', 100)
+  await vi.advanceTimersByTimeAsync(100_000)
+  expect(connected.size).toBe(5)
+
+  handshakeMs = 10
+  await vi.advanceTimersByTimeAsync(40_000)
+  expect(connected.size).toBe(32)
+})
+
+it('while handshakes are slow, a machine dials unknown peers one at a time', async () => {
+  const { discover, handshaking } = startDialling(
+    () => 2_000,
+    () => true,
+  )
+  discover('peer', 100)
+  await vi.advanceTimersByTimeAsync(5_000)
+  expect(handshaking.size).toBe(1)
+})
+
+it('a machine connects to all of ten peers although handshakes are slow', async () => {
+  const { discover, connected } = startDialling(() => 2_000)
+  discover('peer', 10)
+  await vi.advanceTimersByTimeAsync(5_000)
+  expect(connected.size).toBe(10)
 })
 
 it('peers that are powered off delay other dials by only a second', async () => {
   const { discover, connected } = startDialling((peer) => (peer.startsWith('off') ? 'off' : 10))
   discover('off', 4)
+  await vi.advanceTimersByTimeAsync(10)
   discover('peer', 1)
   await vi.advanceTimersByTimeAsync(1_500)
   expect([...connected]).toEqual(['peer0'])
@@ -112,7 +137,7 @@ it('peers that are powered off delay other dials by only a second', async () => 
 it('frozen peers that are redialled delay no other dial', async () => {
   const { discover, connected } = startDialling((peer) => (peer.startsWith('frozen') ? 60_000 : 10))
   discover('frozen', 4)
-  await vi.advanceTimersByTimeAsync(35_000)
+  await vi.advanceTimersByTimeAsync(100_000)
 
   discover('peer', 1)
   await vi.advanceTimersByTimeAsync(100)
