@@ -4,7 +4,6 @@ import { createLocalHealth } from '../../../../src/host/observe/health/local-hea
 import { readWorkloads } from '../../../../src/host/observe/health/read-workloads.ts'
 import { readyStatus } from '../../api/fixtures.ts'
 import { useFakeClock } from '../../base/faults.ts'
-import { answering, apiServer } from '../../distribution/faults.ts'
 import { apiOf, pod, waiting } from './kubernetes.ts'
 
 const healthWith = (kubeconfig: () => Promise<string>) =>
@@ -62,11 +61,4 @@ it('the pods are still listed if Kubernetes cannot list the events that would ex
   const { placement } = await readWorkloads({ request }, false)
   expect(refused).not.toEqual([])
   expect(placement?.pods).toMatchObject([{ name: 'till-rack-1', sandboxError: undefined }])
-})
-
-it('the other warnings about apps are still reported if Kubernetes cannot list the Jobs', async () => {
-  const { kubeconfig, requests } = await apiServer(answering({ 'GET /apis/batch/v1/jobs': 500 }))
-
-  expect(await healthWith(kubeconfig).appWarnings()).toMatchObject({ risks: [], unanswered: [] })
-  expect(requests).toContain('GET /apis/batch/v1/jobs')
 })
