@@ -121,6 +121,7 @@ describe('k3s servers', () => {
     world.pass(10_000)
     expect(lost()?.message).toMatch(/but host-\d, host-\d do not answer/)
     expect(lost()?.message).not.toContain(statusIn(world, server).self.name)
+    expect(lost()?.hint).toMatch(/^most servers are on and connected: run `muster status`/)
   })
 
   test('report no errors while they wait for the other servers after a cluster shutdown', async () => {

@@ -67,11 +67,16 @@ function datastoreLostProblems(
   const names = (otherDownMembers.length > 0 ? otherDownMembers : downMembers).map((id) => nameOf(plan, id))
   const auxiliaryVerb = names.length === 1 ? 'does' : 'do'
 
+  // A recovery can discard writes, and a majority that is up may only need its etcd to start again.
+  const hint = mayElect
+    ? 'most servers are on and connected: run `muster status` on them to see why their datastore does not answer. Only if it shows that most of them have lost their data, run `muster recover`'
+    : `power on or reconnect those servers: the datastore cannot accept writes without them. If they are permanently lost, run \`muster recover\` on a server that still works${olderMusterHint(plan)}`
+
   return [
     {
       code: 'datastore-lost',
       message: `the datastore has no quorum: ${members.length === 1 ? 'its only member is' : `${quorumSize} of its ${members.length} members are`} needed, but ${names.join(', ')} ${auxiliaryVerb} not answer`,
-      hint: `power on or reconnect those servers: the datastore cannot accept writes without them. If they are permanently lost, run \`muster recover\` on a server that still works${olderMusterHint(plan)}`,
+      hint,
     },
   ]
 }

@@ -188,7 +188,7 @@ export function replacedSettings(plan: Plan): KubernetesSettings | null {
 /** Returns a hint on how to leave the unfinished settings rollout. A rollback is named only if it is possible. */
 export function settingsRolloutExitHint(plan: Plan): string {
   if (isRotatingServers(plan)) {
-    return 'remove the machine that holds up the token rotation with `muster node remove NAME`'
+    return 'let the token rotation finish; if it waits for a machine that will not return, run `muster node remove NAME`'
   }
   const settings = replacedSettings(plan)
   return settings !== null && kubernetesChangeError(plan, { settings, acceptDowntime: true }) === null

@@ -519,7 +519,7 @@ function unreachableConditions(status: StatusDocument, wallMs: number): Conditio
 /** An unreachable agent is only a warning, because agents may be laptops or be switched off at night. */
 const agentWarning = (message: string): Pick<StatusProblem, 'message' | 'hint' | 'severity'> => ({
   severity: 'warning',
-  message: `${message}: the machine is off, asleep or disconnected`,
+  message: `${message}: the machine may be off, asleep or disconnected`,
   hint: 'nothing needs to be done if the machine was switched off on purpose; otherwise check its power and network',
 })
 

@@ -47,8 +47,8 @@ export function memberNameProblems(
       message: `these machines joined with a placeholder host name, and keep it as their name: ${affectedMembers.slice(0, 8).join(', ')}`,
       hint:
         members.length === 1
-          ? 'the name matters only for rules and DNS names. To change it, set the host name and form a new cluster'
-          : 'to rename a machine, set its host name, and run `muster node remove NAME` on a server. Then run `muster reset` and `systemctl restart muster` on the machine. If it was a server, finish with `muster node promote NEW`',
+          ? 'the name matters only for rules and DNS names. To change it, set the host name, form a new cluster and migrate your apps'
+          : 'to rename a machine, move its volumes away, set its host name, and run `muster node remove NAME` on a server. Then run `muster reset` and `systemctl restart muster` on the machine. If it was a server, finish with `muster node promote NEW`',
     },
   ]
 }

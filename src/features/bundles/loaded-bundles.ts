@@ -140,8 +140,7 @@ class LoadedBundles implements Bundles {
       if (!(error instanceof ContentError)) throw error
 
       log('warn', 'bundles.refused', { path, message: error.message })
-      const isFull = error.code === 'MUSTER_E_CONTENT_SPACE'
-      return { ok: false, message: error.message, hint: isFull ? DISK_FULL_HINT : error.hint }
+      return { ok: false, message: error.message, hint: error.hint }
     } finally {
       this.#loading = null
       await this.#retainFiles(this.#retained)
@@ -205,7 +204,6 @@ class LoadedBundles implements Bundles {
 
 const NOT_LOADED_HINT =
   'specify NAME@sha256:DIGEST as printed by `muster bundle load`, or run this command on the machine that loaded the bundle'
-const DISK_FULL_HINT = 'free some space on the file system of the state directory, then load the bundle again'
 
 /** Returns the total size of the files that are in the `retained` bundles, but in none of `nextRetained`. */
 function bytesWithout(retained: readonly BundleManifest[], nextRetained: readonly BundleManifest[]): number {

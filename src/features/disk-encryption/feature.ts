@@ -22,7 +22,7 @@ const COPY_INTERVAL_MS = 60_000
 const NOT_ENCRYPTED_PROBLEM: HostProblem = {
   code: 'disk.not-encrypted',
   message: 'the cloud-config has `disk_encryption`, but this machine was installed without encryption',
-  hint: 'to encrypt the disk, remove the machine from the cluster and reinstall it with `muster image serve --wipe`',
+  hint: 'to encrypt the disk, move the machine’s volumes away, remove it from the cluster, and reinstall it with `muster image serve --wipe`, which erases the disk',
 }
 
 export function diskEncryptionFeature(context: FeatureContext): Feature {

@@ -169,7 +169,7 @@ export async function discardCopy(
       throw new VolumeError(
         `cannot discard the directory: ${path} contains the volume of ${volume.claim} on ${volume.machine}`,
         volume.machine === machine
-          ? 'delete that PersistentVolumeClaim first'
+          ? 'that volume is in use: choose a directory from `muster volume list --set-aside`'
           : `muster cannot tell whether the machines share that storage; if they do not, delete the directory on ${machine} by hand`,
       )
     }

@@ -259,7 +259,7 @@ export const backupMissing = (id: string, path: string): DatastoreError =>
   datastoreError(
     'datastore.backup-missing',
     `the datastore must be restored from the backup ${id.slice(0, 12)}, but ${path} does not contain that backup`,
-    'cancel this restore with `muster lock break N` (`muster lock list` shows N), so that the cluster resumes from another server’s data. Then start the restore again',
+    'run `muster snapshot restore` again. With k3s or etcd, you can instead cancel the restore with `muster lock break N` (`muster lock list` shows N)',
   )
 
 export const nothingToSave = (): DatastoreError =>
@@ -299,7 +299,7 @@ export const etcdNotAnswering = (): HostProblem => ({
 export const noQuorum = (unhealthy: readonly string[]): HostProblem => ({
   code: 'datastore.no-quorum',
   message: `the datastore has no leader${unhealthy.length > 0 ? `; not healthy: ${unhealthy.join(', ')}` : ''}`,
-  hint: 'power on or reconnect the missing servers, and the datastore recovers automatically; if most servers are permanently lost, run `muster recover`',
+  hint: 'power on or reconnect the missing servers, or fix the problems that `muster status` shows there, and the datastore recovers automatically. Only if most servers are permanently lost, run `muster recover`',
 })
 
 export const quarantinedDataNote = (paths: readonly string[]): HostProblem => ({

@@ -1,4 +1,7 @@
-/** Defines the errors of file downloads, and maps them to problem codes. */
+/**
+ * Defines the errors of file downloads, and maps them to problem codes. Commands report these errors too, and muster
+ * does not retry a command, so their hints must not promise a retry.
+ */
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
@@ -85,14 +88,18 @@ export function diskError(error: unknown, context: string): ContentError {
   return new ContentError(
     'MUSTER_E_CONTENT_FILE',
     `${context}: ${reason}`,
-    'check the file, and check `dmesg` for disk errors; muster retries failed downloads automatically',
+    'check the file, and check `dmesg` for disk errors',
     { cause: error },
   )
 }
 
-export const noSpaceError = (context: string, reason: string): ContentError =>
+export const noSpaceError = (
+  context: string,
+  reason: string,
+  directory = 'the state directory',
+): ContentError =>
   new ContentError(
     'MUSTER_E_CONTENT_SPACE',
     `${context}: not enough space (${reason})`,
-    'free some space on the file system of the state directory; muster then continues automatically',
+    `free some space on the file system of ${directory}, then repeat any command that failed`,
   )

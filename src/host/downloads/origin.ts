@@ -114,7 +114,7 @@ export const originContentError = (name: string, url: string, error: Error): Con
     `cannot get ${name} from ${redactedUrl(url)}: ${error.message}`,
     isCausedByProxy(error)
       ? PROXY_HINT
-      : 'check the URL, the network and the proxy; muster keeps trying. On a site without internet access, transfer the file with `muster bundle`',
+      : 'check the URL, the network and the proxy. On a site without internet access, transfer the file with `muster bundle`',
     { cause: error },
   )
 

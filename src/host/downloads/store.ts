@@ -279,5 +279,6 @@ export async function assertFreeSpace(directory: string, bytes: number, fileName
   throw noSpaceError(
     `cannot store ${fileName}`,
     `${formatMebibytes(bytes + DISK_RESERVE_BYTES)} are needed, ${formatMebibytes(free)} are free`,
+    directory,
   )
 }

@@ -36,7 +36,7 @@ export async function saveUntilDone(
  */
 export const refusalWhileDiskFull = ({ message, hint }: HostProblem): Explanation => ({
   message: `this node cannot process commands because it cannot write to its disk: ${message}`,
-  hint: `${hint}; or run the command on another server`,
+  hint: `${hint}. Then run the command again, or run it on another server now`,
 })
 
 /** Answers a command that was accepted before the save failed. It cannot be withdrawn from the state in memory. */

@@ -45,10 +45,7 @@ function codeAndHintFor(errno: string): readonly [StoreErrorCode, string] {
   switch (errno) {
     case 'ENOSPC':
     case 'EDQUOT':
-      return [
-        'MUSTER_E_STATE_FULL',
-        'free some space on that file system; muster then recovers automatically',
-      ]
+      return ['MUSTER_E_STATE_FULL', 'free some space on that file system']
     case 'EROFS':
       return [
         'MUSTER_E_STATE_READ_ONLY',

@@ -33,6 +33,7 @@ import type { BackupCluster, BackupOptions } from '../../../src/features/backups
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
+import { resizeDisk, smallDisk } from '../../host/os/small-disk.ts'
 import { backupIn, GENESIS, SECRETS, snapshotIn, token } from './fixtures.ts'
 
 const SELF = { id: nodeId('12D3KooWAlpha'), name: 'rack-1', alive: true }
@@ -149,6 +150,22 @@ function setUp(
 
 const namesOf = async (backups: Backups): Promise<string[]> =>
   (await backups.list()).backups.map(({ about }) => about.name)
+
+it.runIf(process.getuid?.() === 0)(
+  'a backup that fails on a full disk says to repeat the command, which then works',
+  async () => {
+    const { backups, directory } = setUp({}, 'k3s', smallDisk(512))
+    resizeDisk(directory, 48)
+
+    await expect(backups.save('before-work')).rejects.toMatchObject({
+      hint: expect.stringMatching(/^free some space .*, then repeat any command that failed$/),
+    })
+
+    resizeDisk(directory, 512)
+    await backups.save('before-work')
+    expect(await namesOf(backups)).toEqual(['before-work'])
+  },
+)
 
 describe('a server’s datastore backups', () => {
   it('are pruned to the configured number, oldest first', async () => {

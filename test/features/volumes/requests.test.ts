@@ -163,6 +163,16 @@ describe('a request is refused, and not stored,', () => {
   })
 })
 
+it.for<[string, string, boolean, ...Prepare[]]>([
+  ['does not suggest', 'its machine responds', false],
+  ['suggests', 'its machine is unreachable', true, unreachable('d')],
+  ['suggests', 'it awaits recovery', true, awaitingRecovery],
+])('a restore without a backup %s deleting the claim if %s', async ([, , isSuggested, ...steps]) => {
+  const error = await submit(RESTORE, finding({ backups: [] }), ...steps).planned.catch((error) => error)
+  expect(error.message).toContain('was found')
+  expect(error.hint.includes('delete the claim')).toBe(isSuggested)
+})
+
 describe('a request is stored', () => {
   it.for<[string, Request, ...Prepare[]]>([
     ['if it backs up an idle volume', SAVE],

@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
+import { storedFileAnswer } from '../../../src/host/api/daemon-requests.ts'
 import { DISK_RESERVE_BYTES } from '../../../src/host/downloads/store.ts'
 import { eventually } from '../../eventually.ts'
 import { fillDisk, resizeDisk, smallDisk } from '../os/small-disk.ts'
@@ -38,6 +39,19 @@ it('a download that does not fit reports content.no-space, deletes no needed fil
 
   expect(sha256(readFileSync(await stored))).toBe(sha256(BYTES))
   expect(await content.find(sha256(needed))).not.toBeNull()
+})
+
+it('an app that does not fit is refused with the hint to repeat the command, which then works', async () => {
+  const { content, directory } = await loneContent(smallDisk(48))
+  const apply = () => storedFileAnswer(content.adoptText('till', 'kind: ConfigMap', 60_000))
+
+  expect(await apply()).toMatchObject({
+    ok: false,
+    hint: `free some space on the file system of ${directory}, then repeat any command that failed`,
+  })
+
+  resizeDisk(directory, DISK_MIB)
+  expect(await apply()).toMatchObject({ ok: true })
 })
 
 it('a download keeps its data if the disk fills up in the middle of a write', async () => {

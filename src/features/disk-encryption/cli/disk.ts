@@ -80,7 +80,7 @@ function localDiskPaths(): EncryptedDiskPaths {
     ? new EncryptionError('only root can use the disk encryption keys', 'run the command with `sudo`')
     : new EncryptionError(
         'this machine’s disk is not encrypted',
-        'to encrypt the disk, reinstall the machine from an image with `disk_encryption: true`',
+        'to encrypt the disk, move the machine’s volumes away, remove it from the cluster, and reinstall it from an image with `disk_encryption: true`, which erases the disk',
       )
 }
 

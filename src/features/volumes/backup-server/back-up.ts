@@ -219,7 +219,7 @@ export async function requireSourceMachine(
   const { claim, machine, path, name, record } = volume
   const source = requireAliveMachine(server, machine)
   const state = await server.call(source, 'look', { path }, signal)
-  const restoreHint = `run \`muster volume restore ${claim}\``
+  const restoreHint = `check that its disk is mounted. Only if the data is lost, run \`muster volume restore ${claim}\``
   if (state === 'missing') {
     throw new VolumeError(`cannot back up the volume: ${machine} has no directory ${path}`, restoreHint)
   }

@@ -332,12 +332,14 @@ async function chooseTargetMachine(
 async function chooseBackupToRestore(
   server: BackupServer,
   request: VolumeRequest,
-  { claim, name, record }: LocalVolume,
+  volume: LocalVolume,
   deleted: readonly DeletedVolume[],
   signal: AbortSignal,
   isAutomatic: boolean,
 ) {
-  const { cluster, now } = server.view()
+  const { claim, name, record } = volume
+  const view = server.view()
+  const { cluster, now } = view
 
   const choose = ({ backups }: FoundBackups, live = request.live) =>
     chooseSnapshot(undamagedFirst(backups, record), { at: request.at, live }, record?.cluster ?? cluster, now)
@@ -359,11 +361,15 @@ async function chooseBackupToRestore(
     ({ name, why: reason }) => `the backups on ${name} could not be listed: ${reason}`,
   )
   if (backup === null) {
+    const mayHaveData = isAlive(view, volume.machine) && !awaitsRecovery(volume, view)
+    const startEmptyHint = mayHaveData
+      ? ''
+      : '. If the data is lost, delete the claim to start with an empty volume'
     throw new VolumeError(
       [`no backup of ${claim} ${backups.length > 0 ? 'is that old' : 'was found'}`, ...warnings].join('; '),
       backups.length + unlisted.length > 0
         ? `see \`muster volume list ${claim}\`, and make any missing backup location available`
-        : 'check that the servers have the folder or bucket in their configuration. To start with an empty volume instead, delete the claim',
+        : `check that the servers have the folder or bucket in their configuration${startEmptyHint}`,
     )
   }
 

@@ -237,6 +237,6 @@ export function machineUnavailableReason({ machine, claim }: LocalVolume, view: 
   if (isAlive(view, machine)) return null
   return {
     message: `the volume is on ${machine}, which is ${machineNamed(view, machine) === null ? 'not in the cluster' : 'unreachable'}`,
-    hint: `bring ${machine} back, or run \`muster volume restore ${claim}\``,
+    hint: `bring ${machine} back. Only if its disk is lost, run \`muster volume restore ${claim}\`, which loses the writes since the last backup`,
   }
 }

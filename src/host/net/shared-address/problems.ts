@@ -37,5 +37,5 @@ export const addressIsLocalProblem = (address: string, device: string): HostProb
 export const addressNotSetProblem = (address: string, reason: string): HostProblem => ({
   code: 'address.not-set',
   message: `cannot set or remove the shared address ${address} on this machine: ${reason}`,
-  hint: 'fix this error, so that this server can hold the virtual IP address again. Meanwhile, another server takes it over',
+  hint: 'fix this error, so that this server can hold the virtual IP address again. Meanwhile, only another server can hold it',
 })

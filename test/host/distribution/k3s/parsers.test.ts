@@ -287,6 +287,14 @@ describe('diagnosing a k3s exit from the k3s log', () => {
     },
   )
 
+  it('does not advise a restore if an only server has files that are newer than its intact datastore', () => {
+    const { hint } = filesNewerThanDatastore('k3s', '/cred/passwd newer than', {
+      self: { name: 'a' },
+      members: [],
+    })
+    expect(hint).toBe('move these files away, so that k3s uses the datastore’s copies: /cred/passwd')
+  })
+
   it('advises keeping encryption-config.json if k3s rejects that file as newer than the datastore', () => {
     const hintOf = (file: string) =>
       kubernetesExitProblem(

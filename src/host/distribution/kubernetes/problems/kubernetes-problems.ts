@@ -406,7 +406,9 @@ export const filesNewerThanDatastore = (
 
   const hintWithFiles = `move these files away, so that ${kind} uses the datastore’s copies: ${files.join(' ')}${keepAdvice}`
   const hintWithoutFiles = `move away the files that ${kind} names in its log${keepAdvice}`
-  const remoteAdvice = `. If you cannot log in there, ${rejoinInstructions(cluster) ?? RESTORE_HINT}`
+  // An only server gets no remote alternative, because a restore would discard its intact datastore.
+  const rejoin = rejoinInstructions(cluster)
+  const remoteAdvice = rejoin === null ? '' : `. If you cannot log in there, ${rejoin}`
   // Pick the most detailed wording of the hint that fits the length limit for status text sent to other machines.
   const hint = [hintWithFiles + remoteAdvice, hintWithFiles, hintWithoutFiles + remoteAdvice].find(
     ({ length }) => length <= SHARED_TEXT_LENGTH_MAX,
@@ -459,7 +461,7 @@ export const serviceFailed = (kind: KubernetesKind, operation: string, output: s
   datastoreError(
     `${kind}.service-manager`,
     `${operation} failed: ${output.trim().slice(0, 300) || 'no output'}`,
-    `muster keeps trying; \`systemctl status ${kind === 'k3s' ? 'k3s k3s-agent' : 'k0scontroller k0sworker'}\` shows more`,
+    `\`systemctl status ${kind === 'k3s' ? 'k3s k3s-agent' : 'k0scontroller k0sworker'}\` shows more`,
   )
 
 export const movedFileProblem = (kind: KubernetesKind, copies: readonly string[]): HostProblem => ({
