@@ -235,6 +235,22 @@ it.each([
   }
 })
 
+it('a claim whose hand-written volume was replaced by one of another name gets the newer directory', async () => {
+  const { world, snapshot, rewind } = await startCluster()
+  const { kubernetes, volume: oldName } = world
+  const before = snapshot()
+  world.install(defined(world.host('c')), 0)
+  const { volume: volumeName, path } = world
+  kubernetes.handle('PATCH', '/api/v1/persistentvolumeclaims/till', { spec: { volumeName } })
+  await world.run(10_000)
+
+  rewind(before)
+  world.volume = oldName
+  await world.run(MINUTE)
+  expect(kubernetes.objects.get(`persistentvolumes/${oldName}`)?.spec).toMatchObject({ local: { path } })
+  expect(world.boundTo?.name).toBe('c')
+})
+
 it('a claim that has moved to an NFS volume of another name does not return to its old directory', async () => {
   const { world, snapshot, rewind } = await startCluster()
   const { kubernetes } = world
