@@ -14,8 +14,8 @@ import type { NodeConfig } from '../../config/node-config.ts'
 import { withDecryption } from '../../config/reading/decrypting.ts'
 import { ConfigDocument } from '../../config/reading/document.ts'
 import { ConfigError, readClusterFiles, readConfig, refuseWeakToken } from '../../config.ts'
-import { type HostProblem, severityOf, withSeverity } from '../../core/base/problem.ts'
-import { k3sSettingProblems } from '../../host/distribution/k3s/setting-problems.ts'
+import { type ReportedProblem, severityOf, withSeverity } from '../../core/base/problem.ts'
+import { reportCheck } from '../../host/observe/preflight/checks.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { sanitizeDeep, sanitizeText } from '../terminal/sanitize.ts'
 
@@ -61,9 +61,10 @@ async function checkLocalCloudConfig(): Promise<string[]> {
 }
 
 /** Checks this machine's k3s files. Throws on errors if `isLocal` is set, and otherwise returns them as warnings. */
-function checkK3sFiles(config: NodeConfig, isLocal: boolean): HostProblem[] {
+async function checkK3sFiles(config: NodeConfig, isLocal: boolean): Promise<ReportedProblem[]> {
   const { cluster, serverPreference } = config.settings
-  const problems = k3sSettingProblems({ ...config, cluster, mayServe: serverPreference !== 'never' })
+  const mayServe = serverPreference !== 'never'
+  const { problems } = await reportCheck('settings', { ...config, cluster, mayServe })
 
   const errors = isLocal ? problems.filter((problem) => severityOf(problem) === 'error') : []
   if (errors.length > 0)
@@ -126,7 +127,10 @@ async function checkConfig(
   const config = readAnyConfig(files, io.env)
   const { sources, settings } = config
   const checksK3sFiles = config.settings !== null && process.getuid?.() === 0
-  const problems = [...config.warnings, ...(checksK3sFiles ? checkK3sFiles(config, files.length === 0) : [])]
+  const problems = [
+    ...config.warnings,
+    ...(checksK3sFiles ? await checkK3sFiles(config, files.length === 0) : []),
+  ]
   const warnings = problems.map((problem) => withSeverity(problem))
   const imageConfigFiles = files.filter(hasMachineSettings)
   const imageErrors = imageConfigFiles.flatMap((file) => imageBuildErrors(file, settings?.expect === 1))
