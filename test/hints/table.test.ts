@@ -41,11 +41,11 @@ ${Object.entries(PROBLEMS)
 /**
  * Matches a string literal that is used as a value: after `(`, `:`, `?` or `=`, but not in a comparison, list or type.
  */
-const VALUE = /(?:[(:?]| =)\s*['`]([\w.${}()-]+)['`]/g
+const VALUE = /(?:[(:?]| =)\s*['`]([\w./${}()-]+)['`]/g
 
 /** Returns the string literals that the source uses as values, with each `${…}` replaced by `*`. */
 const valuesIn = (source: string): string[] =>
-  [...source.matchAll(VALUE)].map(([, text = '']) => text.replace(/\$\{.*?\}/g, '*'))
+  [...source.matchAll(VALUE)].map(([, text = '']) => text.replace(/\$\{.*?\}/g, '*').replace('*/*', '*'))
 
 describe('the table of status problem codes', () => {
   it('matches docs/problems.md', async () => {
