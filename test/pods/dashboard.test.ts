@@ -1,6 +1,6 @@
 /**
- * Uses `muster dashboard` in a browser, on one server and one agent with the real k3s. The example shop runs on both
- * machines, and the till keeps a volume on the agent. The tests build on each other.
+ * Uses `muster dashboard` in a browser, on one server and one agent with the real k3s. The example shop and the till,
+ * which has a volume, start on the agent. The tests build on each other.
  */
 import { execa } from 'execa'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
@@ -22,8 +22,8 @@ const SHOWN_TIMEOUT_MS = 240_000
 /** This PodDisruptionBudget allows no eviction, so a drain waits for as long as the test needs. */
 const UNMOVABLE_SHOP = EXAMPLE_APP.replace('maxUnavailable: 1', 'maxUnavailable: 0')
 
-const tillOn = ({ name }: LabHost): string =>
-  TILL_APP.replace(/( +)containers:/, `$1nodeSelector: {kubernetes.io/hostname: ${name}}\n$&`)
+const pinnedTo = ({ name }: LabHost, app: string): string =>
+  app.replace(/( +)containers:/, `$1nodeSelector: {kubernetes.io/hostname: ${name}}\n$&`)
 
 describeNeeds(['containerd', 'images'], 'in a browser, muster dashboard', () => {
   let cluster: Cluster
@@ -77,7 +77,10 @@ describeNeeds(['containerd', 'images'], 'in a browser, muster dashboard', () => 
     await startAll(hosts)
     server = defined((await serversOf(cluster, hosts))[0]).host
     agent = defined(hosts.find((host) => host !== server))
-    await Promise.all([apply('shop', UNMOVABLE_SHOP), apply('till', tillOn(agent))])
+    await Promise.all([
+      apply('shop', pinnedTo(agent, UNMOVABLE_SHOP)),
+      apply('till', pinnedTo(agent, TILL_APP)),
+    ])
 
     const [node = '', ...program] = (await cachedProgram()).argv
     dashboard = await serveDashboard(
