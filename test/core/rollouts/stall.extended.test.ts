@@ -45,6 +45,15 @@ function watchAlerts(world: TestWorld): () => ClusterEvent[] {
 
 const idsOf = (events: readonly ClusterEvent[]): string[] => [...new Set(events.map(({ id }) => id))]
 
+function changeLeader(world: TestWorld): void {
+  const formerLeader = leaderOf(world)
+  world.isolate(formerLeader)
+  world.pass(30_000)
+  world.rejoin(formerLeader)
+  world.pass(MINUTE)
+  expect(leaderOf(world)).not.toBe(formerLeader)
+}
+
 /** Starts a k3s upgrade for which no machine has the files yet. */
 async function downloading(): Promise<TestWorld> {
   const world = await running({ count: 3 })
@@ -88,17 +97,22 @@ describe('a k3s upgrade that waits', () => {
     world.pass(MINUTE)
     expect(idsOf(newAlerts())).toEqual(ids)
 
-    const formerLeader = leaderOf(world)
-    world.isolate(formerLeader)
-    world.pass(30_000)
-    world.rejoin(formerLeader)
-    world.pass(MINUTE)
-    expect(leaderOf(world)).not.toBe(formerLeader)
+    changeLeader(world)
     expect(newAlerts()).toEqual([])
 
     world.shortApps = []
     reconcileUntil(world, () => world.actors.every((actor) => stallsOn(world, actor).length === 0))
     expect(idsOf(newAlerts())).toEqual([`${ids[0]}:over`])
+  })
+
+  test.each([1, 3])('halts if the backup of the first of %i servers hangs', async (count) => {
+    const world = await running({ count })
+    configure(world, { version: 'v1.30.4+k3s1' }, true)
+    const hasLock = () => planIn(leaderOf(world)).plan.act !== null
+    reconcileUntil(world, hasLock, () => ({ snapshot: null }))
+
+    world.pass(STALL_LIMIT_MS)
+    expect(planIn(leaderOf(world)).plan.history.map(({ cause }) => cause)).toContain('halt')
   })
 
   test('does not stall while it is paused, and counts from zero when it is resumed', async () => {
@@ -191,6 +205,27 @@ describe('an OS rollout', () => {
       world.pass(10_000)
       expect(stallsOn(world)).toMatchObject(expected)
     }
+  })
+
+  test('halts if a drain or backup hangs, and stalls if new leaders keep restarting that time limit', async () => {
+    const startStep = async (): Promise<SlotWorld> => {
+      const world = await slotCluster({ count: 3 })
+      upgrade(world, leaderOf(world), 'good-1')
+      world.reconcile()
+      world.until(() => planIn(leaderOf(world)).plan.act !== null)
+      return world
+    }
+
+    const steady = await startStep()
+    steady.pass(2 * STALL_LIMIT_MS)
+    expect(planIn(leaderOf(steady)).plan.history.map(({ cause }) => cause)).toContain('os-halt')
+
+    const unsteady = await startStep()
+    for (let round = 0; round < 4; round++) {
+      changeLeader(unsteady)
+      unsteady.pass(15 * MINUTE)
+    }
+    expect(stallsOn(unsteady)).toMatchObject([{ code: 'os.stalled' }])
   })
 
   test('makes no progress if a download keeps starting over', async () => {
