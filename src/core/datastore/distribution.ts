@@ -123,6 +123,7 @@ export function buildDistributionSpec(step: Step, mayRestart = false): Distribut
     renews: !prefersOldSecret,
     ...(prefersOldSecret && isServerRole && isRotationPending(plan, state.id) && { isRotationPending: true }),
     ...(mayRestart && { mayRestart }),
+    ...(isServerRole && settingsUnderWay(plan) !== null && { isRolloutUnfinished: true }),
     settings: buildHostSettings(revision),
     revision: revision.revision,
     version: revision.settings.version,

@@ -142,6 +142,8 @@ export interface KubernetesSpec<Kind extends KubernetesKind = KubernetesKind> {
   readonly isRotationPending?: true
   /** Set once the disruption lock covers the restart that this server awaits. */
   readonly mayRestart?: true
+  /** Servers only: set while a settings rollout can still be rolled back. */
+  readonly isRolloutUnfinished?: true
   /** The k3s or k0s settings for this machine. Only the settings for servers include manifests. */
   readonly settings: KubernetesSettings
   /** The revision number of the settings. k3s restarts if a new revision changes this machine's configuration. */

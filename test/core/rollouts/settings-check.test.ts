@@ -1,7 +1,15 @@
 import { describe, expect, test } from 'vitest'
 import { defaultKubernetesSettings, type KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { leaderOf, planIn, type TestWorld } from '../harness.ts'
-import { agentsOf, configure, reconcile, reconcileUntil, running, serversOf } from '../k3s-harness.ts'
+import {
+  agentsOf,
+  configure,
+  orderOf,
+  reconcile,
+  reconcileUntil,
+  running,
+  serversOf,
+} from '../k3s-harness.ts'
 
 const OLD_ETCD = 'v1.33.4+k3s1'
 const BETWEEN = 'v1.33.10+k3s1'
@@ -81,6 +89,16 @@ describe('changing the k3s flags of an existing cluster', () => {
       message: expect.stringContaining('first register'),
       hint: expect.stringContaining(hint),
     })
+  })
+
+  test('tells the servers until when a removed taint may still be rolled back', async () => {
+    const world = await running({ count: 3 }, withArgs('--node-taint=old:NoSchedule'))
+    const flags = () => world.actors.map((actor) => orderOf(actor).isRolloutUnfinished)
+    requestChange(world, withArgs())
+    expect(flags()).toEqual([true, true, true])
+
+    reconcileUntil(world, () => world.actors.every((actor) => planIn(actor).plan.rollout?.state === 'done'))
+    expect(flags()).toEqual([undefined, undefined, undefined])
   })
 
   test('may remove a taint, add a --node-label, and add a taint for a role that no machine has', async () => {

@@ -37,7 +37,7 @@ export async function syncLabelsAndTaints(
     const isServer = node.isServer || spec.servers.some(({ name }) => name === node.name)
     const role = isServer ? 'server' : 'agent'
     const desired = computeLabelsAndTaints(spec.settings.rules, node.name, role)
-    const patch = labelPatch(node, desired, marksOfArguments(spec, role))
+    const patch = labelPatch(node, desired, marksOfArguments(spec, role, node))
     if (patch === null) continue
     // A conflict means that the Node has changed since it was read. The next pass reads the Node again.
     if ((await nullOnStatus(409, api.patchNode(node.name, patch))) !== null) changedNodes.push(node.name)
@@ -45,13 +45,18 @@ export async function syncLabelsAndTaints(
   return changedNodes
 }
 
-function marksOfArguments({ kind, settings }: KubernetesSpec, role: 'server' | 'agent'): Marks {
-  const items = kubeletItems(kind, settings[role].args)
+/** The marks of a removed argument count until its rollout is done, because a rollback could not set them again. */
+function marksOfArguments(spec: KubernetesSpec, role: 'server' | 'agent', node: KubernetesNode): Marks {
+  const kept = spec.isRolloutUnfinished ? readRecord(node, ARGUMENT_MARKS_ANNOTATION) : NO_MARKS
+  const items = kubeletItems(spec.kind, spec.settings[role].args)
   const itemsOf = (name: string): string[] =>
     items.filter(({ flag }) => flag === name).map(({ item }) => item)
+
+  const labels = itemsOf(LABELS_FLAG).map((label) => label.replace(/=.*/, '').trim())
+  const taints = itemsOf(TAINTS_FLAG).map((taint) => taint.replace('=:', ':'))
   return {
-    labels: itemsOf(LABELS_FLAG).map((label) => label.replace(/=.*/, '').trim()),
-    taints: itemsOf(TAINTS_FLAG).map((taint) => taint.replace('=:', ':')),
+    labels: [...new Set([...kept.labels, ...labels])],
+    taints: [...new Set([...kept.taints, ...taints])],
   }
 }
 

@@ -109,6 +109,15 @@ describe('applying the configured labels and taints to a Node', () => {
     expect(patches[0]).toEqual({ metadata: { labels: {}, annotations } })
   })
 
+  it('keeps the taint of a removed argument until the rollout is done, because a rollback would not restore it', async () => {
+    const annotations = { 'muster.dev/from-arguments': '{"labels":[],"taints":["till:NoSchedule"]}' }
+    const node = { ...NODE, annotations, taints: [{ key: 'till', effect: 'NoSchedule' }] }
+    const api = { patchNode: async () => undefined }
+
+    expect(await syncLabelsAndTaints(k3sOrder({ isRolloutUnfinished: true }), [node], api)).toEqual([])
+    expect(await syncLabelsAndTaints(k3sOrder(), [node], api)).toEqual([node.name])
+  })
+
   it('replaces the labels and taints that muster set earlier, and keeps those that users set', () => {
     const node = {
       ...NODE,
