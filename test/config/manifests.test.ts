@@ -37,6 +37,24 @@ describe('the `distribution.manifests` setting', () => {
     ])
   })
 
+  const taintRule = (match: string, taint: string) =>
+    `flannel: none, rules: [{${match}, taints: ["${taint}"]}]`
+  it.each([
+    ['flannel: vxlan', false],
+    ['flannel: none', true],
+    ['flannel: none, args: ["--node-taint=CriticalAddonsOnly=true:NoExecute"]', true],
+    ['flannel: none, args: ["--node-taint=node-role.kubernetes.io/master:NoSchedule"]', false],
+    ['flannel: none, args: [--disable-agent]', false],
+    [taintRule('role: server', 'node-role.kubernetes.io/control-plane:NoSchedule'), true],
+    [taintRule('role: server', 'servers=only:PreferNoSchedule'), true],
+    [taintRule('role: server', 'servers=only:NoSchedule'), false],
+    [taintRule('role: agent', 'till:NoSchedule'), true],
+  ])('runs Helm on a server’s own network only if that is needed and possible (%s)', (keys, isBootstrap) => {
+    const distribution = `${keys}, manifests: [{chart: cilium, repo: "https://helm.example", version: 1.0.0}]`
+    const path = files.write('muster.yaml', `muster: {token: ${TOKEN}, distribution: {${distribution}}}\n`)
+    expect(read([path]).manifests.map(({ text }) => /bootstrap"?: ?true/.test(text))).toEqual([isBootstrap])
+  })
+
   it('accepts a manifest file in /etc/muster, and muster does not read that file as its own configuration', () => {
     const places = makeFiles()
     const keys = `muster: {token: ${TOKEN}, distribution: {manifests: [{file: shop.yaml}]}}\n`

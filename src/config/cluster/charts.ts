@@ -1,6 +1,5 @@
 /** Reads the entries of `muster.distribution.manifests` that are Helm charts. */
 import type { KubernetesKind } from '../../core/base/settings.ts'
-import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import {
   CHART_ARCHIVE,
   CHARTS_NEED_K3S,
@@ -21,7 +20,7 @@ type ChartEntry = Readonly<
 /** The cluster settings that decide how a chart is installed. */
 export interface ChartCluster {
   readonly kind: KubernetesKind
-  readonly flannel?: KubernetesSettings['flannel']
+  readonly bootstrap?: boolean
 }
 
 export const isChartEntry = (entry: ChartEntry): boolean =>
@@ -35,7 +34,7 @@ export function readChartEntry(
   name: string,
   { chart = '', repo, version = '', namespace = 'default', values, checksum }: ChartEntry,
   archive: Uint8Array | ChartDownload | null,
-  { kind, flannel }: ChartCluster,
+  { kind, bootstrap }: ChartCluster,
 ): string | ManifestIssue {
   if (kind === 'k0s') return CHARTS_NEED_K3S
   if (/^traefik(-crd)?$/.test(name)) {
@@ -68,7 +67,7 @@ export function readChartEntry(
   const servedUrl = download && `https://%{KUBERNETES_API}%/${STATIC_CHARTS}/${download.sha256}.tgz`
   const source = bytes ?? { chart: servedUrl ?? chart, repo, version }
   const valuesFiles = values === undefined ? [] : [values]
-  const chartInput = { source, download, values: valuesFiles, bootstrap: flannel === 'none' }
+  const chartInput = { source, download, values: valuesFiles, bootstrap }
   return chartError(chartInput) ?? chartManifest(name, namespace, chartInput)
 }
 

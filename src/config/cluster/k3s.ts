@@ -5,6 +5,7 @@
 
 import ipaddr from 'ipaddr.js'
 import type { KubernetesKind, VpnMode } from '../../core/base/settings.ts'
+import { needsHelmBootstrap } from '../../core/kubernetes/helm-bootstrap.ts'
 import { K3S_FILES, type ReleaseArchitecture } from '../../core/kubernetes/k3s-release.ts'
 import { clusterK3sSettings, type K3sSettings } from '../../core/kubernetes/k3s-settings.ts'
 import { releasesWithMissingFeature } from '../../core/kubernetes/releases.ts'
@@ -47,18 +48,16 @@ export function readK3sSettings(
   const { muster, kairos, errors } = inputs
   const distribution = muster.values.distribution ?? {}
   const fromKairos = kairos.draft.k3s
-  const flannel = distribution.flannel ?? fromKairos.flannel ?? DISTRIBUTION_DEFAULTS.flannel
   const errorCountBefore = errors.length
 
-  const settings: KubernetesSettings = {
+  const withoutManifests: KubernetesSettings = {
     ...defaultKubernetesSettings(),
     version: distribution.version ?? null,
     artefacts: readArtefacts(inputs, (arch) => K3S_FILES[arch]),
     images: readImageArchives(inputs),
-    ...readManifests(inputs, { kind: 'k3s', flannel }),
     server: mergeRoleArguments(distribution, fromKairos.server),
     agent: mergeRoleArguments(distribution.agent ?? {}, fromKairos.agent),
-    flannel,
+    flannel: distribution.flannel ?? fromKairos.flannel ?? DISTRIBUTION_DEFAULTS.flannel,
     registry: distribution.registry ?? fromKairos.registry ?? false,
     external:
       distribution.external_db !== undefined ||
@@ -67,6 +66,8 @@ export function readK3sSettings(
     kubevip: readKubevip(inputs, vpn.cidr),
     rules: readNodeRules(inputs),
   }
+  const bootstrap = needsHelmBootstrap(withoutManifests)
+  const settings = { ...withoutManifests, ...readManifests(inputs, { kind: 'k3s', bootstrap }) }
 
   const server = clusterK3sSettings(settings, 'server')
   checkRanges(inputs, server, vpn)

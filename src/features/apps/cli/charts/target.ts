@@ -1,4 +1,5 @@
 /** Builds the manifest that installs a Helm chart in this cluster, and predicts its effect. */
+
 import type { Context } from '../../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
 import { parseDuration } from '../../../../cli/terminal/duration.ts'
@@ -7,6 +8,7 @@ import { ciphertextError } from '../../../../config/manifest/ciphertext.ts'
 import { hasValues, listDecryptedValues } from '../../../../config/manifest/helm-values.ts'
 import { parseManifestValues, secretExposureWarnings } from '../../../../config/manifest/read-manifest.ts'
 import { errorText } from '../../../../core/base/error-text.ts'
+import { needsHelmBootstrap } from '../../../../core/kubernetes/helm-bootstrap.ts'
 import { sha256Hex } from '../../../../host/base/files/checksum.ts'
 import type { ReleaseReport, ServedKind } from '../../app-report.ts'
 import { listStrays } from '../deletions.ts'
@@ -56,7 +58,7 @@ export async function chartTarget(
   const timeoutMs = parseDuration(options.timeout)
   const timeout = timeoutMs > HELM_TIMEOUT_MS ? `${timeoutMs}ms` : loadedChart.timeout
   const values = await loadChartValues(loadedChart, release)
-  const chart = { ...loadedChart, values, timeout, bootstrap: settings.k3s?.flannel === 'none' }
+  const chart = { ...loadedChart, values, timeout, bootstrap: needsHelmBootstrap(settings.k3s) }
   const needsRetry = installedApp?.state === 'refused' || listStrays(installedApp, 'deleted').length > 0
   const text = chartManifest(
     name,
