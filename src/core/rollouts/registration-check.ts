@@ -24,7 +24,7 @@ export function registrationError(plan: Plan, desired: KubernetesSettings): Expl
     if (added === undefined) continue
     return {
       message: `an argument sets ${added} only when a Node first registers, so the existing ${role}s would not get it`,
-      hint: `put it into distribution.rules, with \`match: {role: ${role}}\`, which also changes existing Nodes`,
+      hint: `put it into distribution.rules, with \`role: ${role}\`, which also changes existing Nodes`,
     }
   }
 

@@ -78,7 +78,7 @@ describe('changing the k3s flags of an existing cluster', () => {
   })
 
   test.each([
-    ['--node-taint=till=only:NoSchedule', 'distribution.rules'],
+    ['--node-taint=till=only:NoSchedule', 'distribution.rules, with `role: server`'],
     ['--kubelet-arg=register-with-taints=till:NoExecute', 'distribution.rules'],
     ['--kubelet-arg=node-labels=site=a', 'distribution.rules'],
     ['--kube-controller-manager-arg=node-cidr-mask-size=22', 'create a new cluster'],
