@@ -271,6 +271,9 @@ export function equivalentEventIds(id: string): string[] {
   )
 }
 
+/** Removes the minute from the ID of a cluster-wide problem's alert, which leaves the cluster generation and the code. */
+export const withoutMinute = (id: string): string => id.replace(/\d{4}-\d\d-\d\dT\d\d:\d\d$/, '')
+
 const parseTime = (timestamp: string): number => new Date(timestamp).getTime()
 
 /**

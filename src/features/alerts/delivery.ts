@@ -12,8 +12,10 @@ import type { HostProblem } from '../../core/base/problem.ts'
 import {
   buildClusterEvents,
   type ClusterEvent,
+  type ClusterEventUpdate,
   equivalentEventIds,
   resolvedEventId,
+  withoutMinute,
 } from '../../core/status/cluster-events.ts'
 import { type OnBug, rethrow } from '../../core/status/guard.ts'
 import type { HistoryEntry } from '../../core/status/status.ts'
@@ -82,7 +84,10 @@ export interface EventDelivery {
   recent(): readonly ClusterEvent[]
   /** Calls the listener for each new event. Returns a function that unsubscribes it. */
   follow(listener: (event: ClusterEvent) => void): () => void
-  /** Returns those of the event IDs that this machine knows were delivered to the webhook. */
+  /**
+   * Returns those of the event IDs that this machine knows were delivered to the webhook. For an ID without its minute,
+   * it returns the ID of the open alert.
+   */
   delivered(ids: readonly string[]): string[]
   /** Sends a test event to this webhook, or by default to the one in effect. Returns the answer, or throws. */
   test(webhook?: Webhook): Promise<string>
@@ -134,8 +139,12 @@ class EventDeliveryLoop implements EventDelivery {
   }
 
   delivered(ids: readonly string[]): string[] {
+    const openIds = this.#outbox.reportedState?.standing.map(({ id }) => id) ?? []
+    const isAskedFor = (id: string): boolean =>
+      ids.includes(id) || (openIds.includes(id) && ids.includes(withoutMinute(id)))
+
     return this.#outbox.entries
-      .filter(({ notice, sentBy }) => ids.includes(notice.id) && (sentBy === 'here' || sentBy === 'another'))
+      .filter(({ notice, sentBy }) => isAskedFor(notice.id) && (sentBy === 'here' || sentBy === 'another'))
       .map(({ notice }) => notice.id)
   }
 
@@ -207,10 +216,13 @@ class EventDeliveryLoop implements EventDelivery {
     const outbox = this.#outbox
     const status = this.#options.status()
     const webhook = this.#options.webhook()
-    const update = buildClusterEvents(outbox.reportedState, status, history(), clock.now())
+    const recordedIds = new Set(outbox.entries.map(({ notice }) => notice.id))
+    const update = await this.#withIdsOfOthers(
+      buildClusterEvents(outbox.reportedState, status, history(), clock.now()),
+      recordedIds,
+    )
 
     const outages = this.#options.outages()
-    const recordedIds = new Set(outbox.entries.map(({ notice }) => notice.id))
     const appEvents = newOutageEvents(outbox.outages, outages).filter(({ id }) => !recordedIds.has(id))
     const events = [...update.events, ...appEvents]
 
@@ -223,6 +235,37 @@ class EventDeliveryLoop implements EventDelivery {
     for (const event of events) {
       log('info', 'event.noticed', { event: event.event, message: event.message })
       for (const listener of this.#listeners) listener(event)
+    }
+  }
+
+  /**
+   * Gives each new alert about a cluster-wide problem the ID under which another member has already delivered it. A
+   * machine that was off notices a problem later than the others, so its own ID would differ.
+   */
+  async #withIdsOfOthers(
+    update: ClusterEventUpdate,
+    recordedIds: ReadonlySet<string>,
+  ): Promise<ClusterEventUpdate> {
+    const { told, events } = update
+    const newIds = told.standing
+      .filter(({ key, id }) => key.startsWith('cluster ') && events.some((event) => event.id === id))
+      .map(({ id }) => id)
+    if (newIds.length === 0) return update
+
+    // An alert that this machine has recorded before is an earlier occurrence, whose end the other member has missed.
+    const answers = await this.#options.deliveredByOthers(newIds.map(withoutMinute), this.#stopping.signal)
+    const otherIds = [...answers].filter(
+      (id) => !equivalentEventIds(id).some((same) => recordedIds.has(same)),
+    )
+
+    const withOtherId = <T extends { readonly id: string }>(item: T): T => {
+      const id = otherIds.find((other) => withoutMinute(other) === withoutMinute(item.id))
+      return id === undefined ? item : { ...item, id }
+    }
+    return {
+      ...update,
+      told: { ...told, standing: told.standing.map(withOtherId) },
+      events: events.map(withOtherId),
     }
   }
 

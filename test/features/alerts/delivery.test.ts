@@ -77,6 +77,7 @@ function start(
   {
     to = url(),
     others = new Set<string>(),
+    peer = null as EventDelivery | null,
     at = directory,
     beginMs = 0,
     leaderMs = 0,
@@ -100,9 +101,9 @@ function start(
       return cluster.history
     },
     webhook: () => (cluster.hasWebhook ? webhook : null),
-    deliveredByOthers: async () => {
+    deliveredByOthers: async (ids) => {
       cluster.peerQueries += 1
-      return others
+      return peer === null ? others : new Set(peer.delivered(ids))
     },
     log: () => undefined,
     onBug: (part) => cluster.bugs.push(part),
@@ -290,6 +291,33 @@ describe('the alert webhook', () => {
     cluster.halt('rack-2')
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: null } }
     await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
+  })
+
+  it('gets one alert for each failure of a Job, although a server notices the first failure an hour late', async () => {
+    const fail = (cluster: Cluster, minutesAgo: number): void => {
+      const since = new Date(Date.now() - minutesAgo * 60_000).toISOString()
+      const code = 'app.job-failed.shop/import'
+      const problem = { code, severity: 'warning', since, message: 'it has failed', hint: '' } as const
+      cluster.status = { ...cluster.status, problems: [problem] }
+    }
+    const [early, late] = [new Cluster(), new Cluster()]
+    const peer = start(early)
+    fail(early, 70)
+    await eventually(() => expect(peer.delivered(peer.recent().map(({ id }) => id))).toHaveLength(1))
+
+    const delivery = start(late, { peer, at: testDirectory() })
+    fail(late, 10)
+    await eventually(() => expect(delivery.recent()).toHaveLength(1))
+    late.status = { ...late.status, problems: [] }
+    await eventually(() => expect(delivery.recent()).toHaveLength(2))
+    const id = peer.recent()[0]?.id
+    await eventually(() =>
+      expect(received.map(({ body }) => JSON.parse(body).id)).toEqual([id, `${id}:over`]),
+    )
+
+    // The first server has missed the end of the first failure, which must not hide the second.
+    fail(late, 5)
+    await eventually(() => expect(messages().slice(2)).toEqual(['it has failed']))
   })
 
   it('gets no "quorum lost" alert from a machine that was merely cut off from a healthy cluster', async () => {
