@@ -66,9 +66,14 @@ export class FakeCluster implements ApiRequester {
   }
 
   /** Deploys a revision of the release `till`, as Helm does. */
-  release(objects: readonly FakeObject[], status = 'deployed'): void {
+  release(
+    objects: readonly FakeObject[],
+    status = 'deployed',
+    hookRuns: { object: FakeObject; phase: string }[] = [],
+  ): void {
+    const hooks = hookRuns.map(({ object, phase }) => ({ manifest: stringify(object), last_run: { phase } }))
     const manifest = objects.map((object) => stringify(object)).join('---\n')
-    const release = btoa(gzipSync(JSON.stringify({ manifest })).toString('base64'))
+    const release = btoa(gzipSync(JSON.stringify({ manifest, hooks })).toString('base64'))
     const metadata = { name: 'release', labels: { version: '1', status } }
     for (const object of [{ kind: 'Secret', metadata, data: { release } }, ...objects]) this.put(object)
   }

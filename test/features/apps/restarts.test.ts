@@ -13,6 +13,13 @@ const WEB = workload()
 const READS_PRICE = { envFrom: [{ configMapRef: { name: 'price' } }] }
 const NEW_IMAGE = workload({ ...READS_PRICE, image: 'web:2' })
 
+const chart = (version: string): FakeObject => ({
+  apiVersion: 'helm.cattle.io/v1',
+  kind: 'HelmChart',
+  metadata: { name: 'till', namespace: 'kube-system' },
+  spec: { targetNamespace: 'default', version },
+})
+
 async function clusterWith(...objects: FakeObject[]): Promise<FakeCluster> {
   const cluster = new FakeCluster()
   cluster.apply('shop', objects)
@@ -70,6 +77,22 @@ describe('a version that changes one key of a ConfigMap', () => {
     expect(await restartsAfter([WEB, TEN], [NEW_IMAGE, TWENTY])).toEqual(['web'])
   })
 
+  // If an update is stuck, the previous pods still run. Kubernetes keeps them when their template returns.
+  it.for<[string, FakeObject, FakeObject, string[]]>([
+    ['the stuck update has changed the value', TWENTY, TWENTY, ['web']],
+    ['the value changes with the return', TEN, TWENTY, ['web']],
+    ['the value returns too', TWENTY, TEN, []],
+  ])('leaves no old value in pods whose template returns, if %s', async ([, stuck, last, restarts]) => {
+    const cluster = await clusterWith(TEN, WEB)
+    cluster.apply('shop', [stuck, NEW_IMAGE])
+    expect(await cluster.pass()).toEqual([])
+    cluster.apply('shop', [last, WEB])
+    expect([...(await cluster.pass()), ...(await cluster.pass())]).toEqual(restarts)
+
+    cluster.apply('shop', [last, WEB, configMap({ a: 'b' }, 'other')])
+    expect(await cluster.pass()).toEqual([])
+  })
+
   it('restarts a workload whose manifest only spells out a default', async () => {
     const explicit = workload({ ...READS_PRICE, imagePullPolicy: 'IfNotPresent' })
     const cluster = new FakeCluster()
@@ -102,12 +125,6 @@ describe('a version that changes one key of a ConfigMap', () => {
   })
 
   it('restarts a chart’s workload once Helm has deployed the release', async () => {
-    const chart = (version: string): FakeObject => ({
-      apiVersion: 'helm.cattle.io/v1',
-      kind: 'HelmChart',
-      metadata: { name: 'till', namespace: 'kube-system' },
-      spec: { targetNamespace: 'default', version },
-    })
     const cluster = new FakeCluster()
     cluster.release([TEN, WEB])
     cluster.apply('till', [chart('1')])
@@ -119,6 +136,21 @@ describe('a version that changes one key of a ConfigMap', () => {
     expect(await cluster.pass()).toEqual([])
     cluster.release([TWENTY, WEB])
     expect([...(await cluster.pass()), ...(await cluster.pass())]).toEqual(['web'])
+  })
+
+  // Charts generate a password once in a pre-install hook. Each upgrade renders another one, but does not apply it.
+  it.for<[string, string[]]>([
+    ['Succeeded', ['web']],
+    ['', []],
+  ])('counts a chart’s hook only if Helm has run it (phase "%s")', async ([phase, restarts]) => {
+    const cluster = new FakeCluster()
+    cluster.release([WEB], 'deployed', [{ object: TEN, phase: 'Succeeded' }])
+    cluster.apply('till', [chart('1')])
+    await cluster.pass()
+
+    cluster.release([WEB], 'deployed', [{ object: TWENTY, phase }])
+    cluster.apply('till', [chart('2')])
+    expect(await cluster.pass()).toEqual(restarts)
   })
 })
 
@@ -155,6 +187,22 @@ describe('nothing restarts', () => {
       data: { history: JSON.stringify({ era: 'era', index: 2, apps }) },
     })
     expect(await cluster.pass()).toEqual([])
+  })
+
+  it('when the same version is applied again, and Kubernetes refuses it for a while', async () => {
+    const cluster = await clusterWith(TEN, WEB)
+    cluster.apply('shop', [TWENTY, WEB])
+    await cluster.pass()
+    for (const state of ['pending', 'applied', 'refused', 'applied'] as const) {
+      cluster.apply('shop', [TWENTY, WEB], state)
+      expect(await cluster.pass()).toEqual([])
+    }
+  })
+
+  it('when a backup is restored into a new cluster, whose plan gets the apps later', async () => {
+    const cluster = await clusterWith(TEN, WEB)
+    expect(await cluster.pass({ ...cluster.view(), era: 'new', index: 0, apps: [] })).toEqual([])
+    expect(await cluster.pass({ ...cluster.view(), era: 'new' })).toEqual([])
   })
 
   it('when a Secret’s value moves from stringData to data', async () => {

@@ -11,6 +11,9 @@ export type Config = z.infer<typeof configSchema>
 /** Replaces the digest of a key that a failed version may have changed. It differs from every real digest. */
 const UNKNOWN_DIGEST = '?'
 
+/** The oldest versions are kept, so that failed attempts never push out the last one that worked. */
+const EARLIER_VERSIONS_MAX = 4
+
 const nameSchema = z.string().max(253)
 const targetSchema = z.object({
   kind: z.enum(['Deployment', 'StatefulSet', 'DaemonSet', 'Pod']),
@@ -42,15 +45,20 @@ const restartSchema = targetSchema.extend({
 })
 export type Restart = z.infer<typeof restartSchema>
 
-const appRecordSchema = z.object({
+const definitionsSchema = z.object({
+  configs: z.array(configSchema),
+  templates: z.array(z.object({ id: z.string(), defined: z.string(), live: z.string().optional() })),
+})
+
+const appRecordSchema = definitionsSchema.extend({
   name: z.string(),
   /** The last version that was compared. Null for an app that is older than the record, and was never read. */
   sha256: z.string().nullable(),
   isApplied: z.boolean(),
   /** Whether the app has a HelmChart, whose objects can change after its manifest is applied. */
   hasCharts: z.boolean(),
-  configs: z.array(configSchema),
-  templates: z.array(z.object({ id: z.string(), defined: z.string(), live: z.string().optional() })),
+  /** The earlier versions whose pods may still run, oldest first. Empty once the current version has stayed ready. */
+  earlier: z.array(definitionsSchema),
   restarts: z.array(restartSchema),
 })
 export type AppRecord = z.infer<typeof appRecordSchema>
@@ -108,7 +116,7 @@ export function recordConfigs(
     const openRestarts = recorded?.restarts.filter(({ isSent }) => !isSent) ?? []
     if (version === null) {
       if (recorded === undefined) return []
-      return hasStayedReady ? { ...recorded, restarts: openRestarts } : recorded
+      return hasStayedReady ? { ...recorded, earlier: [], restarts: openRestarts } : recorded
     }
 
     const { sha256, isApplied, hasCharts, configs } = version
@@ -116,6 +124,7 @@ export function recordConfigs(
       const live = readers.find((reader) => targetId(reader) === id)?.template
       return { id, defined, ...(live !== undefined && { live }) }
     })
+    const earlier = hasStayedReady || recorded === undefined ? [] : earlierVersions(recorded, sha256)
     const app = {
       name,
       sha256,
@@ -123,6 +132,7 @@ export function recordConfigs(
       hasCharts,
       configs: [...configs],
       templates,
+      earlier,
       restarts: openRestarts,
     }
 
@@ -137,15 +147,18 @@ export function recordConfigs(
       isReplacedByVersion(reader, change, recorded, version)
 
     const restarts = readers.flatMap((reader): Restart | [] => {
-      const cause = changesReadBy(reader, changes).find((change) => !isReplaced(reader, change))?.id
+      const cause = (
+        changesReadBy(reader, changes).find((change) => !isReplaced(reader, change)) ??
+        changeSinceTemplateWasUsed(reader, recorded, app)
+      )?.id
       if (cause === undefined) return []
       const target = targetSchema.parse(reader)
       return { ...target, cause, token: target.kind === 'Pod' ? reader.template : token, isSent: false }
     })
-    const earlierRestarts = (recorded?.sha256 === sha256 ? recorded.restarts : openRestarts).filter(
-      (earlier) => !restarts.some((restart) => targetId(restart) === targetId(earlier)),
+    const keptRestarts = (recorded?.sha256 === sha256 ? recorded.restarts : openRestarts).filter(
+      (kept) => !restarts.some((restart) => targetId(restart) === targetId(kept)),
     )
-    return { ...app, restarts: [...earlierRestarts, ...restarts] }
+    return { ...app, restarts: [...keptRestarts, ...restarts] }
   })
   return { era, index, apps }
 }
@@ -157,8 +170,17 @@ const unreadApp = (name: string): AppRecord => ({
   hasCharts: false,
   configs: [],
   templates: [],
+  earlier: [],
   restarts: [],
 })
+
+function earlierVersions(
+  { sha256, configs, templates, earlier }: AppRecord,
+  newSha256: string,
+): AppRecord['earlier'] {
+  if (sha256 === null || sha256 === newSha256) return earlier
+  return [...earlier.slice(0, EARLIER_VERSIONS_MAX - 1), { configs, templates }]
+}
 
 interface ConfigChange {
   readonly id: string
@@ -196,6 +218,29 @@ function withUnknownKeys(
   return [...recorded.filter(({ id }) => !attempted.some((config) => config.id === id)), ...configs]
 }
 
+const isTemplateOf =
+  (reader: Reader) =>
+  ({ id }: { readonly id: string }): boolean =>
+    id === targetId(reader)
+
+/**
+ * If a version returns to an earlier pod template after a stuck update, Kubernetes keeps the pods that still have that
+ * template. Returns a change that those pods have missed.
+ */
+function changeSinceTemplateWasUsed(
+  reader: Reader,
+  recorded: AppRecord | undefined,
+  app: AppRecord,
+): ConfigChange | undefined {
+  const templateIn = (version: AppRecord['earlier'][number] | undefined): string | undefined =>
+    version?.templates.find(isTemplateOf(reader))?.defined
+
+  const template = templateIn(app)
+  if (template === undefined || template === templateIn(recorded)) return undefined
+  const lastUse = app.earlier.findLast((version) => templateIn(version) === template)
+  return lastUse && changesReadBy(reader, changedConfigs(lastUse.configs, app.configs))[0]
+}
+
 /** Whether the version itself creates or replaces the pods after the change, so that a restart would be a second one. */
 function isReplacedByVersion(
   reader: LiveReader,
@@ -203,9 +248,8 @@ function isReplacedByVersion(
   recorded: AppRecord | undefined,
   version: ObservedVersion,
 ): boolean {
-  const isThisReader = (template: { readonly id: string }): boolean => template.id === targetId(reader)
-  const oldTemplate = recorded?.templates.find(isThisReader)
-  const newTemplate = version.templates.find(isThisReader)
+  const oldTemplate = recorded?.templates.find(isTemplateOf(reader))
+  const newTemplate = version.templates.find(isTemplateOf(reader))
 
   // An edit that only spells out a default changes the manifest, but not the template in Kubernetes.
   if (newTemplate === undefined || oldTemplate?.defined === newTemplate.defined) return false

@@ -153,7 +153,10 @@ async function observeVersion(
     if (newest.status?.startsWith('pending')) return null
 
     isApplied &&= newest.status === 'deployed'
-    objects.push(...(await parseObjects(Buffer.from(joinRenderedYaml(newest.content())), namespace)))
+    // Helm renders every hook for each revision, but applies only those that it runs.
+    const content = newest.content()
+    const hooks = content.hooks.filter(({ last_run }) => last_run.phase === 'Succeeded')
+    objects.push(...(await parseObjects(Buffer.from(joinRenderedYaml({ ...content, hooks })), namespace)))
   }
   return { sha256, isApplied, hasCharts: charts.length > 0, ...versionContent(objects, 'default') }
 }
