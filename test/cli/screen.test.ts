@@ -50,6 +50,11 @@ describe('the status screen on a machine’s console', () => {
     `)
   })
 
+  it('shows a Kubernetes cluster without problems in green, although it requests no health reports', () => {
+    const status = { ...readyStatus(), distribution: { ...readyStatus().distribution, kind: 'k3s' } }
+    expect(screenText({ ...FACTS, muster: { kind: 'running', status } }, NOW)).toContain('\x1b[32mformed')
+  })
+
   it('shows only the most severe problem and its hint, followed by the number of other problems', () => {
     const text = shown(
       withProblems({ severity: 'warning', message: 'slight' }, { message: 'grave', hint: 'fix it' }),

@@ -4,6 +4,7 @@
 
 import type { Explanation } from '../../core/base/problem.ts'
 import { mapTexts, redactMusterMessage } from '../../core/base/redact.ts'
+import type { ClusterHealth } from '../../core/status/health.ts'
 import { buildOverview } from '../../core/status/overview/overview.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import type { Link } from '../network-interfaces.ts'
@@ -33,6 +34,9 @@ const MESSAGE_LINES_MAX = 6
 /** The interface types to show, which are those that a cloud-config can configure. */
 const DISPLAYED_LINK_KINDS = [null, 'bond', 'vlan', 'bridge']
 const KUBERNETES_INTERFACE_PATTERN = /^(cni|kube|docker)/
+
+/** The console refreshes all day on every machine, so it requests no health reports, and says nothing about apps. */
+const NO_REPORTS: ClusterHealth = { apiVersion: 'muster/v1', machines: [], apps: [], backup: null }
 
 /** Renders the text in the format of /etc/issue. Backslashes are escaped, because agetty interprets them. */
 export function screenText(rawInfo: ScreenInfo, now: Date): string {
@@ -85,8 +89,7 @@ function musterLines(muster: ScreenInfo['muster'], now: Date, terminal: Terminal
   }
 
   const { status } = muster
-  // The console refreshes all day on every machine, so it requests no health reports.
-  const overview = buildOverview(status, null, now, false)
+  const overview = buildOverview(status, NO_REPORTS, now, false)
   const [worstProblem, ...otherProblems] = overview.problems
   const view = { status, overview, now, terminal, isRemote: false }
   const waiting = overview.work.find(({ kind }) => kind === 'wait')
