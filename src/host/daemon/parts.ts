@@ -185,7 +185,8 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
       },
       memberAddresses: () => core.driver.advertisedAddresses(context.identity.id),
       skewContext: () => core.driver.skewContext(),
-      unreachableMachines: () => core.driver.status().nodes.flatMap(({ name, alive }) => (alive ? [] : name)),
+      unreachableMachines: () =>
+        core.driver.clusterMembers().flatMap(({ name, alive }) => (alive ? [] : name)),
       isAway: () =>
         network.current !== null && remoteServers.allServersRemote(network.current, core.driver.status()),
       beforePodsRestart: async () => {
