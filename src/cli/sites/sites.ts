@@ -280,8 +280,21 @@ const unreachableSummary = (
 })
 
 /** Describes a cluster that gave no status. The cause may be the key or the context instead of the network. */
-export const noAnswerText = ({ errorCode = '' }: SiteSummary): string =>
+const noAnswerText = ({ errorCode = '' }: SiteSummary): string =>
   isNoAccess(errorCode) ? 'no access' : 'unreachable'
+
+/** Returns the texts that the table of `muster sites` and the dashboard's list of clusters have in common. */
+export function describeSite(site: SiteSummary, now: Date) {
+  const { verdict, seenAt, problems: problemCount } = site
+  return {
+    tone: verdict?.tone ?? 'bad',
+    state: site.state ?? noAnswerText(site),
+    lastSeen: seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`,
+    worstProblem:
+      site.fault ?? site.problem?.message ?? (verdict?.tone === 'good' ? '' : (verdict?.text ?? '')),
+    moreProblems: problemCount > 1 ? ` (and ${problemCount - 1} more)` : '',
+  }
+}
 
 function sitesTable(summaries: readonly SiteSummary[], now: Date, terminal: Terminal): string {
   if (summaries.length === 0) {
@@ -296,15 +309,13 @@ function sitesTable(summaries: readonly SiteSummary[], now: Date, terminal: Term
 }
 
 function siteRow(site: SiteSummary, now: Date, terminal: Terminal): string[] {
-  const { verdict, apps, seenAt, problems: problemCount } = site
-  const paint = terminal[verdict?.tone ?? 'bad']
-  const lastSeenText = seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`
-  const worstProblem = site.fault ?? site.problem?.message ?? (verdict?.tone === 'good' ? '' : verdict?.text)
-  const moreProblemsText = problemCount > 1 ? ` (and ${problemCount - 1} more)` : ''
+  const { apps } = site
+  const { tone, state, lastSeen, worstProblem, moreProblems } = describeSite(site, now)
+  const paint = terminal[tone]
 
   return [
     site.name,
-    paint(site.state ?? noAnswerText(site)),
+    paint(state),
     `${site.alive ?? '?'} of ${site.machines ?? '?'}`,
     apps?.all ? `${apps.up} of ${apps.all}` : '',
     Object.values(site.versions ?? {})
@@ -312,8 +323,8 @@ function siteRow(site: SiteSummary, now: Date, terminal: Terminal): string[] {
       .join(', '),
     String(site.level ?? ''),
     site.rollout ?? '',
-    site.answers ? 'now' : lastSeenText,
-    worstProblem ? paint(shortenProblem(worstProblem)) + moreProblemsText : '',
+    site.answers ? 'now' : lastSeen,
+    worstProblem && paint(shortenProblem(worstProblem)) + moreProblems,
   ]
 }
 

@@ -1,7 +1,6 @@
 /** Renders the list of clusters, which is the dashboard's start page when several clusters are configured. */
 import { html } from 'hono/html'
-import { noAnswerText, type SiteSummary } from '../../../cli/sites/sites.ts'
-import { ageText } from '../../../host/api/status-text.ts'
+import { describeSite, type SiteSummary } from '../../../cli/sites/sites.ts'
 import { type Html, renderWithCode } from '../markup.ts'
 import { smallPage } from './layout.ts'
 
@@ -16,31 +15,14 @@ export const clustersPage = (sites: readonly SiteSummary[], base: string, now: D
   )
 
 function renderClusterRow(site: SiteSummary, base: string, now: Date): Html {
-  const {
-    name,
-    answers: isReachable,
-    state,
-    alive,
-    machines,
-    rollout,
-    problem,
-    problems: problemCount,
-    seenAt,
-    fault: errorMessage,
-  } = site
-  const tone = site.verdict?.tone ?? 'bad'
-  const lastSeen = seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`
+  const { name, answers: isReachable } = site
+  const { tone, state, lastSeen, worstProblem, moreProblems } = describeSite(site, now)
   // `offlineMs` is set if the rendezvous reported the outage. Its message then has a more recent time than `seenAt`.
-  const unreachableText =
-    site.offlineMs !== undefined ? errorMessage : `${errorMessage ?? ''}; last seen ${lastSeen}`
-  const worstProblem =
-    problem === null
-      ? ''
-      : html`<span class="${problem.severity === 'error' ? 'bad' : 'warn'}">${renderWithCode(problem.message)}</span>${problemCount > 1 ? ` (and ${problemCount - 1} more)` : ''}`
+  const note = isReachable || site.offlineMs !== undefined ? moreProblems : `; last seen ${lastSeen}`
 
   return html`<tr id="cluster-${name}"><th scope="row"><a href="${base}/${CLUSTER_PATH}/${encodeURIComponent(name)}/">${name}</a></th>
-<td data-name="state"><span class="${tone}">${isReachable ? state : noAnswerText(site)}</span></td>
-<td data-name="alive">${isReachable ? `${alive} of ${machines}` : ''}</td>
-<td data-name="rollout">${rollout ?? ''}</td>
-<td data-name="problem">${isReachable ? worstProblem : renderWithCode(unreachableText ?? '')}</td></tr>`
+<td data-name="state"><span class="${tone}">${state}</span></td>
+<td data-name="alive">${isReachable ? `${site.alive} of ${site.machines}` : ''}</td>
+<td data-name="rollout">${site.rollout}</td>
+<td data-name="problem">${worstProblem && html`<span class="${tone}">${renderWithCode(worstProblem)}</span>${note}`}</td></tr>`
 }
