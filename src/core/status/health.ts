@@ -29,7 +29,7 @@ export const heavyPodsSchema = z.object({
 })
 export type HeavyPods = Inferred<typeof heavyPodsSchema>
 
-export const reportedProblemSchema = z.object({
+const reportedProblemSchema = z.object({
   code: z.string(),
   severity: z.enum(SEVERITIES),
   /** 0.9.0 omits it from backup problems. */

@@ -8,25 +8,19 @@ import type { ClusterHealth } from '../health.ts'
 import { nodeName, type StatusDocument } from '../status.ts'
 import { listFigures } from './figures.ts'
 import { listObservations } from './observations.ts'
-import { mergeProblems, type OverviewProblem } from './problems.ts'
+import { mergeProblems } from './problems.ts'
 import type { Line } from './tone.ts'
-import { decideVerdict, type Verdict } from './verdict.ts'
+import { decideVerdict, type Findings, type Verdict } from './verdict.ts'
 import { listRunningWork, type RunningWork } from './work.ts'
 
-export interface Overview {
+export interface Overview extends Findings {
   readonly verdict: Verdict
-  /** The problems of all machines, worst first. */
-  readonly problems: readonly OverviewProblem[]
-  /** What is amiss with apps and resources. Unlike a problem, an observation has no code. */
-  readonly observations: readonly Line[]
   readonly work: readonly RunningWork[]
   readonly figures: readonly Line[]
-  /** The names of the machines that are down as planned, for a rollout step or a guarded command. */
-  readonly restarting: readonly string[]
 }
 
 /**
- * @param reports null if they were not requested, or the request failed
+ * @param reports null if the request for them failed
  * @param showsNames whether the verdict and the figures may name apps and volumes
  */
 export function buildOverview(

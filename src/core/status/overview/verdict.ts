@@ -3,14 +3,23 @@ import { joinNames } from '../../base/join-names.ts'
 import { hasTrait } from '../../base/problem.ts'
 import { type ClusterHealth, describeOverloads, groupAppsByOwner, isAppDown, isAppUp } from '../health.ts'
 import { hasKubernetes, nodeName, type StatusDocument } from '../status.ts'
-import type { Overview } from './overview.ts'
+import type { OverviewProblem } from './problems.ts'
+import type { Line } from './tone.ts'
 
 export interface Verdict {
   readonly tone: 'good' | 'warn' | 'bad'
   readonly text: string
 }
 
-type Findings = Pick<Overview, 'problems' | 'observations' | 'restarting'>
+/** The parts of the overview that decide the verdict. */
+export interface Findings {
+  /** The problems of all machines, worst first. */
+  readonly problems: readonly OverviewProblem[]
+  /** What is amiss with apps and resources. Unlike a problem, an observation has no code. */
+  readonly observations: readonly Line[]
+  /** The names of the machines that are down as planned, for a rollout step or a guarded command. */
+  readonly restarting: readonly string[]
+}
 
 export function decideVerdict(
   status: StatusDocument,
