@@ -22,6 +22,13 @@ export type ProblemTrait =
   | 'binary-fails'
   /** A rollout is halted or paused, so `muster rollout status` shows the hint. */
   | 'stops-rollout'
+  /**
+   * A preflight check with this result keeps the cluster from forming. Either the setting cannot change later, or this
+   * server would block the others.
+   */
+  | 'blocks-bootstrap'
+  /** NAME is a workload, which the unauthenticated dashboard and the metrics must not reveal. */
+  | 'private-name'
 
 export interface ProblemKind {
   readonly summary: `${string}.`

@@ -61,8 +61,12 @@ export const PROBLEMS = {
     'k3s or k0s does not start, because its settings differ from the other servers’.',
   ),
   'KIND.port-taken': error('Another program is using a port that k3s or k0s needs.'),
-  'KIND.range-overlap': error('The address range of pods or services overlaps another network.'),
-  'KIND.reserved-argument': error('A setting on this machine sets a flag that only muster may set.'),
+  'KIND.range-overlap': error('The address range of pods or services overlaps another network.', {
+    traits: ['blocks-bootstrap'],
+  }),
+  'KIND.reserved-argument': error('A setting on this machine sets a flag that only muster may set.', {
+    traits: ['blocks-bootstrap'],
+  }),
   'KIND.reset-failed': error('The datastore could not be rebuilt from its data or from a backup.'),
   'KIND.server-unreachable': error('k3s or k0s on this machine cannot reach any server.', {
     traits: ['network-symptom'],
@@ -74,7 +78,9 @@ export const PROBLEMS = {
   'KIND.token-not-rotated': error('The token of k3s or k0s could not be rotated.'),
   'KIND.token-refused': error('The servers refuse the token of this machine’s k3s or k0s.'),
   'KIND.unknown-flag': error('k3s or k0s does not know a flag in its settings.'),
-  'KIND.unreadable-config': error('A configuration file of k3s or k0s is unreadable.'),
+  'KIND.unreadable-config': error('A configuration file of k3s or k0s is unreadable.', {
+    traits: ['blocks-bootstrap'],
+  }),
   'KIND.unusable-binary': error('The k3s or k0s binary does not report its version.', {
     traits: ['binary-fails'],
   }),
@@ -104,9 +110,14 @@ export const PROBLEMS = {
   'app.cronjob-failing.NAME': warning('The last run of the CronJob NAME has failed, or its pod cannot run.', {
     scope: 'shared',
     alert: 'always',
+    traits: ['private-name'],
   }),
   'app.history-trimmed': warning('muster deleted old app versions and their uploaded images to free space.'),
-  'app.job-failed.NAME': warning('The Job NAME has failed.', { scope: 'shared', alert: 'always' }),
+  'app.job-failed.NAME': warning('The Job NAME has failed.', {
+    scope: 'shared',
+    alert: 'always',
+    traits: ['private-name'],
+  }),
   'app.no-image.NAME': warning(
     'This machine cannot get or import an image of `muster app apply --image` for the app NAME.',
   ),
@@ -230,7 +241,9 @@ export const PROBLEMS = {
   'datastore.etcd-slow': error('The etcd binary timed out when asked for its version.'),
   'datastore.etcd-version': error('The etcd on this machine has a version that muster does not support.'),
   'datastore.failed': error('A datastore operation failed for a reason that muster does not recognise.'),
-  'datastore.foreign-data': error('This machine has the data or the service of another cluster.'),
+  'datastore.foreign-data': error('This machine has the data or the service of another cluster.', {
+    traits: ['blocks-bootstrap'],
+  }),
   'datastore.keeps-failing': error('etcd keeps exiting.', { traits: ['binary-fails'] }),
   'datastore.member-removed': error('The datastore has permanently removed this machine’s member.'),
   'datastore.moved-aside': info('The data of an abandoned datastore was moved aside, and still takes space.'),
@@ -248,13 +261,16 @@ export const PROBLEMS = {
   'datastore.not-saved': error('A snapshot of etcd could not be saved.'),
   'datastore.nothing-to-save': error('A backup was requested on a machine without a healthy datastore.'),
   'datastore.orphan': error('This machine has datastore files, but no record of the cluster they belong to.'),
-  'datastore.port-taken': error('Another program is using a port that the datastore needs.'),
+  'datastore.port-taken': error('Another program is using a port that the datastore needs.', {
+    traits: ['blocks-bootstrap'],
+  }),
   'datastore.restore-failed': error('A snapshot of etcd could not be restored.'),
   'datastore.stale-member': error('The datastore counts this machine as a voter, but its data is gone.'),
   'datastore.wrong-cluster': error('etcd’s cluster ID differs from the one recorded for the cluster.'),
 
   'disk.ephemeral': error(
     'A directory for the datastore, local volumes or backups does not survive a reboot.',
+    { traits: ['blocks-bootstrap'] },
   ),
   // A disk can fill within minutes, and its two limits keep the alert from flapping.
   'disk.filling': warning('A disk that the cluster uses is nearly full.', { alert: 'at-once' }),
@@ -295,7 +311,7 @@ export const PROBLEMS = {
   }),
 
   'era.conflict': error('After `muster recover`, the cluster has split into two independent generations.', {
-    scope: 'cluster',
+    scope: 'shared',
     traits: ['conflict'],
   }),
   'era.full': warning(
@@ -361,7 +377,7 @@ export const PROBLEMS = {
   ),
 
   'genesis.conflict': error('There are two clusters with this token.', {
-    scope: 'cluster',
+    scope: 'shared',
     traits: ['conflict'],
   }),
   'genesis.not-given': warning(
@@ -392,6 +408,7 @@ export const PROBLEMS = {
   ),
   'k3s.setting-conflict': error(
     'A drop-in or an argument hides or replaces a k3s setting on which muster relies.',
+    { traits: ['blocks-bootstrap'] },
   ),
 
   'kernel.modules-missing': error('The kernel lacks modules that Kubernetes needs.'),
@@ -419,7 +436,9 @@ export const PROBLEMS = {
   'mesh.no-wireguard': error('The kernel has no WireGuard, and wireguard-go is missing.'),
   'mesh.not-permitted': error('muster is not permitted to change this machine’s network.'),
   'mesh.port-taken': error('Another program is using the mesh’s UDP port.'),
-  'mesh.range-overlap': error('The mesh’s range overlaps a network or a server that this machine needs.'),
+  'mesh.range-overlap': error('The mesh’s range overlaps a network or a server that this machine needs.', {
+    traits: ['blocks-bootstrap'],
+  }),
   'mesh.range-taken': error('A local network within the mesh’s range appeared while the mesh was up.'),
   'mesh.unreachable': warning('This machine has no path through the mesh to another member.', {
     traits: ['network-symptom'],
@@ -460,7 +479,7 @@ export const PROBLEMS = {
   ),
 
   'node.cloned': error('This machine and another run from copies of the same disk, so both are blocked.'),
-  'node.cloned.NAME': error('Two machines run as NAME, because a disk was copied.', { scope: 'cluster' }),
+  'node.cloned.NAME': error('Two machines run as NAME, because a disk was copied.', { scope: 'shared' }),
   'node.no-daemon.NAME': warning('The member NAME is on, but muster does not answer there.', {
     scope: 'cluster',
     alert: 'own-event',

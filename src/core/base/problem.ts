@@ -64,6 +64,10 @@ export const isError = (problem: Coded): boolean => severityOf(problem) === 'err
 export const hasTrait = (problem: Coded, trait: ProblemTrait): boolean =>
   problemKind(problem).traits.includes(trait)
 
+/** Returns the code that anyone may see. It has the word NAME in place of a private name. */
+export const publicCode = (problem: Coded): string =>
+  hasTrait(problem, 'private-name') ? problemRow(problem.code) : problem.code
+
 /** Fills in the severity, which JSON output always has. */
 export const withSeverity = <Problem extends Coded>(problem: Problem): Problem & { severity: Severity } => ({
   ...problem,

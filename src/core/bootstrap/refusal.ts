@@ -1,6 +1,7 @@
 /** Decides whether peer records, local data or host problems prevent this node from forming a cluster. */
 
 import type { Millis } from '../base/ids.ts'
+import { hasTrait } from '../base/problem.ts'
 import { isNodePresent } from '../gossip/gossip.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
@@ -9,13 +10,14 @@ import { isClusterBelieved, isOrphanDataBelieved } from './joining.ts'
 export type BootstrapRefusal = MessageOf<'founding.refused'>['reason']
 
 /**
- * Whether a problem must be fixed before the cluster forms. Address ranges and some k3s settings cannot change later.
- * A port conflict, an existing Kubernetes or a volatile data directory on one server would block the other servers.
+ * The problem code that is reported while changed kernel routes are being checked for overlaps with the cluster's IP
+ * ranges. Reporting a problem keeps the cluster from forming before the result is known.
  */
+export const POSSIBLE_OVERLAP = 'perhaps.range-overlap'
+
+/** Whether a problem must be fixed before the cluster forms. */
 export const blocksBootstrap = (code: string): boolean =>
-  code.endsWith('.range-overlap') ||
-  ['k3s.setting-conflict', 'k3s.reserved-argument', 'k3s.unreadable-config'].includes(code) ||
-  ['datastore.port-taken', 'datastore.foreign-data', 'disk.ephemeral'].includes(code)
+  code === POSSIBLE_OVERLAP || hasTrait({ code }, 'blocks-bootstrap')
 
 /** Returns the reason that keeps this node from taking part in bootstrap, or null if there is none. */
 export function bootstrapRefusal(state: NodeState, now: Millis): BootstrapRefusal | null {

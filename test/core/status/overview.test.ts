@@ -46,6 +46,14 @@ describe('the problems of other machines', () => {
     ])
   })
 
+  it.for(['genesis.conflict', 'era.conflict', 'node.cloned.rack-4'])(
+    'include %s, which a member detects only if it hears from the other side',
+    (code) => {
+      const report = problemsToReport({ ...readyStatus(), problems: [problem(code, 'error')] })
+      expect(overviewOf({}, healthWith({ 1: report })).verdict.tone).toBe('bad')
+    },
+  )
+
   it('do not repeat a shared problem that this machine sees too', () => {
     const shared = problem('app.refused.shop', 'error')
     const health = healthWith({ 1: { problems: [{ ...shared, message: 'it failed a moment ago' }] } })

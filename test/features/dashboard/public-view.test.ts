@@ -1,8 +1,9 @@
 import { expect, it } from 'vitest'
 import type { ClusterHealth } from '../../../src/core/status/health.ts'
-import { publicHealth } from '../../../src/features/dashboard/core/public-view.ts'
+import { buildOverview } from '../../../src/core/status/overview/overview.ts'
+import { publicHealth, publicStatus } from '../../../src/features/dashboard/core/public-view.ts'
 import { renderDashboard } from '../../../src/features/dashboard/render.ts'
-import { readyStatus } from '../../host/api/fixtures.ts'
+import { node, readyStatus } from '../../host/api/fixtures.ts'
 
 const text = 'hunter2'
 const app = { kind: 'Deployment', namespace: text, name: text, ready: 1, wanted: 1, why: text } as const
@@ -49,4 +50,30 @@ it('the allowed fields of the health report are enough for the unauthenticated d
   const machines = HEALTH.machines.map((machine) => ({ ...machine, problems: [] }))
   const health = { ...HEALTH, machines, backupProblems: [] }
   expect(pageOf(publicHealth(health, readyStatus()))).toEqual(pageOf(health))
+})
+
+it.for(['app.job-failed', 'app.cronjob-failing'])('the problem %s names no workload in public', (topic) => {
+  const since = new Date(0).toISOString()
+  const problem = {
+    code: `${topic}.shop/${text}`,
+    severity: 'warning',
+    since,
+    message: text,
+    hint: text,
+  } as const
+  const status = { ...readyStatus(), problems: [problem] }
+  const machines = [{ id: node(1).id, load: 0, memory: 0, disks: [], problems: [problem] }]
+  const shown = [publicStatus(status), publicHealth({ ...HEALTH, machines }, status)] as const
+
+  expect(JSON.stringify(shown)).not.toContain(text)
+  const { problems } = buildOverview(...shown, new Date(0))
+  expect(problems.filter(({ code }) => code.startsWith(topic))).toHaveLength(1)
+})
+
+it('another machine’s problem keeps a code that has no name in it', () => {
+  const problems = [{ code: 'k3s.not-ready', severity: 'warning', message: text, hint: text } as const]
+  const machines = [{ id: 'a', load: 0, memory: 0, disks: [], problems }]
+  expect(publicHealth({ ...HEALTH, machines }, readyStatus()).machines[0]?.problems).toMatchObject([
+    { code: 'k3s.not-ready' },
+  ])
 })

@@ -3,7 +3,7 @@
  * fields. No message or reason is allowed, because it can quote a command, its output, a manifest or a file name.
  */
 
-import { problemRow } from '../../../core/base/problem.ts'
+import { problemRow, publicCode } from '../../../core/base/problem.ts'
 import { PROBLEMS } from '../../../core/base/problem-table.ts'
 import {
   type AppHealth,
@@ -78,8 +78,9 @@ const publicRollout = (rollout: StatusRollout): StatusRollout => ({
 
 /** The code can name a manifest, a claim or a bucket. It stays, because users' alerting rules match on it. */
 const publicProblem = (problem: StatusProblem): StatusProblem => ({
-  ...pick(problem, ['code', 'severity', 'since', 'machines', 'isSpaceAlarm']),
-  message: describeProblemCode(problem.code),
+  ...pick(problem, ['severity', 'since', 'machines', 'isSpaceAlarm']),
+  code: publicCode(problem),
+  message: describeProblemCode(publicCode(problem)),
   hint: SEE_STATUS_HINT,
 })
 
@@ -95,9 +96,9 @@ function describeProblemCode(code: string): string {
 export function publicHealth(health: ClusterHealth, status: StatusDocument): ClusterHealth {
   /** The name in another machine's code is hidden, unless this machine's own problems show it anyway. */
   const publicReport = (problem: Pick<OverviewProblem, 'code' | 'severity' | 'since'>) => {
-    const code = status.problems.some((own) => own.code === problem.code)
-      ? problem.code
-      : problemRow(problem.code)
+    const row = problemRow(problem.code)
+    const isHidden = row.endsWith('.NAME') && status.problems.every((own) => own.code !== problem.code)
+    const code = isHidden ? row : publicCode(problem)
     return {
       ...pick(problem, ['severity', 'since']),
       code,

@@ -4,6 +4,7 @@
  */
 
 import { Counter, Gauge, type Registry } from 'prom-client'
+import { publicCode } from '../../../core/base/problem.ts'
 import { SEVERITIES } from '../../../core/base/problem-kind.ts'
 import { rolloutKind, type StatusDocument, type StatusRollout } from '../../../core/status/status.ts'
 import type { PeerTraffic } from '../../net/mesh/wg.ts'
@@ -90,7 +91,7 @@ function exposeProblems(registry: Registry, { status }: StateMetrics): void {
   for (const severity of SEVERITIES) counts.set({ severity }, 0)
   for (const { code, severity } of status.problems) {
     counts.inc({ severity })
-    byCode.set({ code, severity }, 1)
+    byCode.set({ code: publicCode({ code }), severity }, 1)
   }
 }
 

@@ -7,6 +7,7 @@ import type { NodeId } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import { LARGE_CLUSTER_MIN_MEMBERS } from '../../../core/base/timing.ts'
+import { POSSIBLE_OVERLAP } from '../../../core/bootstrap/refusal.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { coalescedSleep } from '../../base/shared-timer.ts'
@@ -47,12 +48,6 @@ const stableAddresses = (meshInterface: string): string =>
 
 const isRangeOverlap = ({ code }: Pick<HostProblem, 'code'>): boolean =>
   code.endsWith('.range-overlap') || code.startsWith('range.')
-
-/**
- * The problem code that is reported while changed kernel routes are being checked for overlaps with the cluster's IP
- * ranges. Reporting a problem keeps the cluster from forming before the result is known.
- */
-const POSSIBLE_OVERLAP = 'perhaps.range-overlap'
 
 export interface PreflightOptions {
   /** The configuration of the cluster that this machine is about to form or join. */

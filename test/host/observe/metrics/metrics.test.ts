@@ -54,6 +54,15 @@ describe('Prometheus counters', () => {
 })
 
 describe('Prometheus gauges', () => {
+  it('name no Job, because they are served without authentication', async () => {
+    const problems = [
+      { code: 'app.job-failed.shop/import', severity: 'warning', since: '', message: '', hint: '' } as const,
+    ]
+    const text = await createMetrics().text(metricsInput({ ...readyStatus(), problems }))
+    expect(text).toContain('muster_problem{code="app.job-failed.NAME",severity="warning"} 1\n')
+    expect(text).not.toContain('shop/import')
+  })
+
   it('report readiness, leadership, and the numbers of machines and problems from the cluster status', async () => {
     const metrics = createMetrics()
     const ready = await metrics.text(metricsInput(readyStatus()))
