@@ -2,14 +2,16 @@
  * A hung k3s in a cluster of three servers and an agent. The fake runs no controllers and renews no Leases, so the test
  * creates the objects. Each test builds on the last. `test/pods/hung-k3s.test.ts` measures the effect on requests.
  */
+import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { installK3s } from '../../lab/k3s/install.ts'
 import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { signal } from '../../lab/machines/lab-machine.ts'
 import { defined } from '../defined.ts'
 import { type Cluster, logged, startAll, statusOf } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf, serversOf } from './clusters.ts'
-import { TIMEOUT_MS } from './machines.ts'
+import { FIRST_VERSION, TIMEOUT_MS } from './machines.ts'
 import { describeNeeds } from './tested-program.ts'
 
 const PODS = '/api/v1/namespaces/default/pods'
@@ -67,6 +69,8 @@ describeNeeds(['fake'], 'if k3s hangs,', () => {
 
   beforeAll(async () => {
     cluster = await createK3sCluster({ name: 'k3s-hung', hosts: 4 })
+    // At its usual speed, the fake marks a Node as not ready after 5 s, which is before muster notices a hang.
+    await installK3s(join(cluster.lab.directory, 'shared/k3s'), { version: FIRST_VERSION, timeScale: 1 })
     const { hosts } = cluster.lab
     await startAll(hosts)
     const servers = (await serversOf(cluster, hosts)).map(({ host }) => host)
