@@ -66,7 +66,7 @@ export const STABLE_DISCOVERY_WINDOW_MS = 8_000
 export const SHORT_SETTLE_THRESHOLD_MS = 3_000
 /**
  * How long a bootstrap candidate insists on a majority of the machines that it knows, because they may be fake. This
- * exceeds RECORD_TTL_MS, after which a vanished machine no longer counts.
+ * exceeds RECORD_TTL_MS, after which a vanished machine no longer counts. Both grow with the number of machines.
  */
 export const BOOTSTRAP_MAJORITY_TIMEOUT_MS = 60_000
 /** Nodes propose a new cluster in a fixed order and this far apart, so that their proposals rarely compete. */

@@ -16,6 +16,7 @@ import {
 import { bootstrapQuorum } from '../plan/genesis.ts'
 import { majorityOf } from '../plan/quorum.ts'
 import type { NodeState } from '../state.ts'
+import { bootstrapSlowdown } from './candidates.ts'
 
 /** A candidate connects to every voter, so this stays below the host's limit for connections to non-members. */
 const MAJORITY_VOTES_MAX = 256
@@ -36,7 +37,9 @@ export function discoveryEndsAt({ settings, gossip }: NodeState, eligibleCount: 
 export function votesNeeded({ settings, bootstrap }: NodeState, eligibleCount: number, now: Millis): number {
   const quorum = bootstrapQuorum(settings.expect)
   const campaignedMs = now - (bootstrap.firstCandidacyAt ?? now)
-  if (settings.expect === 1 || campaignedMs >= BOOTSTRAP_MAJORITY_TIMEOUT_MS) return quorum
+  // An overloaded candidate dials only a few machines at a time, so a large majority takes it longer to reach.
+  const timeoutMs = bootstrapSlowdown(eligibleCount) * BOOTSTRAP_MAJORITY_TIMEOUT_MS
+  if (settings.expect === 1 || campaignedMs >= timeoutMs) return quorum
 
   const majority = Math.min(majorityOf(eligibleCount), MAJORITY_VOTES_MAX)
   return Math.max(quorum, majority)

@@ -81,6 +81,18 @@ describe('a candidate that knows more machines than expected', () => {
     expect(clusterCount(world)).toBe(1)
   })
 
+  test('forms no cluster with a few of many overloaded machines, although the others take over a minute to answer', async () => {
+    const world = await rack(16)
+    const groupOf = (actor: Actor): number => world.actors.indexOf(actor) % 4
+    world.drop = (from, to, { kind }) => kind === 'prepare' && groupOf(from) !== groupOf(to)
+    world.pass(1.5 * BOOTSTRAP_MAJORITY_TIMEOUT_MS)
+    expect(clusterCount(world)).toBe(0)
+
+    world.drop = () => false
+    world.until(() => world.actors.every(hasGenesis))
+    expect(clusterCount(world)).toBe(1)
+  })
+
   test('needs more votes if further machines appear during its candidacy', async () => {
     const world = await rack(8, 4)
     const mute = world.actors.slice(3)
