@@ -31,7 +31,11 @@ export function updateStalledMachines(step: Step, plan: Plan): StalledMachine[] 
   const previous = new Map(failover.stalledSince)
   failover.stalledSince.clear()
 
-  return plan.members.flatMap(({ id, name }) => {
+  // Nothing can stand in for the only server. If any API accepts its taint, then its own k3s works.
+  const serverCount = plan.members.filter(({ role }) => role === 'server').length
+  const replaceable = plan.members.filter(({ role }) => role !== 'server' || serverCount > 1)
+
+  return replaceable.flatMap(({ id, name }) => {
     const report = nodeReport(step, plan, id)
     if (report === undefined || report.stage === 'ready' || !isAlive(state, id, now)) return []
 
