@@ -1,7 +1,7 @@
 /** Probes pods on loopback, as muster does while the kubelet is down. */
 import { once } from 'node:events'
 import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import { type AddressInfo, createServer as createTcpServer } from 'node:net'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { freePort } from '../../../lab/machines/free-port.ts'
 import { SubstituteProbes } from '../../../src/host/distribution/failover/substitute-probes.ts'
@@ -63,6 +63,35 @@ it('a probe fails if the pod refuses the connection, or does not answer in time'
   expect(await isReady({ tcpSocket: { port: await freePort() } })).toBe(false)
   expect(await isReady({ httpGet: { port, path: '/hangs' } })).toBe(false)
   expect(await isReady({ exec: { command: ['false'] } })).toBe(true)
+})
+
+it('a pod stays ready if its probe allows more time than muster waits', async () => {
+  const { port } = await startApp()
+  const timeout = AbortSignal.timeout.bind(AbortSignal)
+  const shortened = vi.spyOn(AbortSignal, 'timeout').mockImplementation((ms) => timeout(ms / 100))
+  onTestFinished(() => shortened.mockRestore())
+
+  const readinessProbe = { httpGet: { port, path: '/hangs' }, timeoutSeconds: 30, failureThreshold: 1 }
+  expect(await podWith({ readinessProbe })()).toBe(true)
+})
+
+it.each<[string, string, (request: string) => string]>([
+  ['ends its lines without a carriage return', '/', () => 'HTTP/1.1 200 OK\nContent-Length: 0\n\n'],
+  ['has a space in its path', '/is ready', () => 'HTTP/1.1 200 OK\r\n\r\n'],
+  [
+    'admits only the kubelet’s probes',
+    '/',
+    (request) => `HTTP/1.1 ${/^user-agent: kube-probe\//im.test(request) ? 200 : 403} X\r\n\r\n`,
+  ],
+])('a pod that passes the kubelet’s probe stays ready if it %s', async (_, path, respond) => {
+  const server = createTcpServer((socket) => {
+    socket.on('error', () => undefined).once('data', (request) => socket.end(respond(String(request))))
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  onTestFinished(() => void server.close())
+
+  const { port } = server.address() as AddressInfo
+  expect(await podWith({ readinessProbe: { httpGet: { port, path }, failureThreshold: 1 } })()).toBe(true)
 })
 
 it('a pod whose container has exited leaves its Services at once, unless its runtime hides the containers', async () => {

@@ -16,6 +16,8 @@ import { isMarkedNotReady, markNotReady, markReady } from './pod-readiness.ts'
 const FAILED_MESSAGE = 'muster: the kubelet is down, and this pod has exited or fails its readiness probe.'
 /** The longest wait for a probe, so that a pod cannot delay the Node's next heartbeat. */
 const PROBE_TIMEOUT_MAX_MS = 10_000
+/** The kubelet's headers, by which some apps exempt probes from their access checks. */
+const PROBE_HEADERS = { 'User-Agent': 'kube-probe/1.0', Accept: '*/*' }
 
 const targetSchema = z.object({
   host: text,
@@ -117,7 +119,8 @@ async function passesProbe(pod: Pod, containerIndex: number, probe: Probe): Prom
       : target?.port
   if (target?.host !== '' || host === '' || port === undefined) return true
 
-  const signal = AbortSignal.timeout(Math.min(probe.timeoutSeconds * 1_000, PROBE_TIMEOUT_MAX_MS))
+  const timeoutMs = probe.timeoutSeconds * 1_000
+  const signal = AbortSignal.timeout(Math.min(timeoutMs, PROBE_TIMEOUT_MAX_MS))
   try {
     if (probe.httpGet === undefined) {
       const socket = connect({ host, port })
@@ -128,17 +131,22 @@ async function passesProbe(pod: Pod, containerIndex: number, probe: Probe): Prom
     const request = (target.scheme === 'HTTPS' ? https : http).get({
       host,
       port,
-      path: target.path.replace(/^\/?/, '/'),
-      headers: Object.fromEntries(target.httpHeaders.map(({ name, value }) => [name, value])),
+      path: target.path.replace(/^\/?/, '/').replace(/[^!-~]/gu, encodeURIComponent),
+      headers: {
+        ...PROBE_HEADERS,
+        ...Object.fromEntries(target.httpHeaders.map(({ name, value }) => [name, value])),
+      },
       agent: false,
-      // Like the kubelet, do not verify the pod's certificate.
+      // Like the kubelet, do not verify the pod's certificate, and tolerate a sloppy response.
       rejectUnauthorized: false,
+      insecureHTTPParser: true,
       signal,
     })
     const [response] = (await once(request, 'response')) as [http.IncomingMessage]
     response.destroy()
     return (response.statusCode ?? 500) < 400
   } catch {
-    return false
+    // The result is unknown if the kubelet would have waited longer.
+    return signal.aborted && timeoutMs > PROBE_TIMEOUT_MAX_MS && pod.isReady
   }
 }

@@ -19,7 +19,7 @@ export class ReadyMarker {
   async set(): Promise<void> {
     if (this.#isSet) return
     this.#isSet = true
-    // The file affects only the wording of the status, so a full /run must not make a ready node fail its poll.
+    // The file matters only after a restart of muster, so a full /run must not make a ready node fail its poll.
     await writeIfChanged(this.#path, '').catch(() => undefined)
   }
 
