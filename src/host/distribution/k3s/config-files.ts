@@ -2,6 +2,7 @@
 import { stat, utimes } from 'node:fs/promises'
 import { join } from 'node:path'
 import { parseDocument } from 'yaml'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
@@ -19,24 +20,26 @@ import { agentPassword, pinnedToken, serverPassword } from './tokens.ts'
 /** The lines of config.yaml that follow the addresses of the machines, and so may change during an update of muster. */
 const ADDRESS_LINE = /^(?:server: https:\/\/[\d.]+:6443|node-external-ip:| {2}- [\d.]+)$/
 
+/** Returns warnings for the status. */
 export async function writeK3sFiles(
   spec: KubernetesSpec,
   configuration: K3sConfig,
   paths: K3sPaths,
   { machine, version }: Pick<StartContext, 'machine' | 'version'>,
-): Promise<void> {
+): Promise<HostProblem[]> {
   await writeTokens(spec, paths)
   await writeManagedFile(paths.config, configYaml(configuration), {
     isFormerLine: (line) => ADDRESS_LINE.test(line),
   })
-  await restoreReplacedLists(paths.config, configuration)
+  const warnings = await restoreReplacedLists(paths.config, configuration)
   await approveConfigFiles(spec, machine, paths)
   await writeMirrors(spec.settings, paths, version)
   await writeKubeletDefaults(paths)
-  if (spec.role === 'agent') return
+  if (spec.role === 'agent') return warnings
 
   await writeKubeVip(spec.settings, paths, machine.lanInterface)
   await backdatePasswd(join(paths.server, 'cred/passwd'))
+  return warnings
 }
 
 /** Returns the URL of the external datastore from the config.yaml that muster has written, or null if it has none. */

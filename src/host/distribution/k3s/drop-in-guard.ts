@@ -18,7 +18,7 @@ import {
 } from '../../../core/kubernetes/k3s-conflicts.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { readJsonFile } from '../../base/files/json.ts'
-import { sealState } from '../../base/files/owner-text.ts'
+import { sealState, withoutSeal } from '../../base/files/owner-text.ts'
 import { DatastoreError } from '../datastore-problems.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { readIfExists, writeIfChanged } from '../kubernetes/managed-files.ts'
@@ -49,11 +49,14 @@ export async function approveConfigFiles(
   machine: GuardedMachine,
   paths: GuardedPaths,
 ): Promise<HostProblem[]> {
-  const { dropIns, refusals, tolerated, toleratedIds } = review(spec, machine, paths)
+  const { dropIns, isApproved, refusals, tolerated, toleratedIds } = review(spec, machine, paths)
   const ownTexts = await Promise.all([paths.config, lastDropInPath(paths.config)].map(readIfExists))
   const approved = [
-    ...ownTexts.flatMap((text) => (text !== null && sealState(text) === 'intact' ? [text] : [])),
-    ...(refusals.length === 0 ? dropIns.files.map(({ bytes }) => bytes) : []),
+    // After a rollback, 0.9.0 writes the same text without the seal, and a unit must not wait for ever because of that.
+    ...ownTexts.flatMap((text) =>
+      text !== null && sealState(text) === 'intact' ? [text, withoutSeal(text)] : [],
+    ),
+    ...(isApproved ? dropIns.files.map(({ bytes }) => bytes) : []),
   ]
 
   // A full disk must not stop the machine. The next pass tries again.
@@ -86,6 +89,7 @@ export function awaitApprovalScript(paths: GuardedPaths): string {
 
 interface Review {
   readonly dropIns: DropIns
+  readonly isApproved: boolean
   readonly refusals: readonly HostProblem[]
   readonly tolerated: readonly K3sConflict[]
   /** Also has the conflicts that are gone, so that an owner can put back a file that the cluster needs. */
@@ -111,10 +115,13 @@ function review(
       (role === 'server' && action === 'join' && COMPARED_AT_JOIN.includes(conflict.flag)))
 
   const tolerated = conflicts.filter(isTolerated)
-  const refused = conflicts.filter((conflict) => !isTolerated(conflict))
+  const unapproved = conflicts.filter((conflict) => !isTolerated(conflict))
+  // Without the node's interface, flannel-iface cannot be judged yet, and k3s does not start anyway.
+  const refused = unapproved.filter(({ flag }) => machine.interface !== null || flag !== 'flannel-iface')
 
   return {
     dropIns,
+    isApproved: unapproved.length === 0 && dropIns.unreadable.length === 0,
     refusals: [...unreadableProblems(dropIns), ...refused.map((conflict) => refusal(conflict, role))],
     tolerated,
     toleratedIds: [...new Set([...(recordedIds ?? []), ...tolerated.map(conflictId)])],

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { stringify } from 'yaml'
 import { setBounded } from '../../../core/base/bounded-map.ts'
 import { errorText } from '../../../core/base/error-text.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { K3sRole } from '../../../core/kubernetes/k3s-flags.ts'
 import {
   componentArgument,
@@ -82,8 +83,14 @@ const SUBJECT_OF_ITEM: Readonly<Record<string, (item: string) => string>> = {
     componentArgument(argument).name.replace('election-timeout', 'heartbeat-interval'),
 }
 
-/** A drop-in without `key+` replaces muster's list. muster then appends its items again, in a drop-in of its own. */
-export async function restoreReplacedLists(configPath: string, configuration: K3sConfig): Promise<void> {
+/**
+ * A drop-in without `key+` replaces muster's list. muster then appends its items again, in a drop-in of its own.
+ * Returns a warning if that fails, because the directory is the owner's and may be read-only.
+ */
+export async function restoreReplacedLists(
+  configPath: string,
+  configuration: K3sConfig,
+): Promise<HostProblem[]> {
   const entries = Object.entries(configuration).map(
     ([key, value]) => [key, [value].flat().map(String)] as const,
   )
@@ -97,6 +104,18 @@ export async function restoreReplacedLists(configPath: string, configuration: K3
   })
 
   const path = lastDropInPath(configPath)
-  if (missing.length === 0) await removeManagedFile(path)
-  else await writeManagedFile(path, `${K3S_CONFIG_HEADER}\n${stringify(Object.fromEntries(missing))}`)
+  try {
+    if (missing.length === 0) await removeManagedFile(path)
+    else await writeManagedFile(path, `${K3S_CONFIG_HEADER}\n${stringify(Object.fromEntries(missing))}`)
+    return []
+  } catch (error) {
+    return [listsNotRestored(path, errorText(error))]
+  }
 }
+
+const listsNotRestored = (path: string, reason: string): HostProblem => ({
+  code: 'k3s.setting-conflict',
+  severity: 'warning',
+  message: `muster cannot update ${path}, which restores the list items that other drop-ins replace: ${reason}`,
+  hint: 'make the directory writable, or append to lists in your drop-ins, with `tls-san+` instead of `tls-san`',
+})

@@ -101,6 +101,7 @@ class K3sDistro implements Distro {
   readonly #nameServers: PodNameServers
   /** The configuration that the latest call of `writeFiles` built. */
   #config: K3sConfig | null = null
+  #fileWarnings: readonly HostProblem[] = []
 
   constructor(options: K3sOptions) {
     this.paths = k3sPaths(options)
@@ -156,7 +157,7 @@ class K3sDistro implements Distro {
 
     // Keep the files of a running k3s, because the service manager may restart k3s with them.
     if (isEndpointMissing(spec, this.#datastoreEndpoint(spec))) return
-    await writeK3sFiles(spec, this.#config, this.paths, context)
+    this.#fileWarnings = await writeK3sFiles(spec, this.#config, this.paths, context)
   }
 
   restartFingerprint(spec: KubernetesSpec, context: StartContext): string {
@@ -197,6 +198,7 @@ class K3sDistro implements Distro {
 
     const warnings = [
       ...(await approveConfigFiles(spec, machine, this.paths)),
+      ...this.#fileWarnings,
       ...(await k3sWarnings(spec, this.paths, version)),
     ]
     if (isEndpointMissing(spec, this.#externalDatastore())) {

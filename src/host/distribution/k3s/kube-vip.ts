@@ -27,10 +27,10 @@ export async function writeKubeVip(
   }
   const kubeconfig =
     ownerK3sSettings(settings, 'server', paths.config).value('write-kubeconfig') ?? paths.kubeconfig
-  // The kubelet would run a copy in its directory as another pod.
-  const options = { copyDirectory: paths.agent }
 
   for (const mode of ['manifest', 'static-pod'] as const) {
+    // The kubelet would run a copy in its directory as another pod.
+    const options = mode === 'static-pod' ? { copyDirectory: paths.agent } : {}
     if (kubevip?.mode === mode) {
       await writeManagedFile(files[mode], renderManifest(kubevip, kubeconfig, lanInterface), options)
     } else if ((await readIfExists(files[mode]))?.includes(K3S_CONFIG_HEADER) === true) {

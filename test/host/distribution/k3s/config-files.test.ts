@@ -134,7 +134,7 @@ describe('the configuration of k3s', () => {
 })
 
 describe('the k3s configuration and token files that muster writes', () => {
-  const write = (order: ReturnType<typeof k3sOrder>): Promise<void> =>
+  const write = (order: ReturnType<typeof k3sOrder>): Promise<unknown> =>
     writeK3sFiles(order, k3sConfig(order, input), paths, input)
   const read = (path: string): string => readFileSync(path, 'utf8').trim()
 

@@ -6,8 +6,9 @@ import type { ClusterSettings } from '../../../../src/core/base/settings.ts'
 import { blocksBootstrap } from '../../../../src/core/bootstrap/refusal.ts'
 import { k3sSettings } from '../../../../src/core/kubernetes/k3s-settings.ts'
 import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
+import { temporaryPath } from '../../../../src/host/base/files/durable-file.ts'
 import { runProgram } from '../../../../src/host/base/run-program.ts'
-import { k3sArguments, k3sConfig } from '../../../../src/host/distribution/k3s/arguments.ts'
+import { configYaml, k3sArguments, k3sConfig } from '../../../../src/host/distribution/k3s/arguments.ts'
 import { resetDatastore } from '../../../../src/host/distribution/k3s/cluster-reset.ts'
 import { writeK3sFiles } from '../../../../src/host/distribution/k3s/config-files.ts'
 import {
@@ -16,13 +17,14 @@ import {
   checkConfigFiles,
 } from '../../../../src/host/distribution/k3s/drop-in-guard.ts'
 import { lastDropInPath, readDropIns } from '../../../../src/host/distribution/k3s/drop-ins.ts'
+import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
 import { parseK3sConfigFile } from '../../../../src/host/distribution/k3s/parse-config-file.ts'
 import type { K3sPaths } from '../../../../src/host/distribution/k3s/paths.ts'
 import { k3sSettingProblems } from '../../../../src/host/distribution/k3s/setting-problems.ts'
 import type { ResetContext } from '../../../../src/host/distribution/kubernetes/distro.ts'
 import { writeLastStart } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
-import { k3sOrder, MACHINE, pathsIn } from './fixtures.ts'
+import { directoriesIn, k3sOrder, MACHINE, pathsIn } from './fixtures.ts'
 
 const root = useEmptyDirectory()
 let paths: K3sPaths
@@ -37,6 +39,10 @@ const writeFiles = (order = k3sOrder()) => writeK3sFiles(order, configOf(order),
 const check = (order = k3sOrder()) => checkConfigFiles(order, MACHINE, paths)
 const poll = (order = k3sOrder()) => approveConfigFiles(order, MACHINE, paths)
 const dropIn = (text: string, name = 'site.yaml') => putFile(join(`${paths.config}.d`, name), text)
+
+/** The script calls `sleep` only if it has to wait. */
+const mayStart = async (): Promise<boolean> =>
+  (await runProgram('/bin/sh', ['-c', `sleep() { exit 1; }\n${awaitApprovalScript(paths)}`])).ok
 
 const recordStart = () =>
   writeLastStart(paths.state, {
@@ -142,10 +148,43 @@ it('a drop-in that replaces a list is merged with muster’s items, and its own 
   expect(existsSync(lastDropInPath(paths.config))).toBe(false)
 })
 
+it('k3s starts, with a warning, if muster cannot write its own drop-in', async () => {
+  dropIn('tls-san: shop.example.org\n')
+  // This fails the write even for root, as a read-only directory would.
+  mkdirSync(temporaryPath(lastDropInPath(paths.config)))
+  const distro = k3sDistro({ ...directoriesIn(root), externalDatastore: () => null })
+
+  await distro.writeFiles(k3sOrder(), CONTEXT)
+  expect(await mayStart()).toBe(true)
+  expect(await distro.warnings(k3sOrder(), CONTEXT)).toMatchObject([
+    { code: 'k3s.setting-conflict', severity: 'warning', hint: expect.stringContaining('`tls-san+`') },
+  ])
+
+  dropIn('tls-san+: shop.example.org\n')
+  await distro.writeFiles(k3sOrder(), CONTEXT)
+  expect(await distro.warnings(k3sOrder(), CONTEXT)).toEqual([])
+})
+
+it('flannel-iface is neither refused nor approved while the node’s address is on no interface', async () => {
+  const booting = { interface: null, isTunnel: false }
+  await writeFiles()
+  dropIn('flannel-iface: muster0\n')
+
+  expect(() => checkConfigFiles(k3sOrder(), booting, paths)).not.toThrow()
+  expect(await approveConfigFiles(k3sOrder(), booting, paths)).toEqual([])
+  expect(await mayStart()).toBe(false)
+
+  await poll()
+  expect(await mayStart()).toBe(true)
+})
+
+it('a unit still starts after a rollback to 0.9.0, which rewrites config.yaml without the checksum', async () => {
+  await writeFiles()
+  putFile(paths.config, configYaml(configOf()))
+  expect(await mayStart()).toBe(true)
+})
+
 it('a unit waits until muster has approved every file that k3s reads', async () => {
-  // The script calls `sleep` only if it has to wait.
-  const script = `sleep() { exit 1; }\n${awaitApprovalScript(paths)}`
-  const mayStart = async (): Promise<boolean> => (await runProgram('/bin/sh', ['-c', script])).ok
   await writeFiles()
   dropIn('not for k3s', 'notes.txt')
   expect(await mayStart()).toBe(true)

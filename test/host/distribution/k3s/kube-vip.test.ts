@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
@@ -13,4 +13,13 @@ it('turning kube-vip off deletes the manifest that muster has written, but not a
   const ofUser = putFile(join(paths.agent, 'pod-manifests/muster-kube-vip.yaml'), 'kind: Pod\n')
   await writeKubeVip(defaultKubernetesSettings(), paths, null)
   expect([generated, ofUser].filter(existsSync)).toEqual([ofUser])
+})
+
+it('an edited manifest is kept even if the agent directory is on another file system', async () => {
+  const paths = pathsIn(testDirectory())
+  const manifest = putFile(join(paths.manifests, 'muster-kube-vip.yaml'), `${K3S_CONFIG_HEADER}\n# mine\n`)
+  symlinkSync(testDirectory('/dev/shm'), paths.agent)
+
+  await writeKubeVip(defaultKubernetesSettings(), paths, null)
+  expect(readFileSync(`${manifest}.before-muster`, 'utf8')).toContain('# mine')
 })

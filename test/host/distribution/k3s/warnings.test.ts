@@ -25,7 +25,7 @@ beforeEach(() => {
   paths = pathsIn(root)
 })
 
-const write = (order = k3sOrder(), version: string | null = NEW): Promise<void> => {
+const write = (order = k3sOrder(), version: string | null = NEW): Promise<unknown> => {
   const input = { machine: MACHINE, target: null, version }
   const configuration = k3sConfig(order, { ...input, paths, endpoint: null, isRooted: false })
   return writeK3sFiles(order, configuration, paths, input)
