@@ -28,7 +28,10 @@ export const ISOLATION_FLAGS: readonly string[] = [
   '--enable-worker=false',
   '--disable-components=kube-scheduler,kube-controller-manager',
 ]
-const ISOLATED_API_FLAGS = { 'bind-address': '127.0.0.1', 'disable-admission-plugins': WEBHOOK_PLUGINS }
+const ISOLATED_API_FLAGS = {
+  'bind-address': '127.0.0.1',
+  'disable-admission-plugins': WEBHOOK_PLUGINS.join(),
+}
 
 /** Builds the ClusterConfig for k0s.yaml. It is identical on every controller, except for the name and address. */
 export function k0sClusterConfig(

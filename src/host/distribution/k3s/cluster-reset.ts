@@ -6,6 +6,7 @@
 
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import { componentArgument, type K3sSettings } from '../../../core/kubernetes/k3s-settings.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { syncTree } from '../../base/files/durable-file.ts'
 import { runProgram } from '../../base/run-program.ts'
@@ -32,14 +33,23 @@ import { recordRestore } from './restored-token.ts'
 import { findSnapshot } from './snapshot.ts'
 import { checkPorts } from './start-checks.ts'
 
-/** The flags of the isolated start that follows a reset. */
-export const ISOLATION_FLAGS: readonly string[] = [
-  '--bind-address=127.0.0.1',
-  '--disable-agent',
-  '--disable-scheduler',
-  '--disable-controller-manager',
-  `--kube-apiserver-arg=disable-admission-plugins=${WEBHOOK_PLUGINS}`,
-]
+/** Returns the flags of the isolated start that follows a reset. */
+export function isolationFlags(owner: K3sSettings): string[] {
+  // The API server refuses to start if a plugin is both enabled and disabled.
+  const enabledPlugins = owner
+    .effective('kube-apiserver-arg')
+    .map(({ value }) => componentArgument(value))
+    .flatMap(({ name, value }) => (name === 'enable-admission-plugins' ? value.split(',') : []))
+  const plugins = WEBHOOK_PLUGINS.filter((plugin) => !enabledPlugins.includes(plugin))
+
+  return [
+    '--bind-address=127.0.0.1',
+    '--disable-agent',
+    '--disable-scheduler',
+    '--disable-controller-manager',
+    ...(plugins.length === 0 ? [] : [`--kube-apiserver-arg=disable-admission-plugins=${plugins.join()}`]),
+  ]
+}
 
 /** Resets k3s' etcd to one member. `config` must not set `server`, because k3s refuses to reset a joining server. */
 export async function resetDatastore(

@@ -48,7 +48,7 @@ import {
 } from './arguments.ts'
 import { K3S } from './binary.ts'
 import { K3sClients, kubeletApi } from './clients.ts'
-import { ISOLATION_FLAGS, resetDatastore, SERVER_PASSWORD } from './cluster-reset.ts'
+import { isolationFlags, resetDatastore, SERVER_PASSWORD } from './cluster-reset.ts'
 import { readConfiguredEndpoint, writeK3sFiles } from './config-files.ts'
 import { ensureNodePassword, syncCredentials } from './credentials.ts'
 import { readData } from './data.ts'
@@ -170,9 +170,12 @@ class K3sDistro implements Distro {
   }
 
   launch(spec: KubernetesSpec, { isNew, isIsolated, machine }: LaunchContext): Omit<Launch, 'binary'> {
+    const flags = isIsolated
+      ? isolationFlags(ownerK3sSettings(spec.settings, spec.role, this.paths.config))
+      : []
     return {
       role: spec.role,
-      args: k3sArguments(spec, this.paths, isIsolated ? ISOLATION_FLAGS : []),
+      args: k3sArguments(spec, this.paths, flags),
       oneTimeArgs: isNew ? ['--cluster-init'] : [],
       precondition: awaitApprovalScript(this.paths),
       environment: {

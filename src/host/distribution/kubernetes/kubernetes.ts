@@ -559,7 +559,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
     if (this.#isolation.isActive(spec)) {
       this.#reconciler.loop.addProblem(this.service.failure)
-      return this.#isolation.isOver(spec, performance.now()) ? 'its isolated start has ended' : null
+      if (this.#isolation.isOver(spec, performance.now())) return 'its isolated start has ended'
+      // The service manager restarts a process that has refused its token, and the other token must be in place then.
+      await this.#writeFiles(spec, { ...desired, isIsolated: true })
+      return null
     }
     if (spec.action !== 'reset' && (await this.#certificates.mustRestart(spec))) {
       return 'its certificates are not valid by this machine’s clock, and a start renews them'

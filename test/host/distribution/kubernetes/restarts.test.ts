@@ -128,24 +128,27 @@ it('during a token rotation, a k3s agent tries the other token each time the ser
   expect(tried).toEqual([NEW, OLD, NEW].map((secret) => agentPassword(secret, 1)))
 })
 
-it('during a token rotation, a k3s server that exits because of its token gets the other token', async () => {
-  const { backend, wanted, pollAt } = runningK3s(k3sOrder({ secret: NEW, otherSecret: OLD }))
-  await pollAt(0)
-  putScript(
-    wanted.installedBinary.path,
-    'echo "Error: bootstrap data already found and encrypted with different token" >&2',
-  )
-  await backend.service.start({
-    role: 'server',
-    binary: wanted.installedBinary.path,
-    args: [],
-    oneTimeArgs: [],
-    environment: {},
-  })
-  await expect.poll(() => backend.service.checkExit(0)).toBe(true)
-  await pollAt(1)
-  expect(extractTokenPassword(readFileSync(paths.serverToken, 'utf8'))).toBe(serverPassword(OLD, 1))
-})
+it.for(['run', 'reset'] as const)(
+  'during a token rotation, a k3s server that exits because of its token gets the other token: %s',
+  async (action) => {
+    const { backend, wanted, pollAt } = runningK3s(k3sOrder({ action, secret: NEW, otherSecret: OLD }))
+    await pollAt(0)
+    putScript(
+      wanted.installedBinary.path,
+      'echo "Error: bootstrap data already found and encrypted with different token" >&2',
+    )
+    await backend.service.start({
+      role: 'server',
+      binary: wanted.installedBinary.path,
+      args: [],
+      oneTimeArgs: [],
+      environment: {},
+    })
+    await expect.poll(() => backend.service.checkExit(0)).toBe(true)
+    await pollAt(1)
+    expect(extractTokenPassword(readFileSync(paths.serverToken, 'utf8'))).toBe(serverPassword(OLD, 1))
+  },
+)
 
 it('a machine returns to the plan’s preferred token when the plan’s tokens change', () => {
   const tokens = new TokenChoice()

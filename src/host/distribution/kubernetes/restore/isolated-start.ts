@@ -13,7 +13,7 @@ import type { KubernetesApi } from '../api.ts'
 /** After this time, the server starts normally without the corrections, so that they cannot block a recovery. */
 export const ISOLATION_TIMEOUT_MS = 5 * 60_000
 /** The pods of admission webhooks cannot be reached during an isolated start, so they would refuse every change. */
-export const WEBHOOK_PLUGINS = 'MutatingAdmissionWebhook,ValidatingAdmissionWebhook'
+export const WEBHOOK_PLUGINS = ['MutatingAdmissionWebhook', 'ValidatingAdmissionWebhook'] as const
 
 export interface RestoreCorrection {
   /** Whether a restored datastore can contain anything to correct. An error delays the start. */
@@ -56,9 +56,11 @@ export class IsolatedStart {
   /** Decides whether the next start is isolated. No process may be running. */
   async beginStart(spec: KubernetesSpec, now: number): Promise<boolean> {
     if (!this.isActive(spec)) return false
-    if (!this.isOver(spec, now) && (await this.#isNeeded())) return true
-
+    const isNeeded = !this.isOver(spec, now) && (await this.#isNeeded())
+    // The timeout begins here, because `isNeeded` may have been waiting for the other servers.
     const { isComplete, lastError } = this.#attemptFor(spec, now)
+    if (isNeeded) return true
+
     if (!isComplete && this.isOver(spec, now)) {
       this.#options.log('warn', 'datastore.not-corrected', { message: lastError })
     }
@@ -82,9 +84,9 @@ export class IsolatedStart {
   }
 
   /** Whether the isolated process should stop, because the corrections are complete or have timed out. */
-  isOver(spec: KubernetesSpec, now: number): boolean {
-    const { isComplete, since } = this.#attemptFor(spec, now)
-    return isComplete || now - since >= ISOLATION_TIMEOUT_MS
+  isOver({ epoch }: KubernetesSpec, now: number): boolean {
+    const attempt = this.#attempt
+    return attempt?.epoch === epoch && (attempt.isComplete || now - attempt.since >= ISOLATION_TIMEOUT_MS)
   }
 
   async #isNeeded(): Promise<boolean> {

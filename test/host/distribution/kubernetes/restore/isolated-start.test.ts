@@ -1,11 +1,12 @@
 import { expect, it, vi } from 'vitest'
+import { k3sDistro } from '../../../../../src/host/distribution/k3s/k3s.ts'
 import {
   ISOLATION_TIMEOUT_MS,
   IsolatedStart,
   type RestoreCorrection,
 } from '../../../../../src/host/distribution/kubernetes/restore/isolated-start.ts'
-import { testDirectory } from '../../../../directories.ts'
-import { k3sOrder } from '../../k3s/fixtures.ts'
+import { putFile, testDirectory } from '../../../../directories.ts'
+import { directoriesIn, k3sOrder, MACHINE, pathsIn } from '../../k3s/fixtures.ts'
 
 const RESET = k3sOrder({ action: 'reset', epoch: 2 })
 
@@ -59,3 +60,38 @@ it('corrections that keep failing delay the recovery only for a limited time, an
   expect(await isolation.beginStart(RESET, ISOLATION_TIMEOUT_MS)).toBe(false)
   expect(log).toHaveBeenCalledWith('warn', 'datastore.not-corrected', { message: 'a policy refuses it' })
 })
+
+it('waiting for the other servers does not use up the time for the corrections', async () => {
+  const isNeeded = vi.fn().mockRejectedValueOnce(new Error('too few servers responded'))
+  const { isolation } = server({ isNeeded: isNeeded.mockResolvedValue(true) })
+  await expect(isolation.beginStart(RESET, 0)).rejects.toThrow('too few servers')
+  expect(await isolation.beginStart(RESET, ISOLATION_TIMEOUT_MS)).toBe(true)
+
+  // The time also ends for a process that exits before its first poll.
+  expect(await isolation.beginStart(RESET, 2 * ISOLATION_TIMEOUT_MS)).toBe(false)
+})
+
+it.for([
+  ['NodeRestriction', ['MutatingAdmissionWebhook,ValidatingAdmissionWebhook']],
+  ['NodeRestriction,MutatingAdmissionWebhook', ['ValidatingAdmissionWebhook']],
+  ['ValidatingAdmissionWebhook,MutatingAdmissionWebhook', []],
+] as const)(
+  'an isolated k3s disables no admission plugin that its owner enables: %s',
+  ([enabled, disabled]) => {
+    const root = testDirectory()
+    putFile(
+      `${pathsIn(root).config}.d/owner.yaml`,
+      `kube-apiserver-arg: ["enable-admission-plugins=${enabled}"]`,
+    )
+    const distro = k3sDistro({ ...directoriesIn(root), externalDatastore: () => null })
+    const { args } = distro.launch(RESET, {
+      machine: MACHINE,
+      target: null,
+      version: null,
+      isNew: false,
+      isIsolated: true,
+    })
+    expect(args).toContain('--disable-agent')
+    expect(args.flatMap((arg) => arg.split('disable-admission-plugins=')[1] ?? [])).toEqual(disabled)
+  },
+)
