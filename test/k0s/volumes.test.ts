@@ -11,7 +11,7 @@ import { testedK0s } from './tested-program.ts'
 
 itNeedsOn(testedK0s)(
   ['fake'],
-  'a k0s cluster restores a lost server’s volume on a second server, using the backup stored on a third server',
+  'a k0s cluster restores a lost server’s volume on a second server, using the backup stored on a third server, and keeps it there after a datastore restore',
   async (test) => {
     const k0sCluster = await createK0sCluster({ name: 'k0s-volumes', hosts: 3 })
     const { cluster } = k0sCluster
@@ -28,6 +28,7 @@ itNeedsOn(testedK0s)(
     const till = () => listedOn(target, 'default/till')
     await expect.poll(till, SOON).toMatchObject({ places: [backupServer.name] })
 
+    await succeeds(target.muster(['snapshot', 'save', 'before'], { timeoutMs: TIMEOUT_MS }))
     await cluster.lab.powerOff(lost)
     await expect.poll(till, SOON).toMatchObject({ isAlive: false })
     await expect.poll(() => listedOn(backupServer, 'default/till'), SOON).toMatchObject({ isAlive: false })
@@ -35,5 +36,11 @@ itNeedsOn(testedK0s)(
       target.muster(['volume', 'restore', 'till', '--on', target.name, '--yes'], { timeoutMs: TIMEOUT_MS }),
     )
     expect(await succeeds(target.exec(['cat', `${path}/books`]))).toBe('monday')
+
+    await succeeds(target.muster(['snapshot', 'restore', 'before', '--yes'], { timeoutMs: TIMEOUT_MS }))
+    const log = () => target.log() + backupServer.log()
+    const events = () => log().match(/volume\.rebound|its isolated start has ended/g)
+    await expect.poll(events, SOON).toEqual(['volume.rebound', 'its isolated start has ended'])
+    await expect.poll(till, SOON).toMatchObject({ machine: target.name })
   },
 )
