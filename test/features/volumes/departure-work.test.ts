@@ -89,7 +89,9 @@ it.for([
     })
 
     const data = await describeDepartingVolumes(server, leaving('d'), signal)
-    expect(data.filter(({ state }) => state === 'at-risk')).toHaveLength(count)
+    const atRisk = data.filter(({ state }) => state === 'at-risk')
+    expect(atRisk).toHaveLength(count)
+    for (const { message } of atRisk) expect(message).toContain(volume.spec.local.path)
   },
 )
 

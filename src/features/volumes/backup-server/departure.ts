@@ -139,7 +139,8 @@ async function readUnsupportedVolumes(
     const isDispensable =
       volume.claim === null &&
       (status.phase === 'Available' || spec.persistentVolumeReclaimPolicy === 'Delete')
-    return skipped && volume.machine === machine && !isDispensable ? skipped : []
+    if (skipped === undefined || volume.machine !== machine || isDispensable) return []
+    return volume.path === null ? skipped : { ...skipped, name: `${skipped.name} at ${volume.path}` }
   })
 }
 
