@@ -9,6 +9,7 @@ import {
   obsoletePaths,
   type Placement,
   placedOn,
+  toWaitingVolume,
   withDirectory,
 } from '../../../src/features/volumes/core/placement.ts'
 import { parseBackupPolicy } from '../../../src/features/volumes/core/policy.ts'
@@ -413,4 +414,19 @@ it('an interrupted repair that gives a claim its other storage back is finished'
   })
   expect(chooseRepair(ON_NFS, given)).toEqual({ kind: 'replace', volume: 'pvc-1', replacement: NFS })
   expect(chooseRepair(deleted(ON_A), given)).toEqual({ kind: 'none' })
+})
+
+describe('a volume that waits for its claim', () => {
+  it.for([
+    ['ReadWriteOnce', ['ReadWriteOnce', 'ReadOnlyMany', 'ReadWriteMany']],
+    ['ReadWriteOncePod', ['ReadWriteOncePod']],
+  ] as const)('fits any size, and all access modes that can be combined with %s', ([mode, accessModes]) => {
+    const { spec } = toWaitingVolume({ ...ON_A.object, spec: { ...ON_A.object.spec, accessModes: [mode] } })
+    expect(spec).toEqual({ ...ON_A.object.spec, accessModes, capacity: { storage: '1Pi' } })
+  })
+
+  it('stays as it is if its owner wrote it, so that the owner’s manifest still applies', () => {
+    const { object } = successor(null, volumeOn('a', 'pvc-1', {}))
+    expect(toWaitingVolume(object)).toEqual(object)
+  })
 })

@@ -344,6 +344,7 @@ it('a claim that got an empty volume although one was reserved for it is pointed
   await world.run(10_000)
 
   const reserved = defined(kubernetes.objects.get(`persistentvolumes/${volume}`))
+  expect(reserved.spec).toMatchObject({ capacity: { storage: '1Pi' } })
   world.install(defined(world.host('d')), 0)
   const pod = { nodeName: 'd', volumes: [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }] }
   kubernetes.put('pods', { metadata: { name: 'till', namespace: 'shop' }, spec: pod })

@@ -178,6 +178,19 @@ export function withDirectory(object: object, from: string, { machine, path }: D
   return { metadata, spec: { ...spec, nodeAffinity, [source]: { ...(spec[source] as object), path } } }
 }
 
+/**
+ * Returns the PersistentVolume that waits for a claim. Kubernetes provisions an empty volume for a claim that asks for
+ * more than the waiting one offers, so a provisioned volume offers everything. Neither field limits a local directory.
+ */
+export function toWaitingVolume(object: Template): Template {
+  if (!isProvisioned(object)) return object
+
+  // Kubernetes allows no other access mode together with this one.
+  const isForOnePod = [object.spec.accessModes].flat().includes('ReadWriteOncePod')
+  const accessModes = isForOnePod ? ['ReadWriteOncePod'] : ['ReadWriteOnce', 'ReadOnlyMany', 'ReadWriteMany']
+  return { ...object, spec: { ...object.spec, accessModes, capacity: { storage: '1Pi' } } }
+}
+
 /** Returns what a server has to do about a claim's placement, or null if Kubernetes and the disks agree. */
 export function nextPlacementAction(facts: ClaimFacts): PlacementAction | null {
   const { claim, volume, objects, epoch } = facts
@@ -193,7 +206,7 @@ export function nextPlacementAction(facts: ClaimFacts): PlacementAction | null {
   if (facts.isRepairing || isRewound(facts) || hasOldJob) return { kind: 'repair', placement: newest }
 
   const isReserved = object?.claim === newest.claim && object.isReserved
-  // Kubernetes provisions an empty volume for a claim that asks for more space than is reserved.
+  // Kubernetes provisions an empty volume for a claim that the reserved one does not fit.
   const hasEmptyVolume =
     volume !== null && volume.name !== newest.object.metadata.name && mayReplace(volume.object, newest.object)
   if (isReserved && hasEmptyVolume && chooseRepair(newest, facts).kind === 'rebind') {

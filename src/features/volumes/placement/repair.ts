@@ -9,7 +9,7 @@ import { deletePod } from '../../../host/distribution/kubernetes/pods.ts'
 import type { BackupServer } from '../backup-server/backup-server.ts'
 import { withDeadline } from '../backup-server/deadlines.ts'
 import { isSameDirectory } from '../core/copies.ts'
-import { type ClaimFacts, chooseRepair, type Placement, renewed } from '../core/placement.ts'
+import { type ClaimFacts, chooseRepair, type Placement, renewed, toWaitingVolume } from '../core/placement.ts'
 import { isAlive, machineNamed, type VolumeRecord } from '../core/record.ts'
 import { bindVolume, deleteVolumeObject, replaceVolume, triggerClaimRebind } from '../kubernetes/binding.ts'
 import { type StoredClaim, setVolumeName } from '../kubernetes/claims.ts'
@@ -86,7 +86,8 @@ async function isMissing(server: BackupServer, { machine, path }: Placement): Pr
 function toVolumeObject({ claim, object }: Pick<Placement, 'claim' | 'object'>, uid: string | null): object {
   const [namespace, name] = claim.split('/')
   const claimRef = { apiVersion: 'v1', kind: 'PersistentVolumeClaim', namespace, name, ...(uid && { uid }) }
-  return { ...object, spec: { ...object.spec, claimRef } }
+  const { spec } = uid === null ? toWaitingVolume(object) : object
+  return { ...object, spec: { ...spec, claimRef } }
 }
 
 async function rebind(
