@@ -111,6 +111,15 @@ describe('before a command deletes a claim, it', () => {
     await expect(claimsToBackUp(DELETED, {}, context)).rejects.toThrow('shop/till: rack-2 is unreachable')
   })
 
+  it('stops if the backup fails', async () => {
+    const outcome = { id: '1', ok: false, message: 'the disk is full', hint: '' }
+    lab().daemon.localVolumes = () => ({ ok: true, volumes: [{ ...VOLUME, outcome }], unsaved: [] })
+    await serve({})
+    const send = vi.fn()
+    await expect(withClaimBackups([CLAIM], {}, context, send)).rejects.toThrow('the disk is full')
+    expect(send).not.toHaveBeenCalled()
+  })
+
   it('assumes that a StatefulSet owns all claims in its namespace if the server is too old to tell', async () => {
     await serve()
     const claimsOfSetIn = (namespace: string) =>

@@ -1,4 +1,5 @@
-import { readdirSync, readFileSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import { chmodSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it, vi } from 'vitest'
 import type { FileLine } from '../../../src/features/volumes/api.ts'
@@ -180,4 +181,25 @@ it('`volume discard` deletes nothing if the user declines', async () => {
   const { code, stderr } = await muster('volume discard rack-2 /storage/till.aside-1', 'n\n')
   expect([code, stderr]).toEqual([1, expect.stringContaining('permanently deletes')])
   expect(discardCopy).not.toHaveBeenCalled()
+})
+
+it('`volume discard` deletes nothing without a terminal or --yes', async () => {
+  const discardCopy = vi.fn(() => ({ ok: true }) as const)
+  lab().daemon.discardCopy = discardCopy
+  expect((await muster('volume discard rack-2 /storage/till.aside-1')).code).toBe(2)
+  expect(discardCopy).not.toHaveBeenCalled()
+})
+
+it('`volume get` extracts a folder without its setuid bits', async () => {
+  const directory = testDirectory()
+  putFile(join(directory, 'till/tool'), '')
+  chmodSync(join(directory, 'till/tool'), 0o4755)
+  async function* lines(): AsyncGenerator<FileLine> {
+    yield { backup: null, warnings: [], tarDepth: 1 }
+    yield { data: execFileSync('tar', ['-c', 'till'], { cwd: directory }).toString('base64') }
+  }
+  lab().daemon.volumeFile = () => jsonLines(lines())
+
+  await muster(`volume get shop/till . --from rack-1:/till --output ${directory}/copy`)
+  expect(statSync(join(directory, 'copy/tool')).mode & 0o4000).toBe(0)
 })

@@ -96,3 +96,63 @@ it('a machine needs no information about its pods to restore a volume whose dire
   await machine.handlers.swap({ path, order: '1' }, signal)
   expect(booksIn(path)).toBe('new')
 })
+
+it('a swap through a symlink replaces the directory, and keeps the symlink', async () => {
+  const { root, path, machine } = await machineWithVolume()
+  const link = join(root, 'link')
+  symlinkSync(path, link)
+  const aside = await machine.handlers.swap({ path: link, order: '1' }, signal)
+  expect([booksIn(path), booksIn(link), booksIn(`${aside}`)]).toEqual(['new', 'new', 'old'])
+})
+
+it('a step that was cancelled while it waited does not run', async () => {
+  const { path, machine } = await machineWithVolume()
+  await expect(machine.handlers.swap({ path, order: '1' }, AbortSignal.abort())).rejects.toThrow('aborted')
+  expect(booksIn(path)).toBe('old')
+})
+
+it('the data of a move can be swapped in only after its final pass', async () => {
+  const { root, path, machine } = await machineWithVolume()
+  const { seal, swap } = machine.handlers
+  putFile(join(root, 'storage/.muster/till/incoming/2.part/data/books'), 'moved')
+
+  await seal({ path, order: '2', isFinal: false }, signal)
+  await expect(swap({ path, order: '2' }, signal)).rejects.toThrow('ENOENT')
+  await seal({ path, order: '2', isFinal: true }, signal)
+  await swap({ path, order: '2' }, signal)
+  expect(booksIn(path)).toBe('moved')
+})
+
+it('a directory counts as known only once muster has put it there', async () => {
+  const { path, machine } = await machineWithVolume()
+  expect(await machine.handlers.look({ path }, signal)).toBe('unknown')
+  await machine.handlers.swap({ path, order: '1' }, signal)
+  expect(await machine.handlers.look({ path }, signal)).toBe('known')
+})
+
+it('a volume is not sent while one of its disks is not mounted', async () => {
+  const { root, path, machine } = await machineWithVolume()
+  putFile(join(root, 'storage/.muster/till/mounts'), join(path, 'usb'))
+  const to = { host: '127.0.0.1', port: 0, secret: '' }
+  await expect(machine.handlers.send({ path, order: '1', to, isFinal: true }, signal)).rejects.toThrow(
+    'usb is not mounted',
+  )
+})
+
+it('a symlink with the name of a set-aside copy cannot be discarded', async () => {
+  const { root, path, machine } = await machineWithVolume()
+  const link = join(root, `storage/link${ASIDE}`)
+  symlinkSync(path, link)
+  await expect(machine.discard(link, signal)).rejects.toThrow('is not an old copy')
+})
+
+it('a file at a volume’s path is set aside, even if it has the size of muster’s placeholder', async () => {
+  const { path, machine } = await machineWithVolume()
+  const withdraw = () => machine.withdraw({ path, isOutdated: true, isCreatedOnMount: true })
+  rmSync(path, { recursive: true })
+  await withdraw()
+
+  const text = 'x'.repeat(readFileSync(path).length)
+  putFile(path, text)
+  expect(readFileSync(`${await withdraw()}`, 'utf8')).toBe(text)
+})
