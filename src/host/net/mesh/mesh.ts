@@ -263,10 +263,11 @@ class MeshReconciler implements Mesh {
 
   async #reconcileOnce(): Promise<number> {
     const spec = this.#desiredSpec
-    if (spec !== null) {
-      await this.#reconcile(spec)
-      this.#reportState(spec)
-    }
+    // There is no work until the core sends the first spec, which wakes the loop.
+    if (spec === null) return POLL_IDLE_INTERVAL_MS
+
+    await this.#reconcile(spec)
+    this.#reportState(spec)
     return this.#sleepMs()
   }
 
