@@ -181,14 +181,20 @@ function startCandidacy(step: Step): void {
   }
 
   log(step, 'info', 'founding.candidate', { term: nextTerm })
-  // In a large network, this node knows many machines only from gossip, and the host lacks their addresses.
-  for (const { id, addresses } of eligibleBootstrapMembers(state, step.now)) {
-    if (id !== state.id && !state.links.has(id)) step.effects.push({ kind: 'dial', peer: id, addresses })
-  }
-
+  dialVoters(step)
   const promise = makePromise(step, nextTerm, state.id)
   collectPromise(step, bootstrap.candidacy, promise, durable.founding.accepted)
   advanceCandidacy(step, bootstrap.candidacy)
+}
+
+/** In a large network, a candidate knows many machines only from gossip, so the host lacks their addresses. */
+function dialVoters({ state, now, effects }: Step): void {
+  const eligible = eligibleBootstrapMembers(state, now)
+  if (bootstrapSlowdown(eligible.length) === 1) return
+
+  for (const { id, addresses } of eligible) {
+    if (id !== state.id && !state.links.has(id)) effects.push({ kind: 'dial', peer: id, addresses })
+  }
 }
 
 /** Moves to the next Paxos phase if enough peers have answered, and resends the current requests when they are due. */

@@ -45,7 +45,7 @@ test('agent-only machines that rank before the first candidate get no extra time
 })
 
 test('a candidate dials the machines that it knows only from gossip', async () => {
-  const world = await createWorld({ count: 4, settings: () => SETTINGS })
+  const world = await createWorld({ count: 16, settings: () => SETTINGS })
   const [first, second] = ranked(world)
   const [candidate, distant] = [defined(first), defined(second)]
   world.dispatch(candidate, { kind: 'disconnected', peer: distant.id })
