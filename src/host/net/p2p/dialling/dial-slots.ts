@@ -8,9 +8,9 @@ import type { StoredPeer } from './peer-store.ts'
 const DIALS_MAX = 16
 const FIRST_LIMIT = 4
 /** A handshake that takes this long halves the limit, whether it succeeds or times out. */
-const SLOW_HANDSHAKE_MS = 10_000
+const SLOW_HANDSHAKE_MS = 20_000
 /** A handshake that succeeds within this time raises the limit by one. */
-const QUICK_HANDSHAKE_MS = 5_000
+const QUICK_HANDSHAKE_MS = 15_000
 /** A dial without a TCP connection gives up its slot after this time, because waiting for a dead peer costs no CPU. */
 const CONNECTING_SLOT_MS = 1_000
 /** A handshake gives up its slot after this time, so that a frozen peer does not block dials until it times out. */

@@ -24,7 +24,7 @@ import {
 } from './peer-store.ts'
 
 const ROUND_INTERVAL_MS = 250
-/** How often to look for peers to redial while all known peers are connected directly. */
+/** How often to look for peers to redial while no dial is running or waiting for its time. */
 const IDLE_ROUND_INTERVAL_MS = 5_000
 const FORGET_INTERVAL_MS = 60_000
 /** A connection that closes sooner than this counts as rejected and does not reset the backoff. */
@@ -120,6 +120,9 @@ class Redialler implements Redial {
     const learnt = this.#peerStore.learn(peer, addresses)
     if (learnt === null || !(learnt.isNew || hasJustAnnounced)) return
 
+    // In a large network, most announcements come from peers that this machine has chosen not to dial.
+    if (!learnt.isNew && isPassedOver(learnt.target, performance.now())) return
+
     if (hasJustAnnounced) learnt.target.failure = null
     this.#dialNoLaterThan(learnt.target, performance.now() + this.#tieBreakMs(peer))
     this.#dialSoon()
@@ -160,11 +163,14 @@ class Redialler implements Redial {
     this.#polling.stop()
   }
 
-  /** Runs one round, and returns whether some peer still has no direct connection. */
+  /** Runs one round, and returns whether a dial is running or will become due. */
   #poll(): boolean {
+    const now = performance.now()
     this.#dialDuePeers()
     this.#forgetExpiredPeers()
-    return this.#peerStore.all().some((target) => target.addresses.size > 0 && !this.#isReached(target))
+    return this.#peerStore
+      .all()
+      .some((target) => target.addresses.size > 0 && !isPassedOver(target, now) && !this.#isReached(target))
   }
 
   /**
@@ -226,6 +232,7 @@ class Redialler implements Redial {
 
   async #dial(target: StoredPeer): Promise<void> {
     target.isDialling = true
+    this.#polling.wake()
     // A peer may have waited long for its first dial, which must not count as absence.
     if (target.seenAt === null && target.failingSince === null) target.absentSince = performance.now()
 
@@ -239,7 +246,7 @@ class Redialler implements Redial {
 
     target.isDialling = false
     this.#options.slots.release(target, isConnected, performance.now())
-    if (isConnected) this.#dialSoon()
+    this.#dialSoon()
   }
 
   async #dialAddresses(target: StoredPeer): Promise<Connection> {
@@ -347,6 +354,10 @@ class Redialler implements Redial {
     return delayMs * (0.75 + Math.random() / 2)
   }
 }
+
+/** Whether a peer is due for a dial, and waits only for a free slot or for the need of another connection. */
+const isPassedOver = ({ isDialling, failure, nextDialAt }: StoredPeer, now: number): boolean =>
+  !isDialling && failure === null && nextDialAt <= now
 
 function recordDialSuccess(target: StoredPeer, connection: Connection): void {
   target.peer = connection.remotePeer.toString()

@@ -116,7 +116,9 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
   }
 
   const isAnyDisconnected = (): boolean =>
-    peerStore.all().some((target) => target.peer !== null && !peerStore.isConnected(target))
+    peerStore
+      .all()
+      .some((target) => target.peer !== null && !peerStore.isConnected(target) && !awaitsFirstDial(target))
 
   return startAdaptivePolling(
     () => {

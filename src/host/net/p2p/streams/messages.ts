@@ -26,7 +26,9 @@ export const MESSAGE_PROTOCOLS = [MESSAGE_PROTOCOL, '/muster/1']
 
 /** A stream counts as dead if a write makes no progress for this long, even if the connection looks open. */
 const STALL_TIMEOUT_MS = 5_000
-const OPEN_TIMEOUT_MS = 5_000
+/** This is long, because a new connection's first stream competes with other handshakes on an overloaded machine. */
+const OPEN_TIMEOUT_MS = 20_000
+const CLOSE_TIMEOUT_MS = 5_000
 /** The limit on incoming message streams per connection. A peer uses one, but older ones may still be closing. */
 const INBOUND_STREAMS_MAX = 4
 const TICK_INTERVAL_MS = 1_000
@@ -140,7 +142,7 @@ class MessageTransport implements Messages {
         const delayMs = rateLimits.bytes.spend(frame.length, performance.now())
         if (delayMs > 0) await frames.pauseFor(delayMs)
       }
-      await stream.close({ signal: AbortSignal.timeout(OPEN_TIMEOUT_MS) })
+      await stream.close({ signal: AbortSignal.timeout(CLOSE_TIMEOUT_MS) })
     } catch (error) {
       const reason = asError(error)
       stream.abort(reason)
@@ -302,7 +304,7 @@ async function ensureStream(channel: PeerChannel, connection: Connection): Promi
   // The previous message stream has ended, or is on a connection that is no longer the preferred one. Close the
   // stream instead of aborting it, so that its buffered messages are still delivered.
   channel.open = null
-  open?.stream.close({ signal: AbortSignal.timeout(OPEN_TIMEOUT_MS) }).catch(() => undefined)
+  open?.stream.close({ signal: AbortSignal.timeout(CLOSE_TIMEOUT_MS) }).catch(() => undefined)
 
   const signal = AbortSignal.timeout(OPEN_TIMEOUT_MS)
   const stream = await connection.newStream(MESSAGE_PROTOCOLS, { signal }).catch((error: unknown) => {
