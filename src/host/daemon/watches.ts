@@ -1,4 +1,5 @@
 /** Starts the periodic checks that find the causes of problems outside muster. They only report, and change nothing. */
+import { performance as nodePerformance } from 'node:perf_hooks'
 import { type HostProblem, hasTrait, isError } from '../../core/base/problem.ts'
 import { fillingDiskProblems } from '../../core/status/filling-disks.ts'
 import { pollEvery } from '../base/shared-timer.ts'
@@ -13,6 +14,8 @@ import type { DaemonContext } from './context.ts'
 const POLL_INTERVAL_MS = 10_000
 const SLOW_POLL_INTERVAL_MS = 30_000
 const CHECK_INTERVAL_MAX_MS = 5 * 60_000
+/** The daemon counts as overloaded if its event loop works or waits for a CPU for this share of the time. */
+const OVERLOADED_UTILISATION = 0.5
 
 type Problems = readonly HostProblem[]
 type Check = (previous: Problems) => Promise<Problems>
@@ -110,15 +113,21 @@ function repeatCheck({ cleanup, bugs }: DaemonContext, intervalMs: number, check
 
 /**
  * Runs a check once, and again when the symptoms change. While symptoms or findings last, it repeats ever more rarely.
+ * Overload causes symptoms too, and the check's programs would prolong it, so an overloaded daemon postpones the check.
  * @param routineIntervalMs how often the check runs without symptoms and findings
  */
 function checkOnSymptoms(readSymptoms: () => string, check: Check, routineIntervalMs: number): Check {
   let lastSymptoms: string | null = null
   let changedAt = 0
   let checkedAt = 0
+  let lastLoad = nodePerformance.eventLoopUtilization()
   return async (previous) => {
-    const currentSymptoms = readSymptoms()
     const now = performance.now()
+    const { utilization } = nodePerformance.eventLoopUtilization(lastLoad)
+    lastLoad = nodePerformance.eventLoopUtilization()
+    if (utilization > OVERLOADED_UTILISATION && now < checkedAt + CHECK_INTERVAL_MAX_MS) return previous
+
+    const currentSymptoms = readSymptoms()
     const isQuiet = currentSymptoms === '' && previous.length === 0
     // The interval grows to a tenth of the time for which the symptoms have stayed the same.
     const intervalMs = isQuiet
