@@ -14,6 +14,7 @@ import { checkBackup, isEncryptedWith, openBackup } from './backup-file.ts'
 import { type BackupLocations, isServer } from './backup-locations.ts'
 import { type ClusterSetup, listUploadedImages } from './core/setup.ts'
 import { BackupFolder } from './destination.ts'
+import { withFlagsOfDropIns } from './drop-in-flags.ts'
 import { findBackup } from './find-backup.ts'
 import { adoptManifests, buildTakeover, imageWarnings, setupWarnings, unpackManifests } from './takeover.ts'
 import type { BackupOptions, RecoverableBackup } from './types.ts'
@@ -72,10 +73,10 @@ export async function openForRestore(
     }
 
     if (options.settings.isDrill) await refuseKubeVip(setup)
+    const recorded = opened.settings && (await withFlagsOfDropIns(opened.settings, k3s, opened.path))
     // If the cluster's settings are restored too, ignore the backup's k3s arguments here. A warning that they differ
     // from the current arguments would be pointless, because the current arguments are about to be replaced.
-    const savedSettings =
-      withSetup && opened.settings?.setup ? { ...opened.settings, args: null } : opened.settings
+    const savedSettings = withSetup && recorded?.setup ? { ...recorded, args: null } : recorded
     const takeover = buildTakeover(
       savedSettings,
       { kind, settings: k3s, isSameCluster: about.cluster === cluster.id },

@@ -4,7 +4,12 @@ import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { defaultKubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
-import { type SavedSettings, settingsToSave } from '../../../src/features/backups/saved-settings.ts'
+import { withFlagsOfDropIns } from '../../../src/features/backups/drop-in-flags.ts'
+import {
+  extractFixedFlags,
+  type SavedSettings,
+  settingsToSave,
+} from '../../../src/features/backups/saved-settings.ts'
 import { buildTakeover } from '../../../src/features/backups/takeover.ts'
 import { putFile, useEmptyDirectory } from '../../directories.ts'
 
@@ -42,4 +47,25 @@ it('a backup records the ranges and the encryption of a drop-in, and a new clust
 
 it('a cluster with the same drop-in accepts that backup', async () => {
   expect(restore(await saveWithDropIn(), [])).toEqual([])
+})
+
+it('a backup of 0.9.0, which recorded the defaults, fits a new cluster with the values that its servers really had', async () => {
+  const saved = { ...(await saveWithDropIn()), fixed: extractFixedFlags([]) }
+  rmSync(DROP_IN)
+  const snapshot = join(root, 'snapshot')
+  putFile(
+    snapshot,
+    '\0k3s.io/node-args\x12["server","--cluster-cidr","10.52.0.0/16","--secrets-encryption","true"]\0',
+  )
+
+  async function restoreInto(...args: string[]): Promise<readonly string[]> {
+    const plain = defaultKubernetesSettings()
+    return restore(
+      await withFlagsOfDropIns(saved, { ...plain, server: { ...plain.server, args } }, snapshot),
+      args,
+    )
+  }
+
+  expect(await restoreInto('--cluster-cidr=10.52.0.0/16', '--secrets-encryption')).toEqual([])
+  await expect(restoreInto('--cluster-cidr=10.62.0.0/16')).rejects.toThrow('cannot change these flags')
 })

@@ -1,0 +1,29 @@
+/**
+ * Corrects the fixed k3s flags of a backup from 0.9.0 or earlier, which recorded the default of a flag that a drop-in
+ * had set. The servers' Nodes in the snapshot list the real values (import/node-args.ts).
+ */
+import { BOOTSTRAP_FLAGS } from '../../core/kubernetes/bootstrap-flags.ts'
+import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
+import { runProgram } from '../../host/base/run-program.ts'
+import { extractFixedFlags, type SavedSettings } from './saved-settings.ts'
+
+const SEARCH_TIMEOUT_MS = 5 * 60_000
+
+/** Replaces a recorded default with this cluster's value, if the snapshot shows that its servers had that value. */
+export async function withFlagsOfDropIns(
+  saved: SavedSettings,
+  { server }: KubernetesSettings,
+  snapshotPath: string,
+): Promise<SavedSettings> {
+  const [defaults, current] = [extractFixedFlags([]), extractFixedFlags(server.args)]
+  const fixed = { ...saved.fixed }
+
+  for (const flag of BOOTSTRAP_FLAGS) {
+    const value = current[flag]
+    if (value === undefined || value === defaults[flag] || fixed[flag] !== defaults[flag]) continue
+
+    const search = ['-qF', '-e', `"--${flag}","${value}"`, snapshotPath]
+    if ((await runProgram('grep', search, { timeoutMs: SEARCH_TIMEOUT_MS })).ok) fixed[flag] = value
+  }
+  return { ...saved, fixed }
+}
