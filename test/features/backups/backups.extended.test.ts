@@ -151,21 +151,20 @@ function setUp(
 const namesOf = async (backups: Backups): Promise<string[]> =>
   (await backups.list()).backups.map(({ about }) => about.name)
 
-it.runIf(process.getuid?.() === 0)(
-  'a backup that fails on a full disk says to repeat the command, which then works',
-  async () => {
-    const { backups, directory } = setUp({}, 'k3s', smallDisk(512))
-    resizeDisk(directory, 48)
+it('a backup that fails on a full disk says to repeat the command, which then works', {
+  tags: ['root'],
+}, async () => {
+  const { backups, directory } = setUp({}, 'k3s', smallDisk(512))
+  resizeDisk(directory, 48)
 
-    await expect(backups.save('before-work')).rejects.toMatchObject({
-      hint: expect.stringMatching(/^free some space .*, then repeat any command that failed$/),
-    })
+  await expect(backups.save('before-work')).rejects.toMatchObject({
+    hint: expect.stringMatching(/^free some space .*, then repeat any command that failed$/),
+  })
 
-    resizeDisk(directory, 512)
-    await backups.save('before-work')
-    expect(await namesOf(backups)).toEqual(['before-work'])
-  },
-)
+  resizeDisk(directory, 512)
+  await backups.save('before-work')
+  expect(await namesOf(backups)).toEqual(['before-work'])
+})
 
 describe('a server’s datastore backups', () => {
   it('are pruned to the configured number, oldest first', async () => {

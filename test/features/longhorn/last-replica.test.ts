@@ -66,13 +66,10 @@ it.each([
   },
 )
 
-it.each([
-  ['remove rack-2', '--allow-unchecked'],
-  ['replace rack-2 rack-4', '--allow-unchecked'],
-  ['reset rack-2', '--accept-data-loss'],
-])(
-  '`muster node %s` requires %s if Longhorn replicas cannot be checked because Kubernetes does not answer',
-  async (line, flag) => {
+it.each(['remove rack-2', 'replace rack-2 rack-4', 'reset rack-2'])(
+  '`muster node %s` requires --accept-data-loss if Longhorn replicas cannot be checked because Kubernetes does not answer',
+  async (line) => {
+    const flag = '--accept-data-loss'
     answers.longhorn = [true]
     const words = ['node', ...line.split(' '), '--yes', '--socket', lab().socket]
     expect(await run(words)).toMatchObject({ code: 1, stderr: expect.stringContaining(flag) })

@@ -35,7 +35,7 @@ const podWith = (kind: string, claims: readonly string[]) => ({
     nodeName: 'rack-1',
     volumes: claims.map((claimName) => ({ persistentVolumeClaim: { claimName } })),
   },
-  status: { phase: 'Running' },
+  status: { phase: 'Running', conditions: [{ type: 'Ready', status: 'True' }] },
 })
 
 function kubernetes(objects: Record<string, object>) {

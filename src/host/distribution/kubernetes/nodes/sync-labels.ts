@@ -13,7 +13,7 @@ import { type KubernetesApi, type KubernetesNode, versionPrecondition } from '..
 import { nullOnStatus } from '../api-error.ts'
 import { computeLabelsAndTaints, type LabelsAndTaints, taintWithoutValue } from './labels.ts'
 
-export const MANAGED_MARKS_ANNOTATION = 'muster.dev/given'
+const MANAGED_MARKS_ANNOTATION = 'muster.dev/given'
 const ARGUMENT_MARKS_ANNOTATION = 'muster.dev/from-arguments'
 /** The Node annotations in which k3s records the external IP and its own command line. */
 const EXTERNAL_IP_ANNOTATION = 'k3s.io/external-ip'
