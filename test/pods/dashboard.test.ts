@@ -149,6 +149,24 @@ describeNeeds(['containerd', 'images'], 'in a browser, muster dashboard', () => 
     await browser.click('Back')
   })
 
+  it('cancels the drain of a command in a terminal, which then fails', async () => {
+    const removal = server.muster(['node', 'remove', agent.name, '--yes'], { timeoutMs: TIMEOUT_MS })
+    await untilShown('#work', new RegExp(`${agent.name}: drain.*waits.*shop`, 's'))
+
+    await browser.click('cancel', '#work')
+    await untilShown('main', /Cancels the drain/)
+    await browser.evaluate('document.querySelector("form[method=post] button").focus()')
+    await browser.press('Enter')
+    await untilShown('main', /The drain is cancelled/)
+
+    expect(await removal).toMatchObject({
+      exitCode: 1,
+      stderr: expect.stringContaining('has cancelled the drain'),
+    })
+    await expect.poll(isCordoned, SOON).toBe(false)
+    await browser.click('Back')
+  })
+
   it('removes the machine once its pods may move, after a last backup of its volume', async () => {
     await apply('shop', EXAMPLE_APP)
     await startRemoval()

@@ -6,6 +6,7 @@
 import { mapTexts, plainText } from '../../core/base/redact.ts'
 import { settingsAtLevel } from '../../core/old-formats/settings.ts'
 import { acceptedAnswer } from '../../core/plan/commands.ts'
+import { CANCEL_DRAIN_CALL } from '../departure/drain-call.ts'
 import {
   COMMAND_OUTPUT_CALL,
   LOGS_CALL,
@@ -98,6 +99,7 @@ const createBuiltinHandlers = (view: DaemonParts) =>
     support: ({ node }, signal) => jsonLines(view.askPeer(node, SUPPORT_CALL, {}, signal)),
     guardedCommandOutput: ({ node }, signal) =>
       jsonLines(view.askPeer(node, COMMAND_OUTPUT_CALL, {}, signal)),
+    cancelDrain: ({ node }, signal) => jsonLines(view.askPeer(node, CANCEL_DRAIN_CALL, {}, signal)),
     machineFile: ({ node }, signal) => jsonLines(view.askPeer(node, MACHINE_FILE_CALL, {}, signal)),
     events: () => logStream(view),
     traffic: async () => ({ apiVersion, traffic: await view.traffic() }),

@@ -57,7 +57,7 @@ export const PERMISSIONS = {
     'no',
   ]),
   others: definePermission(
-    'read what `muster run --all` printed on other machines, and prepare their factory reset',
+    'read what `muster run --all` printed on other machines, prepare their factory reset, and cancel their drain',
     ['yes', 'no', 'yes', 'no', 'no', 'no'],
   ),
   compare: definePermission('compare the cloud-config of other machines with a new one', [

@@ -104,6 +104,12 @@ export const ROUTES = {
     // `effects` says what becomes of the machine's data. It is absent up to muster 0.9.0.
     answer: commandAnswerSchema.extend({ effects: z.array(z.string()).optional() }),
   }),
+  /** Cancels the drain of a machine that is about to leave, and with it the command that has asked for the drain. */
+  cancelDrain: post('/v1/departures/cancel', 'others', {
+    request: z.strictObject({ node: boundedText(128) }),
+    lines: z.object({ wasDraining: z.boolean() }),
+    needsServer: true,
+  }),
   /** Lists the PersistentVolumes, or returns null if no server can read them. */
   volumes: get('/v1/volumes', 'read', {
     answer: apiDocumentSchema({ volumes: z.array(volumeSchema).nullable() }).transform(

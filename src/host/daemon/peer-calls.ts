@@ -79,7 +79,7 @@ export function startPeerCalls(context: DaemonContext, parts: DaemonComponents):
 
   const builtinHandlers = [
     dataSaver.peerCall,
-    selfDrain.peerCall,
+    ...selfDrain.peerCalls,
     ...createDiagnosticHandlers(context, parts),
     ...createHealthHandlers(context, parts, () => [...selfDrain.progress(), ...dataSaver.progress()]),
     ...parts.serving.peerCalls,

@@ -38,7 +38,12 @@ const reportTextSchema = z.string().max(REPORT_TEXT_MAX)
 
 const reportSchema = z.discriminatedUnion('state', [
   z.object({ state: z.literal('idle') }),
-  z.object({ state: z.literal('running'), waiting: reportTextSchema }),
+  z.object({
+    state: z.literal('running'),
+    waiting: reportTextSchema,
+    /** Set if an operator has cancelled the drain. The command must then end. 0.9.0 ignores this. */
+    isCancelled: z.literal(true).optional(),
+  }),
   z.object({
     state: z.literal('ended'),
     /** Each warning completes a sentence that starts with the machine's name. */
@@ -54,4 +59,10 @@ export const DRAIN_CALL = peerCall({
   request: requestSchema,
   item: reportSchema,
   isRoutine: true,
+})
+
+export const CANCEL_DRAIN_CALL = peerCall({
+  about: 'cancel-drain',
+  request: z.object({}),
+  item: z.object({ wasDraining: z.boolean() }),
 })

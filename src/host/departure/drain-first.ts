@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import { joinNames } from '../../core/base/join-names.ts'
-import type { DeparturePreview } from '../../core/departure-drain.ts'
+import { type DeparturePreview, DRAIN_TTL_MS } from '../../core/departure-drain.ts'
 import type { DrainMode } from '../../core/membership/drain-mode.ts'
 import {
   type Command,
@@ -46,6 +46,11 @@ const CALL_TIMEOUT_MS = 8_000
 const RETRY_DELAY_MS = 1_000
 const LEASE_RENEWAL_INTERVAL_MS = 4_000
 
+const CANCELLED = refusedAnswer(
+  'an operator has cancelled the drain; nothing else was changed',
+  `the machine returns to service within ${DRAIN_TTL_MS / 1_000} s, and you can then repeat the command`,
+)
+
 export const signedRequest = (command: Command, operator: SignedCommand | null): DrainRequest['signed'] =>
   operator && { ...operator, command, signature: Buffer.from(operator.signature).toString('base64') }
 
@@ -62,6 +67,7 @@ export async function drainThenExecute(
     Promise.all(machines.map((machine) => keepDrained(cluster, machine, signed).catch(() => null)))
 
   const earlierReports = await renewLeases()
+  if (earlierReports.some((report) => report?.state === 'running' && report.isCancelled)) return CANCELLED
   if (busyAnswer !== null) return busyAnswer
   // Check the vetoes before a drain starts, but not each time that a client polls while the machines are drained.
   if (earlierReports.some((report) => report === null || report.state === 'idle')) {
@@ -76,6 +82,8 @@ export async function drainThenExecute(
     const reports = await Promise.all(
       machines.map((machine) => followDrain(cluster, machine, request, deadline)),
     )
+    if (reports.some(({ isCancelled }) => isCancelled)) return CANCELLED
+
     const unfinished = reports.filter((report) => report.waiting !== null)
     if (mode === 'poll' && unfinished.length > 0) return progressAnswer(unfinished)
 
@@ -93,6 +101,7 @@ interface DrainProgress {
   readonly waiting: string | null
   readonly warnings: readonly string[]
   readonly id?: string | undefined
+  readonly isCancelled?: true | undefined
 }
 
 function progressAnswer(unfinished: readonly DrainProgress[]): CommandAnswer {
@@ -122,8 +131,8 @@ async function followDrain(
       const report = await sendDrainRequest(cluster, machine, request)
       answeredAt = performance.now()
       if (report.state === 'ended') return { name, waiting: null, warnings: report.warnings, id: report.id }
-      if (report.state === 'running' && answeredAt >= deadline) {
-        return { name, waiting: report.waiting, warnings: [] }
+      if (report.state === 'running' && (report.isCancelled || answeredAt >= deadline)) {
+        return { name, waiting: report.waiting, warnings: [], isCancelled: report.isCancelled }
       }
     } catch (error) {
       const isOlderRelease = error instanceof PeerCallError && error.code === 'MUSTER_E_OLDER'

@@ -22,6 +22,7 @@ import { PeerCallError } from '../net/rpc/protocol.ts'
 import { type GuardedCommandDrain, startGuardedCommandDrain } from '../os/guarded-commands/drain.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import {
+  CANCEL_DRAIN_CALL,
   DRAIN_CALL,
   type DrainReport,
   type DrainRequest,
@@ -49,6 +50,8 @@ const HANDOVER_POLL_INTERVAL_MS = 100
 /** How long a drain waits for a k3s or k0s that is not ready. Its kubelet could not stop the evicted pods. */
 const UNREADY_TIMEOUT_MS = 30_000
 
+const CANCELLED = { state: 'running', waiting: 'was cancelled', isCancelled: true } as const
+
 interface Departure {
   readonly id: string
   readonly member: Member
@@ -63,12 +66,14 @@ interface Departure {
   requestedAt: number
   /** When Kubernetes was last seen ready on this machine. */
   readyAt: number
+  isCancelled: boolean
 }
 
 export class SelfDrain {
-  readonly peerCall: PeerCallHandler = handleCall(DRAIN_CALL, async (request, _signal, from) => [
-    await this.handleRequest(request, from),
-  ])
+  readonly peerCalls: readonly PeerCallHandler[] = [
+    handleCall(DRAIN_CALL, async (request, _signal, from) => [await this.handleRequest(request, from)]),
+    handleCall(CANCEL_DRAIN_CALL, async (_request, _signal, from) => [{ wasDraining: this.cancel(from) }]),
+  ]
   readonly #options: SelfDrainOptions
   readonly #drain: GuardedCommandDrain
   #departure: Departure | null = null
@@ -88,6 +93,7 @@ export class SelfDrain {
 
     const member = this.#authorise(from, signed, action)
     const departure = this.#departure ?? this.#beginDeparture(member)
+    if (departure.isCancelled) return CANCELLED
     departure.requestedAt = performance.now()
     if (action === 'keep') return { state: 'running', waiting: departure.waiting }
 
@@ -98,15 +104,28 @@ export class SelfDrain {
     }
 
     const results = await Promise.race([Promise.all(steps), sleep(ANSWER_TIMEOUT_MS, null, { ref: false })])
+    if (departure.isCancelled) return CANCELLED
     if (results === null) return { state: 'running', waiting: departure.waiting.slice(0, REPORT_TEXT_MAX) }
     departure.waiting = 'has ended'
     const warnings = results.flatMap((text) => text?.slice(0, REPORT_TEXT_MAX) ?? [])
     return { state: 'ended', warnings, id: departure.id }
   }
 
-  progress(): DepartureProgress[] {
+  /** Stops the evictions and the renewal of the lease. Until the lease expires, each request learns of that. */
+  cancel(from: NodeId): boolean {
+    this.#authorise(from, null, 'keep')
     const departure = this.#departure
-    return departure === null ? [] : [{ node: departure.member.id, text: `the drain ${departure.waiting}` }]
+    if (departure === null) return false
+
+    departure.isCancelled = true
+    departure.abortController.abort(new Error('the drain was cancelled'))
+    return true
+  }
+
+  progress(): DepartureProgress[] {
+    if (this.#departure === null) return []
+    const { member, waiting, isCancelled } = this.#departure
+    return [{ node: member.id, text: `the drain ${isCancelled ? CANCELLED.waiting : waiting}` }]
   }
 
   async stop(): Promise<void> {
@@ -157,6 +176,7 @@ export class SelfDrain {
       begunAt: now,
       requestedAt: now,
       readyAt: now,
+      isCancelled: false,
     }
     return this.#departure
   }

@@ -127,7 +127,7 @@ describe('the dashboard', () => {
     const machines = health.machines.map((machine) => ({ ...machine, departures }))
     const shown = { status: readyStatus(), health: { ...health, machines }, history: [] }
     expect(words(String(await renderDashboard(shown, NOW, ACTIONS)), 'work')).toMatch(
-      /rack-4: drain the drain waits for shop\/till .*Ctrl-C/,
+      /rack-4: drain the drain waits for shop\/till .*cancel/,
     )
   })
 

@@ -102,6 +102,26 @@ describe('the removal of a reachable machine', () => {
     expect(steps).toEqual(['drain', 'remove'])
   })
 
+  it.for(['is running', 'has ended'])(
+    'ends if the machine’s drain is cancelled while it %s',
+    async (state) => {
+      const { own, member, steps, remove, finishDrain } = await departingAgent()
+      expect(own.cancel(member.id)).toBe(false)
+      await remove({ mode: 'poll' })
+      if (state === 'has ended') finishDrain()
+
+      expect(() => own.cancel('another-agent' as NodeId)).toThrow('only a server')
+      expect(own.cancel(member.id)).toBe(true)
+      const answer = await remove()
+      expect(answer).toMatchObject({ ok: false, message: expect.stringContaining('has cancelled the drain') })
+      expect(answer.draining).toBeUndefined()
+      expect(await remove({ busyAnswer: refusedAnswer('busy', 'wait', true) })).toEqual(answer)
+
+      await vi.advanceTimersByTimeAsync(30_000)
+      expect([steps, own.progress()]).toEqual([['drain', 'uncordon'], []])
+    },
+  )
+
   it('is visible in the machine’s health report for as long as the machine stays drained', async () => {
     const { own, member, remove, finishDrain } = await departingAgent()
     await remove({ mode: 'poll' })

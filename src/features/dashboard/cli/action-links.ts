@@ -1,6 +1,5 @@
 /** Renders the action buttons for the cluster, each machine, a rollout, the disruption lock and problem hints. */
 import { html } from 'hono/html'
-import { DRAIN_TTL_MS } from '../../../core/departure-drain.ts'
 import type { RunningWork } from '../../../core/status/overview/work.ts'
 import {
   rolloutKind,
@@ -52,11 +51,10 @@ export function actionLinks(
       return renderLinks([['lock break', 'break the lock', { number: String(work.lock.attempt) }]])
     if (work.kind === 'wait') return html``
 
-    // A drain lasts only for as long as its command keeps asking for it.
     const ownRuns = runs.filter((run) => isWorkOf(run, work))
     return ownRuns.length > 0
       ? html`${ownRuns.map((run) => renderCancelButton(run, token))}`
-      : html`<p><small>This drain ends about ${DRAIN_TTL_MS / 1_000} s after its command is cancelled. If the command still runs in a terminal, press Ctrl-C there.</small></p>`
+      : renderLinks([['drain cancel', 'cancel', { node: work.node.id }]])
   }
 
   return {

@@ -175,6 +175,24 @@ const lockBreakAction: DashboardAction = {
   },
 }
 
+const cancelDrainAction: DashboardAction = {
+  title: 'cancel a drain',
+  description: 'Cancels the drain of a machine, and the command that waits for it.',
+  fields: [field('node', 'the machine', 'machine', { isOptional: false })],
+  flags: {},
+  isUninterruptible: true,
+  prepare: async (formValues, _, context) => ({
+    question: [],
+    async execute(options) {
+      const node = formValues.get('node') ?? ''
+      const [answer] = await Array.fromAsync(context.connect(options).cancelDrain({ node }))
+      return answer?.wasDraining
+        ? 'The drain is cancelled. A command that the cluster has already received may still take effect.'
+        : 'The machine is not being drained.'
+    },
+  }),
+}
+
 const snapshotSaveAction: DashboardAction = {
   title: 'back up the datastore now',
   description: 'Makes a backup of the datastore.',
@@ -279,6 +297,7 @@ export const DASHBOARD_ACTIONS: ReadonlyMap<string, DashboardAction> = new Map([
     path === 'rollout rollback' ? withSettingsRollback(action) : action,
   ]),
   ['lock break', lockBreakAction],
+  ['drain cancel', cancelDrainAction],
   ['snapshot save', snapshotSaveAction],
   ['upgrade', upgradeAction],
 ])
