@@ -102,6 +102,7 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/k3s/claim-deletion.test.ts': ['volume.not-deleted.NAME'],
   'test/pods/deleted-claim.test.ts': ['volume.last-not-copied.NAME'],
   'test/pods/app-health.test.ts': ['app.cronjob-failing.NAME', 'app.job-failed.NAME'],
+  'test/features/apps/unready-apps.test.ts': ['app.not-ready.NAME'],
   'test/pods/app-images.test.ts': ['app.no-image.NAME'],
   'test/k3s/volumes.test.ts': [
     'volume.annotation.NAME',

@@ -121,6 +121,10 @@ export const PROBLEMS = {
   'app.no-image.NAME': warning(
     'This machine cannot get or import an image of `muster app apply --image` for the app NAME.',
   ),
+  'app.not-ready.NAME': warning('The app NAME has not been ready for at least five minutes.', {
+    scope: 'shared',
+    traits: ['private-name'],
+  }),
   'app.refused.NAME': error(
     'Kubernetes refuses the manifest NAME, or has not applied it within ten minutes.',
     { scope: 'shared' },

@@ -29,6 +29,7 @@ import { AppImages } from './images/app-images.ts'
 import { localContainerd } from './images/containerd.ts'
 import { watchJobs } from './jobs/watch.ts'
 import { releaseRoutes } from './release-routes.ts'
+import { watchUnreadyApps } from './unready-apps.ts'
 import { workloadRoutes } from './workload-routes.ts'
 
 export function appsFeature(context: FeatureContext, volumes: ClaimProtection): Feature {
@@ -69,6 +70,7 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
 
   const jobs = watchJobs(context)
   const workloads = workloadRoutes(context, apps)
+  const unready = watchUnreadyApps(context, workloads.readinessHere)
   const history = new HistoryRecorder(context, {
     states: () => apps.list(false),
     readiness: workloads.readinessHere,
@@ -84,8 +86,8 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
   const diskPaths = [config.stateDirectory, dataDirectory ?? Object.values(DEFAULT_DATA_DIRECTORY)].flat()
   return {
     aroundCommand: guardAppCommands({ context, apps, history, volumes }),
-    stop: () => Promise.all([history.stop(), apps.stop(), images.stop(), workloads.stop(), jobs.stop()]),
-    problems: () => [...apps.problems(), ...images.problems(), ...history.problems(), ...jobs.problems()],
+    stop: () => Promise.all([history, apps, images, workloads, jobs, unready].map((part) => part.stop())),
+    problems: () => [apps, images, history, jobs, unready].flatMap((part) => part.problems()),
     routes: appRoutes(apps, async ({ machines }) => ({
       archives: driver.plan()?.archives ?? [],
       machines: machines ? await collectImageReports(context) : [],

@@ -1,4 +1,4 @@
-/** Judges an app. `app list`, `--wait`, the history and fleet waves only translate this verdict. */
+/** Judges an app. The status, `app list`, `--wait`, the history and fleet waves only translate this verdict. */
 
 export interface ApplyState {
   readonly state: 'applied' | 'pending' | 'refused'
