@@ -73,9 +73,13 @@ it('a recovery stops an etcd that has not become a single member by the deadline
 })
 
 it('a recovery first stops the etcd that an interrupted recovery has left running', async () => {
-  const left = spawn('/bin/sh', ['-c', 'read line', `--data-dir=${etcdDirectory(root)}`], { argv0: 'etcd' })
+  const left = spawn('/bin/sh', ['-c', 'echo; read line', `--data-dir=${etcdDirectory(root)}`], {
+    argv0: 'etcd',
+  })
   onTestFinished(() => void left.kill('SIGKILL'))
   const exited = once(left, 'exit')
+  // /proc may not show the command line yet when `spawn` returns.
+  await once(left.stdout, 'data')
   await recover(RUNS, async () => true)
   expect([await exited, readData(root).marker?.epoch]).toEqual([[null, 'SIGTERM'], 2])
 })
