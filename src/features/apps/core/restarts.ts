@@ -1,6 +1,6 @@
 /**
  * Decides which workloads must restart, because a version of an app has changed a ConfigMap or Secret that their pods
- * read (rule 40 of docs/protocol.md). It compares what the versions define, so a change by kubectl restarts nothing.
+ * read (rule 39 of docs/protocol.md). It compares what the versions define, so a change by kubectl restarts nothing.
  */
 import * as z from 'zod'
 
