@@ -143,7 +143,10 @@ it('`muster volume` backs up and restores a volume, and can still extract files 
   await succeeds(`discard a ${replaced} --yes`)
   expect(feature.problems?.()).toMatchObject([{ code: expect.stringContaining('volume.set-aside.') }])
   await fails(`discard a ${directory}/till --yes`, 'contains the volume of default/till')
-  await fails(`discard a ${directory}/out --yes`, 'is not an old copy of a volume')
+  await fails(
+    `discard a ${directory}/out --yes`,
+    'is neither a set-aside copy nor an unclaimed volume directory',
+  )
   expect((await muster(`discard a ${aside}`)).code).toBe(2)
   await succeeds(`discard a ${aside} --yes`)
   expect([await sh('echo till*'), feature.problems?.()]).toEqual(['till', []])

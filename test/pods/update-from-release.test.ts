@@ -43,7 +43,7 @@ const servingProcesses = (host: LabHost): Promise<string> =>
     host.exec([
       'sh',
       '-ec',
-      `pgrep -lx k3s-server; pgrep -lx 'containerd|wireguard-go|traefik|coredns'; pgrep -lx busybox -P "$(pgrep -d, containerd-shim)" || true`,
+      `pgrep -lx 'k3s|k3s-server'; pgrep -lx 'containerd|wireguard-go|traefik|coredns'; pgrep -lx busybox -P "$(pgrep -d, containerd-shim)" || true`,
     ]),
   )
 
