@@ -14,18 +14,35 @@ import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { type ShopCluster, withShopCluster } from './shop-cluster.ts'
 
 const OUTAGE_MAX_S = 15
+/** Without a quorum, the failover must wait until the hung k3s has restarted. */
+const OUTAGE_WITHOUT_QUORUM_MAX_S = 120
 /** Kubernetes marks a Node as not ready after 50 s without a heartbeat. */
 const PAST_GRACE_PERIOD_MS = 65_000
 const AFTERMATH_MS = 10_000
 
 const print = (line: string): void => void process.stderr.write(`${line}\n`)
 
-/** Runs a replica of `shop` on each machine, `single` on the agent, and `till` with its volume beside a Traefik. */
+/** Returns the name of the shared address' holder, after moving the address to a server with Traefik if necessary. */
+async function holderWithTraefik(cluster: ShopCluster): Promise<string> {
+  const holder = await cluster.holder()
+  const traefiks = await cluster.shop.machinesOf(TRAEFIK)
+  if (traefiks.includes(cluster.nameOf(holder))) return cluster.nameOf(holder)
+
+  // Both other servers run Traefik.
+  const others = cluster.members.filter((host) => traefiks.includes(cluster.nameOf(host)))
+  const takeovers = (): number => others.flatMap((host) => logged(host, 'address.held')).length
+  const earlierTakeovers = takeovers()
+  await holder.stop()
+  await eventually('another server takes the address', () => takeovers() > earlierTakeovers)
+  await holder.startDaemon()
+  await cluster.shop.untilWell()
+  return cluster.nameOf(await cluster.holder())
+}
+
+/** Runs a replica of `shop` on each machine, `single` on the agent, and `till` beside Traefik and the shared address. */
 async function openApps(cluster: ShopCluster): Promise<void> {
   const agent = cluster.nameOf(await cluster.find('agent'))
-  const holder = cluster.nameOf(await cluster.holder())
-  const traefiks = await cluster.shop.machinesOf(TRAEFIK)
-  const server = traefiks.includes(holder) ? holder : traefiks[0]
+  const server = await holderWithTraefik(cluster)
 
   await cluster.shop.open(['shop', 'single', 'till'], (manifest, site) => {
     if (site === 'shop') return manifest.replace('replicas: 3', 'replicas: 4')
@@ -34,7 +51,7 @@ async function openApps(cluster: ShopCluster): Promise<void> {
   })
 }
 
-describeNeeds(['real', 'containerd', 'images'], 'an app is down for at most 15 seconds if k3s hangs', () => {
+describeNeeds(['real', 'containerd', 'images'], 'an app is down only briefly if k3s hangs', () => {
   let cluster: ShopCluster
 
   aroundAll((runTests) =>
@@ -77,7 +94,7 @@ describeNeeds(['real', 'containerd', 'images'], 'an app is down for at most 15 s
     eventually('k3s is ready again', () => cluster.statusOf(host).self.stage === 'ready')
 
   /** Counts from the first failed request to the last, so that several short outages add up. */
-  function expectShortOutages(sites: readonly Site[], from: number): void {
+  function expectShortOutages(sites: readonly Site[], from: number, limitS = OUTAGE_MAX_S): void {
     const { shop } = cluster
     for (const site of sites) {
       outageOf(shop, site, from, print)
@@ -85,7 +102,7 @@ describeNeeds(['real', 'containerd', 'images'], 'an app is down for at most 15 s
       const seconds = times.length === 0 ? 0 : (Math.max(...times) - Math.min(...times)) / 1_000
       const total = shop.requests.filter((request) => request.site === site && request.at >= from).length
       print(`  ${site}: longest outage ${seconds} s, ${times.length} of ${total} requests failed`)
-      expect.soft(seconds, site).toBeLessThanOrEqual(OUTAGE_MAX_S)
+      expect.soft(seconds, site).toBeLessThanOrEqual(limitS)
     }
 
     for (const host of cluster.members) {
@@ -144,5 +161,25 @@ describeNeeds(['real', 'containerd', 'images'], 'an app is down for at most 15 s
     await cluster.shop.untilQuiet(Date.now(), AFTERMATH_MS)
     expectShortOutages(['shop', 'single', 'till'], from)
     expect(frozenAgent.isRestarted()).toBe(false)
+  })
+
+  it('on a server, and the quorum is lost because the other server with Traefik is disconnected', async () => {
+    const traefiks = await cluster.shop.machinesOf(TRAEFIK)
+    const { host, from, isRestarted } = await freezeMachineOf('till')
+    const other = defined(
+      cluster.members.find((one) => one !== host && traefiks.includes(cluster.nameOf(one))),
+    )
+    await untilRequestsReach(from + 15_000)
+    const { lab } = cluster.shop
+    await lab.cut(
+      [other],
+      lab.hosts.filter((one) => one !== other),
+    )
+    print(`  ${other.name} is disconnected after ${(Date.now() - from) / 1_000} s`)
+
+    await eventually('muster restarts k3s', isRestarted)
+    await untilReady(host)
+    await cluster.shop.untilQuiet(Date.now(), AFTERMATH_MS)
+    expectShortOutages(['shop', 'single', 'till'], from, OUTAGE_WITHOUT_QUORUM_MAX_S)
   })
 })
