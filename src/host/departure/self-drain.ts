@@ -93,8 +93,9 @@ export class SelfDrain {
 
     const member = this.#authorise(from, signed, action)
     const departure = this.#departure ?? this.#beginDeparture(member)
-    if (departure.isCancelled) return CANCELLED
+    // A cancelled drain is renewed too, because its command may already be saving the machine's data.
     departure.requestedAt = performance.now()
+    if (departure.isCancelled) return CANCELLED
     if (action === 'keep') return { state: 'running', waiting: departure.waiting }
 
     const steps = [departure.handover]
@@ -111,7 +112,7 @@ export class SelfDrain {
     return { state: 'ended', warnings, id: departure.id }
   }
 
-  /** Stops the evictions and the renewal of the lease. Until the lease expires, each request learns of that. */
+  /** Stops the evictions. Until the lease expires, each request learns of that. */
   cancel(from: NodeId): boolean {
     this.#authorise(from, null, 'keep')
     const departure = this.#departure

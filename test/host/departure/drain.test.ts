@@ -122,6 +122,17 @@ describe('the removal of a reachable machine', () => {
     },
   )
 
+  it('keeps the machine drained if the drain is cancelled while the command is being carried out', async () => {
+    const { own, member, steps, remove, finishDrain } = await departingAgent()
+    finishDrain()
+    async function execute(): Promise<CommandAnswer> {
+      own.cancel(member.id)
+      await new Promise((resolve) => setTimeout(resolve, 40_000))
+      return acceptedAnswer(steps.join())
+    }
+    expect(await remove({ execute })).toEqual(acceptedAnswer('drain'))
+  })
+
   it('is visible in the machine’s health report for as long as the machine stays drained', async () => {
     const { own, member, remove, finishDrain } = await departingAgent()
     await remove({ mode: 'poll' })
