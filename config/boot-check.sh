@@ -1,6 +1,6 @@
 #!/bin/sh
-# A check for openSUSE's health-checker and for greenboot (see docs/installing.md). It fails if muster cannot run in a
-# newly upgraded system, so that the machine falls back. If muster can run, it judges the new system itself.
+# A check for openSUSE's health-checker and for greenboot (see docs/other-platforms.md). It fails if muster cannot run in
+# a newly upgraded system, so that the machine falls back. If muster can run, it judges the new system itself.
 
 # health-checker also calls its plugins to stop their services.
 [ "${1-}" != stop ] || exit 0

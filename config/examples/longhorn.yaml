@@ -1,5 +1,5 @@
 # Installs Longhorn, which replicates each volume to three machines. Run `muster app apply longhorn.yaml`, and then set
-# `storageClassName: longhorn` in a PersistentVolumeClaim. Read docs/high-availability.md first.
+# `storageClassName: longhorn` in a PersistentVolumeClaim. Read docs/recipes.md first.
 apiVersion: helm.cattle.io/v1
 kind: HelmChart
 metadata: {name: longhorn, namespace: kube-system}

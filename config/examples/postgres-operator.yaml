@@ -1,4 +1,4 @@
-# CloudNativePG, which runs postgres.yaml: `muster app apply postgres-operator.yaml`. See docs/high-availability.md.
+# CloudNativePG, which runs postgres.yaml: `muster app apply postgres-operator.yaml`. See docs/recipes.md.
 apiVersion: helm.cattle.io/v1
 kind: HelmChart
 metadata: {name: cnpg, namespace: kube-system}

@@ -1,11 +1,11 @@
 # PostgreSQL that survives the loss of any one of three servers without losing commits. Apply postgres-operator.yaml
-# first. Apps connect to books-rw, with the password in the Secret books-app. See docs/high-availability.md.
+# first. Apps connect to books-rw, with the password in the Secret books-app. See docs/recipes.md.
 apiVersion: postgresql.cnpg.io/v1
 kind: Cluster
 metadata: {name: books, namespace: default}
 spec:
   instances: 3
-  # The latest 15.x on Debian 13. Read docs/earlier-releases.md before you change the image of an existing database.
+  # The latest 15.x on Debian 13. Read docs/recipes.md before you change the image of an existing database.
   imageName: ghcr.io/cloudnative-pg/postgresql:15-standard-trixie
   storage: {size: 10Gi}
   resources:

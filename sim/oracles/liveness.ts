@@ -102,7 +102,7 @@ export function statusSummary({ state, clock, core }: Machine): string {
 
 /** A dead server with a longer grace period than this need not be replaced before the run ends. */
 const GRACE_PERIOD_MAX_MS = 5 * 60_000
-/** By docs/machines.md, the grace period quadruples each time that replaced servers come back. */
+/** By docs/membership.md, the grace period quadruples each time that replaced servers come back. */
 const GRACE_FACTOR = 4
 
 /** Describes outstanding work, such as a dead server that a spare should replace, or returns null. */

@@ -26,7 +26,7 @@ export function addBoot(program: Command, context: Context): void {
     .command('boot')
     .helpGroup(HELP_GROUPS.repair)
     .summary('repair a machine whose operating system does not boot')
-    .description('Repairs a machine that boots from A/B slots. See docs/troubleshooting.md.')
+    .description('Repairs a machine that boots from A/B slots. See docs/rare-failures.md.')
   withJson(boot.command('restore'))
     .summary('reinstall the operating system from the recovery system, keeping all data')
     .description('Overwrites the unbootable system with a copy of the recovery system.')

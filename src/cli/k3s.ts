@@ -272,7 +272,7 @@ function wrongDistributionError(kind: KubernetesKind, { distribution }: ClusterS
   return new UsageError(
     `this cluster runs ${distribution}, not ${kind}`,
     distribution === 'etcd'
-      ? 'docs/upgrades.md describes how to update etcd'
+      ? 'docs/rollouts.md describes how to update etcd'
       : `use \`muster ${distribution} upgrade\``,
   )
 }

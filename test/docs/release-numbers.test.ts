@@ -8,18 +8,15 @@ const ROOT = join(import.meta.dirname, '../..')
 /** Matches muster's version numbers, but not IP addresses or the versions of other programs, such as v0.21.5. */
 const RELEASE_NUMBER = /(?<![\d.v])0\.\d+\.\d+(?!\.?\d)/g
 
-const EXEMPT_PAGES = ['docs/earlier-releases.md']
-
 const read = (path: string): string => readFileSync(join(ROOT, path), 'utf8')
 
-it('the manual names no release but the current one, except on the page for earlier releases', () => {
+it('the manual names no release but the current one', () => {
   const { version: currentRelease } = JSON.parse(read('package.json')) as { version: string }
-  const pages = allPages().filter((page) => !EXEMPT_PAGES.includes(page))
 
-  const mentions = pages.flatMap((page) => {
+  const mentions = allPages().flatMap((page) => {
     const releases = read(page).match(RELEASE_NUMBER) ?? []
     return releases.filter((release) => release !== currentRelease).map((release) => `${page}: ${release}`)
   })
 
-  expect(mentions, 'update the version number, or move the text to docs/earlier-releases.md').toEqual([])
+  expect(mentions, 'update the version number, or move the text to CHANGELOG.md').toEqual([])
 })

@@ -78,7 +78,7 @@ it('the manual’s installation command for systems with a read-only /usr create
   writeFileSync(join(opt, 'lib/systemd/system/muster.service'), await shipped())
   const made = join(directory, 'muster.service')
   const [line = ''] =
-    /(?<=^ +)sed .*muster\.service$/m.exec(readFileSync(join(ROOT, 'docs/installing.md'), 'utf8')) ?? []
+    /(?<=^ +)sed .*muster\.service$/m.exec(readFileSync(join(ROOT, 'docs/other-platforms.md'), 'utf8')) ?? []
   const here = line.replace(' /opt/', ` ${opt}/`).replace('/etc/systemd/system/muster.service', made)
   await execa('sh', ['-c', here])
   expect(readFileSync(made, 'utf8')).toMatch(

@@ -1,4 +1,4 @@
-/** Tests the setup in docs/machines.md with two machines and a small third server as a witness. */
+/** Tests the setup in docs/membership.md with two machines and a small third server as a witness. */
 import { expect } from 'vitest'
 import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
 import { until } from '../../lab/machines/until.ts'

@@ -10,6 +10,7 @@ const BACKUPS = 'docs/backups.md'
 const INSTALLING = 'docs/installing.md'
 const KUBERNETES = 'docs/kubernetes.md'
 const MACHINES = 'docs/machines.md'
+const MEMBERSHIP = 'docs/membership.md'
 const REMOTE = 'docs/remote-access.md'
 const TROUBLESHOOTING = 'docs/troubleshooting.md'
 const UPGRADES = 'docs/upgrades.md'
@@ -27,7 +28,7 @@ export const BLOCKS = {
   backUpAndRestore: block(BACKUPS, 'muster snapshot save'),
   allowKey: block(REMOTE, 'sudo muster operator add'),
   runRendezvous: block('docs/rendezvous.md', 'systemctl enable --now muster-rendezvous'),
-  shrinkDatastore: block(TROUBLESHOOTING, 'etcdctl defrag'),
+  shrinkDatastore: block('docs/rare-failures.md', 'etcdctl defrag'),
   remove: block(INSTALLING, 'muster node remove'),
 }
 
@@ -71,9 +72,9 @@ export const COMMANDS = {
   removeKey: command(REMOTE, 'muster operator remove KEY'),
   sites: command(REMOTE, 'muster sites'),
   useContext: command(REMOTE, 'muster context use shop-12'),
-  remoteKubeconfig: command(REMOTE, 'muster --cluster shop-12 kubeconfig --address'),
-  approve: command(MACHINES, 'muster node approve NAME --server'),
-  startMuster: command(MACHINES, 'systemctl restart muster'),
+  remoteKubeconfig: command('docs/permissions.md', 'muster --cluster shop-12 kubeconfig --address'),
+  approve: command(MEMBERSHIP, 'muster node approve NAME --server'),
+  startMuster: command(MEMBERSHIP, 'systemctl restart muster'),
   replace: command(MACHINES, 'muster node replace OLD NEW'),
   promote: command(MACHINES, 'muster node promote NAME'),
   demote: command(MACHINES, 'muster node demote NAME'),

@@ -13,8 +13,8 @@ import { callApi } from '../k3s/machines.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { succeeds } from '../k3s/volume-checks.ts'
 
-const MANUAL = readFileSync(join(import.meta.dirname, '../../docs/upgrades.md'), 'utf8')
-const JOBS_SECTION = MANUAL.slice(MANUAL.indexOf('### Jobs during a drain'))
+const MANUAL = readFileSync(join(import.meta.dirname, '../../docs/rollouts.md'), 'utf8')
+const JOBS_SECTION = MANUAL.slice(MANUAL.indexOf('## Jobs during a drain'))
 const [RESTART_POLICY, BUDGET] = [...JOBS_SECTION.matchAll(/```yaml\n(.*?)```/gs)].map(([, text = '']) =>
   parse(text),
 )

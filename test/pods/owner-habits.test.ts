@@ -65,7 +65,7 @@ spec:
   ${moreSpec}
 `
 
-/** The two protections that docs/upgrades.md suggests for a Job. */
+/** The two protections that docs/rollouts.md suggests for a Job. */
 const IGNORE_DISRUPTIONS =
   'podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget}]}]}'
 const budgetFor = (jobName: string): string => `

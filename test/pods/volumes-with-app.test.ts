@@ -30,7 +30,9 @@ const WEED = fileIn(process.env, 'WEED_BIN')
 const BUCKET = 'http://10.77.0.6:8333/backups/shop-12'
 const KEYS = 'export AWS_ACCESS_KEY_ID=shop\nexport AWS_SECRET_ACCESS_KEY=a-secret-of-the-lab\n'
 const BACKUPS = testedK3s.has.includes('night') ? 30 : 1
-const MANUAL = readFileSync(new URL('../../docs/volumes.md', import.meta.url), 'utf8')
+const MANUAL = ['volumes.md', 'volumes-in-detail.md']
+  .map((page) => readFileSync(new URL(`../../docs/${page}`, import.meta.url), 'utf8'))
+  .join('\n')
 
 const CLAIM = { accessModes: ['ReadWriteOnce'], resources: { requests: { storage: '2Gi' } } }
 /** Host paths that the pods mount to run the host's programs. */

@@ -67,7 +67,7 @@ export function missingRows(where: string, required: readonly Row[], found: read
   ]
 }
 
-/** Retention never prunes this many of the newest backups (docs/volumes.md). */
+/** Retention never prunes this many of the newest backups (docs/volumes-in-detail.md). */
 const RETAINED = 5
 
 /** Returns the backups, by their times, that retention must keep. */

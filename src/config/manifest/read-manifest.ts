@@ -178,7 +178,7 @@ const kustomizeError = (file: string): ManifestIssue => ({
 
 const composeError = (file: string): ManifestIssue => ({
   message: `${file} is a Docker Compose file, which Kubernetes cannot run`,
-  hint: 'convert it with `kompose convert --file FILE --out FOLDER/`, and check the result as described in docs/apps.md, "Convert a Compose file"',
+  hint: 'convert it with `kompose convert --file FILE --out FOLDER/`, and check the result as described in docs/recipes.md, "Convert a Compose file"',
 })
 
 /**

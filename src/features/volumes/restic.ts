@@ -26,7 +26,7 @@ export class IncompleteListing extends VolumeError {
   constructor(reason: string, readable: Snapshot[]) {
     super(
       `not all backups can be read: ${reason}`,
-      'check the repository with `restic check` (docs/volumes.md)',
+      'check the repository with `restic check` (docs/volumes-in-detail.md)',
     )
     this.readableSnapshots = readable
   }

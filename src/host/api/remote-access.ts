@@ -1,5 +1,5 @@
 /**
- * Defines the permission table that docs/security.md shows, and enforces it for remote API requests. Cluster commands,
+ * Defines the permission table that docs/permissions.md shows, and enforces it for remote API requests. Cluster commands,
  * including those from the local socket, are authorized separately in core/plan/command-authority.ts.
  */
 import type { Explanation } from '../../core/base/problem.ts'
@@ -8,7 +8,7 @@ import type { Explanation } from '../../core/base/problem.ts'
 type AccessLevel = 'yes' | 'signed' | 'no'
 
 interface Permission {
-  /** Describes the action, as shown in the permission table of docs/security.md. */
+  /** Describes the action, as shown in the permission table of docs/permissions.md. */
   readonly description: string
   /** The access of local users on a server: root and members of the group `muster`. */
   readonly server: AccessLevel

@@ -177,7 +177,7 @@ export const noSpace = (detail: string): DatastoreError =>
   )
 
 const FREE_SPACE_HINT =
-  'free up space with etcdctl, as described in docs/troubleshooting.md under “A full datastore”'
+  'free up space with etcdctl, as described in docs/rare-failures.md under “A full datastore”'
 
 /** Reports etcd's NOSPACE alarm. Only k3s defragments itself and clears the alarm on restart, so its hint differs. */
 export const spaceAlarm = (kind: 'etcd' | KubernetesKind): HostProblem => ({

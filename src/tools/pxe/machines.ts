@@ -103,7 +103,7 @@ const STUCK_DIAGNOSES: ReadonlyMap<string | undefined, string> = new Map([
   ],
   [
     PROGRESS_BY_FILE['uefi.efi'],
-    'loaded the boot loader, but did not start it. If its screen says "Access Denied" or "Security Violation", Secure Boot refused it: allow Microsoft’s third-party UEFI CA in the firmware, or switch Secure Boot off (docs/bare-metal.md)',
+    'loaded the boot loader, but did not start it. If its screen says "Access Denied" or "Security Violation", Secure Boot refused it: allow Microsoft’s third-party UEFI CA in the firmware, or switch Secure Boot off (docs/boot-and-firmware.md)',
   ],
   [
     PROGRESS_BY_FILE['unsigned.efi'],

@@ -27,11 +27,11 @@ describe('the remote API permission table', () => {
     expect(named(open)).toEqual(namesOf(openRoutes({ view })))
   })
 
-  it('matches the table in docs/security.md', () => {
+  it('matches the table in docs/permissions.md', () => {
     const rows = Object.values(PERMISSIONS).map(
       (line) => `| ${[line.description, ...COLUMNS.map((name) => line[name])].join(' | ')} |`,
     )
-    const page = readFileSync(new URL('../../../docs/security.md', import.meta.url), 'utf8')
+    const page = readFileSync(new URL('../../../docs/permissions.md', import.meta.url), 'utf8')
     expect(page).toContain(rows.join('\n'))
   })
 

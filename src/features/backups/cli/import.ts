@@ -105,7 +105,7 @@ function renamedLines({ renamedNodes: renamed }: ExistingBackup): string[] {
   return [
     `5. muster names a node by the first part of its host name: ${renames.join(', ')}${moreSuffix}.`,
     '   Volumes on their disks (local-path) stay bound to the old name, and their pods are Pending until you bind them to',
-    '   the new one: see docs/installing.md.',
+    '   the new one: see docs/other-platforms.md.',
   ]
 }
 

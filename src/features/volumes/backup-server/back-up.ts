@@ -97,7 +97,10 @@ export async function backUpVolume(
   )
   const damage = findDamage(updatedRecord)
   if (isFinal && damage !== null) {
-    throw new VolumeError(damage, 'move the damaged repository aside (docs/volumes.md gives its path)')
+    throw new VolumeError(
+      damage,
+      'move the damaged repository aside (docs/volumes-in-detail.md gives its path)',
+    )
   }
 }
 

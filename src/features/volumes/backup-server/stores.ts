@@ -49,7 +49,7 @@ export class MissingFolder extends VolumeError {
 
 /**
  * Derives a separate restic password for each PersistentVolumeClaim, so that an agent can read only the backups of its
- * own volumes. docs/volumes.md documents the formula.
+ * own volumes. docs/volumes-in-detail.md documents the formula.
  */
 const derivePassword = (key: string, claim: string): string => sha256Hex(`${claim}:${key}`)
 

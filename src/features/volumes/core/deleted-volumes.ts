@@ -97,7 +97,7 @@ function notCopiedReason(record: VolumeRecord, view: ClusterView): Reason {
   if (failed?.damage) {
     return {
       message: failed.damage,
-      hint: 'move the damaged repository aside (docs/volumes.md gives its path)',
+      hint: 'move the damaged repository aside (docs/volumes-in-detail.md gives its path)',
     }
   }
   return {

@@ -151,7 +151,7 @@ function checkBackupContents(
     warn(
       `volume.unfit.${claim}`,
       `${claim} was backed up while its app was running, so a database in the backup may be inconsistent: ${backup.misfit}`,
-      `free up space on the volume’s disk, or allow a longer pause with \`${annotateCommand(claim)} ${PAUSE_ANNOTATION}=10s\`. To back up a database dump instead, annotate the claim with ${COMMAND_ANNOTATION} and ${DUMP_FILE_ANNOTATION}. If the volume has only plain files, use ${BACKUP_ANNOTATION}=live (docs/volumes.md)`,
+      `free up space on the volume’s disk, or allow a longer pause with \`${annotateCommand(claim)} ${PAUSE_ANNOTATION}=10s\`. To back up a database dump instead, annotate the claim with ${COMMAND_ANNOTATION} and ${DUMP_FILE_ANNOTATION}. If the volume has only plain files, use ${BACKUP_ANNOTATION}=live (docs/volumes-in-detail.md)`,
     )
   }
 
@@ -198,7 +198,7 @@ function checkCopies(volume: LocalVolume, record: VolumeRecord, view: ClusterVie
     warn(
       `volume.damaged.${claim}`,
       `the backups of ${claim} on ${damaged.place} cannot be read back: ${damaged.damage}`,
-      `run ${saveCommand(claim)} to verify the backups again. If that fails too, check the disk, move the repository aside (docs/volumes.md gives its path), and create a new backup`,
+      `run ${saveCommand(claim)} to verify the backups again. If that fails too, check the disk, move the repository aside (docs/volumes-in-detail.md gives its path), and create a new backup`,
     )
   }
 }

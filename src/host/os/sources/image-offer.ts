@@ -114,7 +114,7 @@ const unsupportedSource = (kind: SlotKind, source: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_UNSUPPORTED',
     `this machine’s OS update mechanism (${kind}) cannot use an image from ${source}`,
-    'docs/upgrades.md lists the image sources that each operating system supports',
+    'docs/operating-systems.md lists the image sources that each operating system supports',
   )
 
 async function offerBundled(name: string, request: OfferRequest, options: OfferOptions): Promise<ImageOffer> {

@@ -31,7 +31,7 @@ async function installInOpt({ machine }: RealSystem): Promise<void> {
   put('lib/systemd/system/muster.service', read('config/muster.service'))
   put('share/muster/boot-check.sh', read('config/boot-check.sh'))
 
-  const [, section = ''] = /^### Install in \/opt$(.*?)^### /ms.exec(read('docs/installing.md')) ?? []
+  const [, section = ''] = /^## Install in \/opt$(.*?)^## /ms.exec(read('docs/other-platforms.md')) ?? []
   const commands = Array.from(section.matchAll(/```sh\n(.*?)```/gs), ([, block]) => block).join('')
   await machine.sh(
     `cd /lab; tar -czf muster-1-linux-x64.tar.gz m\n${commands}\nsystemctl enable --now muster`,
