@@ -228,6 +228,7 @@ it.each([
 ])('volume backups %s a PVC with the annotations %j', (_, annotations, method, isMistake) => {
   expect(parseBackupPolicy(annotations)).toEqual({
     method,
+    hasFailover: false,
     annotationError: isMistake ? expect.any(String) : null,
   })
 })

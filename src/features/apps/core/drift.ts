@@ -1,5 +1,6 @@
 /** Finds the fields that a manifest sets, and that someone has changed in Kubernetes with kubectl. */
 import * as z from 'zod'
+import { parseQuantity } from '../../../core/kubernetes/quantity.ts'
 
 type Fields = Readonly<Record<string, unknown>>
 
@@ -81,10 +82,7 @@ function differingPaths(
 
 /** Gives all spellings of a quantity the same text, such as 0.5 and 500m, or 1024Mi and 1Gi. */
 function normalizeQuantity(quantity: unknown): string {
-  const [, digits, unit = '', binary] = /^([\d.]+)([mkKMGT]?)(i?)$/.exec(`${quantity}`) ?? []
-  if (digits === undefined) return `${quantity}`
-  const exponent = unit === 'm' ? -1 : ['', 'K', 'M', 'G', 'T'].indexOf(unit.toUpperCase())
-  return (Number(digits) * (binary ? 1_024 : 1_000) ** exponent).toPrecision(12)
+  return parseQuantity(`${quantity}`)?.toPrecision(12) ?? `${quantity}`
 }
 
 /** Pairs the items of two lists by name if they have one, because controllers insert items such as sidecars. */

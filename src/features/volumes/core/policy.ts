@@ -1,4 +1,4 @@
-/** Reads a volume's backup method from the annotations of its PersistentVolumeClaim. */
+/** Reads a volume's backup method and failover setting from the annotations of its PersistentVolumeClaim. */
 import * as z from 'zod'
 import { parseDurationMs } from '../../../core/base/duration.ts'
 import type { Inferred } from '../../../core/base/inferred.ts'
@@ -8,6 +8,7 @@ export const PAUSE_ANNOTATION = 'muster.dev/backup-pause'
 export const COMMAND_ANNOTATION = 'muster.dev/backup-command'
 export const CONTAINER_ANNOTATION = 'muster.dev/backup-container'
 export const DUMP_FILE_ANNOTATION = 'muster.dev/backup-file'
+export const FAILOVER_ANNOTATION = 'muster.dev/failover'
 
 /** The default limit for pausing an app during a backup. It is short, so that clients and probes tolerate the pause. */
 const DEFAULT_PAUSE_DURATION_MS = 2_000
@@ -34,12 +35,24 @@ export type BackupMethod = Inferred<typeof methodSchema>
 export interface BackupPolicy {
   /** The backup method, or null if backups are disabled for the volume. */
   readonly method: BackupMethod | null
-  /** The error in the claim's backup annotations, if any. Backups then use the default, so a typo cannot stop them. */
+  /** Whether the volume has a standby copy, to which its pods fail over. */
+  readonly hasFailover: boolean
+  /** The error in the claim's annotations, if any. Backups then use the default, so a typo cannot stop them. */
   readonly annotationError: string | null
 }
 
 export function parseBackupPolicy(annotations: Readonly<Record<string, string>>): BackupPolicy {
-  const policy = parseCopyPolicy(annotations)
+  const { method, annotationError } = parseCopyPolicy(annotations)
+  const failover = annotations[FAILOVER_ANNOTATION]?.trim().toLowerCase() ?? 'false'
+  const failoverError = ['true', 'false'].includes(failover)
+    ? null
+    : `${FAILOVER_ANNOTATION} must be "true" or "false"`
+  const policy = {
+    method,
+    hasFailover: failover === 'true',
+    annotationError: failoverError ?? annotationError,
+  }
+
   const [command, container, file] = [COMMAND_ANNOTATION, CONTAINER_ANNOTATION, DUMP_FILE_ANNOTATION].map(
     (key) => annotations[key]?.trim() || undefined,
   )
@@ -49,7 +62,7 @@ export function parseBackupPolicy(annotations: Readonly<Record<string, string>>)
 }
 
 /** Reads how the volume's files are copied if no dump command is set. */
-function parseCopyPolicy(annotations: Readonly<Record<string, string>>): BackupPolicy {
+function parseCopyPolicy(annotations: Readonly<Record<string, string>>): Omit<BackupPolicy, 'hasFailover'> {
   const mode = annotations[BACKUP_ANNOTATION]?.trim().toLowerCase() ?? 'paused'
   if (mode === 'none') return { method: null, annotationError: null }
   if (mode === 'live') return { method: { kind: 'live' }, annotationError: null }

@@ -36,7 +36,7 @@ const reservedSchema = z.object({
 })
 
 /** A backup of a reserved volume would hide the deleted claim's last backup. */
-const NO_BACKUPS: BackupPolicy = { method: null, annotationError: null }
+const NO_BACKUPS: BackupPolicy = { method: null, hasFailover: false, annotationError: null }
 
 export async function readInventory(api: ApiRequester): Promise<Inventory> {
   const records = new Map((await readRecords(api)).map((record) => [record.volume, record]))

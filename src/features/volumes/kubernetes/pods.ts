@@ -63,14 +63,15 @@ export async function stopPods(
 export const scheduledPodNames = (pods: readonly { name: string; machine: string | null }[]): string[] =>
   pods.flatMap(({ name, machine }) => (machine === null ? [] : `${name} on ${machine}`))
 
+/** Whether the pod can store data in its hostPath volume. Devices and sockets hold no data. */
+export const isHostData = (spec: Pod['spec'], volume: string, path: string): boolean =>
+  !/^\/(dev|proc|sys|run|var\/run)(\/|$)/.test(path) && findWritingContainer(spec, volume) !== undefined
+
 /** Lists the hostPaths that pods outside kube-system can write to, except for devices and sockets. */
 export async function hostPaths(api: ApiRequester): Promise<NamedReason[]> {
   const names = await mapPods(api, {}, ({ metadata: { namespace }, spec }) =>
     spec.volumes.flatMap(({ name, hostPath }) =>
-      namespace === 'kube-system' ||
-      !hostPath ||
-      /^\/(dev|proc|sys|run|var\/run)(\/|$)/.test(hostPath.path) ||
-      !findWritingContainer(spec, name)
+      namespace === 'kube-system' || !hostPath || !isHostData(spec, name, hostPath.path)
         ? []
         : `${hostPath.path} of pods in ${namespace}`,
     ),

@@ -9,7 +9,7 @@ export const UNREACHABLE_TAINT = 'node.kubernetes.io/unreachable'
 
 const REPLICA_CONTROLLERS = ['ReplicaSet', 'ReplicationController']
 /** The volume types that store no persistent data, plus the `name` field that every volume has. */
-const STATELESS_VOLUME_FIELDS: ReadonlySet<string> = new Set([
+export const STATELESS_VOLUME_FIELDS: ReadonlySet<string> = new Set([
   'name',
   'configMap',
   'secret',

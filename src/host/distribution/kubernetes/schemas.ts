@@ -80,7 +80,7 @@ const containerStatuses = listSchema(
 const volumeSchema = z.looseObject({
   name: text,
   persistentVolumeClaim: z.object({ claimName: text }).optional(),
-  hostPath: z.object({ path: text }).optional(),
+  hostPath: z.object({ path: text, type: z.string().optional() }).optional(),
 })
 
 export const podSchema = z
