@@ -90,6 +90,8 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
           .optional(),
         crashed: containerSchema.optional(),
         isFinal: z.boolean().optional(),
+        /** Marks a Job whose pod runs without an error, so that it only needs more time. */
+        isRunning: z.boolean().optional(),
       }),
     )
     .max(READINESS_LIST_LENGTH_MAX),

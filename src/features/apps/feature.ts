@@ -70,7 +70,7 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
 
   const jobs = watchJobs(context)
   const workloads = workloadRoutes(context, apps)
-  const unready = watchUnreadyApps(context, workloads.readinessHere)
+  const unready = watchUnreadyApps(context, workloads.readinessHere, apps.states)
   const history = new HistoryRecorder(context, {
     states: () => apps.list(false),
     readiness: workloads.readinessHere,

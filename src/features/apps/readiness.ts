@@ -79,6 +79,8 @@ export async function readClusterForReadiness(
     },
   }
 
+  // Cache the Jobs before the pods. A Job that failed in between would seem to have lost its pod (jobs/failures.ts).
+  await listObjects(api, LIST_PATH_BY_KIND.Job, liveSchema)
   // `isBrief` is false, so the pods and nodes are always read.
   const index = new WorkloadIndex(await readWorkloads(api, false), nodes, wallMs)
   const objects: LiveObject[] = []
@@ -224,9 +226,13 @@ function findBlocker(object: LiveObject, cluster: ClusterState): Blocker | null 
   const [blocker = { reason: reason + podLocation }] = candidates.flatMap(podBlockers)
 
   const isFinal = findCondition(object.status.conditions, 'Failed', 'True') !== undefined
+  const isRunning =
+    object.kind === 'Job' &&
+    candidates.some((pod) => pod.machine !== null && !pod.isTerminated && podBlockers(pod).length === 0)
   return {
     ...blocker,
     isFinal,
+    ...(isRunning && { isRunning }),
     object: { kind: object.kind, namespace: object.metadata.namespace, name: object.metadata.name },
     reason: `${formatAppObject({ ...object.metadata, kind: object.kind })}: ${blocker.reason}`,
   }

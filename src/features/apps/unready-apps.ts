@@ -8,6 +8,7 @@ import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { runsControlPlane } from '../../host/distribution/control-plane.ts'
 import type { Readiness } from './api.ts'
+import type { AppState } from './app-report.ts'
 import { judgeApp } from './core/verdict.ts'
 
 /** A check reads all workloads, so it is rare. An app must be unready in two checks in a row. */
@@ -30,7 +31,9 @@ export function listUnreadyApps(
 ): UnreadyApp[] {
   return apps.flatMap((app) => {
     const { name, sha256 } = app
-    const { verdict, reasons } = judgeApp({ state: 'applied' }, app)
+    // A Job may run for hours.
+    const blockers = app.blockers.filter(({ isRunning }) => !isRunning)
+    const { verdict, reasons } = judgeApp({ state: 'applied' }, { ...app, blockers })
     // A failed Job and a failing CronJob have problems of their own.
     if (verdict !== 'not-ready') return []
 
@@ -39,9 +42,15 @@ export function listUnreadyApps(
   })
 }
 
-export const unreadyAppProblems = (apps: readonly UnreadyApp[], checkedAt: number): HostProblem[] =>
+/** Omits the apps that Kubernetes has refused, because `app.refused.NAME` reports them with the cause. */
+export const unreadyAppProblems = (
+  apps: readonly UnreadyApp[],
+  checkedAt: number,
+  states: readonly Pick<AppState, 'name' | 'state'>[],
+): HostProblem[] =>
   apps
     .filter(({ since }) => checkedAt - since >= CHECK_INTERVAL_MS)
+    .filter(({ name }) => !states.some((app) => app.name === name && app.state === 'refused'))
     .map(({ name, reason }) => ({
       code: `app.not-ready.${name}`,
       message: `the app ${name} is not ready: ${reason}`,
@@ -51,6 +60,7 @@ export const unreadyAppProblems = (apps: readonly UnreadyApp[], checkedAt: numbe
 export function watchUnreadyApps(
   context: FeatureContext,
   readReadiness: () => Promise<Readiness[]>,
+  readStates: () => AppState[],
 ): { problems(): HostProblem[]; stop(): void } {
   let unreadyApps: UnreadyApp[] = []
   let problems: HostProblem[] = []
@@ -63,7 +73,7 @@ export function watchUnreadyApps(
 
     const now = context.clock.monotonic()
     unreadyApps = listUnreadyApps(apps, unreadyApps, now)
-    problems = unreadyAppProblems(unreadyApps, now)
+    problems = unreadyAppProblems(unreadyApps, now, readStates())
     return problems.length > 0 ? RECHECK_INTERVAL_MS : CHECK_INTERVAL_MS
   }
 

@@ -113,3 +113,13 @@ it('a CronJob’s problem lasts while its next run is in progress, so that its a
     1,
   )
 })
+
+it('the readiness check blames no drain for a Job that starts and fails between two of its requests', async () => {
+  const pods = [pod('import', 'rack-1', { kind: 'Job', status: { phase: 'Failed' } })]
+  const [before, after] = [apiOf({}), apiOf({ jobs: [failedJob()], pods })]
+  const request = (method: string, path: string): Promise<string> =>
+    (before.asked.includes('pods') ? after : before).request(method, path)
+
+  const { jobFailures } = await readClusterForReadiness({ request }, readyStatus(), Date.now())
+  expect(jobFailures.map(({ reason }) => reason).join()).not.toContain('drain')
+})
