@@ -23,6 +23,7 @@ vi.mock(import('../../../src/host/distribution/k3s/paths.ts'), async (original) 
 })
 
 const DROP_IN = join(root, 'etc/rancher/k3s/config.yaml.d/site.yaml')
+const SNAPSHOT = join(root, 'snapshot')
 
 function saveWithDropIn(): Promise<SavedSettings> {
   putFile(DROP_IN, 'cluster-cidr: 10.52.0.0/16\nservice-cidr: [10.53.0.0/16]\nsecrets-encryption: yes\n')
@@ -34,6 +35,12 @@ function restore(saved: SavedSettings, args: string[]): readonly string[] {
   const plain = defaultKubernetesSettings()
   const settings = { ...plain, server: { ...plain.server, args } }
   return buildTakeover(saved, { kind: 'k3s', isSameCluster: false, settings }, 'last').remarks
+}
+
+async function restoreOldBackup(saved: SavedSettings, ...args: string[]): Promise<readonly string[]> {
+  const plain = defaultKubernetesSettings()
+  const settings = { ...plain, server: { ...plain.server, args } }
+  return restore(await withFlagsOfDropIns(saved, settings, SNAPSHOT), args)
 }
 
 it('a backup records the ranges and the encryption of a drop-in, and a new cluster needs them', async () => {
@@ -52,20 +59,22 @@ it('a cluster with the same drop-in accepts that backup', async () => {
 it('a backup of 0.9.0, which recorded the defaults, fits a new cluster with the values that its servers really had', async () => {
   const saved = { ...(await saveWithDropIn()), fixed: extractFixedFlags([]) }
   rmSync(DROP_IN)
-  const snapshot = join(root, 'snapshot')
   putFile(
-    snapshot,
+    SNAPSHOT,
     '\0k3s.io/node-args\x12["server","--cluster-cidr","10.52.0.0/16","--secrets-encryption","true"]\0',
   )
 
-  async function restoreInto(...args: string[]): Promise<readonly string[]> {
-    const plain = defaultKubernetesSettings()
-    return restore(
-      await withFlagsOfDropIns(saved, { ...plain, server: { ...plain.server, args } }, snapshot),
-      args,
-    )
-  }
+  expect(await restoreOldBackup(saved, '--cluster-cidr=10.52.0.0/16', '--secrets-encryption')).toEqual([])
+  await expect(restoreOldBackup(saved, '--cluster-cidr=10.62.0.0/16')).rejects.toThrow(
+    'cannot change these flags',
+  )
+})
 
-  expect(await restoreInto('--cluster-cidr=10.52.0.0/16', '--secrets-encryption')).toEqual([])
-  await expect(restoreInto('--cluster-cidr=10.62.0.0/16')).rejects.toThrow('cannot change these flags')
+it('a backup of 0.9.0 whose drop-in listed several ranges fits only a cluster with all of them', async () => {
+  const saved = { ...(await saveWithDropIn()), fixed: extractFixedFlags([]) }
+  rmSync(DROP_IN)
+  putFile(SNAPSHOT, '\0["server","--cluster-cidr","10.52.0.0/16","--cluster-cidr","fd52::/56","--debug"]\0')
+
+  expect(await restoreOldBackup(saved, '--cluster-cidr=10.52.0.0/16,fd52::/56')).toEqual([])
+  await expect(restoreOldBackup(saved, '--cluster-cidr=10.52.0.0/16')).rejects.toThrow('cannot change')
 })
