@@ -318,7 +318,8 @@ const ROLLOUT_KIND_BY_HALT: ReadonlyMap<string, ReturnType<typeof rolloutKind>> 
   ['errand-halt', 'command'],
 ])
 
-const HALTED_HINTS = {
+/** A recorded halt event names the kind of its rollout only through this hint (alerts/core/open-alerts.ts). */
+export const HALTED_HINTS = {
   distribution:
     'run `muster rollout status` to see the cause, and whether the change can be undone. After a fix, continue with `muster rollout resume`',
   os: 'run `muster rollout status --os` to see the cause. Then continue with `muster rollout resume --os`, or cancel with `muster rollout abort --os`',
