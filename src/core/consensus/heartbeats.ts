@@ -81,7 +81,7 @@ const isRecentlySeen = (state: NodeState, id: NodeId, now: Millis): boolean => {
   )
 }
 
-/** Whether a node is known to have no A/B slots. A new leader returns false until the node has reported. */
+/** Whether a node is known to have no A/B slots. A new leader trusts its predecessor until the node has reported. */
 export const isSlotless = (state: NodeState, id: NodeId): boolean =>
   id === state.id ? state.os.hasNoSlots : (state.heartbeats.view.nodes.get(id)?.slotless ?? false)
 
@@ -173,6 +173,7 @@ export function tickHeartbeats(step: Step, localStatus: LocalStatusBuilder): voi
 function refreshView(step: Step, localStatus: NodeStatusReport): void {
   const { state, now } = step
   const { heartbeats, replication } = state
+  const { nodes: lastKnownNodes } = heartbeats.view
   if (heartbeats.view.term !== replication.leaderTerm) resetView(state)
 
   heartbeats.statuses.set(state.id, localStatus)
@@ -185,7 +186,7 @@ function refreshView(step: Step, localStatus: NodeStatusReport): void {
     const status = heartbeats.statuses.get(id)
     const stage = reportedStage(state, id)
     const os = osSummary(status?.os ?? null)
-    const slotless = status?.slotless ?? false
+    const slotless = (status ?? lastKnownNodes.get(id))?.slotless ?? false
 
     const previous = view.nodes.get(id)
     const isSame = previous?.alive === alive && previous.stage === stage && previous.slotless === slotless

@@ -5,6 +5,7 @@ import {
   UPGRADE_ERROR_GRACE_MS,
 } from '../../../src/core/base/timing.ts'
 import { DEFAULT_ROLLOUT_POLICY, type RolloutPolicy } from '../../../src/core/plan/os.ts'
+import { STALL_LIMIT_MS } from '../../../src/core/rollouts/stall.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, followersOf, leaderOf, planIn, statusIn } from '../harness.ts'
 import { orderOf } from '../k3s-harness.ts'
@@ -270,12 +271,14 @@ describe('OS upgrades in a five-machine cluster:', () => {
       expect(statusIn(world, actor).waitingFor).toEqual([])
     }
 
-    // A new leader assumes nothing about a machine that it has not heard from.
+    // A new leader keeps skipping the machine while it is off, but not once it has restarted, perhaps with slots.
     const former = leaderOf(world)
     world.switchOff(without)
     world.switchOff(former)
     world.until(() => world.actors.some(({ isOn, state }) => isOn && state.replication.leadership !== null))
-    world.until(() => rollout()?.state === 'running')
+    world.pass(STALL_LIMIT_MS + 60_000)
+    expect(statusIn(world, agent).problems.map(({ code }) => code)).not.toContain('os.stalled')
+    expect(rollout()?.state).toBe('done')
     world.switchOn(without)
     world.pass(15_000)
     const waiting = rollout()?.nodes.find(({ state }) => state !== 'done')
