@@ -5,10 +5,20 @@
 
 import type { Millis, NodeId } from '../base/ids.ts'
 import { verifyRecord } from '../base/record.ts'
-import { type Deadline, deadlineAfter, log, logRejectedMessage, type Step, send } from '../base/step.ts'
+import {
+  type Deadline,
+  deadlineAfter,
+  jitter,
+  log,
+  logRejectedMessage,
+  type Step,
+  send,
+} from '../base/step.ts'
 import {
   GOSSIP_SAMPLING_MIN_NODES,
   JOIN_RETRY_INTERVAL_MS,
+  LARGE_CLUSTER_MIN_MEMBERS,
+  LEADERLESS_GRACE_MS,
   REJOIN_RETRY_INTERVAL_MS,
 } from '../base/timing.ts'
 import { sharePlan } from '../consensus/plan-sync.ts'
@@ -38,6 +48,8 @@ export const initialAdmissionState = (now: Millis): AdmissionState => ({
  * cluster's size.
  */
 const LOOKUP_INTERVAL_MS = 5_000
+/** How many times longer a node in a crowd waits between its attempts to reach a leader. */
+const CROWD_SLOWDOWN = 5
 
 export function tickAdmission(step: Step): void {
   const { state, now } = step
@@ -49,10 +61,7 @@ export function tickAdmission(step: Step): void {
   const localRecord = state.gossip.records.get(state.id)
   if (localRecord === undefined) return
 
-  state.admission.nextRequestAt = deadlineAfter(
-    step,
-    state.admission.isRejoining ? REJOIN_RETRY_INTERVAL_MS : JOIN_RETRY_INTERVAL_MS,
-  )
+  state.admission.nextRequestAt = deadlineAfter(step, joinIntervalMs(step, committed.plan))
   const { leader } = state.replication
   const nextServer = connectedServer(state, state.admission.serverCursor)
   state.admission.serverCursor += 1
@@ -68,6 +77,19 @@ export function tickAdmission(step: Step): void {
 const mayRequestJoin = ({ blocked, admission, clones }: NodeState): boolean =>
   blocked === null || (admission.isRejoining && clones.provenAt === null)
 
+/**
+ * Whether this node waits for admission together with many others, as when a hundred machines start at once. Their
+ * handshakes and requests could keep the servers too busy to elect a leader.
+ */
+const isInCrowd = (state: NodeState, plan: Plan): boolean =>
+  !isMember(state) && state.gossip.records.size - plan.members.length >= LARGE_CLUSTER_MIN_MEMBERS
+
+function joinIntervalMs({ state, now }: Step, plan: Plan): number {
+  if (state.admission.isRejoining) return REJOIN_RETRY_INTERVAL_MS
+  const isLeaderless = now - state.admission.leaderKnownAt >= LEADERLESS_GRACE_MS
+  return (isLeaderless && isInCrowd(state, plan) ? CROWD_SLOWDOWN : 1) * JOIN_RETRY_INTERVAL_MS
+}
+
 /** Dials the servers and starts a DHT lookup if this node is connected to none of them. */
 function lookForServers(step: Step): void {
   const { state, now } = step
@@ -77,11 +99,13 @@ function lookForServers(step: Step): void {
   const voters = committed.plan.voters.filter((id) => id !== state.id)
   if (voters.length === 0 || voters.some((id) => state.links.has(id))) return
 
-  state.admission.lookupAt = deadlineAfter(
-    step,
-    gossipSlowdownFactor(state, GOSSIP_SAMPLING_MIN_NODES) * LOOKUP_INTERVAL_MS,
-  )
-  for (const peer of voters) dialByRecord(step, peer)
+  const isCrowded = isInCrowd(state, committed.plan)
+  const slowdown = isCrowded ? CROWD_SLOWDOWN : gossipSlowdownFactor(state, GOSSIP_SAMPLING_MIN_NODES)
+  state.admission.lookupAt = deadlineAfter(step, slowdown * LOOKUP_INTERVAL_MS)
+
+  // One server is enough, because its answer to a join request names the leader.
+  const chosenVoters = isCrowded ? voters.splice(jitter(state, voters.length), 1) : voters
+  for (const peer of chosenVoters) dialByRecord(step, peer)
   step.effects.push({ kind: 'lookup', era: committed.plan.era })
 }
 

@@ -9,7 +9,7 @@ import { type HostProblem, hasTrait, isError } from '../base/problem.ts'
 import { LEADERLESS_GRACE_MS } from '../base/timing.ts'
 import { otherTokenProblem, startOverHint } from '../bootstrap/starting-over.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
-import { planOf } from '../consensus/voters.ts'
+import { committedOf, planOf } from '../consensus/voters.ts'
 import { presentRecords } from '../gossip/gossip.ts'
 import { newcomers } from '../membership/membership-problems.ts'
 import { nameOf } from '../plan/plan.ts'
@@ -38,9 +38,11 @@ function wipedServersProblem(state: NodeState, now: Millis): HostProblem | null 
     .sort()
 
   // A wiped machine may get a new host name. The first ones are admitted, but a majority comes too late for that.
+  // Any number of machines may wait for a new cluster's first leader, however, which commits the plan with index 1.
+  const hasHadLeader = (committedOf(state)?.index ?? 0) > 0
   const isSuspicious =
     newcomerNames.some((name) => serverNames.includes(name)) ||
-    newcomerNames.length >= majorityOf(serverNames.length)
+    (hasHadLeader && newcomerNames.length >= majorityOf(serverNames.length))
   if (!isSuspicious) return null
 
   return {

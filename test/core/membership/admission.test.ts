@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { signRecord } from '../../../src/core/base/record.ts'
-import { CHANGES_PER_ENTRY_MAX } from '../../../src/core/base/timing.ts'
+import { CHANGES_PER_ENTRY_MAX, LARGE_CLUSTER_MIN_MEMBERS } from '../../../src/core/base/timing.ts'
 import { atLeast, defined } from '../../defined.ts'
 import {
   type Actor,
@@ -119,6 +119,44 @@ describe('a node that asks to join an existing cluster', () => {
     const kinds = newcomer.effects.map(({ kind }) => kind)
     expect(kinds).toContain('dial')
     expect(kinds).toContain('lookup')
+  })
+})
+
+describe('a node that waits in a crowd for a leader', () => {
+  /** Returns three servers, of which only the first is on, and the first of 32 machines that wait to join. */
+  async function crowd(): Promise<{ world: TestWorld; newcomer: Actor }> {
+    const world = await existingCluster({}, LARGE_CLUSTER_MIN_MEMBERS)
+    for (const [i, server] of world.actors.slice(0, 3).entries()) {
+      const addresses = [`/ip4/192.168.0.${i + 1}/tcp/1`]
+      world.dispatch(server, { kind: 'addresses', addresses, endpoints: [], lanAddress: null })
+    }
+    world.pass(2_000)
+    for (const server of world.actors.slice(1, 3)) world.switchOff(server)
+    world.pass(10_000)
+    for (const actor of world.actors.slice(3)) world.switchOn(actor)
+    world.pass(10_000)
+    return { world, newcomer: world.actor(3) }
+  }
+
+  test('asks to join less often, and is admitted once there is a leader', async () => {
+    const { world, newcomer } = await crowd()
+    const earlierCount = sent(newcomer, 'join').length
+    world.pass(10_000)
+    expect(sent(newcomer, 'join')).toHaveLength(earlierCount + 2)
+
+    world.switchOn(world.actor(1))
+    world.until(() => memberOf(world.actor(0), newcomer) !== undefined)
+  })
+
+  test('dials one server at a time, and tries them all', async () => {
+    const { world, newcomer } = await crowd()
+    for (const actor of world.actors) if (actor !== newcomer && actor.isOn) world.switchOff(actor)
+    newcomer.effects.length = 0
+    world.pass(400_000)
+
+    const dialled = newcomer.effects.flatMap((effect) => (effect.kind === 'dial' ? effect.peer : []))
+    expect(dialled.length).toBeLessThanOrEqual(17)
+    expect(new Set(dialled)).toEqual(new Set(planIn(newcomer).plan.voters))
   })
 })
 

@@ -3,7 +3,7 @@ import { screenText } from '../../../src/cli/screen/screen-text.ts'
 import { digest } from '../../../src/core/base/ids.ts'
 import { defined } from '../../defined.ts'
 import { answerTo, problemsIn, proposed, survey } from '../generations/lost-quorum.ts'
-import { type Actor, formed, isFormed, planIn, statusIn, type TestWorld } from '../harness.ts'
+import { type Actor, createWorld, formed, isFormed, planIn, statusIn, type TestWorld } from '../harness.ts'
 
 const WIPED = 'cluster.servers-wiped'
 
@@ -118,6 +118,24 @@ test('an agent does not suggest starting over while the servers are off, even if
   for (const server of world.actors.slice(0, 3)) world.switchOff(server)
   world.pass(120_000)
   expect(problemsIn(world, world.actor(3))).toEqual(['leader.none'])
+})
+
+test('machines that wait for the first leader of a new cluster do not suggest starting over', async () => {
+  const world = await createWorld({
+    count: 6,
+    expect: 3,
+    off: (i) => i >= 3,
+    cluster: { distribution: 'none' },
+  })
+  const [servers, newcomers] = [world.actors.slice(0, 3), world.actors.slice(3)]
+  world.drop = (_from, _to, { kind }) => kind === 'poll' || kind === 'offer'
+  world.until(() => servers.every(({ state }) => state.durable.certified !== null))
+  for (const newcomer of newcomers) world.switchOn(newcomer)
+  world.pass(5_000)
+  for (const server of servers) world.isolate(server)
+  world.pass(120_000)
+
+  for (const newcomer of newcomers) expect(problemsIn(world, newcomer)).toEqual(['leader.none'])
 })
 
 describe('a server that restarts with another token', () => {
