@@ -73,25 +73,25 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
   let isSnapshotWanted = false
   const heard = new Map<number, Map<NodeId, number[]>>()
 
-  /** When each node first signed a removal, by `SIGNER TARGET LOCK`. */
-  const removalSignedAt = new Map<string, number>()
+  /** The removal in each node's newest plan, as `TARGET LOCK`. An overwritten entry's lock number can be used again. */
+  const signedRemovals = new Map<NodeId, { readonly key: string; readonly at: number }>()
 
   /**
    * Whether the leader heard from the target within the grace period before it proposed the removal. Later messages do
    * not count, because a leader cannot withdraw an entry, however long the commit takes.
    */
   const isHeard = (leader: Machine, { node, attempt }: RemovalLock, graceMs: number): boolean => {
-    const proposedAt = removalSignedAt.get(`${leader.keys.id} ${node} ${attempt}`) ?? world().now
+    const signed = signedRemovals.get(leader.keys.id)
+    const proposedAt = signed?.key === `${node} ${attempt}` ? signed.at : world().now
     const times = heard.get(leader.index)?.get(node) ?? []
     return times.some((at) => at > proposedAt - graceMs && at < proposedAt - SLOW_WRITE_MS)
   }
 
   return {
-    persisted: (id, { voting }) => {
-      const lock = voting.accepted?.plan.act
-      if (lock?.kind !== 'remove') return
-      const key = `${id} ${lock.node} ${lock.attempt}`
-      if (!removalSignedAt.has(key)) removalSignedAt.set(key, world().now)
+    persisted: (id, { voting, certified }) => {
+      const lock = (voting.accepted ?? certified)?.plan.act
+      const key = lock?.kind === 'remove' ? `${lock.node} ${lock.attempt}` : ''
+      if (signedRemovals.get(id)?.key !== key) signedRemovals.set(id, { key, at: world().now })
     },
     recordCommand: (command, how) => {
       const key = `${how} ${command.verb}`
