@@ -100,7 +100,7 @@ export function startMeshComponents({
   })
   cleanup.defer(() => sharedAddress.stop(keepServices.isOn))
 
-  const observedAddress = watchObservedAddress(mesh, config.meshPort, core.report)
+  const observedAddress = watchObservedAddress(mesh, config.meshPort, core.report, report.log)
   cleanup.defer(observedAddress.stop)
 
   network.onOpen(async (openedNetwork) => {

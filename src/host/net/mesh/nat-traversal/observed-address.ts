@@ -1,8 +1,10 @@
 /** Learns this machine's public WireGuard endpoint from other members, as with STUN, for hole punching. */
 import type { Multiaddr } from '@multiformats/multiaddr'
 import * as z from 'zod'
+import { errorText } from '../../../../core/base/error-text.ts'
 import type { NodeId } from '../../../../core/base/ids.ts'
 import type { Event } from '../../../../core/events.ts'
+import type { WriteLog } from '../../../base/log/log.ts'
 import { RateLimit } from '../../../base/rate-limit.ts'
 import { coalescedSleep } from '../../../base/shared-timer.ts'
 import { ipOf } from '../../p2p/addresses/addresses.ts'
@@ -67,8 +69,9 @@ export function watchObservedAddress(
   mesh: MeshAccess,
   meshPort: number,
   onAddresses: (event: Event) => void,
+  log: WriteLog,
 ): ObservedAddressWatch {
-  return new ObservedAddressWatcher(mesh, meshPort, onAddresses)
+  return new ObservedAddressWatcher(mesh, meshPort, onAddresses, log)
 }
 
 /** The public members are arrow functions, because callers pass them on as callbacks. */
@@ -76,6 +79,7 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
   readonly #mesh: MeshAccess
   readonly #meshPort: number
   readonly #onAddresses: (event: Event) => void
+  readonly #log: WriteLog
   readonly #stopping = new AbortController()
   readonly #peerNatTypes = new Map<NodeId, NatType | null>()
   readonly #observations = new ObservedEndpoints()
@@ -90,10 +94,11 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
   #peerEndpoints: Promise<ReadonlyMap<NodeId, string>>
   #peerEndpointsReadAt = Number.NEGATIVE_INFINITY
 
-  constructor(mesh: MeshAccess, meshPort: number, onAddresses: (event: Event) => void) {
+  constructor(mesh: MeshAccess, meshPort: number, onAddresses: (event: Event) => void, log: WriteLog) {
     this.#mesh = mesh
     this.#meshPort = meshPort
     this.#onAddresses = onAddresses
+    this.#log = log
     this.#peerEndpoints = mesh.endpoints()
   }
 
@@ -263,7 +268,10 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
         : this.#observers.selectPeers(peers, isBehindNat, this.#directPeers())
       if (selectedPeers.length > 0) {
         // If the result cannot be announced, for example for lack of file descriptors, ask again in the next round.
-        await this.#queryPeers(selectedPeers, network).catch(() => this.#observers.restart())
+        await this.#queryPeers(selectedPeers, network).catch((error: unknown) => {
+          this.#log('warn', 'mesh.not-announced', { message: errorText(error) })
+          this.#observers.restart()
+        })
       }
       await this.#waitForNextRound()
     }

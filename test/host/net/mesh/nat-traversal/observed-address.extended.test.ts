@@ -24,7 +24,8 @@ async function watch(peer: TestPeer, sees: ReadonlyMap<NodeId, string>) {
   const events: Event[] = []
   const facts = () => ({ up: true, peers: [], problems: [] })
   const mesh = { endpoints: async () => sees, isDisabled: () => false, observedState: facts }
-  const watched = watchObservedAddress(mesh, 51_871, (event) => events.push(event))
+  const log = vi.fn()
+  const watched = watchObservedAddress(mesh, 51_871, (event) => events.push(event), log)
   watches.push(watched)
   watched.setLocalAddresses([multiaddr('/ip4/192.168.1.10/tcp/7946')])
   await watched.join(peer.network)
@@ -32,7 +33,7 @@ async function watch(peer: TestPeer, sees: ReadonlyMap<NodeId, string>) {
     const event = events.at(-1)
     return event?.kind === 'addresses' ? event.endpoints : []
   }
-  return { watched, endpoints }
+  return { watched, endpoints, log }
 }
 
 it('a machine behind NAT announces its public endpoint unless the NAT is symmetric, and peers learn the machine’s NAT type', async () => {
@@ -126,4 +127,7 @@ it('a machine announces its public endpoint at a later attempt if it cannot list
 
   await vi.waitFor(() => expect(atHome.endpoints()).toContain('203.0.113.7:51871'), SOON)
   expect(failures).toBe(1)
+  expect(atHome.log.mock.calls).toEqual([
+    ['warn', 'mesh.not-announced', { message: expect.stringContaining('EMFILE') }],
+  ])
 })
