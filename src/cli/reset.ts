@@ -200,8 +200,10 @@ async function resetOffline(paths: DaemonPaths, { yes }: ResetOptions, context: 
 
   const stoppedProcesses: string[] = []
 
-  const stopLeftoverProcesses = async (): Promise<void> =>
-    void stoppedProcesses.push(...(await stopLeftoverServices(paths)))
+  const stopLeftoverProcesses = async (): Promise<void> => {
+    stoppedProcesses.push(...(await stopLeftoverServices(paths)))
+    for (const feature of context.features) await feature.beforeReset?.(directory)
+  }
 
   const { backupDirectory, moved } = await resetDirectory(directory, io.now(), stopLeftoverProcesses).catch(
     (error: unknown) => {

@@ -24,6 +24,7 @@ export const CLI_FEATURES: readonly CliFeature[] = [
   {
     commands: { volume: async () => (await import('./volumes/cli/volume.ts')).addVolume },
     beforeDeparture: async (...args) => (await import('./volumes/cli/offer-move.ts')).offerMove(...args),
+    beforeReset: async (directory) => (await import('./volumes/standby/fence.ts')).removeFences(directory),
   },
   { commands: { events: async () => (await import('./alerts/cli/events.ts')).addEventsCommand } },
   { commands: { disk: async () => (await import('./disk-encryption/cli/disk.ts')).addDisk } },

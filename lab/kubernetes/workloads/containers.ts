@@ -7,7 +7,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, rmSync, wr
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
-import { cgroupRoot } from '../../../src/host/base/cgroups.ts'
+import { cgroupRoot, childCgroups } from '../../../src/host/base/cgroups.ts'
 import { readTextOrNull } from '../../../src/host/base/files/read.ts'
 import type { HttpsReply } from '../https-client.ts'
 import { goErrorText, log } from '../log.ts'
@@ -51,6 +51,9 @@ async function syncPod(node: string, pod: ShellPod, api: Api): Promise<void> {
       return
     }
     if (isReady(pod)) await report('Running', false)
+    // The kubelet creates a pod's cgroup before it waits for the volumes.
+    mkdirSync(cgroupOf(uid), { recursive: true })
+    mkdirSync(join(PODS, uid), { recursive: true })
     await mountVolumes(node, pod, api)
     startContainer(pod)
   }
@@ -108,8 +111,6 @@ async function mountVolumes(node: string, { metadata, spec }: ShellPod, api: Api
 
 function startContainer({ metadata: { uid }, spec }: ShellPod): void {
   const directory = join(PODS, uid)
-  mkdirSync(directory, { recursive: true })
-  mkdirSync(cgroupOf(uid), { recursive: true })
   rmSync(join(directory, 'exit-code'), { force: true })
 
   const [{ command, volumeMounts }] = spec.containers
@@ -139,6 +140,8 @@ async function removePod(uid: string): Promise<void> {
   }
 
   for (const mountPoint of mountPointsOf(uid)) await run('umount', [mountPoint])
+  // Like the kubelet, remove any child cgroups too.
+  for (const child of await childCgroups(cgroupOf(uid))) rmdirSync(child)
   if (existsSync(cgroupOf(uid))) rmdirSync(cgroupOf(uid))
   rmSync(join(PODS, uid), { recursive: true })
 }

@@ -193,4 +193,6 @@ export interface CliFeature {
   ): Promise<SettingsEffects>
   /** A hook that runs in interactive sessions before the user confirms a machine's removal or reset. It may prompt. */
   beforeDeparture?(client: DaemonClient, machine: string, context: Context): Promise<void>
+  /** Called in a reset without the daemon, after Kubernetes has stopped and before the state is moved aside. */
+  beforeReset?(stateDirectory: string): Promise<void>
 }

@@ -16,6 +16,7 @@ import { CLAIMS_CALL, FinalBackups } from './final-backups.ts'
 import { getFile, serveRepositoryHandler } from './get-file.ts'
 import { deletedClaims, discardCopy, leftoverHandlers, listQuarantinedCopies } from './leftovers.ts'
 import { previewVolumes, type VolumePreviewer } from './recovery-preview.ts'
+import { removeFences } from './standby/fence.ts'
 import { Volumes, type VolumesOptions } from './volumes.ts'
 
 /** Connects the volume components to the daemon's API routes, peer RPCs, departures and metrics. */
@@ -58,6 +59,7 @@ export function volumesFeature(
     },
     previewVolumes: (index, signal) => volumes.withServer((server) => previewVolumes(server, index, signal)),
     ...departingVolumes(context, volumes),
+    beforeReset: () => removeFences(context.config.stateDirectory),
     beforePodsRestart: () => volumes.placements.withdrawOutdatedCopies(),
     restoreCorrection: volumes.placements.restoreCorrection,
     holdClaimsOf: (deleted) => finalBackups.holdClaimsOf(deleted),

@@ -117,6 +117,7 @@ export function createDaemonView(
         resetMachine(driver, config.stateDirectory, async () => {
           keepServices.isOn = false
           await cleanup.disposeAsync()
+          for (const feature of features) await feature.beforeReset?.()
         }).finally(() => requestExit('reset')),
       ),
   }

@@ -103,6 +103,8 @@ interface FeatureHooks {
   departureWarnings?(leaving: readonly string[]): Promise<string[]>
   /** Called before this machine's rollout step, so that a feature can make a backup. A DatastoreError stops the step. */
   beforeRollout?(kind: RolloutKind): Promise<void>
+  /** Called in a reset, after the features and Kubernetes have stopped and before the state is moved aside. */
+  beforeReset?(): Promise<void>
   /** Called on every machine before its pods restart on a restored datastore. An error delays the restart. */
   beforePodsRestart?(): Promise<void>
   /** Runs on the server that has restored or rebuilt the datastore, before any kubelet or controller can use it. */

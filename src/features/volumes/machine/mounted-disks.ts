@@ -10,6 +10,7 @@ import {
 } from '../../../host/base/files/mounts.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { VolumeError } from '../errors.ts'
+import { requireUnfenced } from './fenced-path.ts'
 import { addPaths, readPaths } from './path-list.ts'
 
 /**
@@ -28,10 +29,12 @@ export const isMountPoint = async (path: string): Promise<boolean> =>
   (await readMounts()).some(({ mountPoint }) => mountPoint === path)
 
 /**
- * Throws if a disk that should be mounted in the volume is not, so that an empty mount point is never backed up.
+ * Throws if a disk that should be mounted in the volume is not, so that an empty mount point is never backed up. Also
+ * throws if the volume is fenced.
  * @param file the file that lists the volume's mount points as of earlier backups
  */
 export async function requireDisks(volume: string, file: string, fstab = '/etc/fstab'): Promise<void> {
+  requireUnfenced(volume)
   const mounted = (await mountsWithin(volume)).map(({ mountPoint }) => mountPoint)
   const fstabText = (await nullIfMissing(readFile(fstab, 'utf8'))) ?? ''
   const configured = fstabMountPoints(fstabText)

@@ -8,6 +8,7 @@ import { syncDirectory } from '../../../host/base/files/durable-file.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import { QUARANTINE_SUFFIX } from '../core/copies.ts'
 import { VolumeError } from '../errors.ts'
+import { dataLocation } from './fenced-path.ts'
 import { isMountPoint } from './mounted-disks.ts'
 import { addPaths, readPaths } from './path-list.ts'
 import { isPlaceholder } from './placeholder.ts'
@@ -35,16 +36,17 @@ export class QuarantinedCopies {
   /** Renames a volume's directory to DIR.aside-TIME. Returns the new path, or null if the directory does not exist. */
   async add(volume: string, now: number): Promise<string | null> {
     if (await isPlaceholder(volume)) await rm(volume)
-    if (!existsSync(volume)) return null
+    const location = dataLocation(volume)
+    if (!existsSync(location)) return null
     await this.track([volume])
 
     const asidePath = `${volume}.aside-${new Date(now).toISOString().replaceAll(/[-:]/g, '')}`
-    await rename(volume, asidePath).catch((error: unknown) => {
+    await rename(location, asidePath).catch((error: unknown) => {
       if (errorCode(error) === 'EBUSY') this.#mountPoints.add(volume)
       throw error
     })
     await syncDirectory(dirname(volume)).catch(async (error: unknown) => {
-      await restoreQuarantinedCopy(asidePath, volume, error)
+      await restoreQuarantinedCopy(asidePath, location, error)
       throw error
     })
     return asidePath

@@ -1,11 +1,12 @@
 /** Finds the volume directories on this machine that no claim uses. */
 
-import { readdir, realpath, stat } from 'node:fs/promises'
+import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isWithin } from '../../../host/base/files/mounts.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { claimOfDirectoryName, QUARANTINE_SUFFIX } from '../core/copies.ts'
 import { VolumeError } from '../errors.ts'
+import { isFenced, realVolumePath } from './fenced-path.ts'
 
 export interface UnclaimedSearch {
   /** The directories in which provisioners create volumes. */
@@ -26,10 +27,10 @@ export async function findUnclaimed({ roots, paths, claimed }: UnclaimedSearch):
   }
 
   // Compare real paths, because a symlink can give one directory several names.
-  const seen = new Set(await Promise.all(claimed.map((path) => nullIfMissing(realpath(path)))))
+  const seen = new Set(await Promise.all(claimed.map(realVolumePath)))
   const unclaimed: string[] = []
-  for (const path of candidates) {
-    const realPath = await nullIfMissing(realpath(path))
+  for (const path of candidates.filter((candidate) => !isFenced(candidate))) {
+    const realPath = await realVolumePath(path)
     if (realPath === null || seen.has(realPath) || !(await stat(realPath)).isDirectory()) continue
     seen.add(realPath)
     unclaimed.push(path)
@@ -40,7 +41,7 @@ export async function findUnclaimed({ roots, paths, claimed }: UnclaimedSearch):
 /** Throws if a directory contains one of the claimed volumes, or lies in one. `path` must have no symlinks. */
 export async function requireNoOverlap(path: string, claimed: readonly string[]): Promise<void> {
   for (const volume of claimed) {
-    const realPath = await nullIfMissing(realpath(volume))
+    const realPath = await realVolumePath(volume)
     if (realPath !== null && (isWithin(realPath, path) || isWithin(path, realPath))) {
       throw new VolumeError(
         `cannot discard ${path}, because it overlaps the volume at ${volume}`,

@@ -12,7 +12,7 @@
  */
 
 import { existsSync } from 'node:fs'
-import { readdir, realpath, rename, rm, rmdir, stat } from 'node:fs/promises'
+import { readdir, rename, rm, rmdir, stat } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { Clock } from '../../../host/base/clock.ts'
@@ -30,6 +30,7 @@ import { requireRestic, restoreSnapshot, saveDirectory } from '../restic.ts'
 import { type JobOptions, measureDirectorySize, removeTree, runTool } from '../tools.ts'
 import { missingDumpReason } from './check-dump.ts'
 import { copyConsistently } from './consistent-copy.ts'
+import { dataLocation, realVolumePath, requireUnfenced } from './fenced-path.ts'
 import { requireDisks, requireNoMounts } from './mounted-disks.ts'
 import { readPaths } from './path-list.ts'
 import { thawRecordedPods } from './pause.ts'
@@ -147,10 +148,8 @@ export class VolumeMachine {
    * directory mounted keeps writing to it there.
    */
   withdraw(obsolete: ObsoletePath): Promise<string | null> {
-    return this.#queued((request: ObsoletePath) => this.#withdraw(request))(
-      obsolete,
-      new AbortController().signal,
-    )
+    const withdraw = this.#queued((request: ObsoletePath) => this.#withdraw(request), { allowsFence: true })
+    return withdraw(obsolete, new AbortController().signal)
   }
 
   async #withdraw({ path, isOutdated, isCreatedOnMount }: ObsoletePath): Promise<string | null> {
@@ -171,12 +170,12 @@ export class VolumeMachine {
         const stamps = await stat(workPathOf(path, 'mirror', 'stamps.json')).catch(() => null)
         if (
           stamps === null ||
-          !existsSync(path) ||
+          !existsSync(dataLocation(path)) ||
           this.#clock.now() - stamps.mtimeMs > UNUSED_MIRROR_TTL_MS
         ) {
           return true
         }
-        return !(await hasFreeSpace(path, 0, 'backup'))
+        return !(await hasFreeSpace(dataLocation(path), 0, 'backup'))
       }
 
       if (existsSync(workPathOf(path, 'mirror')) && (await isUnneeded())) {
@@ -221,11 +220,13 @@ export class VolumeMachine {
 
   #queued<Request extends { readonly path: string }, Result>(
     job: (request: Request, signal: AbortSignal) => Promise<Result>,
+    { allowsFence = false } = {},
   ) {
     return async (request: Request, signal: AbortSignal): Promise<Result> => {
-      const path = await realpath(request.path).catch(() => resolve(request.path))
+      const path = (await realVolumePath(request.path).catch(() => null)) ?? resolve(request.path)
       return await this.#queueOf(path).run(async () => {
         signal.throwIfAborted()
+        if (!allowsFence) requireUnfenced(path)
         return await job({ ...request, path }, signal)
       })
     }

@@ -22,7 +22,7 @@ async function readProcessFile(path: string): Promise<string> {
 }
 
 /** Returns the PIDs in a cgroup and its descendants, as one list per cgroup. */
-async function listProcesses(cgroup: string): Promise<string[][]> {
+export async function listProcesses(cgroup: string): Promise<string[][]> {
   const directPids = (await readProcessFile(join(cgroup, 'cgroup.procs')))
     .split('\n')
     .filter((pid) => pid !== '')

@@ -7,6 +7,8 @@ export interface Mount {
   readonly type: string
   /** The mounted device, such as `/dev/sda1`, or a name such as `tmpfs`. */
   readonly source: string
+  /** The file system's device number, such as `8:1`. */
+  readonly device: string
   /** The mounted directory within the file system: `/` except for bind mounts and subvolumes. */
   readonly root: string
   readonly isReadOnly: boolean
@@ -59,7 +61,7 @@ export function findMount(mounts: readonly Mount[], path: string): Mount | null 
 export const parseMountInfo = (text: string): Mount[] =>
   text.split('\n').flatMap((line) => {
     const [mountFields, fileSystemFields] = line.split(' - ')
-    const [, , , root, point, options = ''] = mountFields?.split(' ') ?? []
+    const [, , device = '', root, point, options = ''] = mountFields?.split(' ') ?? []
     const [type, source = '', superOptions = ''] = fileSystemFields?.split(' ') ?? []
     if (root === undefined || point === undefined || type === undefined) return []
 
@@ -69,6 +71,7 @@ export const parseMountInfo = (text: string): Mount[] =>
         mountPoint: decodeOctalEscapes(point),
         type,
         source: decodeOctalEscapes(source),
+        device,
         root: decodeOctalEscapes(root),
         isReadOnly: [options, superOptions].some((optionList) => optionList.split(',').includes('ro')),
         isNoexec: options.split(',').includes('noexec'),

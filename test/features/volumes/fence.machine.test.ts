@@ -1,0 +1,215 @@
+/** Tests the fence with real processes in real cgroups, on each cgroup version that this computer has. */
+import { spawn } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
+import { once } from 'node:events'
+import { existsSync, readFileSync } from 'node:fs'
+import { describe, expect, it } from 'vitest'
+import { createFenceRig, freezerHierarchies } from '../../../lab/volumes/fence-rig.ts'
+import { PACE } from '../../../lab/volumes/rig.ts'
+import { whilePaused } from '../../../src/features/volumes/machine/pause.ts'
+import { Fence, removeFences } from '../../../src/features/volumes/standby/fence.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
+import { isProcessAlive } from '../../../src/host/base/processes.ts'
+import { eventually } from '../../eventually.ts'
+
+const { signal } = PACE
+const HOUR_MS = 3_600_000
+const fromNow = (ms: number): number => SYSTEM_CLOCK.monotonic() + ms
+
+/** A daemon that permits the volume for three seconds, prints the deadline in seconds of uptime, and then idles. */
+const DAEMON = `
+  const { Fence } = await import('${import.meta.dirname}/../../../src/features/volumes/standby/fence.ts')
+  const { SYSTEM_CLOCK } = await import('${import.meta.dirname}/../../../src/host/base/clock.ts')
+  const [directory, cgroups, id, path] = process.argv.slice(1)
+  const fence = new Fence(directory, cgroups, SYSTEM_CLOCK)
+  const deadline = os.uptime() + 3
+  await fence.permit(id, [path], performance.now() + 3_000)
+  console.log(deadline)
+  setInterval(() => undefined, 1e6)`
+
+describe.each(freezerHierarchies())('a fence on cgroup $version', ({ hierarchy }) => {
+  it.each(['SIGKILL', 'SIGSTOP'] as const)(
+    'stops the writes on time after %s to the daemon, spares other pods, and opens for the next daemon',
+    async (name) => {
+      await using rig = await createFenceRig(hierarchy)
+      const [writer, bystander] = [await rig.writer(), await rig.writer({ mounts: `${rig.path}2` })]
+      const args = ['--input-type=module', '--eval', DAEMON, rig.directory, rig.cgroups, rig.id, rig.path]
+      const daemon = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
+      using _ = { [Symbol.dispose]: () => void daemon.kill('SIGKILL') }
+      const deadline = Number(await once(daemon.stdout, 'data'))
+      daemon.kill(name)
+
+      await rig.untilClosed(writer)
+      expect(writer.lastWrite()).toBeGreaterThan(deadline - 1)
+      expect(writer.lastWrite()).toBeLessThan(deadline + 2)
+      await bystander.writesAgain()
+
+      await rig.restart().permit(rig.id, [rig.path], fromNow(HOUR_MS))
+      expect(await rig.sh('echo disk/till*')).toBe('disk/till disk/till2')
+      await writer.writesAgain()
+    },
+  )
+
+  it('leaves the pods alone while it is extended, also by a restarted daemon, and closes after a reboot', async () => {
+    await using rig = await createFenceRig(hierarchy)
+    const writer = await rig.writer()
+    const changedAt = await rig.sh('stat -c %z disk/till')
+    await rig.fence.permit(rig.id, [rig.path], fromNow(HOUR_MS))
+    const guard = rig.guard()
+    await rig.fence.permit(rig.id, [rig.path], fromNow(HOUR_MS))
+    expect(rig.guard()).toBe(guard)
+
+    expect(rig.restart().list()).toEqual([rig.id])
+    await rig.fence.permit(rig.id, [rig.path], fromNow(HOUR_MS))
+    expect(isProcessAlive(guard)).toBe(false)
+    expect(await rig.sh('stat -c %z disk/till')).toBe(changedAt)
+
+    rig.reboot()
+    await rig.untilClosed(writer)
+  })
+
+  it('deducts the time in which the machine was suspended', async () => {
+    await using rig = await createFenceRig(hierarchy)
+    const writer = await rig.writer()
+    let suspendedMs = 0
+    const clock = { ...SYSTEM_CLOCK, monotonic: () => performance.now() - suspendedMs }
+    const fence = new Fence(rig.directory, rig.cgroups, clock)
+
+    // To the daemon, a suspend looks as if its clock fell behind the uptime.
+    suspendedMs = HOUR_MS
+    await fence.permit(rig.id, [rig.path], clock.monotonic() + HOUR_MS / 2)
+    await rig.untilClosed(writer)
+    await fence.permit(rig.id, [rig.path], clock.monotonic() + HOUR_MS / 2)
+    await writer.writesAgain()
+  })
+
+  it('closes if its guard is terminated, and restarts a guard that was killed', async () => {
+    await using rig = await createFenceRig(hierarchy)
+    const writer = await rig.writer()
+    await rig.fence.permit(rig.id, [rig.path], fromNow(HOUR_MS))
+    const changedAt = await rig.sh('stat -c %z disk/till')
+
+    for (const name of ['SIGTERM', 'SIGKILL']) {
+      const guard = rig.guard()
+      process.kill(-Number.parseInt(guard, 10), name)
+      await eventually(() => expect(rig.guard() !== guard && isProcessAlive(rig.guard())).toBe(true))
+      await writer.writesAgain()
+    }
+    expect(await rig.sh('stat -c %z disk/till')).not.toBe(changedAt)
+  })
+
+  it('stops subPath mounts, restarted containers and new pods, but no pod that only sees the kubelet’s mounts', async () => {
+    await using rig = await createFenceRig(hierarchy)
+    const subPath = await rig.writer({ mounts: `${rig.path}/sub dir` })
+    const uid = randomUUID()
+    const kubeletMount = await rig.mountForPod(uid)
+    const monitor = await rig.writer({ mounts: `${rig.path}2` })
+
+    await rig.fence.permit(rig.id, [rig.path], fromNow(-1))
+    await rig.untilClosed(subPath)
+    await monitor.writesAgain()
+    await expect(rig.sh('mount --bind disk/till data')).rejects.toThrow()
+    await expect(rig.sh('mkdir -p disk/till')).rejects.toThrow()
+    const restarted = rig.startWriter({ mounts: kubeletMount, uid })
+    await eventually(() => expect(restarted.pids()).not.toEqual([]))
+    await rig.untilClosed(restarted)
+    expect(restarted.lastWrite()).toBeNaN()
+
+    await rig.fence.release(rig.id)
+    for (const pod of [subPath, restarted]) await pod.writesAgain()
+  })
+
+  it('stays closed when a pause for a copy ends, and lets a killed pod end without a write', async () => {
+    await using rig = await createFenceRig(hierarchy)
+    const writer = await rig.writer()
+    let lastWrite = 0
+    await whilePaused([writer.cgroup], HOUR_MS, `${rig.scratch}/paused`, SYSTEM_CLOCK, async () => {
+      lastWrite = writer.lastWrite()
+      await rig.fence.permit(rig.id, [rig.path], fromNow(-1))
+    })
+    expect(writer.isFrozen()).toBe(true)
+
+    for (const pid of writer.pids()) process.kill(pid, 'SIGKILL')
+    await eventually(() => expect(writer.pids()).toEqual([]))
+    expect(writer.lastWrite()).toBe(lastWrite)
+  })
+
+  it('evicts the pods, sets the data aside, and keeps their containers from restarting on it', async () => {
+    await using rig = await createFenceRig(hierarchy)
+    const uid = randomUUID()
+    const mounts = await rig.mountForPod(uid)
+    const writer = await rig.writer({ mounts, uid })
+
+    await rig.fence.evict(rig.id, [rig.path], (path) =>
+      rig.machine.withdraw({ path, isOutdated: true, isCreatedOnMount: true }),
+    )
+    expect(writer.pids()).toEqual([])
+    const guard = rig.guard()
+    await rig.fence.release(rig.id)
+    expect(await rig.sh('stat -c %F disk/till; ls disk/till.*')).toMatch(/^regular file\nwrites-/)
+    expect(await rig.machine.quarantined.scan()).toEqual([expect.stringContaining('/till.aside-')])
+
+    const restarted = rig.startWriter({ mounts, uid })
+    await eventually(() => expect(restarted.pids()).not.toEqual([]))
+    await rig.removePod(writer.cgroup)
+    expect(restarted.lastWrite()).toBeNaN()
+    await eventually(() => expect(isProcessAlive(guard)).toBe(false))
+  })
+
+  it('is removed by a reset, which kills its pods and puts the directory back', async () => {
+    await using rig = await createFenceRig(hierarchy)
+    const writer = await rig.writer()
+    await rig.fence.permit(rig.id, [rig.path], fromNow(-1))
+    const lastWrite = writer.lastWrite()
+
+    await removeFences(`${rig.scratch}/state`, rig.cgroups)
+    expect([writer.pids(), writer.lastWrite(), writer.isFrozen()]).toEqual([[], lastWrite, false])
+    expect(await rig.sh(`echo disk/till*; ls ${rig.directory}`)).toBe('disk/till')
+    await eventually(() => expect(rig.guardPids()).toEqual([]))
+    expect(rig.runDirectory()).toBeUndefined()
+  })
+})
+
+describe('a fence', () => {
+  it('never makes the data look deleted or unclaimed', async () => {
+    await using rig = await createFenceRig()
+    const { look, directories, discardUnclaimed } = rig.machine.handlers
+    const unclaimed = `${rig.scratch}/disk/pvc-1_shop_orders`
+    await rig.sh(`echo sold >disk/till/books; mkdir ${unclaimed}; ln -s disk alias`)
+    const path = `${rig.scratch}/alias/till`
+    await rig.save()
+    await rig.fence.permit(rig.id, [path, unclaimed], fromNow(-1))
+
+    await expect(look({ path }, signal)).rejects.toThrow(`its data is in ${rig.path}.FENCED`)
+    await expect(rig.save()).rejects.toThrow('the volume is fenced')
+    const search = { roots: [`${rig.scratch}/disk`], paths: [], claimed: [path], isBrief: true }
+    expect(await directories(search, signal)).toEqual({ setAside: [], unclaimed: [] })
+    await expect(discardUnclaimed({ path: `${rig.scratch}/disk`, claimed: [path] }, signal)).rejects.toThrow(
+      'overlaps',
+    )
+    await rig.machine.sweep()
+    expect(existsSync(`${rig.scratch}/disk/.muster/till/mirror`)).toBe(true)
+  })
+
+  it('puts back a directory that it no longer covers', async () => {
+    await using rig = await createFenceRig()
+    await rig.sh('mkdir disk/menu')
+    await rig.fence.permit(rig.id, [rig.path, `${rig.scratch}/disk/menu`], fromNow(-1))
+    await rig.fence.permit(rig.id, [rig.path], fromNow(-1))
+    expect(await rig.sh('echo disk/menu* disk/till*')).toBe('disk/menu disk/till disk/till.FENCED')
+    expect(readFileSync(`${rig.directory}/${rig.id}`, 'utf8')).toBe(rig.path)
+  })
+
+  it('refuses what it cannot enforce, and stores nothing then', async () => {
+    await using rig = await createFenceRig()
+    const permit = (path: string, fence = rig.fence) => fence.permit(rig.id, [path], fromNow(HOUR_MS))
+
+    await expect(permit(`${rig.scratch}/disk`)).rejects.toThrow('it is a mount point')
+    await expect(permit(rig.path, new Fence(rig.directory, rig.scratch, SYSTEM_CLOCK))).rejects.toThrow(
+      'cannot freeze',
+    )
+    await rig.sh('mkdir disk/till.FENCED')
+    await expect(permit(rig.path)).rejects.toThrow('till.FENCED exists')
+    expect(existsSync(rig.directory)).toBe(false)
+  })
+})
