@@ -28,7 +28,7 @@ const FORMAT = [
 /** Write barriers are unnecessary, because the host itself never loses power. */
 const MOUNT_OPTIONS = 'loop,noinit_itable,nobarrier'
 /** EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH. Node has no ioctl, and every Debian has Perl. */
-const STOP = `perl -e 'my $flags = pack("L", 2); ioctl(STDIN, 0x8004587d, $flags) or die "$!\\n"'`
+export const STOP_FILE_SYSTEM = `perl -e 'my $flags = pack("L", 2); ioctl(STDIN, 0x8004587d, $flags) or die "$!\\n"'`
 
 export class Disk {
   readonly #directory: string
@@ -58,7 +58,7 @@ export class Disk {
 
   /** Shuts the file system down without flushing it. Every access then fails until {@link recover} is called. */
   stop(): Promise<void> {
-    return this.#runOnOwn(STOP)
+    return this.#runOnOwn(STOP_FILE_SYSTEM)
   }
 
   /** Remounts the disk, which replays its journal. The machine must be off. */

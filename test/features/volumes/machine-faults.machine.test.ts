@@ -202,7 +202,7 @@ describe('the staging copy of a volume', () => {
       directory: `${rig.scratch}/disk/.muster/till/mirror`,
       cgroups: rig.cgroups,
       pauseMs: 1,
-      pauseRecordFile: '',
+      pauseWriters: rig.machine.pauseWriters,
     })
 
   it('is repeated once if a process outside the pods writes during the copy, and then counts as inconsistent', async () => {

@@ -1,10 +1,11 @@
 /** Makes a crash-consistent copy of a volume: copies while the app runs, then pauses the pods and copies the rest. */
 import type { Clock } from '../../../host/base/clock.ts'
+import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import { InconsistentCopy } from '../errors.ts'
 import type { JobOptions } from '../tools.ts'
 import { Mirror } from './mirror.ts'
-import { whilePaused } from './pause.ts'
-import { isSameTree, readTree } from './tree.ts'
+import { thawRecordedPods, whilePaused } from './pause.ts'
+import { isSameTree, readTree, type Tree } from './tree.ts'
 import { findWritingProcesses, mappedInodes } from './writers.ts'
 
 export interface CopyOptions extends JobOptions {
@@ -13,7 +14,7 @@ export interface CopyOptions extends JobOptions {
   readonly directory: string
   readonly pauseMs: number
   readonly cgroups: string
-  readonly pauseRecordFile: string
+  readonly pauseWriters: PauseWriters
   readonly clock: Clock
 }
 
@@ -27,7 +28,7 @@ const RETRY_DELAY_MS = 5_000
  * A volume is first copied while its app runs. If that takes longer than this, a second pass copies the changes made in
  * the meantime, which shortens the final pass for which the app is paused.
  */
-const SECOND_PASS_AFTER_MS = 5_000
+export const SECOND_PASS_AFTER_MS = 5_000
 
 /**
  * Makes a crash-consistent local copy of a volume.
@@ -53,15 +54,14 @@ export async function copyConsistently(options: CopyOptions): Promise<{ path: st
 /** Makes one attempt at a consistent copy, and returns how long the pods were paused, in milliseconds. */
 async function attemptCopy(
   mirror: Mirror,
-  { volume, cgroups, pauseMs, pauseRecordFile, signal, isUrgent, clock }: CopyOptions,
+  { volume, cgroups, pauseMs, pauseWriters, signal, isUrgent, clock }: CopyOptions,
 ): Promise<number> {
   const jobOptions = { signal, isUrgent }
-  const findWriters = () => findWritingProcesses(volume, cgroups)
 
   const precopy = async () =>
     mirror.update(
       await readTree(mirror.path, jobOptions),
-      async () => mappedInodes(await findWriters()),
+      async () => mappedInodes(await findWritingProcesses(volume, cgroups)),
       jobOptions,
     )
 
@@ -70,22 +70,49 @@ async function attemptCopy(
   if (clock.monotonic() - startedAt > SECOND_PASS_AFTER_MS) await precopy()
 
   const mirrorTree = await readTree(mirror.path, jobOptions)
-  const pods = await findWriters()
-
-  const copyRemaining = async (passOptions: JobOptions): Promise<void> => {
+  return await pauseWriters([volume], pauseMs, jobOptions, async (pods, passOptions) => {
     const copied = await mirror.update(mirrorTree, () => mappedInodes(pods), passOptions)
     await mirror.removeStaleAttributes(copied, passOptions)
-    // Check that the volume is unchanged, because a new pod or a host process may have written during the copy.
-    if (!isSameTree(copied, await readTree(volume, passOptions))) {
-      throw new InconsistentCopy('a process that muster cannot pause writes to the volume')
-    }
-  }
+    requireUnchanged(copied, await readTree(volume, passOptions))
+  })
+}
 
-  if (pods.length > 0) {
-    return await whilePaused(pods, pauseMs, pauseRecordFile, clock, (paused) =>
-      copyRemaining({ signal: AbortSignal.any([signal, paused]), isUrgent: true }),
-    )
+/** Throws if a volume has changed during its copy, because a new pod or a host process has written to it. */
+export function requireUnchanged(before: Tree, after: Tree): void {
+  if (!isSameTree(before, after)) {
+    throw new InconsistentCopy('a process that muster cannot pause writes to the volume')
   }
-  await copyRemaining(jobOptions)
-  return 0
+}
+
+/** Runs a job while the pods that write to the volumes are paused, and returns the pause's length in milliseconds. */
+export type PauseWriters = (
+  volumes: readonly string[],
+  limitMs: number,
+  jobOptions: JobOptions,
+  job: (pods: readonly string[], jobOptions: JobOptions) => Promise<void>,
+) => Promise<number>
+
+/** Creates a machine's {@link PauseWriters}, and thaws the pods that an earlier daemon left frozen. */
+export function createPauseWriters(cgroups: string, recordFile: string, clock: Clock): PauseWriters {
+  // Pauses run one at a time, because two volumes may share a pod, which the first pause to end would thaw.
+  const queue = new SerialQueue()
+  void queue.run(() => thawRecordedPods(recordFile)).catch(() => undefined)
+
+  return async (volumes, limitMs, jobOptions, job) => {
+    const pausedMs = await queue.run(async () => {
+      jobOptions.signal.throwIfAborted()
+      const pods = await findWritersOfAll(volumes, cgroups)
+      if (pods.length === 0) return null
+      return await whilePaused(pods, limitMs, recordFile, clock, (paused) =>
+        job(pods, { signal: AbortSignal.any([jobOptions.signal, paused]), isUrgent: true }),
+      )
+    })
+    if (pausedMs === null) await job([], jobOptions)
+    return pausedMs ?? 0
+  }
+}
+
+export async function findWritersOfAll(volumes: readonly string[], cgroups: string): Promise<string[]> {
+  const writers = await Array.fromAsync(volumes, (volume) => findWritingProcesses(volume, cgroups))
+  return [...new Set(writers.flat())]
 }

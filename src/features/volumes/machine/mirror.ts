@@ -109,12 +109,7 @@ export class Mirror {
     const settledAt = this.#clock.now() - SETTLED_AFTER_MS
     const mapped = await findMapped()
     const volumeTree = await readTree(this.#volume, jobOptions)
-    if (this.#bytesMax !== null && computeDiskBytes(volumeTree) > this.#bytesMax) {
-      throw new NoSpaceError(
-        'the volume is or contains a mount point, so its local copy for backups would be on another disk; use a subdirectory of the mounted disk as the volume',
-        '',
-      )
-    }
+    requireMirrorLimit(volumeTree, this.#bytesMax)
     if (!this.#usesReflinks) {
       await requireFreeSpace(this.path, computeDiskBytes(volumeTree) - computeDiskBytes(mirrorTree), 'backup')
     }
@@ -221,8 +216,17 @@ const isLargeFile = (entry: Entry | undefined): entry is Entry =>
   entry.size >= PATCHED_MIN_BYTES &&
   2 * entry.diskBytes > entry.size
 
+/** Throws if a volume is larger than `bytesMax`, which is the result of {@link foreignMirrorLimit}. */
+export function requireMirrorLimit(volumeTree: Tree, bytesMax: number | null): void {
+  if (bytesMax === null || computeDiskBytes(volumeTree) <= bytesMax) return
+  throw new NoSpaceError(
+    'the volume is or contains a mount point, so its local copy for backups would be on another disk; use a subdirectory of the mounted disk as the volume',
+    '',
+  )
+}
+
 /** Estimates the disk space needed to copy a directory tree. Hard links count once, and preallocation is ignored. */
-function computeDiskBytes(tree: Tree): number {
+export function computeDiskBytes(tree: Tree): number {
   const sizes = new Map(
     tree.values().map(({ stamp, size, diskBytes }) => [stamp, Math.min(diskBytes, size + 4_096)]),
   )
@@ -233,7 +237,7 @@ function computeDiskBytes(tree: Tree): number {
  * Runs a command on many paths with xargs. It cannot be aborted, because killing xargs would leave its child process
  * running.
  */
-async function runOnPaths(
+export async function runOnPaths(
   paths: readonly string[],
   cwd: string,
   command: readonly string[],

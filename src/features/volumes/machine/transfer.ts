@@ -13,7 +13,7 @@ import { startProgram } from '../../../host/base/start-program.ts'
 import { refuseOutsider } from '../../../host/net/mesh/outsiders.ts'
 import type { VolumeCallRequest, VolumeCallResult } from '../calls.ts'
 import { withFreeSpaceGuard } from '../free-space.ts'
-import { runTool, ToolError } from '../tools.ts'
+import { runTool, ToolError, type ToolOptions } from '../tools.ts'
 import { SETTLED_AFTER_MS } from './mirror.ts'
 import { readTree, type Tree } from './tree.ts'
 import { findWritingProcesses, mappedInodes } from './writers.ts'
@@ -31,18 +31,29 @@ gid = 0
 read only = no
 write only = yes
 `
-const RSYNC_FLAGS = [
-  '-aHAXS',
-  '--numeric-ids',
-  '--modify-window=-1',
-  '--force',
-  '--contimeout=10',
-  '--timeout=300',
-]
+/** The flags with which rsync preserves everything about a file. */
+export const RSYNC_FLAGS = ['-aHAXS', '--numeric-ids', '--modify-window=-1', '--force']
 const FILE_LIST_FLAGS = ['--from0', '--files-from=-', '--ignore-missing-args', '--ignore-times']
 /** rsync's exit codes for files that could not be read or have vanished, which is normal while the app runs. */
 const PARTIAL_EXIT_CODES: readonly unknown[] = [23, 24]
 const CONNECTIONS_MAX = 8
+
+/** Formats paths for rsync's `--from0 --files-from=-`. The prefix keeps a name from being read as a comment. */
+export const rsyncFileList = (paths: readonly string[]): Buffer =>
+  Buffer.from(paths.map((path) => `./${path}`).join('\0'), 'latin1')
+
+/** Runs rsync with the daemon that {@link Transfers.receive} has started as its destination. */
+export async function rsyncTo(
+  { host, port, secret }: VolumeCallRequest<'send'>['to'],
+  args: readonly string[],
+  options: ToolOptions,
+): Promise<void> {
+  const url = `rsync://muster@${host.includes(':') ? `[${host}]` : host}:${port}/volume/`
+  await runTool('rsync', [...RSYNC_FLAGS, '--contimeout=10', '--timeout=300', ...args, url], {
+    ...options,
+    env: { RSYNC_PASSWORD: secret },
+  })
+}
 
 export class Transfers {
   readonly #cgroups: string
@@ -63,7 +74,7 @@ export class Transfers {
   /** Starts accepting one pass into the staging directory `incoming`. Returns the port and the one-time password. */
   async receive(
     incoming: string,
-    { order: requestId, host }: VolumeCallRequest<'receive'>,
+    { order: requestId, host }: Omit<VolumeCallRequest<'receive'>, 'path'>,
     signal: AbortSignal,
   ): Promise<VolumeCallResult<'receive'>> {
     await this.stopReceiving(incoming)
@@ -133,14 +144,12 @@ export class Transfers {
     signal: AbortSignal,
   ): Promise<null> {
     const jobOptions = { signal, isUrgent: true }
-    const url = `rsync://muster@${to.host.includes(':') ? `[${to.host}]` : to.host}:${to.port}/volume/`
     let isComplete = true
 
     const rsync = async (flags: readonly string[], files?: readonly string[]): Promise<void> => {
       if (files?.length === 0) return
-      const input = files && Buffer.from(files.map((file) => `./${file}`).join('\0'), 'latin1')
-      const options = { ...jobOptions, input, cwd: path, env: { RSYNC_PASSWORD: to.secret } }
-      await runTool('rsync', [...RSYNC_FLAGS, ...flags, './', url], options).catch((error: unknown) => {
+      const options = { ...jobOptions, input: files && rsyncFileList(files), cwd: path }
+      await rsyncTo(to, [...flags, './'], options).catch((error: unknown) => {
         if (isFinal || !(error instanceof ToolError && PARTIAL_EXIT_CODES.includes(error.outcome.exitCode))) {
           throw error
         }

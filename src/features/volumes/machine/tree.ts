@@ -22,8 +22,13 @@ const ENTRIES_MAX = 500_000
 /** Parsing yields to the event loop after this many entries, so that heartbeats are not delayed. */
 const ENTRIES_PER_YIELD = 10_000
 
-export async function readTree(directory: string, jobOptions: JobOptions): Promise<Tree> {
-  const args = ['.', '-mindepth', '1', '-printf', '%y %i %n %b %s %C@\\0%P\\0']
+/** Lists each directory before its content. With `includesRoot`, the empty path is `directory` itself. */
+export async function readTree(
+  directory: string,
+  jobOptions: JobOptions,
+  { includesRoot = false } = {},
+): Promise<Tree> {
+  const args = ['.', '-mindepth', includesRoot ? '0' : '1', '-printf', '%y %i %n %b %s %C@\\0%P\\0']
   const output = await runTool('find', args, {
     ...jobOptions,
     cwd: directory,

@@ -9,6 +9,7 @@
  *     .muster/DIR/mirror/      see mirror.ts
  *     .muster/DIR/incoming/    a restore: `part` during the download, renamed to the request's ID once synced;
  *                              a move uses `ID.part` in the same way
+ *     .muster/DIR/outgoing/, paired, standby/    for failover; see standby/copies.ts
  */
 
 import { existsSync } from 'node:fs'
@@ -17,6 +18,7 @@ import { basename, dirname, join, resolve } from 'node:path'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { Clock } from '../../../host/base/clock.ts'
 import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../host/base/files/durable-file.ts'
+import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import type { CallHandlers, DirectoryCallName, VolumeCallRequest } from '../calls.ts'
 import { QUARANTINE_SUFFIX } from '../core/copies.ts'
@@ -29,11 +31,10 @@ import { hasFreeSpace, NoSpaceError, requireFreeSpace, withFreeSpaceGuard } from
 import { requireRestic, restoreSnapshot, saveDirectory } from '../restic.ts'
 import { type JobOptions, measureDirectorySize, removeTree, runTool } from '../tools.ts'
 import { missingDumpReason } from './check-dump.ts'
-import { copyConsistently } from './consistent-copy.ts'
+import { copyConsistently, createPauseWriters, type PauseWriters } from './consistent-copy.ts'
 import { dataLocation, realVolumePath, requireUnfenced } from './fenced-path.ts'
 import { requireDisks, requireNoMounts } from './mounted-disks.ts'
 import { readPaths } from './path-list.ts'
-import { thawRecordedPods } from './pause.ts'
 import { isPlaceholder, leavePlaceholder } from './placeholder.ts'
 import { QuarantinedCopies, restoreQuarantinedCopy } from './quarantined-copies.ts'
 import { Transfers } from './transfer.ts'
@@ -43,11 +44,18 @@ import { findWritingProcesses } from './writers.ts'
 /** How long an unused mirror (a volume's local copy for backups) is kept before it is deleted. */
 const UNUSED_MIRROR_TTL_MS = 2 * DAY_MS
 
-const workPathOf = (path: string, ...parts: string[]): string =>
+export const workPathOf = (path: string, ...parts: string[]): string =>
   join(dirname(path), '.muster', basename(path), ...parts)
+
+/** Returns the path by which a machine knows a volume, which has no symlinks if the directory exists. */
+export const resolveVolumePath = async (path: string): Promise<string> =>
+  (await realVolumePath(path).catch(() => null)) ?? resolve(path)
 
 export class VolumeMachine {
   readonly quarantined: QuarantinedCopies
+  readonly pauseWriters: PauseWriters
+  /** The directory of the machine's state files for volumes. */
+  readonly directory: string
   /** When a restore or move last put its data in place, in monotonic milliseconds. */
   swappedAt = Number.NEGATIVE_INFINITY
   /**
@@ -55,30 +63,22 @@ export class VolumeMachine {
    * a file that is older than this time cannot be the new dump.
    */
   readonly #lastCheckedAt = new Map<string, number>()
-  readonly #directory: string
   readonly #cgroups: string
   readonly #clock: Clock
   readonly #transfers: Transfers
-  readonly #pauseRecordFile: string
   /** This file lists the paths of the volumes that have a local copy for backups, one per line. */
   readonly #mirrorsFile: string
   /** One request queue per volume path. */
   readonly #queues = new Map<string, SerialQueue>()
-  /**
-   * Volumes are copied one at a time, because two volumes may share a pod, which the first copy to
-   * finish would unpause.
-   */
-  readonly #copyQueue = new SerialQueue()
 
   constructor(directory: string, cgroups: string, clock: Clock) {
     this.#clock = clock
     this.#transfers = new Transfers(cgroups, clock)
-    this.#directory = directory
+    this.directory = directory
     this.#cgroups = cgroups
-    this.#pauseRecordFile = join(directory, 'paused')
+    this.pauseWriters = createPauseWriters(cgroups, join(directory, 'paused'), clock)
     this.#mirrorsFile = join(directory, 'mirrors')
     this.quarantined = new QuarantinedCopies(join(directory, 'directories'))
-    void this.#copyQueue.run(() => thawRecordedPods(this.#pauseRecordFile)).catch(() => undefined)
   }
 
   /**
@@ -100,7 +100,7 @@ export class VolumeMachine {
     ),
     send: this.#queued(async (request, signal) => {
       await requireDisks(request.path, workPathOf(request.path, 'mounts'))
-      if (request.isFinal) await this.#requireUnused(request.path)
+      if (request.isFinal) await this.requireUnused(request.path)
       return await this.#transfers.send(request, signal)
     }),
     seal: this.#queued((request, signal) =>
@@ -114,19 +114,19 @@ export class VolumeMachine {
     ),
     retire: this.#queued(async ({ path, isCreatedOnMount, keepsWorkFiles }) => {
       await this.#transfers.stopReceiving(workPathOf(path, 'incoming'))
-      await this.#requireUnused(path)
+      await this.requireUnused(path)
       const previousDataPath = await this.#withdraw({
         path,
         isOutdated: true,
         isCreatedOnMount: isCreatedOnMount === true,
       })
-      if (!keepsWorkFiles) await removeTree(workPathOf(path))
+      if (!keepsWorkFiles) await removeWorkFiles(path)
       return previousDataPath
     }),
     discardUnclaimed: this.#queued(async ({ path, claimed }, signal) => {
       await requireNoOverlap(path, claimed)
       await this.#delete(path, signal)
-      await removeTree(workPathOf(path))
+      await removeWorkFiles(path)
       return null
     }),
     directories: async ({ isBrief, ...search }, signal) => {
@@ -150,6 +150,14 @@ export class VolumeMachine {
   withdraw(obsolete: ObsoletePath): Promise<string | null> {
     const withdraw = this.#queued((request: ObsoletePath) => this.#withdraw(request), { allowsFence: true })
     return withdraw(obsolete, new AbortController().signal)
+  }
+
+  /** Runs a job on a volume that no pod uses, while no other step for the volume runs. The job gets the real path. */
+  whileUnused(path: string, job: (path: string) => Promise<void>): Promise<void> {
+    return this.#queued(async (request: { readonly path: string }) => {
+      await this.requireUnused(request.path)
+      await job(request.path)
+    })({ path }, new AbortController().signal)
   }
 
   async #withdraw({ path, isOutdated, isCreatedOnMount }: ObsoletePath): Promise<string | null> {
@@ -206,7 +214,7 @@ export class VolumeMachine {
   }
 
   async #delete(path: string, signal: AbortSignal): Promise<void> {
-    await this.#requireUnused(path)
+    await this.requireUnused(path)
     await requireNoMounts(path, 'unmount it first')
     // Delete the volume data with `rm -rf`, because the `removeTree` helper would skip nested btrfs subvolumes.
     await runTool('rm', ['-rf', '--', path], { signal, isUrgent: false })
@@ -223,7 +231,7 @@ export class VolumeMachine {
     { allowsFence = false } = {},
   ) {
     return async (request: Request, signal: AbortSignal): Promise<Result> => {
-      const path = (await realVolumePath(request.path).catch(() => null)) ?? resolve(request.path)
+      const path = await resolveVolumePath(request.path)
       return await this.#queueOf(path).run(async () => {
         signal.throwIfAborted()
         if (!allowsFence) requireUnfenced(path)
@@ -241,7 +249,7 @@ export class VolumeMachine {
     const { restoresSparse } = await requireRestic(jobOptions)
     await requireDisks(path, workPathOf(path, 'mounts'))
     await markKnown(path)
-    if (method.kind === 'stopped') await this.#requireUnused(path)
+    if (method.kind === 'stopped') await this.requireUnused(path)
 
     const inconsistency =
       method.kind === 'dump'
@@ -254,7 +262,7 @@ export class VolumeMachine {
         : null
     const { source, ...saved } =
       method.kind === 'paused'
-        ? await this.#copyQueue.run(() => this.#copy(path, method.pauseMs, jobOptions))
+        ? await this.#copy(path, method.pauseMs, jobOptions)
         : ({
             source: path,
             kind: directCopyKind(method.kind, inconsistency),
@@ -292,7 +300,7 @@ export class VolumeMachine {
       const mirrored = (await readPaths(this.#mirrorsFile)).filter((path) =>
         existsSync(workPathOf(path, 'mirror')),
       )
-      await makeDirectoryDurably(this.#directory)
+      await makeDirectoryDurably(this.directory)
       if (!mirrored.includes(volume)) await writeDurably(this.#mirrorsFile, [...mirrored, volume].join('\n'))
 
       const { path, pausedMs } = await withFreeSpaceGuard(
@@ -307,7 +315,7 @@ export class VolumeMachine {
             directory,
             pauseMs,
             cgroups: this.#cgroups,
-            pauseRecordFile: this.#pauseRecordFile,
+            pauseWriters: this.pauseWriters,
             clock: this.#clock,
           }),
       )
@@ -327,7 +335,7 @@ export class VolumeMachine {
     // If the staging directory is empty, an earlier call has already moved the restored data into place.
     if (restored === undefined) return null
 
-    await this.#requireUnused(path)
+    await this.requireUnused(path)
     await markKnown(path)
     const previousDataPath = await this.quarantined.add(path, this.#clock.now())
 
@@ -353,7 +361,7 @@ export class VolumeMachine {
     )
   }
 
-  async #requireUnused(path: string): Promise<void> {
+  async requireUnused(path: string): Promise<void> {
     if (existsSync(path) && (await findWritingProcesses(path, this.#cgroups)).length > 0) {
       throw new VolumeError(`a pod still uses ${path}`, 'stop that pod, and try again')
     }
@@ -367,6 +375,14 @@ function directCopyKind(
 ): SaveResult['kind'] {
   if (inconsistency !== null) return 'unfit'
   return method === 'stopped' ? 'consistent' : method
+}
+
+/** Deletes a volume's working files. A standby copy stays, because a volume's former machine is often its standby. */
+async function removeWorkFiles(path: string): Promise<void> {
+  for (const name of (await nullIfMissing(readdir(workPathOf(path)))) ?? []) {
+    if (name !== 'standby') await removeTree(workPathOf(path, name))
+  }
+  await rmdir(workPathOf(path)).catch(() => undefined)
 }
 
 async function markKnown(path: string): Promise<void> {

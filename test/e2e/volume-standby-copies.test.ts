@@ -1,0 +1,377 @@
+/** Tests the passes from a volume to its standby copy, with the real rsync, file systems and cgroup freezer. */
+import { randomUUID } from 'node:crypto'
+import { existsSync } from 'node:fs'
+import { DatabaseSync } from 'node:sqlite'
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { changes, describeAfter } from '../../lab/volumes/random-changes.ts'
+import { PACE } from '../../lab/volumes/rig.ts'
+import { sqliteOf } from '../../lab/volumes/sqlite.ts'
+import { CLOCK_AHEAD, createStandbyRig, type StandbyRig } from '../../lab/volumes/standby-rig.ts'
+import { findWritingProcesses } from '../../src/features/volumes/machine/writers.ts'
+import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
+import { TEST_SEED } from '../options.ts'
+
+const { signal } = PACE
+const soon = { timeout: 120_000, interval: 200 }
+const SMALL = { size: '64M', clock: CLOCK_AHEAD }
+
+const started = (rig: StandbyRig) =>
+  expect.poll(() => findWritingProcesses(rig.path, rig.cgroups), soon).toHaveLength(1)
+const readCopy = async (rig: StandbyRig, file = 'books'): Promise<string> =>
+  rig.sh(`cat ${file}`, await rig.copyOf())
+const edit = (rig: StandbyRig, block: number): Promise<string> =>
+  rig.sh(`dd if=/dev/urandom of=large bs=4K seek=${block} count=1 conv=notrunc status=none`, rig.path)
+
+async function expectEqualCopy(rig: StandbyRig): Promise<void> {
+  expect(await describeAfter([], await rig.copyOf())).toBe(await describeAfter([], rig.path))
+}
+
+/** Makes a pass, and returns the announced size of each upload, or `full`. */
+async function uploadsOfPass(rig: StandbyRig): Promise<unknown[]> {
+  const uploads: unknown[] = []
+  rig.link = (name, deliver, request) => {
+    const { since, bytes } = request as { since: number | null; bytes: number }
+    if (name === 'receive') uploads.push(since === null ? 'full' : bytes)
+    return deliver()
+  }
+  await rig.pass()
+  return uploads
+}
+
+/** Makes a pass fail at its commit, before or after the standby has executed the call. */
+async function failPass(rig: StandbyRig, lost: 'request' | 'reply'): Promise<void> {
+  rig.link = async (name, deliver) => {
+    if (name !== 'commit') return await deliver()
+    if (lost === 'reply') await deliver()
+    throw new Error('the connection was lost')
+  }
+  await expect(rig.pass()).rejects.toThrow('rack-2 does not answer')
+  rig.link = (_, deliver) => deliver()
+}
+
+describe('a standby copy', () => {
+  it.each(['ext4', 'btrfs'])(
+    `on %s equals the volume after random changes, lost messages and restarts (random seed ${TEST_SEED})`,
+    async (type) => {
+      await using rig = await createStandbyRig({ type, clock: CLOCK_AHEAD })
+      const fault = fc.constantFrom('none', 'none', 'request', 'reply', 'reply', 'sender', 'standby')
+      const seed = TEST_SEED + type.length
+      for (const [round, kind] of fc.sample(fc.tuple(changes, fault), {
+        seed,
+        numRuns: 12,
+        unbiased: true,
+      })) {
+        await describeAfter(round.slice(0, 12), rig.path)
+        if (kind === 'request' || kind === 'reply') await failPass(rig, kind)
+        if (kind === 'sender') rig.restartSender()
+        if (kind === 'standby') rig.restartStandby()
+
+        const original = await describeAfter(round.slice(12), rig.path)
+        const isFirst = !existsSync(`${rig.scratch}/server/volumes`)
+        const uploads = await uploadsOfPass(rig)
+        expect(await describeAfter([], await rig.copyOf())).toBe(original)
+        // A full pass would also hide a wrong list of changes.
+        if (kind === 'none' && !isFirst) expect(uploads).not.toContain('full')
+      }
+      expect(await describeAfter([], await rig.takeOver())).toBe(await describeAfter([], rig.path))
+    },
+  )
+
+  it.each(['wal', 'delete'])(
+    'of a SQLite database that is being written in %s mode is intact',
+    async (mode) => {
+      await using rig = await createStandbyRig()
+      await rig.sh(sqliteOf(8), rig.path)
+      await rig.sh(`cat >run/till.mjs <<'END'
+      import { appendFileSync } from 'node:fs'
+      import { DatabaseSync } from 'node:sqlite'
+      const db = new DatabaseSync('till.db')
+      db.exec('pragma journal_mode = ${mode}; pragma wal_autocheckpoint = 100')
+      for (;;) {
+        db.exec('begin; insert into sales(at) values (0); update stock set n = n + 1 where id = ' + Math.ceil(8000 * Math.random()) + '; commit')
+        appendFileSync('../run/acknowledged', '.')
+        await new Promise((resolve) => setTimeout(resolve, 5))
+      }\nEND\ntouch run/acknowledged`)
+      rig.pod(`exec ${process.execPath} ../run/till.mjs`)
+      const countSales = async (): Promise<number> => Number(await rig.sh('wc -c <run/acknowledged'))
+
+      let acknowledged = 0
+      for (let passes = 0; passes < 4; passes++) {
+        await expect.poll(countSales, soon).toBeGreaterThan(acknowledged + 40)
+        acknowledged = await countSales()
+        expect((await rig.pass()).pausedMs).toBeGreaterThan(0)
+      }
+
+      using db = new DatabaseSync(`${await rig.takeOver()}/till.db`)
+      expect(db.prepare('pragma integrity_check').get()).toEqual({ integrity_check: 'ok' })
+      const { sales, sold } =
+        db.prepare('select count(*) sales, (select sum(n) from stock) sold from sales').get() ?? {}
+      expect(sold).toBe(sales)
+      expect(sales).toBeGreaterThanOrEqual(acknowledged)
+    },
+  )
+
+  it('gets only the changed blocks of a large file, also after lost messages and a backup', async () => {
+    await using rig = await createStandbyRig({ size: '256M', clock: CLOCK_AHEAD })
+    await rig.sh('head -c 8M /dev/urandom >large', rig.path)
+    expect(await uploadsOfPass(rig)).toEqual(['full'])
+
+    await edit(rig, 3)
+    await failPass(rig, 'request')
+    await edit(rig, 700)
+    await failPass(rig, 'reply')
+    await edit(rig, 1_500)
+    await rig.save()
+    rig.restartStandby()
+    // The fourth block is the volume's directory.
+    expect(await uploadsOfPass(rig)).toEqual([4 * 4_096])
+    await expectEqualCopy(rig)
+  })
+
+  it('gets the zeros of a file that shrank in a failed pass and then grew again', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    await rig.sh('head -c 1M /dev/urandom >large', rig.path)
+    await rig.pass()
+    await rig.sh('truncate -s 900001 large', rig.path)
+    await failPass(rig, 'request')
+    await rig.sh('truncate -s 1M large', rig.path)
+    await rig.pass()
+    await expectEqualCopy(rig)
+  })
+
+  it('needs no pause and no upload for an idle mapped file, and still gets its next write', async () => {
+    await using rig = await createStandbyRig({ size: '64M' })
+    await rig.sh('echo -n 0 >disk/till/books; mkfifo run/input')
+    rig.pod(`python3 -c "
+import mmap
+file = open('books', 'r+b'); memory = mmap.mmap(file.fileno(), 1)
+while True: memory[:] = open('../run/input', 'rb').read() or memory[:]"`)
+
+    for (const digit of ['1', '2', '3']) {
+      await rig.sh(`echo -n ${digit} >run/input`)
+      await expect.poll(() => rig.sh('cat disk/till/books'), soon).toBe(digit)
+      await rig.pass()
+      expect(await readCopy(rig)).toBe(digit)
+      await expect.poll(async () => (await rig.pass()).pausedMs, { ...soon, interval: 2_000 }).toBe(0)
+      expect(await uploadsOfPass(rig)).toEqual([])
+    }
+  })
+
+  it('is not changed by delayed or repeated calls of earlier passes', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    const calls: (() => Promise<unknown>)[] = []
+    rig.link = (_, deliver) => {
+      calls.push(deliver)
+      return deliver()
+    }
+    for (const text of ['1', '2', '3']) {
+      await rig.sh(`echo ${text} >books`, rig.path)
+      await rig.pass()
+    }
+    for (const deliver of calls) await deliver()
+    expect(await readCopy(rig)).toBe('3')
+
+    // An old call interrupts the next pass between its upload and its commit.
+    await rig.sh('echo 4 >books', rig.path)
+    const delayed = [calls[2]]
+    rig.link = async (name, deliver) => {
+      if (name === 'commit') await delayed.pop()?.()
+      return await deliver()
+    }
+    await rig.pass()
+    expect(await readCopy(rig)).toBe('4')
+  })
+
+  it('is sent again if it was deleted or has lost a file', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    await rig.sh('echo 1 | tee books other', rig.path)
+    await rig.pass()
+    await rig.sh('rm -r server/volumes')
+    await expect(rig.takeOver()).rejects.toThrow('there is no complete standby copy')
+    expect(await uploadsOfPass(rig)).toEqual(['full'])
+
+    await rig.sh(`rm ${await rig.copyOf()}/other; echo 2 >disk/till/books`)
+    await rig.pass()
+    await expectEqualCopy(rig)
+  })
+
+  it('stays complete during a full pass, and is deleted first only if the disk has no room for two', async () => {
+    await using rig = await createStandbyRig({ size: '128M', clock: CLOCK_AHEAD })
+    await rig.sh('head -c 20M /dev/urandom >large', rig.path)
+    await rig.pass()
+    const before = await describeAfter([], rig.path)
+    await edit(rig, 9)
+    rig.restartSender()
+    await failPass(rig, 'request')
+    expect(await describeAfter([], await rig.copyOf())).toBe(before)
+
+    await rig.sh('rm -r server/volumes/.muster/till/standby/*.part; sync -f server')
+    const leaveFree = (megabytes: number): Promise<string> =>
+      rig.sh(
+        `rm -f other; sync -f .; fallocate -l $(($(df -m --output=avail . | tail -1) - ${megabytes}))M other`,
+        `${rig.scratch}/server`,
+      )
+    await leaveFree(10)
+    await expect(rig.pass()).rejects.toThrow(/on rack-2, the disk .* lacks/)
+    expect(await describeAfter([], await rig.copyOf())).toBe(before)
+
+    await leaveFree(23)
+    await rig.pass()
+    await expectEqualCopy(rig)
+  })
+})
+
+describe('a pass', () => {
+  it('fails for a missing directory, a placeholder, and an empty directory in place of an unmounted disk', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    await rig.sh('echo 1 >books', rig.path)
+    await rig.pass()
+
+    await rig.sh('mv disk/till disk/away')
+    await expect(rig.pass()).rejects.toThrow('is missing')
+    await rig.machine.withdraw({ path: rig.path, isOutdated: false, isCreatedOnMount: true })
+    await expect(rig.pass()).rejects.toThrow('is missing')
+
+    await rig.sh('rm -r disk/till disk/.muster; mkdir disk/till')
+    await expect(rig.pass()).rejects.toThrow('now has another directory')
+    rig.restartSender()
+    await expect(rig.pass()).rejects.toThrow('now has another directory')
+    expect(await rig.sh('cat books', await rig.takeOver())).toBe('1')
+  })
+
+  it('is not committed if the standby stops accepting it after the upload', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    await rig.sh('echo 1 >books', rig.path)
+    await rig.pass()
+    await rig.sh('echo 2 >books', rig.path)
+    rig.link = (name, deliver) => {
+      const reply = deliver()
+      if (name === 'commit') rig.acceptedPairing = null
+      return reply
+    }
+    await expect(rig.pass()).rejects.toThrow('is accepted from this machine')
+    expect(await rig.sh('cat books', await rig.takeOver())).toBe('1')
+  })
+
+  it('sends nothing if the pause is too short, and is refused as the final pass while a pod uses the volume', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    rig.pod('sleep infinity')
+    await started(rig)
+    await expect(rig.sender.copies.send({ ...rig.job(), pauseMs: 1 }, signal)).rejects.toThrow('pause of 1ms')
+    await expect(rig.sender.copies.sendFinal(rig.job(), signal)).rejects.toThrow('a pod still uses')
+    expect(await rig.standby.copies.list()).toEqual([])
+  })
+
+  it('changes nothing outside the copy if its list of changes names a path behind a symlink', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    await rig.sh(`echo kept >run/file; ln -s ${rig.scratch}/run disk/till/link`)
+    await rig.pass()
+
+    for (const wrong of [
+      { removed: ['link/file'], patched: [] },
+      { removed: ['../../../../../../../run/file'], patched: [] },
+      { removed: [], patched: [['link/file', []]] },
+    ]) {
+      await rig.sh('echo 1 >>books', rig.path)
+      const pending = [wrong]
+      rig.link = async (name, deliver) => {
+        if (name === 'receive' && pending.length > 0) {
+          await rig.sh(`echo '${JSON.stringify(pending.pop())}' >disk/.muster/till/outgoing/changes.json`)
+        }
+        return await deliver()
+      }
+      await rig.pass()
+      await expectEqualCopy(rig)
+    }
+
+    await rig.sh('rm link; mkdir link; echo new >link/file', rig.path)
+    await rig.pass()
+    await expectEqualCopy(rig)
+    expect(await rig.sh('cat run/file')).toBe('kept')
+  })
+})
+
+describe('staging', () => {
+  it('needs a copy from the same pairing, ends that pairing’s passes, and can be repeated', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    const path = rig.onStandby(rig.path)
+    const stage = (pairing: string): Promise<void> =>
+      rig.standby.copies.stage(pairing, path, randomUUID(), signal)
+    await rig.sh('echo 1 >books', rig.path)
+    await rig.sender.copies.sendFinal(rig.job(), signal)
+    await expect(stage('another')).rejects.toThrow('there is no complete standby copy')
+
+    await stage(rig.pairing)
+    await rig.cutStandbyPower()
+    await expect(rig.pass()).rejects.toThrow('is accepted from this machine')
+    await rig.sh('echo 2 >books', rig.path)
+    await expect(rig.pass()).rejects.toThrow('is accepted from this machine')
+
+    await rig.standby.machine.handlers.clear({ path, bytes: 0 }, signal)
+    await rig.standby.machine.handlers.retire({ path }, signal)
+    for (const _ of [1, 2]) expect(await rig.sh('cat books', await rig.takeOver())).toBe('1')
+
+    await rig.standby.machine.handlers.retire({ path }, signal)
+    await rig.sh(`mkdir ${path}`)
+    await expect(stage(rig.pairing)).rejects.toThrow('there is no complete standby copy')
+  })
+
+  it('is refused for all volumes of a pairing if one copy is missing', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    rig.paths.push(`${rig.path}-logs`)
+    await rig.sh('mkdir disk/till-logs')
+    await rig.pass()
+    await rig.sh('rm -r server/volumes/.muster/till-logs')
+    await expect(rig.takeOver()).rejects.toThrow(/no complete standby copy of .*till-logs/)
+  })
+})
+
+it('a retired volume becomes a seed, which is no copy but is replaced by the next one', async () => {
+  await using rig = await createStandbyRig(SMALL)
+  const path = rig.onStandby(rig.path)
+  const { copies } = rig.standby
+  await rig.sh(
+    `head -c 1M /dev/urandom >disk/till/large; mkdir server/volumes; cp -a disk/till ${path}; touch ${path}/old`,
+  )
+  for (const _ of [1, 2]) await copies.keepAsSeed(path, true)
+  expect(await rig.sh(`cat ${path}`)).toContain('This volume was moved')
+  expect([await copies.list(), await copies.setAside(path)]).toEqual([[path], null])
+  await expect(rig.takeOver()).rejects.toThrow('there is no complete standby copy')
+
+  await edit(rig, 5)
+  await rig.pass()
+  await expectEqualCopy(rig)
+  expect(await rig.sh('ls server/volumes/.muster/till/standby | wc -l')).toBe('1')
+
+  await copies.discard(path)
+  expect([await copies.list(), await rig.sh('ls -A server/volumes/.muster')]).toEqual([[], ''])
+})
+
+it('a standby copy can be set aside, which leaves the volume’s path alone', async () => {
+  await using rig = await createStandbyRig(SMALL)
+  const path = rig.onStandby(rig.path)
+  await rig.sh('echo 1 >books', rig.path)
+  await rig.pass()
+  await rig.sh(`mkdir ${path}`)
+
+  const aside = await rig.standby.copies.setAside(path)
+  expect(await rig.standby.machine.quarantined.scan()).toEqual([aside])
+  expect(await rig.sh(`cat ${aside}/books; ls ${path}`)).toBe('1')
+  await expect(rig.takeOver()).rejects.toThrow('there is no complete standby copy')
+})
+
+it('an outgoing mirror is deleted once no pass has used it for half an hour, also after a restart', async () => {
+  let now = 0
+  await using rig = await createStandbyRig({ size: '64M', clock: { ...SYSTEM_CLOCK, monotonic: () => now } })
+  const isKeptAfter = async (minutes: number): Promise<boolean> => {
+    now += minutes * 60_000
+    await rig.sender.copies.sweep()
+    return existsSync(`${rig.scratch}/disk/.muster/till/outgoing`)
+  }
+  await rig.pass()
+  expect([await isKeptAfter(29), await isKeptAfter(2)]).toEqual([true, false])
+  await rig.pass()
+  rig.restartSender()
+  expect([await isKeptAfter(29), await isKeptAfter(2)]).toEqual([true, false])
+})
