@@ -661,6 +661,7 @@ export const PROBLEMS = {
     traits: ['data-at-risk'],
   }),
   'volume.failed.NAME': warning('The last attempt to back up the volume NAME failed.'),
+  'volume.fenced.NAME': error('The pods of the claim NAME are stopped, because its machine has no lease.'),
   'volume.fills-disk.NAME': warning('The volume NAME takes a large part of a nearly full disk.'),
   'volume.last-not-copied.NAME': warning(
     'The last backup of the deleted claim NAME is missing from the folder or bucket.',
@@ -673,6 +674,10 @@ export const PROBLEMS = {
   'volume.longhorn-unsynced': warning(
     'Longhorn’s replicas on this machine may lose confirmed writes in a power cut.',
   ),
+  'volume.no-failover.NAME': warning('The claim NAME has the failover annotation, but would not fail over.', {
+    scope: 'shared',
+    alert: 'always',
+  }),
   'volume.not-copied.NAME': warning(
     'A backup of the volume NAME is missing from the second server, the folder or the bucket.',
     { scope: 'shared', alert: 'always', traits: ['data-at-risk'] },
@@ -709,6 +714,10 @@ export const PROBLEMS = {
   'volume.stalled.NAME': warning(
     'A backup, restore or move of the volume NAME stays at one step for too long.',
   ),
+  'volume.stranded.NAME': error('The machine of the claim NAME is lost, and the claim cannot fail over.', {
+    scope: 'shared',
+    alert: 'at-once',
+  }),
   'volume.unfit.NAME': warning(
     'No consistent copy of the volume NAME is possible, so it is backed up while in use.',
     { scope: 'shared', alert: 'always', traits: ['data-at-risk'] },

@@ -52,10 +52,12 @@ export const initialFailoverState = (): FailoverState => ({
   checkedViewVersion: 0,
 })
 
+export const startsFailovers = (state: NodeState): boolean =>
+  isLeader(state) && state.blocked === null && state.shutdown === null
+
 /** Returns how long a machine must be unreachable before its pods are moved, or 0 if this node starts no failovers. */
 function failoverDelayMs(state: NodeState): number {
-  if (!isLeader(state) || state.blocked !== null || state.shutdown !== null) return 0
-  return failoverAfterMs(planOf(state))
+  return startsFailovers(state) ? failoverAfterMs(planOf(state)) : 0
 }
 
 const failoverAfterMs = (plan: Plan | null): number =>

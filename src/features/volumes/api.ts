@@ -94,6 +94,11 @@ export const VOLUME_ROUTES = {
     timeoutMs: 5 * COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
+  /** Lets this machine run a claim's pods without a lease. It needs neither a quorum nor Kubernetes. */
+  runVolume: post('/v1/volumes/run', 'datastore', {
+    request: z.strictObject({ claim: claimSchema }),
+    answer: buildOutcomeSchema(z.object({})),
+  }),
 } satisfies RouteTable
 
 export const CLAIM_ROUTES = {

@@ -12,6 +12,7 @@ import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
 import type { PeerClient } from '../../host/net/rpc/peers.ts'
 import { volumeCopySchema } from './core/copies.ts'
 import { backupsSchema } from './core/listing.ts'
+import { primaryReportSchema, takeoverSchema } from './core/pairing.ts'
 import { methodSchema } from './core/policy.ts'
 import {
   claimSchema,
@@ -40,8 +41,27 @@ const previousDataPathSchema = z.string().max(4_200).nullable()
 
 const unusedDirectoriesSchema = z.array(volumeCopySchema.pick({ path: true, bytes: true })).max(10_000)
 
-/** The RPCs for backups and unused copies on a machine. They have their own protocol, which 0.9.0 reports as unsupported. */
+const pairingRequestSchema = z.object({ pairing: z.uuid() })
+
+/** The RPCs for the primary and the standby of a pairing. See core/pairing.ts. */
+const STANDBY_CALLS = {
+  /** Makes the machine ask a server about its pairings. */
+  sync: { asks: z.null(), gives: z.null() },
+  primaryReports: { asks: z.null(), gives: z.array(primaryReportSchema).max(1_024) },
+  /** Makes the standby refuse all further leases, if the last one has expired and its copy is current. */
+  takeOver: { asks: pairingRequestSchema, gives: takeoverSchema },
+  /** Makes the primary send the last writes to a volume whose pods have ended. */
+  flush: { asks: pairingRequestSchema.extend({ path: volumePathSchema }), gives: z.null() },
+  /** Makes the standby's copy the data that `swap` puts in place. */
+  stage: { asks: pairingRequestSchema.extend({ path: volumePathSchema, order: z.uuid() }), gives: z.null() },
+  /** Like `retire` for a volume that has moved with all its writes. A later standby copy starts from its directory. */
+  keepAsSeed: { asks: pathRequestSchema.extend({ isCreatedOnMount: z.boolean() }), gives: z.null() },
+}
+export type StandbyCallName = keyof typeof STANDBY_CALLS
+
+/** The RPCs for backups, standbys and unused copies. They have their own protocol, which 0.9.0 reports as unsupported. */
 const REPOSITORY_CALLS = {
+  ...STANDBY_CALLS,
   /** Lists the machine's set-aside and unclaimed volume directories. See machine/unclaimed.ts. */
   directories: {
     asks: z.object({

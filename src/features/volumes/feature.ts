@@ -34,6 +34,7 @@ export function volumesFeature(
     nodeRules: () => context.settings().k3s?.rules ?? [],
     departedMembers: () => context.driver.plan()?.departed ?? [],
     backupIntervalMs: () => context.settings().volumeBackupsMs ?? null,
+    failoverAfterMs: () => context.settings().failoverAfterMs ?? 0,
   })
   const { ask } = context
   const finalBackups = new FinalBackups(context, volumes)
@@ -62,9 +63,11 @@ export function volumesFeature(
     beforeReset: () => removeFences(context.config.stateDirectory),
     beforePodsRestart: () => volumes.placements.withdrawOutdatedCopies(),
     restoreCorrection: volumes.placements.restoreCorrection,
+    beforeDrain: () => volumes.failover.handOver(),
     holdClaimsOf: (deleted) => finalBackups.holdClaimsOf(deleted),
     problems: () => [
       ...volumes.problems(),
+      ...volumes.failover.problems(),
       ...finalBackups.problems,
       ...volumes.machine.quarantined.problems(),
     ],
@@ -77,6 +80,7 @@ export function volumesFeature(
         volumeAnswer(volumes.withServer((server) => listQuarantinedCopies(server, ask, brief === '1'))),
       discardCopy: (copy, signal) =>
         volumeAnswer(volumes.withServer((server) => discardCopy(server, ask, copy, signal))),
+      runVolume: ({ claim }) => volumeAnswer(volumes.failover.force(claim).then(() => ({}))),
       orderVolume: (request, signal) => volumeAnswer(volumes.submitRequest(request, signal)),
     }).concat(claimRoutes),
     peerCalls: [

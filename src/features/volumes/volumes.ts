@@ -55,8 +55,9 @@ import {
 } from './core/listing.ts'
 import { isLate, volumeProblems } from './core/problems.ts'
 import { existingBackupTime, findOffSiteCopy, findOtherBackupServer } from './core/protection.ts'
-import type { ClusterView } from './core/record.ts'
+import type { ClusterView, Machine } from './core/record.ts'
 import { awaitsRecovery } from './core/record.ts'
+import type { StandbyStatus } from './core/standby-status.ts'
 import { diskUsageHandler, diskUsageProblems } from './disk-usage.ts'
 import { toErrorReason, VolumeError } from './errors.ts'
 import { execInContainer } from './kubernetes/exec.ts'
@@ -65,6 +66,7 @@ import { hostPaths } from './kubernetes/pods.ts'
 import { clusterKey } from './kubernetes/records.ts'
 import { VolumeMachine } from './machine/volume-machine.ts'
 import { PlacementController } from './placement/placement-controller.ts'
+import { VolumeFailover } from './standby/volume-failover.ts'
 
 export interface VolumesOptions
   extends LocalControlPlane,
@@ -78,6 +80,7 @@ export interface VolumesOptions
   readonly datastore: DatastoreBackups
   readonly log: WriteLog
   backupIntervalMs(): number | null
+  failoverAfterMs(): number
   departedMembers(): readonly DepartedMember[]
   nodeRules(): readonly K3sRule[]
 }
@@ -86,6 +89,7 @@ export class Volumes {
   readonly #options: VolumesOptions
   readonly machine: VolumeMachine
   readonly placements: PlacementController
+  readonly failover: VolumeFailover
   readonly peerCalls: readonly PeerCallHandler[]
   readonly #loops: readonly ControllerLoop[]
   readonly #stores: () => Pick<BackupServer, 'localStore' | 'offSiteStores'>
@@ -111,6 +115,16 @@ export class Volumes {
       isBackupServer: () => this.#isBackupServer(),
       withApi: (use) => withLocalApi(options, use),
       withServer: (use) => this.withServer(use),
+    })
+
+    this.failover = new VolumeFailover({
+      ...options,
+      machine: this.machine,
+      withServer: (use) => this.withServer(use),
+      machines: () => this.#machines(),
+      isInCharge: () => options.driver.startsFailovers(),
+      lockHolder: () => options.driver.plan()?.act?.node ?? null,
+      hasAnnotatedClaims: () => this.#hasAnnotatedClaims(),
     })
 
     // A failed pass is logged only at debug level, and retried with a growing delay.
@@ -160,6 +174,7 @@ export class Volumes {
 
     const jobCalls = volumeCallHandlers({
       ...this.machine.handlers,
+      ...this.failover.machine.handlers,
       ...storedBackupHandlers({
         localStore,
         tools: BACKUP_TOOLS,
@@ -169,12 +184,14 @@ export class Volumes {
       backups: (request, signal) => this.withServer((server) => listLocalBackups(server, request, signal)),
       wake: async () => {
         this.#scheduler.expectRequest()
+        this.failover.coordinator.wake()
         return null
       },
     })
     this.peerCalls = [
       ...jobCalls,
       ...this.placements.peerCalls,
+      ...this.failover.peerCalls,
       diskUsageHandler(options.clock, schedulerLoop.stopped),
     ]
   }
@@ -225,6 +242,12 @@ export class Volumes {
     return this.ages()
   }
 
+  /** Returns the state of the claims with the failover annotation. It makes no request if the last pass found none. */
+  async standbys(): Promise<StandbyStatus[]> {
+    if (this.#scheduler.volumes === null) await this.list(true)
+    return this.#hasAnnotatedClaims() ? await this.failover.standbys() : []
+  }
+
   /** The volumes and the cluster as of the last pass. Null if there are no volumes, or if they are unknown. */
   get lastSeen() {
     return this.#lastSeen
@@ -246,6 +269,7 @@ export class Volumes {
   stop(): void {
     for (const loop of this.#loops) void loop.stop()
     this.placements.stop()
+    this.failover.stop()
     this.#scheduler.abortJobs('the daemon stops')
   }
 
@@ -270,6 +294,8 @@ export class Volumes {
    */
   #updateLastSeen(): void {
     const { volumes, deleted } = this.#scheduler
+    const hadAnnotatedClaims = this.#lastSeen?.volumes.some(({ policy }) => policy.hasFailover)
+    if (!hadAnnotatedClaims && this.#hasAnnotatedClaims()) this.failover.coordinator.wake()
     if (volumes !== null) this.hadNoVolumes = volumes.length + deleted.length === 0
     this.#lastSeen = volumes === null || this.hadNoVolumes ? null : { volumes, deleted, view: this.#view() }
   }
@@ -301,26 +327,34 @@ export class Volumes {
     // The cluster's bucket is named by its URL. A former one no longer counts, because its owner may delete it.
     const isInUse = (location: string): boolean =>
       !/^https?:/i.test(location) || offSiteLocations.includes(location)
-    const taintRules = this.#options.nodeRules().filter(({ taints }) => taints.length > 0)
     return {
       cluster: cluster.id ?? '',
       self: self.id,
       isLeader: cluster.leader === self.id,
-      machines: this.#options.members().map(({ id, name, address, role, alive, stage }) => ({
-        id,
-        name,
-        address,
-        alive,
-        isReady: stage === 'ready',
-        isServer: role === 'server',
-        isTainted: role === 'server' && taintRules.some((rule) => matchesRule(rule, name, role)),
-      })),
+      machines: this.#machines(),
       removed: removedMachines(this.#options.departedMembers(), this.#options.members()),
       offSiteLocations: this.#options.datastore.isDrill() ? [] : offSiteLocations,
       destinationsWithApp: (volume) => this.#apps.destinationsWithApp(volume)?.filter(isInUse) ?? null,
       backupIntervalMs: this.#options.backupIntervalMs(),
       now: this.#options.clock.now(),
     }
+  }
+
+  #machines(): Machine[] {
+    const taintRules = this.#options.nodeRules().filter(({ taints }) => taints.length > 0)
+    return this.#options.members().map(({ id, name, address, role, alive, stage }) => ({
+      id,
+      name,
+      address,
+      alive,
+      isReady: stage === 'ready',
+      isServer: role === 'server',
+      isTainted: role === 'server' && taintRules.some((rule) => matchesRule(rule, name, role)),
+    }))
+  }
+
+  #hasAnnotatedClaims(): boolean {
+    return this.#scheduler.volumes?.some(({ policy }) => policy.hasFailover) ?? false
   }
 
   /**

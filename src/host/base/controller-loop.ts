@@ -5,7 +5,7 @@
  *     pass ──returns──▶ sleep ──elapsed, or woken──▶ pass …
  *       └───throws────▶ onError says how long to back off
  */
-import { setTimeout as sleep } from 'node:timers/promises'
+import { type Clock, SYSTEM_CLOCK } from './clock.ts'
 import { coalescedSleep } from './shared-timer.ts'
 
 export interface Controller {
@@ -25,6 +25,8 @@ export interface Controller {
    * off, and does not keep the process alive.
    */
   readonly isCoalesced?: boolean
+  /** The clock on which a loop that is not coalesced sleeps. A simulation replaces it. */
+  readonly clock?: Clock
 }
 
 export class ControllerLoop {
@@ -63,7 +65,7 @@ export class ControllerLoop {
       const delayMs = await this.#runPass(controller, signal)
 
       if (controller.isCoalesced) await coalescedSleep(delayMs, signal)
-      else await sleep(delayMs, null, { signal }).catch(() => undefined)
+      else await (controller.clock ?? SYSTEM_CLOCK).sleep(delayMs, signal).catch(() => undefined)
     }
   }
 

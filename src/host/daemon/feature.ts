@@ -105,6 +105,8 @@ interface FeatureHooks {
   beforeRollout?(kind: RolloutKind): Promise<void>
   /** Called in a reset, after the features and Kubernetes have stopped and before the state is moved aside. */
   beforeReset?(): Promise<void>
+  /** Called repeatedly on a cordoned machine, before its pods are evicted. Returns what the drain waits for, or null. */
+  beforeDrain?(): Promise<string | null>
   /** Called on every machine before its pods restart on a restored datastore. An error delays the restart. */
   beforePodsRestart?(): Promise<void>
   /** Runs on the server that has restored or rebuilt the datastore, before any kubelet or controller can use it. */
@@ -130,6 +132,11 @@ export const createReplicatedVolumesReader =
   (features: readonly Feature[]): ReadReplicatedVolumes =>
   async (api) =>
     (await Promise.all(features.map((feature) => feature.replicatedVolumes?.(api) ?? []))).flat()
+
+export async function prepareDrain(features: readonly Feature[]): Promise<string | null> {
+  const waits = await Promise.all(features.map((feature) => feature.beforeDrain?.() ?? null))
+  return waits.find((wait) => wait !== null) ?? null
+}
 
 export async function prepareRolloutStep(features: readonly Feature[], kind: RolloutKind): Promise<void> {
   for (const feature of features) await feature.beforeRollout?.(kind)

@@ -55,7 +55,7 @@ import { queryDrainHolds } from '../serving/drain-holds.ts'
 import { type Serving, startServing } from '../serving/serving.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
-import { createReplicatedVolumesReader, prepareRolloutStep } from './feature.ts'
+import { createReplicatedVolumesReader, prepareDrain, prepareRolloutStep } from './feature.ts'
 import { requireRebootAllowed } from './vetoes.ts'
 
 export interface MeshComponents {
@@ -168,6 +168,7 @@ export function startDatastore(context: DaemonContext, { content }: FileComponen
       content,
       drainTimeoutMs: config.os.drainTimeoutMs,
       drainGuard: {
+        prepare: () => prepareDrain(context.features),
         evictionHolds: (signal) => queryDrainHolds(cluster, signal),
         setStatusNote: (note) => core.report({ kind: 'serving.drain', note }),
       },

@@ -5,6 +5,8 @@ import type { WriteLog } from '../base/log/log.ts'
 
 /** Connects a drain to the rest of the cluster, because a kubelet's credentials show only its own pods. */
 export interface DrainGuard {
+  /** Moves the volumes that can follow their pods. Returns what the evictions wait for, or null once they may begin. */
+  prepare(): Promise<string | null>
   evictionHolds(signal: AbortSignal): Promise<Observation<readonly EvictionHold[]>>
   /** Shows in the status what the drain waits for or warns about. */
   setStatusNote(note: string | null): void

@@ -27,6 +27,7 @@ import {
   previewDeparture,
 } from '../../core/departure-drain.ts'
 import type { Effect, Event, NodeStart } from '../../core/events.ts'
+import { startsFailovers } from '../../core/failover/lost-machines.ts'
 import type { ClusterGeneration } from '../../core/generations/generation.ts'
 import type { RecoveryScan } from '../../core/generations/recovery-scan.ts'
 import { mayTakePartInBootstrap } from '../../core/gossip/gossip.ts'
@@ -153,6 +154,8 @@ export interface CoreDriver {
   /** Predicts which machines a command takes out of service. It changes nothing. */
   previewDeparture(command: DepartureCommand): DeparturePreview
   mayDrainForReset(): boolean
+  /** Whether this machine is the leader, and no shutdown suspends failovers. */
+  startsFailovers(): boolean
   /** Submits a command to the cluster. The promise resolves within a bounded time. */
   command(command: Command, by: CommandIssuer): Promise<CommandAnswer>
   beginGuardedCommand(guardedCommand: GuardedCommandBegin): Promise<CommandAnswer>
@@ -419,6 +422,8 @@ class RunningCoreDriver implements CoreDriver {
     previewDeparture(this.#detachedStep(), command)
 
   readonly mayDrainForReset: CoreDriver['mayDrainForReset'] = () => mayDrainForReset(this.#detachedStep())
+
+  readonly startsFailovers: CoreDriver['startsFailovers'] = () => startsFailovers(this.#state)
 
   // The event loop.
 
@@ -710,6 +715,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: BugReporter, startOpti
     targetsOf: () => [],
     previewDeparture: () => ({ machines: [], busyAnswer: null }),
     mayDrainForReset: () => false,
+    startsFailovers: () => false,
     mayHaveManifests: () => false,
     beginGuardedCommand: async () => STOPPED_ANSWER,
     command: async () => answer,

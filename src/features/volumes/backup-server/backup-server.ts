@@ -48,7 +48,7 @@ export interface JobContext extends JobOptions {
   report(progress: string): void
 }
 
-export function requireAliveMachine({ view }: BackupServer, name: string): Machine {
+export function requireAliveMachine({ view }: Pick<BackupServer, 'view'>, name: string): Machine {
   const machine = machineNamed(view(), name)
   if (!machine?.alive) throw new NoResponseError(name)
   return machine

@@ -21,6 +21,7 @@ import type { LocatedSnapshot } from '../core/snapshots.ts'
 import { toErrorReason, VolumeError } from '../errors.ts'
 import { NoSpaceError } from '../free-space.ts'
 import { bindVolume, deleteVolumeObject, triggerClaimRebind } from '../kubernetes/binding.ts'
+import { readPairings } from '../kubernetes/pairings.ts'
 import { stopPods } from '../kubernetes/pods.ts'
 import { changeRecord } from '../kubernetes/records.ts'
 import { commitPlacement } from '../placement/reconcile.ts'
@@ -60,6 +61,8 @@ export class VolumeOperation {
   #progress: string
   /** Text that is appended to the success message. */
   #successNote = ''
+  /** True once the standby has confirmed that it has the volume's last writes. */
+  #isHandedOver = false
 
   constructor(server: BackupServer, volume: LocalVolume, order: StoredVolumeRequest, signal: AbortSignal) {
     this.#server = server
@@ -146,12 +149,14 @@ export class VolumeOperation {
   async #transferData(jobContext: JobContext): Promise<void> {
     const server = this.#server
     const volume = this.#volume
-    const { kind, snapshot, source } = this.#request
+    const { kind, snapshot, source, pairing } = this.#request
     const { method } = volume.policy
 
     if (kind === 'save') {
       if (method === null) throw new Error('an annotation on the claim disables its backups')
       await backUpVolume(server, volume, this.#request.isFinal ? { kind: 'stopped' } : method, jobContext)
+    } else if (pairing !== undefined) {
+      await this.#takeStandbyCopy(pairing, jobContext)
     } else if (snapshot !== null) {
       await this.#clearTarget(snapshot, jobContext.signal)
       await this.#fetch(await this.#localSource(snapshot, jobContext), jobContext)
@@ -171,6 +176,28 @@ export class VolumeOperation {
         jobContext,
       )
     }
+  }
+
+  /** Stops the app, and has the standby prepare its copy. A handover first adds the last writes to that copy. */
+  async #takeStandbyCopy(id: string, { signal, report }: JobContext): Promise<void> {
+    const server = this.#server
+    const { machine, path } = this.#volume
+    const { id: order, to } = this.#request
+
+    // The job is stored by now, so a primary that finds its pairing ended after this check also finds the job (rule 40).
+    const pairing = (await readPairings(server.api)).pairings.find((stored) => stored.id === id)
+    if (!pairing?.move || pairing.epoch !== server.placements.epoch() || pairing.primary.name !== machine) {
+      throw new VolumeError(`${to} is no longer the volume’s standby`, 'see `muster volume list`')
+    }
+
+    await this.#clearTarget(NO_SIZE, signal)
+    await this.#stopApp(pairing.move === 'failover')
+    if (pairing.move === 'handover') {
+      report(`copying the last changes to ${to}`)
+      await server.call(requireAliveMachine(server, machine), 'flush', { pairing: id, path }, signal)
+      this.#isHandedOver = true
+    }
+    await server.call(requireAliveMachine(server, to), 'stage', { pairing: id, path, order }, signal)
   }
 
   /** Copies a set-aside or unclaimed directory to the target machine, and leaves that directory as it is. */
@@ -303,7 +330,8 @@ export class VolumeOperation {
     )
   }
 
-  async #stopApp(): Promise<void> {
+  /** @param isFenced true if the pods can no longer write, so that nothing needs to wait until they have ended */
+  async #stopApp(isFenced = false): Promise<void> {
     const { api, view } = this.#server
     this.#jobContext.report('stopping the app')
     await this.#updateRequest({ step: 'stop' })
@@ -311,7 +339,7 @@ export class VolumeOperation {
 
     const startedAt = this.#server.clock.monotonic()
     for (;;) {
-      const [pod] = await stopPods(api, this.#volume.claim, (name) => isAlive(view(), name))
+      const [pod] = await stopPods(api, this.#volume.claim, (name) => !isFenced && isAlive(view(), name))
       if (pod === undefined) return
       this.#jobContext.report(`stopping the app: waiting for the pod ${pod} to terminate`)
       if (this.#server.clock.monotonic() - startedAt > POD_TERMINATION_TIMEOUT_MS) {
@@ -391,8 +419,9 @@ export class VolumeOperation {
     const request = { path, isCreatedOnMount: isCreatedOnMount(object), keepsWorkFiles: true }
 
     await this.#confirmLease()
+    const name = this.#isHandedOver ? 'keepAsSeed' : 'retire'
     return await withDeadline(server, SET_ASIDE_TIMEOUT_MS, this.#jobContext.signal, async (signal) =>
-      server.call(requireAliveMachine(server, machine), 'retire', request, signal),
+      server.call(requireAliveMachine(server, machine), name, request, signal),
     ).catch(() => null)
   }
 

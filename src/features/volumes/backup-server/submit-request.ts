@@ -108,11 +108,44 @@ export async function submitVolumeRequest(
     progress: 'beginning',
     acceptsSize: request.acceptsSize,
   }
-  await storeRequest(server, volume, request, order, view)
+  await storeRequest(server, volume, order, view)
 
   server.log('info', 'volume.ordered', { claim, kind, to, warnings: warnings.join('; ') })
   wakeServers(server)
   return planned
+}
+
+/**
+ * Stores a move to a volume's standby, which this server executes.
+ * @param pairing the pairing whose standby copy is used. Without it, the move copies the whole volume.
+ */
+export async function submitStandbyMove(
+  server: BackupServer,
+  volume: LocalVolume,
+  to: string,
+  pairing: string | undefined,
+): Promise<void> {
+  const view = server.view()
+  await requireSettled(server, volume.claim)
+  for (const peer of view.machines.filter(({ id }) => id === view.self)) {
+    await server.call(peer, 'wake', null, new AbortController().signal)
+  }
+
+  const order: StoredVolumeRequest = {
+    id: randomUUID(),
+    kind: 'move',
+    step: 'ordered',
+    by: view.self,
+    at: server.clock.now(),
+    cluster: view.cluster,
+    to,
+    snapshot: null,
+    pairing,
+    object: volume.object,
+    progress: 'beginning',
+  }
+  await storeRequest(server, volume, order, view)
+  wakeServers(server)
 }
 
 function noLocalVolumeError(claim: string, skippedVolumes: Inventory['skippedVolumes']): VolumeError {
@@ -179,15 +212,15 @@ function disruptionWarnings(
 async function storeRequest(
   server: BackupServer,
   volume: LocalVolume,
-  request: VolumeRequest,
   order: StoredVolumeRequest,
   view: ClusterView,
 ): Promise<void> {
-  const { claim } = request
+  const { claim } = volume
   await changeRecord(server, volume, (record) => {
     // Do nothing if an earlier attempt already stored this request and only the response was lost.
     if ([record.order?.id, record.outcome?.id].includes(order.id)) return {}
-    requireIdle(request, record.order, view)
+    const preemptsBackup = order.pairing !== undefined && record.order?.kind === 'save'
+    if (!preemptsBackup) requireIdle({ kind: order.kind, claim }, record.order, view)
 
     // Refuse if another operation finished while this one was being planned, because it may have moved the volume.
     const { outcome, order: replaced } = volume.record ?? {}
@@ -201,7 +234,7 @@ async function storeRequest(
     }
 
     if (record.order === null) return { order }
-    const message = `the ${record.order.kind} of ${claim} was cancelled by a restore`
+    const message = `the ${record.order.kind} of ${claim} was cancelled by a ${order.kind}`
     return {
       // If this restore cancels another restore or a move, reuse that operation's saved copy of the PersistentVolume.
       // The cancelled operation may already have modified the live object.
@@ -242,7 +275,7 @@ async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean
  * be cancelled, or an operation that is stuck because its target machine is unreachable.
  */
 function requireIdle(
-  { kind, claim }: VolumeRequest,
+  { kind, claim }: Pick<VolumeRequest, 'kind' | 'claim'>,
   order: StoredVolumeRequest | null,
   view: ClusterView,
 ): void {

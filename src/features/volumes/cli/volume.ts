@@ -8,13 +8,14 @@ import { addVolumeDiscard } from './discard.ts'
 import { addVolumeGet } from './get.ts'
 import { addVolumeList } from './list.ts'
 import { addVolumeMove, addVolumeRestore } from './restore.ts'
+import { addVolumeRun } from './run.ts'
 import { addVolumeSave } from './save.ts'
 
 const HELP = `
 Identify a volume by its PersistentVolumeClaim, as NAMESPACE/NAME. restic backs it up to another server, and to the
 configured folder and bucket. The setting volume_backups sets the interval: see docs/volumes.md.
 
-Run these commands on a server, or with --cluster.`
+Run these commands on a server, or with --cluster. Only \`volume run\` belongs on the volume’s own machine.`
 
 export function addVolume(program: Command, context: Context): Command {
   const volume = program
@@ -33,6 +34,7 @@ export function addVolume(program: Command, context: Context): Command {
     addVolumeMove,
     addVolumeCancel,
     addVolumeDiscard,
+    addVolumeRun,
   ]) {
     add(volume, context)
   }

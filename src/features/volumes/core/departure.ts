@@ -131,6 +131,11 @@ function describeVolume(volume: LocalVolume, state: DepartureState, work: Depart
     const message = `${claim} has not been restored yet, so muster cannot tell whether ${machine} has its newest data`
     return { state: 'unknown', message, hint: 'wait until `muster volume list` shows that it is restored' }
   }
+  // If the volume is still here after the drain, it is treated like any other.
+  if (policy.hasFailover && work === NO_WORK && view.machines.length > 1) {
+    const message = `the drain moves ${claim} to another machine, if one can run its pods`
+    return { state: 'pending', message, hint: '' }
+  }
   if (policy.method === null) {
     return atRisk(
       `${onlyHere}, whose backups are disabled`,

@@ -37,6 +37,8 @@ export interface BackupPolicy {
   readonly method: BackupMethod | null
   /** Whether the volume has a standby copy, to which its pods fail over. */
   readonly hasFailover: boolean
+  /** The longest pause for a standby copy, which needs one even if backups do not. Set only with `hasFailover`. */
+  readonly standbyPauseMs?: number
   /** The error in the claim's annotations, if any. Backups then use the default, so a typo cannot stop them. */
   readonly annotationError: string | null
 }
@@ -50,6 +52,7 @@ export function parseBackupPolicy(annotations: Readonly<Record<string, string>>)
   const policy = {
     method,
     hasFailover: failover === 'true',
+    ...(failover === 'true' && { standbyPauseMs: parsePauseMs(annotations) ?? DEFAULT_PAUSE_DURATION_MS }),
     annotationError: failoverError ?? annotationError,
   }
 
@@ -68,13 +71,18 @@ function parseCopyPolicy(annotations: Readonly<Record<string, string>>): Omit<Ba
   if (mode === 'live') return { method: { kind: 'live' }, annotationError: null }
 
   const annotationError = mode === 'paused' ? null : `${BACKUP_ANNOTATION} must be paused, live or none`
-  const pauseText = annotations[PAUSE_ANNOTATION]
-  const pauseMs =
-    pauseText === undefined ? DEFAULT_PAUSE_DURATION_MS : (parseDurationMs(pauseText.trim()) ?? 0)
-  return pauseMs > 0 && pauseMs <= PAUSE_DURATION_MAX_MS
+  const pauseMs = parsePauseMs(annotations)
+  return pauseMs !== null
     ? { method: { kind: 'paused', pauseMs }, annotationError }
     : {
         method: { kind: 'paused', pauseMs: DEFAULT_PAUSE_DURATION_MS },
         annotationError: `${PAUSE_ANNOTATION} must be a duration of up to 60s, such as 5s`,
       }
+}
+
+/** Returns null if the annotation is invalid. */
+function parsePauseMs(annotations: Readonly<Record<string, string>>): number | null {
+  const text = annotations[PAUSE_ANNOTATION]
+  const pauseMs = text === undefined ? DEFAULT_PAUSE_DURATION_MS : (parseDurationMs(text.trim()) ?? 0)
+  return pauseMs > 0 && pauseMs <= PAUSE_DURATION_MAX_MS ? pauseMs : null
 }

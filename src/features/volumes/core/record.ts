@@ -31,6 +31,8 @@ const operationSchema = z.object({
   snapshot: locatedSnapshotSchema.nullable(),
   /** The set-aside or unclaimed directory that a restore copies, if it has no `snapshot`. */
   source: directorySchema.optional(),
+  /** The ID of the pairing from whose standby copy a move takes its data. */
+  pairing: z.string().optional(),
   /**
    * A saved copy of the PersistentVolume, from which it is recreated. A restore or move deletes the PersistentVolume
    * temporarily, so that no pod can mount the volume while its data is replaced.

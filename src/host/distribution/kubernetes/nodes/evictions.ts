@@ -47,6 +47,8 @@ export class Evictions {
   readonly #evictionAttempts = new Map<string, { readonly since: number; readonly refusal: string | null }>()
   readonly #warnings = new Set<string>()
   #cordonedAt: number | null = null
+  #preparingSince: number | null = null
+  #isPrepared = false
   /** The UIDs of the pods to evict, or null until they are listed. */
   #listedPods: ReadonlySet<string> | null = null
 
@@ -59,9 +61,11 @@ export class Evictions {
     this.#listedPods = null
   }
 
-  /** Returns the number of listed pods that are still on the Node. @throws PodsRemainError */
+  /** Returns the number of listed pods that are still on the Node, or 1 while volumes move. @throws PodsRemainError */
   async runPass(api: KubernetesApi, machine: string, signal: AbortSignal): Promise<number> {
     const { guard, timeoutMs } = this.#options
+    if (!(await this.#prepare())) return 1
+
     const pods = await this.#remainingPods(api, machine)
     const passStartedAt = performance.now()
     this.#cordonedAt ??= passStartedAt
@@ -99,6 +103,22 @@ export class Evictions {
     return pods.length
   }
 
+  /** Waits for volumes to move. After the timeout, their pods are evicted anyway, and wait for the machine. */
+  async #prepare(): Promise<boolean> {
+    const { guard, timeoutMs } = this.#options
+    if (this.#isPrepared) return true
+
+    this.#preparingSince ??= performance.now()
+    const waitReason = (await guard?.prepare()) ?? null
+    this.#isPrepared = waitReason === null || performance.now() - this.#preparingSince >= timeoutMs
+    if (waitReason === null) return true
+
+    this.waiting = waitReason
+    if (this.#isPrepared) this.#report({ waitReason: null, warnings: [`has timed out while it ${waitReason}`] })
+    else this.#report({ waitReason, warnings: [] })
+    return this.#isPrepared
+  }
+
   async #remainingPods(api: KubernetesApi, machine: string): Promise<Pod[]> {
     const pods = (await api.pods(machine)).filter(isDrainable)
     this.#listedPods ??= new Set(pods.map(({ metadata }) => metadata.uid))
@@ -109,7 +129,7 @@ export class Evictions {
     return pods.flatMap(({ metadata }) => this.#evictionAttempts.get(metadata.uid)?.refusal ?? [])[0]
   }
 
-  #report({ waitReason, warnings }: DrainPass): void {
+  #report({ waitReason, warnings }: Pick<DrainPass, 'waitReason' | 'warnings'>): void {
     for (const message of warnings) {
       if (!this.#warnings.has(message)) this.#options.log('warn', 'drain.app-at-risk', { message })
       this.#warnings.add(message)

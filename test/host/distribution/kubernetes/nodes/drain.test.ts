@@ -205,6 +205,7 @@ describe('draining a Node', () => {
       { state: 'unknown', reason: 'timeout' },
     ]
     const guard: DrainGuard = {
+      prepare: async () => null,
       evictionHolds: async () => answers.shift() ?? { state: 'known', value: [] },
       setStatusNote: (note) => note !== null && cluster.calls.push(note),
     }

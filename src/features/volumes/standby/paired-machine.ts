@@ -1,0 +1,215 @@
+/**
+ * Runs a machine's part in its pairings, as a primary or as a standby. The machine learns of pairings only by asking a
+ * server, one request at a time, so a delayed message cannot bring back a pairing that has ended.
+ */
+
+import type { HostProblem } from '../../../core/base/problem.ts'
+import { ControllerLoop } from '../../../host/base/controller-loop.ts'
+import { SerialQueue } from '../../../host/base/serial-queue.ts'
+import type { CallHandlers, StandbyCallName } from '../calls.ts'
+import { type Pairing, pathsOf, type Tenure } from '../core/pairing.ts'
+import { toErrorReason, VolumeError } from '../errors.ts'
+import type { VolumeMachine } from '../machine/volume-machine.ts'
+import type { EndedPairing, Renewal, SyncAnswer, SyncRequest } from './calls.ts'
+import type { StandbyCopies } from './copies.ts'
+import type { Fence } from './fence.ts'
+import type { Grants } from './grants.ts'
+import { Primary, type PrimaryOptions } from './primary.ts'
+import type { StoredList } from './stored-list.ts'
+
+const SYNC_INTERVAL_MS = 60_000
+const RETRY_DELAY_MS = 2_000
+/** A machine without pairings or copies only syncs when a server tells it to. */
+const NO_SYNC_MS = 2 ** 30
+
+export interface PairedMachineOptions extends Omit<PrimaryOptions, 'fence' | 'copies' | 'wakeSync'> {
+  readonly self: string
+  readonly tenures: StoredList<Tenure>
+  readonly grants: Grants
+  readonly fence: Pick<Fence, 'permit' | 'release' | 'evict' | 'list'>
+  readonly copies: Pick<
+    StandbyCopies,
+    'send' | 'sendFinal' | 'stage' | 'keepAsSeed' | 'setAside' | 'list' | 'discard'
+  >
+  readonly machine: Pick<VolumeMachine, 'withdraw'>
+  /** Asks the servers in turn, and throws if none can answer. */
+  sync(request: SyncRequest): Promise<SyncAnswer>
+}
+
+export class PairedMachine {
+  readonly #options: PairedMachineOptions
+  readonly #primaries = new Map<string, Primary>()
+  readonly #writes = new SerialQueue()
+  readonly #loop: ControllerLoop
+  #isSyncRequested = false
+
+  constructor(options: PairedMachineOptions) {
+    this.#options = options
+    for (const tenure of options.tenures.initial) this.#startPrimary(tenure)
+
+    this.#loop = new ControllerLoop({
+      clock: options.clock,
+      reconcile: () => this.#sync(),
+      onError: (error) => {
+        options.log('debug', 'volume.not-synced', { message: toErrorReason(error).message })
+        this.#isSyncRequested = true
+        return RETRY_DELAY_MS
+      },
+    })
+  }
+
+  readonly handlers: Pick<CallHandlers, StandbyCallName> = {
+    sync: async () => {
+      this.#requestSync()
+      return null
+    },
+    primaryReports: async () => [...this.#primaries.values()].map((primary) => primary.report()),
+    takeOver: ({ pairing }) => this.#options.grants.takeOver(pairing),
+    flush: async ({ pairing, path }, signal) => {
+      const primary = this.#primaries.get(pairing)
+      if (primary === undefined) throw new VolumeError('the pairing has ended', 'see `muster volume list`')
+      await primary.flush(path, signal)
+      return null
+    },
+    stage: async ({ pairing, path, order }, signal) => {
+      await this.#options.copies.stage(pairing, path, order, signal)
+      return null
+    },
+    keepAsSeed: async ({ path, isCreatedOnMount }) => {
+      await this.#options.copies.keepAsSeed(path, isCreatedOnMount)
+      return null
+    },
+  }
+
+  get isPrimary(): boolean {
+    return this.#primaries.size > 0
+  }
+
+  /** Answers a primary's renewal. */
+  renew(renewal: Renewal, from: string): Promise<boolean> {
+    const { grants } = this.#options
+    if (!grants.pairings().some(({ id }) => id === renewal.id)) this.#requestSync()
+    return grants.renew(renewal, from)
+  }
+
+  /** Lets a claim's pods run without a lease. Returns false if this machine is not the claim's primary. */
+  async force(claim: string): Promise<boolean> {
+    const primary = [...this.#primaries.values()].find(({ pairing }) =>
+      pairing.volumes.some((volume) => volume.claim === claim),
+    )
+    if (primary === undefined) return false
+
+    primary.force()
+    await this.#saveTenures()
+    await this.#options.fence.release(primary.pairing.id)
+    return true
+  }
+
+  problems(): HostProblem[] {
+    const fenced = [...this.#primaries.values()].filter(({ isFenced }) => isFenced)
+    return fenced.flatMap(({ pairing: { volumes, standby } }) =>
+      volumes.map(({ claim }) => ({
+        code: `volume.fenced.${claim}` as const,
+        message: `the pods of ${claim} are stopped, because neither its standby ${standby.name} nor a quorum of servers confirms that this machine may write`,
+        hint: `reconnect the machines, and the pods resume. If you are sure that the app runs nowhere else, run \`muster volume run ${claim}\` on this machine`,
+      })),
+    )
+  }
+
+  /** Leaves the fences as they are, so that the pods outlast a restart of the daemon, but not its loss. */
+  stop(): void {
+    void this.#loop.stop()
+    for (const primary of this.#primaries.values()) void primary.stop()
+  }
+
+  #requestSync(): void {
+    this.#isSyncRequested = true
+    this.#loop.wake()
+  }
+
+  async #sync(): Promise<number> {
+    const { self, grants, copies, fence, sync } = this.#options
+    const primaries = [...this.#primaries.values()]
+    const known = [...primaries.map(({ pairing }) => pairing), ...grants.pairings()]
+    const copiedPaths = await copies.list()
+    const hasState = known.length + copiedPaths.length + fence.list().length > 0
+    if (!hasState && !this.#isSyncRequested) return NO_SYNC_MS
+    this.#isSyncRequested = false
+
+    const ending = primaries.filter(({ wantsToEnd }) => wantsToEnd).map(({ pairing }) => pairing.id)
+    const { pairings, ended, wanted } = await sync({ known, ending })
+
+    for (const pairing of known) {
+      const end = ended.find(({ id }) => id === pairing.id)
+      if (end === undefined) continue
+      if (pairing.primary.id === self) await this.#endAsPrimary(pairing, end)
+      else await this.#endAsStandby(pairing, end)
+    }
+
+    // A new pairing waits until the machine knows how the former pairing of the same directories has ended.
+    const open = known.filter(({ id }) => !ended.some((end) => end.id === id))
+    const openPaths = open.flatMap(pathsOf)
+    for (const pairing of pairings) {
+      if (pathsOf(pairing).some((path) => openPaths.includes(path))) continue
+      if (pairing.standby.id === self) await grants.add(pairing)
+      else await this.#addPrimary(pairing)
+    }
+
+    // A fence has no pairing only if the file with the pairings was lost.
+    for (const id of fence.list().filter((id) => !this.#primaries.has(id))) await fence.release(id)
+
+    const keptPaths = [...wanted, ...openPaths, ...pairings.flatMap(pathsOf)]
+    for (const path of copiedPaths.filter((path) => !keptPaths.includes(path))) await copies.discard(path)
+
+    const isUndecided = open.some(({ id }) => !pairings.some((stored) => stored.id === id))
+    return isUndecided ? RETRY_DELAY_MS : SYNC_INTERVAL_MS
+  }
+
+  async #addPrimary(pairing: Pairing): Promise<void> {
+    // The pairing is stored before a renewal can set its fence, so that the fence is never forgotten.
+    await this.#writes.run(async () => {
+      const tenure = { pairing, isForced: false }
+      await this.#options.tenures.write([...this.#tenures(), tenure])
+      this.#startPrimary(tenure)
+    })
+  }
+
+  async #endAsPrimary({ id }: Pairing, { outdated }: EndedPairing): Promise<void> {
+    const { fence, machine, log } = this.#options
+    await this.#primaries.get(id)?.stop()
+
+    for (const obsolete of outdated) {
+      await fence.evict(id, [obsolete.path], async () => {
+        const aside = await machine.withdraw(obsolete)
+        if (aside !== null) log('info', 'volume.moved-aside', { aside })
+      })
+    }
+    await fence.release(id)
+
+    this.#primaries.delete(id)
+    await this.#saveTenures()
+  }
+
+  async #endAsStandby(pairing: Pairing, { isPrimaryAlive }: EndedPairing): Promise<void> {
+    const { copies, grants, log } = this.#options
+    // Without its primary, even an outdated copy may be the newest data that is left (rule 41).
+    for (const path of isPrimaryAlive ? [] : pathsOf(pairing)) {
+      const aside = await copies.setAside(path)
+      if (aside !== null) log('info', 'volume.moved-aside', { aside })
+    }
+    await grants.remove(pairing.id)
+  }
+
+  #startPrimary(tenure: Tenure): void {
+    const primary = new Primary(tenure, { ...this.#options, wakeSync: () => this.#requestSync() })
+    this.#primaries.set(tenure.pairing.id, primary)
+  }
+
+  #tenures(): Tenure[] {
+    return [...this.#primaries.values()].map(({ tenure }) => tenure)
+  }
+
+  #saveTenures(): Promise<void> {
+    return this.#writes.run(() => this.#options.tenures.write(this.#tenures()))
+  }
+}

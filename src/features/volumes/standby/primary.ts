@@ -1,0 +1,164 @@
+/** The primary's side of one pairing: it updates the standby's copy, and renews the lease that holds the fence open. */
+
+import { errorText } from '../../../core/base/error-text.ts'
+import type { Clock } from '../../../host/base/clock.ts'
+import { ControllerLoop } from '../../../host/base/controller-loop.ts'
+import type { WriteLog } from '../../../host/base/log/log.ts'
+import { SerialQueue } from '../../../host/base/serial-queue.ts'
+import {
+  COPY_AGE_MAX_MS,
+  COPY_INTERVAL_MS,
+  END_AFTER_MS,
+  LEASE_MS,
+  type Pairing,
+  type PrimaryReport,
+  pathsOf,
+  RENEW_INTERVAL_MS,
+  type Tenure,
+} from '../core/pairing.ts'
+import type { Machine } from '../core/record.ts'
+import type { Renewal } from './calls.ts'
+import type { CopyJob, StandbyCopies } from './copies.ts'
+import type { Fence } from './fence.ts'
+
+/** The least time between two copies, in which the app can catch up after its pause. */
+const COPY_GAP_MIN_MS = 2_000
+const RETRY_DELAY_MS = 1_000
+
+export interface PrimaryOptions {
+  readonly clock: Clock
+  readonly log: WriteLog
+  readonly fence: Pick<Fence, 'permit' | 'release'>
+  readonly copies: Pick<StandbyCopies, 'send' | 'sendFinal'>
+  /** Asks the standby for a lease, and returns whether it was granted. */
+  renew(standby: string, renewal: Renewal): Promise<boolean>
+  machines(): readonly Machine[]
+  /** Makes the machine ask the servers to end the pairing. */
+  wakeSync(): void
+}
+
+export class Primary {
+  readonly pairing: Pairing
+  readonly #options: PrimaryOptions
+  readonly #renewals: ControllerLoop
+  readonly #passes: ControllerLoop
+  readonly #transfers = new SerialQueue()
+  readonly #startedAt: number
+  #isForced: boolean
+  /** The last renewal that was granted, and for which the fence was set. */
+  #lease: { readonly sentAt: number; readonly isCurrent: boolean } | null = null
+  /** When the standby's copy last equalled the volumes. */
+  #copiedAt: number | null = null
+  #copyError: string | null = null
+  #leaseError: string | null = null
+
+  constructor({ pairing, isForced }: Tenure, options: PrimaryOptions) {
+    const { clock } = options
+    this.pairing = pairing
+    this.#options = options
+    this.#isForced = isForced
+    this.#startedAt = clock.monotonic()
+    this.#renewals = new ControllerLoop({ reconcile: () => this.#renew(), clock })
+    this.#passes = new ControllerLoop({ reconcile: () => this.#copy(), clock })
+  }
+
+  get tenure(): Tenure {
+    return { pairing: this.pairing, isForced: this.#isForced }
+  }
+
+  /** Whether the standby has stopped granting leases, so that only the end of the pairing keeps the pods running. */
+  get wantsToEnd(): boolean {
+    return this.#sinceLeaseMs() >= END_AFTER_MS
+  }
+
+  get isFenced(): boolean {
+    return !this.#isForced && this.#sinceLeaseMs() >= LEASE_MS
+  }
+
+  report(): PrimaryReport {
+    return {
+      id: this.pairing.id,
+      copyAgeMs: this.#copiedAt === null ? null : Math.round(this.#options.clock.monotonic() - this.#copiedAt),
+      isProtected: this.#lease?.isCurrent === true && this.#isCurrent() && !this.wantsToEnd,
+      error: (this.wantsToEnd ? this.#leaseError : this.#copyError)?.slice(0, 1_000) ?? null,
+    }
+  }
+
+  /** Sends the last writes to a volume whose pods have ended. */
+  flush(path: string, signal: AbortSignal): Promise<void> {
+    return this.#transfers.run(() => this.#options.copies.sendFinal(this.#copyJob([path]), signal))
+  }
+
+  /** Lets the pods run without a lease. The standby is then told that its copy is outdated, as soon as it answers. */
+  force(): void {
+    this.#isForced = true
+    this.#renewals.wake()
+  }
+
+  /** Resolves once no renewal can set the fence any more. A running copy is aborted. */
+  async stop(): Promise<void> {
+    void this.#passes.stop()
+    await this.#renewals.stop()
+  }
+
+  #sinceLeaseMs(): number {
+    return this.#options.clock.monotonic() - (this.#lease?.sentAt ?? this.#startedAt)
+  }
+
+  /** A failover is only safe if the fence is set, so the first renewal never calls the copy current. */
+  #isCurrent(): boolean {
+    if (this.#lease === null || this.#copiedAt === null || this.#isForced) return false
+    return this.#options.clock.monotonic() - this.#copiedAt <= COPY_AGE_MAX_MS
+  }
+
+  async #renew(): Promise<number> {
+    const { clock, fence, renew, wakeSync } = this.#options
+    const { id, standby } = this.pairing
+    const sentAt = clock.monotonic()
+    const isCurrent = this.#isCurrent()
+
+    try {
+      if (this.#isForced) await fence.release(id)
+      if (!(await renew(standby.id, { id, isCurrent }))) throw new Error('it has refused the lease')
+      if (this.#isForced) return RENEW_INTERVAL_MS
+
+      await fence.permit(id, pathsOf(this.pairing), sentAt + LEASE_MS)
+      if (this.#lease === null) this.#passes.wake()
+      this.#lease = { sentAt, isCurrent }
+      return RENEW_INTERVAL_MS
+    } catch (error) {
+      this.#leaseError = errorText(error)
+      return RETRY_DELAY_MS
+    } finally {
+      if (this.wantsToEnd) wakeSync()
+    }
+  }
+
+  async #copy(): Promise<number> {
+    const { clock, copies, log } = this.#options
+    if (this.#lease === null || this.wantsToEnd) return RETRY_DELAY_MS
+
+    const { stopped } = this.#passes
+    const startedAt = clock.monotonic()
+    try {
+      const job = this.#copyJob(pathsOf(this.pairing))
+      const { takenAt, pausedMs } = await this.#transfers.run(() => copies.send(job, stopped))
+      log('debug', 'volume.standby-copied', { pairing: job.pairing, pausedMs })
+      this.#copiedAt = takenAt
+      this.#copyError = null
+      if (this.#lease?.isCurrent === false) this.#renewals.wake()
+    } catch (error) {
+      const message = errorText(error)
+      if (message !== this.#copyError && !stopped.aborted) log('warn', 'volume.standby-failed', { message })
+      this.#copyError = message
+    }
+    return Math.max(COPY_GAP_MIN_MS, startedAt + COPY_INTERVAL_MS - clock.monotonic())
+  }
+
+  #copyJob(paths: readonly string[]): CopyJob {
+    const { id, standby, pauseMs } = this.pairing
+    const to = this.#options.machines().find((machine) => machine.id === standby.id)
+    if (to === undefined) throw new Error(`${standby.name} has left the cluster`)
+    return { pairing: id, paths, to, pauseMs }
+  }
+}
