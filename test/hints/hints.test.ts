@@ -85,6 +85,8 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   ],
   'test/features/longhorn/longhorn.extended.test.ts': ['volume.longhorn-unsynced'],
   'test/e2e/volume-completeness.test.ts': ['volume.sparse.NAME'],
+  'test/features/volumes/paired-machine.test.ts': ['volume.fenced.NAME'],
+  'test/features/volumes/pairing-actions.test.ts': ['volume.no-failover.NAME', 'volume.stranded.NAME'],
   'test/features/volumes/rewound-datastore.extended.test.ts': ['volume.not-placed.NAME'],
   'test/e2e/volume-disk-usage.test.ts': ['volume.fills-disk.NAME'],
   'test/features/volumes/machine-faults.machine.test.ts': ['volume.old-mount'],

@@ -219,12 +219,29 @@ describe('draining a Node', () => {
     ])
   })
 
+  test.each([
+    ['until they have moved', 60_000, ['the drain waits for till', 'the drain waits for till']],
+    ['until the timeout', 1e-9, ['the drain has timed out while it waits for till']],
+  ])('evicts no pod while it waits for volumes, %s', async (_, timeoutMs, notes) => {
+    cluster.pods = [pod('web')]
+    const waits = ['waits for till', 'waits for till']
+    const guard: DrainGuard = {
+      prepare: async () => waits.shift() ?? null,
+      evictionHolds: async () => ({ state: 'known', value: [] }),
+      setStatusNote: (note) => note !== null && cluster.calls.push(note),
+    }
+    await drainer({ guard, timeoutMs }).drain(signal)
+    expect(cluster.calls.slice(0, notes.length + 1)).toEqual(['cordon', ...notes])
+    expect(cluster.calls).toContain('evict web')
+  })
+
   test('names a running Job whose pod it evicts, in the status and once in the log', async () => {
     cluster.pods = [pod('import-x7k2p', { controller: { kind: 'Job', name: 'import' } }), pod('web')]
     const notes: (string | null)[] = []
     const logged: unknown[] = []
     await drainer({
       guard: {
+        prepare: async () => null,
         evictionHolds: async () => ({ state: 'known', value: [] }),
         setStatusNote: (note) => notes.push(note),
       },

@@ -1,0 +1,188 @@
+/** Checks a machine's side of the lease, on fake timers. sim/standby checks whole clusters. */
+import { join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { grantSchema, type Tenure, tenureSchema } from '../../../src/features/volumes/core/pairing.ts'
+import { readPairings, writePairings } from '../../../src/features/volumes/kubernetes/pairings.ts'
+import type { Renewal, SyncAnswer, SyncRequest } from '../../../src/features/volumes/standby/calls.ts'
+import { Grants } from '../../../src/features/volumes/standby/grants.ts'
+import { PairedMachine } from '../../../src/features/volumes/standby/paired-machine.ts'
+import { listFile } from '../../../src/features/volumes/standby/stored-list.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
+import pairingsFixture from '../../fixtures/volume-pairings/pairings.json' with { type: 'json' }
+import { CLAIM, viewOf } from './backup-fixtures.ts'
+import { idleServer } from './idle-server.ts'
+import { PAIRING } from './pairing-fixtures.ts'
+
+const { id } = PAIRING
+const PATH = '/storage/till'
+const pass = (seconds: number) => vi.advanceTimersByTimeAsync(1_000 * seconds)
+
+function inMemory<Item>(initial: readonly Item[] = []) {
+  const list = { initial, write: async (items: readonly Item[]) => void Object.assign(list, { initial: items }) }
+  return list
+}
+
+it('opens the stored pairings of 0.10.0', async () => {
+  const fixtures = join(import.meta.dirname, '../../fixtures/volume-pairings')
+  expect(listFile(join(fixtures, 'grants.json'), grantSchema).initial).toEqual([
+    { pairing: PAIRING, isCurrent: true, isTaken: true },
+  ])
+  expect(listFile(join(fixtures, 'tenures.json'), tenureSchema).initial).toEqual([{ pairing: PAIRING, isForced: true }])
+
+  const { api } = idleServer().server
+  await writePairings(api, null, pairingsFixture as never)
+  expect((await readPairings(api)).pairings).toEqual([PAIRING])
+})
+
+describe('on fake timers', () => {
+  beforeEach(() => void vi.useFakeTimers({ fakeNodeBuiltins: true }))
+  afterEach(() => void vi.useRealTimers())
+
+  describe('a standby', () => {
+    async function startStandby(isCurrent: boolean) {
+      const store = inMemory<never>()
+      const grants = new Grants(store, SYSTEM_CLOCK)
+      await grants.add(PAIRING)
+      expect(await grants.renew({ id, isCurrent }, 'd')).toBe(true)
+      return { grants, restart: () => new Grants(store, SYSTEM_CLOCK) }
+    }
+
+    it('takes over 35 s after its last grant, and then grants nothing, even after a restart', async () => {
+      const { grants, restart } = await startStandby(true)
+      await pass(34)
+      expect(await grants.takeOver(id)).toBe('leased')
+      await pass(1)
+      expect(await grants.takeOver(id)).toBe('taken')
+      expect(await restart().renew({ id, isCurrent: true }, 'd')).toBe(false)
+      expect(grants.acceptedPaths(id, 'd')).toBeNull()
+    })
+
+    it('waits five minutes after its own start', async () => {
+      const grants = (await startStandby(true)).restart()
+      await pass(299)
+      expect(await grants.takeOver(id)).toBe('leased')
+      await pass(1)
+      expect(await grants.takeOver(id)).toBe('taken')
+    })
+
+    it('refuses to take over with an outdated copy, and still grants leases', async () => {
+      const { grants } = await startStandby(false)
+      await pass(60)
+      expect(await grants.takeOver(id)).toBe('outdated')
+      expect(await grants.renew({ id, isCurrent: false }, 'd')).toBe(true)
+    })
+
+    it('accepts renewals and copies only from the primary', async () => {
+      const { grants } = await startStandby(true)
+      expect(await grants.renew({ id, isCurrent: true }, 'c')).toBe(false)
+      expect([grants.acceptedPaths(id, 'c'), grants.acceptedPaths(id, 'd')]).toEqual([null, [PATH]])
+    })
+  })
+
+  describe('a primary', () => {
+    function startPrimary(tenures = inMemory<Tenure>([{ pairing: PAIRING, isForced: false }])) {
+      const world = {
+        isStandbyUp: true,
+        canCopy: true,
+        answer: null as SyncAnswer | null,
+        renewals: [] as boolean[],
+        syncs: [] as SyncRequest[],
+        events: [] as string[],
+        /** The monotonic time until which the fence is open, or null if there is no fence. */
+        until: null as number | null,
+      }
+      const machine = new PairedMachine({
+        self: 'd',
+        clock: SYSTEM_CLOCK,
+        log: () => undefined,
+        machines: () => viewOf('d').machines,
+        tenures,
+        grants: new Grants(inMemory(), SYSTEM_CLOCK),
+        fence: {
+          list: () => (world.until === null ? [] : [id]),
+          permit: async (_id, _paths, until) => void Object.assign(world, { until }),
+          release: async () => void Object.assign(world, { until: null }),
+          async evict(_id, _paths, setAside) {
+            world.events.push('evict')
+            await setAside(PATH, PATH)
+          },
+        },
+        copies: {
+          list: async () => [],
+          async send() {
+            if (!world.canCopy) throw new Error('the disk is full')
+            return { takenAt: SYSTEM_CLOCK.monotonic(), pausedMs: 0 }
+          },
+        } as never,
+        machine: { withdraw: async ({ path }) => String(world.events.push(`set ${path} aside`)) },
+        async renew(_standby: string, { isCurrent }: Renewal) {
+          if (!world.isStandbyUp) throw new Error('it does not answer')
+          world.renewals.push(isCurrent)
+          return true
+        },
+        async sync(request) {
+          world.syncs.push(request)
+          if (world.answer === null) throw new Error('no quorum')
+          return world.answer
+        },
+      })
+      onTestFinished(() => machine.stop())
+      return { world, machine, tenures }
+    }
+
+    const endedWith = (outdated: SyncAnswer['ended'][number]['outdated']): SyncAnswer => ({
+      pairings: [],
+      wanted: [],
+      ended: [{ id, outdated, isPrimaryAlive: true }],
+    })
+
+    it('calls the copy current only once the fence is set, and only for 27 s after the last copy', async () => {
+      const { world } = startPrimary()
+      await pass(5)
+      expect([world.renewals[0], world.renewals.at(-1)]).toEqual([false, true])
+
+      world.canCopy = false
+      await pass(21)
+      expect(world.renewals.at(-1)).toBe(true)
+      await pass(5)
+      expect(world.renewals.at(-1)).toBe(false)
+    })
+
+    it('needs no server while its standby answers', async () => {
+      const { world, machine } = startPrimary()
+      await pass(300)
+      expect(world.until).toBeGreaterThan(SYSTEM_CLOCK.monotonic() + 25_000)
+      expect(world.syncs.flatMap(({ ending }) => ending)).toEqual([])
+      expect(machine.problems()).toEqual([])
+    })
+
+    it('stays fenced without a standby and a quorum, and removes the fence once the pairing has ended', async () => {
+      const { world, machine, tenures } = startPrimary()
+      await pass(5)
+      world.isStandbyUp = false
+      await pass(31)
+      expect(world.until).toBeLessThan(SYSTEM_CLOCK.monotonic())
+      expect(world.syncs.at(-1)?.ending).toEqual([id])
+      expect(machine.problems()).toMatchObject([{ code: `volume.fenced.${CLAIM}` }])
+
+      world.answer = endedWith([])
+      await pass(3)
+      expect([world.until, world.events, tenures.initial, machine.problems()]).toEqual([null, [], [], []])
+    })
+
+    it('runs without a lease after `volume run`, also after a restart, until it learns of a failover', async () => {
+      const first = startPrimary()
+      await pass(5)
+      expect([await first.machine.force('shop/other'), await first.machine.force(CLAIM)]).toEqual([false, true])
+      first.machine.stop()
+
+      const { world } = startPrimary(first.tenures)
+      await pass(60)
+      expect([first.world.until, world.until, world.renewals.includes(true)]).toEqual([null, null, false])
+
+      world.answer = endedWith([{ path: PATH, isOutdated: true, isCreatedOnMount: true }])
+      await pass(3)
+      expect(world.events).toEqual(['evict', `set ${PATH} aside`])
+    })
+  })
+})
