@@ -7,7 +7,12 @@ import { replicateHandler } from '../../src/features/volumes/backup-server/recei
 import { IDLE_POLL_INTERVAL_MS, Scheduler } from '../../src/features/volumes/backup-server/scheduler.ts'
 import { storedBackupHandlers } from '../../src/features/volumes/backup-server/stored-backups.ts'
 import type { BackupStore } from '../../src/features/volumes/backup-server/stores.ts'
-import { type CallHandlers, type CallMachine, NoResponseError, type StandbyCallName } from '../../src/features/volumes/calls.ts'
+import {
+  type CallHandlers,
+  type CallMachine,
+  NoResponseError,
+  type StandbyCallName,
+} from '../../src/features/volumes/calls.ts'
 import type { ClusterView } from '../../src/features/volumes/core/record.ts'
 import { NoSpaceError } from '../../src/features/volumes/free-space.ts'
 import { reconcilePlacements } from '../../src/features/volumes/placement/reconcile.ts'

@@ -178,7 +178,10 @@ describe('`volume get` leaves no partial file', () => {
 it('`volume run` warns of two writers, and lifts the lease only after a confirmation', async () => {
   const runVolume = vi.fn(() => ({ ok: true }) as const)
   lab().daemon.runVolume = runVolume
-  expect(await muster('volume run till', 'n\n')).toMatchObject({ code: 1, stderr: expect.stringContaining('run twice') })
+  expect(await muster('volume run till', 'n\n')).toMatchObject({
+    code: 1,
+    stderr: expect.stringContaining('run twice'),
+  })
   expect(runVolume).not.toHaveBeenCalled()
 
   expect(await muster('volume run till', 'y\n')).toMatchObject({ code: 0 })

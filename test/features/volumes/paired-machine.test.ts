@@ -18,7 +18,10 @@ const PATH = '/storage/till'
 const pass = (seconds: number) => vi.advanceTimersByTimeAsync(1_000 * seconds)
 
 function inMemory<Item>(initial: readonly Item[] = []) {
-  const list = { initial, write: async (items: readonly Item[]) => void Object.assign(list, { initial: items }) }
+  const list = {
+    initial,
+    write: async (items: readonly Item[]) => void Object.assign(list, { initial: items }),
+  }
   return list
 }
 
@@ -27,7 +30,9 @@ it('opens the stored pairings of 0.10.0', async () => {
   expect(listFile(join(fixtures, 'grants.json'), grantSchema).initial).toEqual([
     { pairing: PAIRING, isCurrent: true, isTaken: true },
   ])
-  expect(listFile(join(fixtures, 'tenures.json'), tenureSchema).initial).toEqual([{ pairing: PAIRING, isForced: true }])
+  expect(listFile(join(fixtures, 'tenures.json'), tenureSchema).initial).toEqual([
+    { pairing: PAIRING, isForced: true },
+  ])
 
   const { api } = idleServer().server
   await writePairings(api, null, pairingsFixture as never)
@@ -173,7 +178,10 @@ describe('on fake timers', () => {
     it('runs without a lease after `volume run`, also after a restart, until it learns of a failover', async () => {
       const first = startPrimary()
       await pass(5)
-      expect([await first.machine.force('shop/other'), await first.machine.force(CLAIM)]).toEqual([false, true])
+      expect([await first.machine.force('shop/other'), await first.machine.force(CLAIM)]).toEqual([
+        false,
+        true,
+      ])
       first.machine.stop()
 
       const { world } = startPrimary(first.tenures)

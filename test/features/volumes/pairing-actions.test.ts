@@ -1,6 +1,10 @@
 import { describe, expect, it } from 'vitest'
 import type { Pairing } from '../../../src/features/volumes/core/pairing.ts'
-import { isLost, leavingClaims, nextPairingActions } from '../../../src/features/volumes/core/pairing-actions.ts'
+import {
+  isLost,
+  leavingClaims,
+  nextPairingActions,
+} from '../../../src/features/volumes/core/pairing-actions.ts'
 import { standbyProblems, standbyStatuses } from '../../../src/features/volumes/core/standby-status.ts'
 import { CLAIM } from './backup-fixtures.ts'
 import { orderOf } from './idle-server.ts'
@@ -37,7 +41,10 @@ describe('a claim without a standby', () => {
     ['gets none if failover is disabled', { failoverAfterMs: 0 }, ''],
     [
       'skips a machine on which another volume has the same path',
-      { volumes: [annotated('d'), { ...LOGS, machine: 'b', path: '/storage/till' }], group: { volumes: [annotated('d')] } },
+      {
+        volumes: [annotated('d'), { ...LOGS, machine: 'b', path: '/storage/till' }],
+        group: { volumes: [annotated('d')] },
+      },
       'pair with c',
     ],
   ])('%s', (_, changes, expected) => {
@@ -50,12 +57,24 @@ describe('a pairing', () => {
     ['stays while all is well', {}, ''],
     ['fails over once its primary is lost', { unreachable: 'd' }, 'failover'],
     ['waits while its primary is only briefly unreachable', { unreachable: 'd', lost: new Set() }, ''],
-    ['keeps the last copy if the pod cannot run on the standby', { unreachable: 'd', group: { candidates: ['c'] } }, ''],
+    [
+      'keeps the last copy if the pod cannot run on the standby',
+      { unreachable: 'd', group: { candidates: ['c'] } },
+      '',
+    ],
     ['does not fail over to an unreachable standby', { unreachable: 'bd' }, ''],
-    ['does not fail over during a restore', { unreachable: 'd', volumes: [annotated('d', { order: orderOf() })] }, ''],
+    [
+      'does not fail over during a restore',
+      { unreachable: 'd', volumes: [annotated('d', { order: orderOf() })] },
+      '',
+    ],
     ['does not fail over after a datastore restore', { unreachable: 'd', epoch: 2 }, 'end'],
     ['is left alone by a leader with an older plan', { unreachable: 'd', epoch: 0 }, ''],
-    ['ends when its outdated copy is given up', { unreachable: 'd', abandoned: new Set([PAIRING.id]) }, 'end'],
+    [
+      'ends when its outdated copy is given up',
+      { unreachable: 'd', abandoned: new Set([PAIRING.id]) },
+      'end',
+    ],
     ['ends when the annotation is removed', { groups: [] }, 'end'],
     ['ends when the pod gets another claim', { volumes: [annotated('d'), LOGS] }, 'end'],
     ['ends when its volume has moved', { volumes: [annotated('b')] }, 'end'],
@@ -67,7 +86,11 @@ describe('a pairing', () => {
     ['hands over only with a current copy', { draining: 'd', reports: reportOf({}) }, ''],
     ['hands over after `kubectl drain`', { group: { isCordoned: true, hasRunningPod: false } }, 'handover'],
     ['stays after `kubectl cordon`', { group: { isCordoned: true } }, ''],
-    ['fails over if the primary is lost before its handover', { pairings: moving('handover'), unreachable: 'd' }, 'failover'],
+    [
+      'fails over if the primary is lost before its handover',
+      { pairings: moving('handover'), unreachable: 'd' },
+      'failover',
+    ],
     ['completes a failover of two claims, even if the primary returns', halfMoved('failover'), 'failover'],
     ['completes a handover of two claims with a move', halfMoved('handover'), 'move'],
     ['never completes a handover with an older copy', { ...halfMoved('handover'), unreachable: 'd' }, ''],
@@ -84,7 +107,9 @@ it('waits longer for a machine that holds the disruption lock, and obeys failove
 
 it('makes a drain wait only for claims that have somewhere to go', () => {
   expect(leavingClaims('d', factsOf({ pairings: [] }))).toEqual([CLAIM])
-  expect(leavingClaims('d', factsOf({ pairings: moving('handover'), volumes: [annotated('b')] }))).toEqual([CLAIM])
+  expect(leavingClaims('d', factsOf({ pairings: moving('handover'), volumes: [annotated('b')] }))).toEqual([
+    CLAIM,
+  ])
   expect(leavingClaims('d', factsOf({ group: OBSTACLE }))).toEqual([])
   expect(leavingClaims('d', factsOf({ unreachable: 'bc' }))).toEqual([])
   expect(leavingClaims('c', factsOf())).toEqual([])
@@ -111,10 +136,16 @@ describe('the status', () => {
     ['the pod sets nodeName', { group: OBSTACLE }, true],
     ['failover is disabled', { failoverAfterMs: 0 }, true],
     ['no other machine can take the volume', { group: { candidates: ['b'] }, unreachable: 'b' }, true],
-    ['without a, too few servers would be left for a failover', { volumes: [annotated('a')], unreachable: 'c' }, true],
+    [
+      'without a, too few servers would be left for a failover',
+      { volumes: [annotated('a')], unreachable: 'c' },
+      true,
+    ],
   ])('lists the claim as at risk because %s', (risk, changes, isProblem) => {
     expect(standbyStatuses(factsOf(changes))).toMatchObject([{ risk }])
-    expect(problemsOf(changes).map(({ code }) => code)).toEqual(isProblem ? [`volume.no-failover.${CLAIM}`] : [])
+    expect(problemsOf(changes).map(({ code }) => code)).toEqual(
+      isProblem ? [`volume.no-failover.${CLAIM}`] : [],
+    )
   })
 
   it.each<[string, Changes]>([

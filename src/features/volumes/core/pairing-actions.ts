@@ -81,7 +81,9 @@ function actionForUnpaired(group: FailoverGroup, facts: PairingFacts): PairingAc
 /** Lists the machines that could take the group's volumes now, best first. */
 export function usableStandbys(group: FailoverGroup, { view, volumes, pairings }: PairingFacts): Machine[] {
   const paths = group.volumes.map(({ path }) => path)
-  const otherPairings = pairings.filter((pairing) => !group.volumes.some((volume) => isPaired(pairing, volume)))
+  const otherPairings = pairings.filter(
+    (pairing) => !group.volumes.some((volume) => isPaired(pairing, volume)),
+  )
   // Hand-written volumes often have the same path on different machines.
   const takenMachines = [
     ...volumes.filter(({ path }) => paths.includes(path)).map(({ machine }) => machine),
@@ -99,7 +101,8 @@ export function usableStandbys(group: FailoverGroup, { view, volumes, pairings }
 function actionForPairing(pairing: Pairing, facts: LeaderFacts): PairingAction | null {
   const { view } = facts
   const end = (reason: string): PairingAction => ({ kind: 'end', pairing, reason })
-  if (pairing.epoch < facts.epoch || pairing.cluster !== view.cluster) return end('the datastore was restored')
+  if (pairing.epoch < facts.epoch || pairing.cluster !== view.cluster)
+    return end('the datastore was restored')
   if (pairing.epoch > facts.epoch) return null
 
   const volumes = facts.volumes.filter((volume) =>
@@ -113,7 +116,8 @@ function actionForPairing(pairing: Pairing, facts: LeaderFacts): PairingAction |
     return pairing.move === null && isPrimaryAlive ? end('a restore or move has begun') : null
   }
   if (remaining.length === 0) return end('its volumes have left the machine')
-  if (!view.machines.some(({ id }) => id === pairing.standby.id)) return end('the standby has left the cluster')
+  if (!view.machines.some(({ id }) => id === pairing.standby.id))
+    return end('the standby has left the cluster')
 
   if (pairing.move !== null && remaining.length < volumes.length) {
     if (!isMemberAlive(view, pairing.standby.id)) return null
@@ -156,7 +160,9 @@ export function groupOf(pairing: Pairing, groups: readonly FailoverGroup[]): Fai
   const [first] = overlapping
   if (first === undefined || volumes.length !== pairing.volumes.length) return null
   if (!volumes.every((volume) => isPaired(pairing, volume))) return null
-  return overlapping.length === 1 || overlapping.every(({ hasPods }) => !hasPods) ? { ...first, volumes } : null
+  return overlapping.length === 1 || overlapping.every(({ hasPods }) => !hasPods)
+    ? { ...first, volumes }
+    : null
 }
 
 /** Lists the claims that are about to leave a draining machine. A claim that has nowhere to go is not listed. */
@@ -165,7 +171,8 @@ export function leavingClaims(machine: string, facts: PairingFacts): string[] {
 
   const moving = facts.pairings.filter(({ primary, move }) => primary.name === machine && move !== null)
   const movable = facts.groups.filter(
-    (group) => group.machine === machine && group.obstacle === null && usableStandbys(group, facts).length > 0,
+    (group) =>
+      group.machine === machine && group.obstacle === null && usableStandbys(group, facts).length > 0,
   )
   return [...new Set([...moving, ...movable].flatMap(({ volumes }) => volumes.map(({ claim }) => claim)))]
 }

@@ -90,7 +90,10 @@ export interface GrantAge {
 }
 
 /** Decides whether the standby may take the volumes over. */
-export function judgeTakeover({ isCurrent, isTaken }: Grant, { sinceGrantMs, sinceStartMs }: GrantAge): Takeover {
+export function judgeTakeover(
+  { isCurrent, isTaken }: Grant,
+  { sinceGrantMs, sinceStartMs }: GrantAge,
+): Takeover {
   if (isTaken) return 'taken'
 
   const hasExpired =

@@ -13,7 +13,11 @@ import type { EndedPairing, SyncAnswer, SyncRequest } from './calls.ts'
  * The order of the reads matters. A move stores its job before it checks that the pairing exists, and records its
  * placement before it ends. If the pairing is gone, the job or the placement therefore shows any move.
  */
-export async function answerSync(server: BackupServer, request: SyncRequest, from: string): Promise<SyncAnswer> {
+export async function answerSync(
+  server: BackupServer,
+  request: SyncRequest,
+  from: string,
+): Promise<SyncAnswer> {
   const { api, log } = server
   const stored = await readPairings(api)
   const ending = stored.pairings.filter(
@@ -25,7 +29,8 @@ export async function answerSync(server: BackupServer, request: SyncRequest, fro
 
   const { volumes } = await readInventory(api)
   const isOpen = ({ id }: Pairing): boolean =>
-    pairings.some((pairing) => pairing.id === id) || volumes.some(({ record }) => record?.order?.pairing === id)
+    pairings.some((pairing) => pairing.id === id) ||
+    volumes.some(({ record }) => record?.order?.pairing === id)
 
   const ended: EndedPairing[] = []
   for (const pairing of request.known.filter((known) => !isOpen(known))) {

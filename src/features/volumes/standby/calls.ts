@@ -38,7 +38,9 @@ export type SyncRequest = Inferred<typeof syncRequestSchema>
 const endedPairingSchema = z.object({
   id: z.string(),
   /** The caller's directories whose volumes have moved to another machine. */
-  outdated: z.array(z.object({ path: volumePathSchema, isOutdated: z.boolean(), isCreatedOnMount: z.boolean() })),
+  outdated: z.array(
+    z.object({ path: volumePathSchema, isOutdated: z.boolean(), isCreatedOnMount: z.boolean() }),
+  ),
   isPrimaryAlive: z.boolean(),
 })
 export type EndedPairing = Inferred<typeof endedPairingSchema>

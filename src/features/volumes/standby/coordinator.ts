@@ -163,7 +163,8 @@ export class Coordinator {
 
     const abandoned = new Set<string>()
     for (const [id, { outdatedSince = now }] of this.#refusals) {
-      if (!pairings.some((pairing) => pairing.id === id && lost.has(pairing.primary.id))) this.#refusals.delete(id)
+      if (!pairings.some((pairing) => pairing.id === id && lost.has(pairing.primary.id)))
+        this.#refusals.delete(id)
       else if (now - outdatedSince >= TAKEOVER_AFTER_START_MS) abandoned.add(id)
     }
     for (const id of this.#submittedAt.keys()) {
@@ -258,6 +259,8 @@ async function notifyMachines(
   ]
   const names = new Set(changed.flatMap(({ primary, standby }) => [standby.name, primary.name]))
   await Promise.allSettled(
-    [...names].map((name) => callBriefly(server, name, (to, signal) => server.call(to, 'sync', null, signal))),
+    [...names].map((name) =>
+      callBriefly(server, name, (to, signal) => server.call(to, 'sync', null, signal)),
+    ),
   )
 }

@@ -78,7 +78,9 @@ export class Grants {
   }
 
   #replace(changed: Grant): Promise<void> {
-    return this.#save(this.#grants.map((grant) => (grant.pairing.id === changed.pairing.id ? changed : grant)))
+    return this.#save(
+      this.#grants.map((grant) => (grant.pairing.id === changed.pairing.id ? changed : grant)),
+    )
   }
 
   async #save(grants: readonly Grant[]): Promise<void> {

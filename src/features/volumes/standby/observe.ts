@@ -36,7 +36,9 @@ export async function observePairings(
   const primaries = [...new Set(pairings.map(({ primary }) => primary.name))]
   const answers = await Promise.all(
     primaries.map((name) =>
-      callBriefly(server, name, (to, signal) => server.call(to, 'primaryReports', null, signal)).catch(() => []),
+      callBriefly(server, name, (to, signal) => server.call(to, 'primaryReports', null, signal)).catch(
+        () => [],
+      ),
     ),
   )
   const reports = new Map(answers.flat().map((report) => [report.id, report]))

@@ -78,7 +78,8 @@ export class Primary {
   report(): PrimaryReport {
     return {
       id: this.pairing.id,
-      copyAgeMs: this.#copiedAt === null ? null : Math.round(this.#options.clock.monotonic() - this.#copiedAt),
+      copyAgeMs:
+        this.#copiedAt === null ? null : Math.round(this.#options.clock.monotonic() - this.#copiedAt),
       isProtected: this.#lease?.isCurrent === true && this.#isCurrent() && !this.wantsToEnd,
       error: (this.wantsToEnd ? this.#leaseError : this.#copyError)?.slice(0, 1_000) ?? null,
     }

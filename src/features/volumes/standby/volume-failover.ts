@@ -98,7 +98,9 @@ export class VolumeFailover {
     const { leader } = this.#options.status().cluster
     const answer = leader === null ? null : await this.#call(leader, HANDOVER_CALL, {}).catch(() => null)
     if (answer === null) return this.machine.isPrimary ? 'waits for the leader to move its volumes' : null
-    return answer.leaving.length === 0 ? null : `waits for ${joinNames(answer.leaving)} to move to another machine`
+    return answer.leaving.length === 0
+      ? null
+      : `waits for ${joinNames(answer.leaving)} to move to another machine`
   }
 
   /** Implements `muster volume run`. */
@@ -123,7 +125,11 @@ export class VolumeFailover {
     return answer
   }
 
-  #call<Request, Response>(id: string, call: DedicatedCall<Request, Response>, request: Request): Promise<Response> {
+  #call<Request, Response>(
+    id: string,
+    call: DedicatedCall<Request, Response>,
+    request: Request,
+  ): Promise<Response> {
     const signal = AbortSignal.timeout(call.timeoutMs)
     // A handler on this machine ignores the signal.
     const timeout = aborted(signal, signal).then(() => Promise.reject(new Error('it does not answer')))

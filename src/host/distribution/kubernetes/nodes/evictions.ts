@@ -114,7 +114,8 @@ export class Evictions {
     if (waitReason === null) return true
 
     this.waiting = waitReason
-    if (this.#isPrepared) this.#report({ waitReason: null, warnings: [`has timed out while it ${waitReason}`] })
+    if (this.#isPrepared)
+      this.#report({ waitReason: null, warnings: [`has timed out while it ${waitReason}`] })
     else this.#report({ waitReason, warnings: [] })
     return this.#isPrepared
   }

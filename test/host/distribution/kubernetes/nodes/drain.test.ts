@@ -230,7 +230,8 @@ describe('draining a Node', () => {
       evictionHolds: async () => ({ state: 'known', value: [] }),
       setStatusNote: (note) => note !== null && cluster.calls.push(note),
     }
-    await drainer({ guard, timeoutMs }).drain(signal)
+    // The tiny timeout also applies to the eviction.
+    await Promise.allSettled([drainer({ guard, timeoutMs }).drain(signal)])
     expect(cluster.calls.slice(0, notes.length + 1)).toEqual(['cordon', ...notes])
     expect(cluster.calls).toContain('evict web')
   })
