@@ -158,7 +158,7 @@ export class Volumes {
       schedulerLoop,
       new ControllerLoop({ reconcile: () => this.#checkDisks(), onError, isCoalesced: true }),
       new ControllerLoop({
-        reconcile: () => this.machine.sweep().then(() => IDLE_POLL_INTERVAL_MS),
+        reconcile: () => this.#sweep(),
         onError,
         isCoalesced: true,
       }),
@@ -298,6 +298,12 @@ export class Volumes {
     if (!hadAnnotatedClaims && this.#hasAnnotatedClaims()) this.failover.coordinator.wake()
     if (volumes !== null) this.hadNoVolumes = volumes.length + deleted.length === 0
     this.#lastSeen = volumes === null || this.hadNoVolumes ? null : { volumes, deleted, view: this.#view() }
+  }
+
+  async #sweep(): Promise<number> {
+    await this.machine.sweep()
+    await this.failover.copies.sweep()
+    return IDLE_POLL_INTERVAL_MS
   }
 
   async #checkDisks(): Promise<number> {

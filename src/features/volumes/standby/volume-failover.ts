@@ -39,6 +39,7 @@ export interface VolumeFailoverOptions
 export class VolumeFailover {
   readonly machine: PairedMachine
   readonly coordinator: Coordinator
+  readonly copies: StandbyCopies
   readonly peerCalls: readonly PeerCallHandler[]
   readonly #options: VolumeFailoverOptions
 
@@ -55,6 +56,7 @@ export class VolumeFailover {
       host: () => options.status().self.address ?? '',
       acceptedPaths: (pairing, from) => grants.acceptedPaths(pairing, from),
     })
+    this.copies = copies
     this.coordinator = new Coordinator(options)
     this.machine = new PairedMachine({
       ...options,
