@@ -266,6 +266,7 @@ export class FakeDaemon implements DaemonView {
   deletedClaims: FeatureHandlers['deletedClaims'] = () => NO_VOLUMES
   setAsideCopies: FeatureHandlers['setAsideCopies'] = () => NO_VOLUMES
   discardCopy: FeatureHandlers['discardCopy'] = () => NO_VOLUMES
+  runVolume: FeatureHandlers['runVolume'] = () => NO_VOLUMES
   volumeFile: FeatureHandlers['volumeFile'] = () => new Response()
   orderVolume: FeatureHandlers['orderVolume'] = () => NO_VOLUMES
 
