@@ -30,7 +30,8 @@ describe('in a k3s cluster,', () => {
 
   /** Returns a configuration with this release and additional server arguments. */
   const configWith = (release: Release, ...args: string[]) => ({
-    settings: settings({ ...downloadSettings(release), args, bin: undefined }),
+    // `muster config apply` keeps the cluster's arguments if the file has no list.
+    settings: { args: [], ...settings({ ...downloadSettings(release), args, bin: undefined }) },
   })
 
   /** Returns the machine's k3s and datastore errors. Other errors, such as a missing leader, may be transient. */
