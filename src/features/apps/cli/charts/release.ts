@@ -49,7 +49,7 @@ export async function fetchInstallableRelease(
     throw new CliError(
       'MUSTER_E_REFUSED',
       'the Helm controller of this k3s is disabled, or is too old to retry a failed upgrade without deleting data',
-      `upgrade to k3s v1.36.3+k3s1 or later, or ${CHARTS_NEED_K3S.hint}`,
+      `upgrade to k3s v1.36.5+k3s1 or later, or ${CHARTS_NEED_K3S.hint}`,
     )
   }
   if (release.isNameTaken) {
