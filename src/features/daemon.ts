@@ -41,7 +41,7 @@ export function startFeatures(context: FeatureContext): Feature[] {
     factoryResetFeature(context),
     shutdown,
     appsFeature(context, volumes),
-    placementFeature(context, shutdown),
+    placementFeature(context, shutdown, volumes),
     volumes,
     recoveryFeature(
       context,

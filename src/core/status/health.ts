@@ -1,7 +1,9 @@
 /** Defines the health reports about machines and apps, which members request from each other on demand. */
+
 import * as z from 'zod'
 import type { Inferred } from '../base/inferred.ts'
 import { SEVERITIES } from '../base/problem-kind.ts'
+import { STANDBYS_MAX, standbyStatusSchema } from './apps/standbys.ts'
 
 const diskSchema = z.object({
   /** Mount point. */
@@ -125,6 +127,8 @@ export const appWarningsSchema = z.object({
   pressures: linesSchema.optional(),
   /** The pods that recently ran out of memory, by machine. Absent if there are none. */
   oomKills: linesSchema.optional(),
+  /** The claims with the failover annotation. Absent if there are none. */
+  standbys: z.array(standbyStatusSchema).max(STANDBYS_MAX).optional(),
   /** How many volumes there are. */
   volumes: z.number(),
   /** The number of volumes with a backup, and the volumes with the oldest backups. Absent if there are none. */

@@ -1,5 +1,7 @@
 /** Renders each volume's latest backup and latest off-site copy. */
+
 import { html } from 'hono/html'
+import { standbyText } from '../../core/status/apps/standbys.ts'
 import { agoText } from '../../host/api/status-text.ts'
 import type { ListedVolume, VolumeListing } from '../volumes/core/listing.ts'
 import { type Html, renderWithCode } from './markup.ts'
@@ -25,8 +27,9 @@ export function volumeTable(listing: VolumeListing | null, now: Date): Html {
   }
 
   const rows = listing.volumes.map((volume) => {
-    const { claim, machine, isScheduled, backup, problems } = volume
-    const note = html`on ${machine}${isScheduled ? '' : '; scheduled backups are off'}
+    const { claim, machine, isScheduled, backup, problems, failover } = volume
+    const standbyNote = failover === undefined ? '' : `; standby: ${standbyText(failover)}`
+    const note = html`on ${machine}${standbyNote}${isScheduled ? '' : '; scheduled backups are off'}
 ${problems.map(({ message }) => html`<p class="warn">${renderWithCode(message)}</p>`)}`
     if (volume.isAwaitingRestore) return renderRow(claim, note, UNKNOWN, UNKNOWN)
     return renderRow(claim, note, backup === null ? NEVER : renderAge(backup.at), renderOffSiteCopy(volume))

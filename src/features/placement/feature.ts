@@ -7,10 +7,11 @@ import { startSpreadingApps } from './spread-apps.ts'
 export function placementFeature(
   context: FeatureContext,
   shutdown: Pick<Shutdown, 'suppressesAlerts'>,
+  volumes: Pick<Feature, 'standbys'>,
 ): Feature {
   const isEnabled = (): boolean =>
     (context.settings().failoverAfterMs ?? 0) > 0 && !shutdown.suppressesAlerts('machines')
 
-  const loops = [startSpreadingAddOns(context), startSpreadingApps(context, isEnabled)]
+  const loops = [startSpreadingAddOns(context), startSpreadingApps(context, isEnabled, volumes)]
   return { stop: () => Promise.all(loops.map((loop) => loop.stop())) }
 }

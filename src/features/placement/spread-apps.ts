@@ -2,10 +2,10 @@
 
 import { errorText } from '../../core/base/error-text.ts'
 import type { MissingImage } from '../../core/status/apps/images.ts'
-import { fullName, type NotSpread, WorkloadIndex } from '../../core/status/apps/workloads.ts'
+import { fullName, type NotSpread, WorkloadIndex, type Workloads } from '../../core/status/apps/workloads.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
-import type { FeatureContext } from '../../host/daemon/feature.ts'
+import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import {
   getLocalApiClient,
   type LocalApiClient,
@@ -23,7 +23,11 @@ const POLL_INTERVAL_MS = { idle: 30_000, spreading: 3_000 } as const
 /** The minimum delay between pod rebalancing checks, as a multiple of a check's duration. It limits the API load. */
 const IDLE_TIME_FACTOR = 5
 
-export function startSpreadingApps(context: FeatureContext, isEnabled: () => boolean): ControllerLoop {
+export function startSpreadingApps(
+  context: FeatureContext,
+  isEnabled: () => boolean,
+  volumes: Pick<Feature, 'standbys'>,
+): ControllerLoop {
   const { status, members, clock, log } = context
   let state = NOT_SPREADING
   let triedPulls: TriedPulls = new Map()
@@ -34,13 +38,17 @@ export function startSpreadingApps(context: FeatureContext, isEnabled: () => boo
 
   /** Uses watched lists only to find that there is nothing to do. Every action follows from a fresh read. */
   const readIndex = async ({ api, watchedList }: LocalApiClient): Promise<WorkloadIndex> => {
+    const standbys = (await volumes.standbys?.()) ?? []
+    const toIndex = (workloads: Workloads) =>
+      new WorkloadIndex({ ...workloads, standbys }, members(), clock.now())
+
     if (!isPulling && state.crowdedSince.size === 0) {
-      const index = new WorkloadIndex(await readWorkloads(api, false, watchedList), members(), clock.now())
+      const index = toIndex(await readWorkloads(api, false, watchedList))
       const now = clock.monotonic()
       const hasPull = nextPull(triedPulls, index, true, now).action.kind !== 'none'
       if (!hasPull && spreadApps(state, index, now).actions.length === 0) return index
     }
-    return new WorkloadIndex(await readWorkloads(api, /* isBrief */ false), members(), clock.now())
+    return toIndex(await readWorkloads(api, /* isBrief */ false))
   }
 
   const runPass = async (client: LocalApiClient): Promise<void> => {

@@ -10,6 +10,7 @@ import type { Disruption, Veto } from '../../core/membership/vetoes.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { ShutdownRecord } from '../../core/shutdown/request.ts'
 import type { FallbackBoot } from '../../core/state.ts'
+import type { StandbyStatus } from '../../core/status/apps/standbys.ts'
 import type { VolumeAge } from '../../core/status/apps/volumes.ts'
 import type { ClusterEvent } from '../../core/status/cluster-events.ts'
 import type { OnBug } from '../../core/status/guard.ts'
@@ -123,6 +124,8 @@ interface FeatureHooks {
   readonly replicatedVolumes?: ReadReplicatedVolumes
   newestBackup?(): { readonly at: number | null } | null
   volumeAges?(): Promise<readonly VolumeAge[]>
+  /** Returns the state of the claims with the failover annotation. It works only on a server. */
+  standbys?(): Promise<readonly StandbyStatus[]>
   /** Returns the secrets that the feature holds, which are redacted from logs and support archives. */
   secrets?(): readonly string[]
   recentEvents?(): readonly ClusterEvent[]

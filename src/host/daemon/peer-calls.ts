@@ -185,6 +185,7 @@ function createHealthHandlers(
     newestBackup: () => features.flatMap((feature) => feature.newestBackup?.() ?? [])[0] ?? null,
     volumeAges: async () =>
       (await Promise.all(features.map((feature) => feature.volumeAges?.() ?? []))).flat(),
+    standbys: async () => (await Promise.all(features.map((feature) => feature.standbys?.() ?? []))).flat(),
     replicatedVolumes: createReplicatedVolumesReader(features),
     settings: () => core.committedSettings()?.settings.k3s ?? null,
   })

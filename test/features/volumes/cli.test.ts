@@ -64,6 +64,15 @@ it('`volume list` flags backups that were taken without pausing the app, and nam
   )
 })
 
+it('`volume list` shows a volume’s standby and risk, and `node remove` leaves its move to the drain', async () => {
+  till = { ...till, failover: { claim: till.claim, standby: 'rack-1', copyAgeMs: 40_000, risk: 'it is old' } }
+
+  expect((await muster('volume list')).stdout).toMatch(
+    /rack-2 +rack-1, copy 40 s old .*\nat risk: shop\/till would not fail over now: it is old/,
+  )
+  expect((await muster('node remove rack-2', 'n\n')).stderr).not.toContain('Move it')
+})
+
 it('`volume list` shows the backup of a volume that awaits disaster recovery as unknown', async () => {
   till = { ...till, backup: null, places: [], isAwaitingRestore: true }
   expect((await muster('volume list')).stdout).toMatch(/shop\/till +rack-2 +unknown\n/)

@@ -162,10 +162,7 @@ function findPodReason(
   const volumeMachine = index.localVolumeOf(pod)?.machine ?? null
   const volumeMachineError = volumeMachine === null ? null : machineError(volumeMachine, index)
   if (volumeMachineError !== null) {
-    // A restore discards the writes since the last backup, which a machine that responds still has.
-    const hint = index.liveMachines.has(volumeMachine ?? '')
-      ? `the machine responds and keeps the data: run \`muster doctor\` there`
-      : 'if it is lost, use `muster volume restore`'
+    const hint = lostVolumeHint(pod, volumeMachine ?? '', index)
     return { cause: 'lost', text: `its volume is on ${volumeMachine}, which ${volumeMachineError}; ${hint}` }
   }
 
@@ -215,6 +212,17 @@ function findPodReason(
     return { cause: 'lost', text: `the directory of its volume is gone from ${pod.machine}: ${missingPath}` }
   }
   return { cause: isYoung ? 'starting' : 'stuck', text: pod.mountError ?? `it is starting${locationText}` }
+}
+
+/** A restore discards the writes since the last backup, which a standby or a machine that responds still has. */
+function lostVolumeHint(pod: AppPod, machine: string, index: WorkloadIndex): string {
+  const standby = index.standbysOf(pod)[0]?.standby ?? null
+  if (standby !== null && index.unreachable.has(machine))
+    return `its standby ${standby} takes over if its copy is current`
+
+  return index.liveMachines.has(machine)
+    ? 'the machine responds and keeps the data: run `muster doctor` there'
+    : 'if it is lost, use `muster volume restore`'
 }
 
 /** Returns a phrase such as "is unreachable" for a machine that cannot run pods, or null if the machine works. */

@@ -48,6 +48,9 @@ const matchesNodeSelector = ({ labels }: AppNode, { nodeSelector }: Workload): b
 
 /** Returns a machine to uncordon, if an owner has cordoned all machines on which the pod may run. */
 export function cordonedNodeBlocking(pod: AppPod, app: Workload, index: WorkloadIndex): string | null {
+  // muster moves a volume that has a standby away from a cordoned machine.
+  if (index.standbysOf(pod).some(({ standby }) => standby !== null)) return null
+
   const volume = index.localVolumeOf(pod)
 
   const isAllowed = (node: AppNode): boolean =>
@@ -62,7 +65,8 @@ export function cordonedNodeBlocking(pod: AppPod, app: Workload, index: Workload
 }
 
 export const CROWDING_HINTS: Readonly<Record<Crowding['cause'], string>> = {
-  volume: 'its volume is on that machine’s disk: back up the volume, or use a replicated database',
+  volume:
+    'its volume is on that machine’s disk: annotate its claim with muster.dev/failover=true, or use a replicated database',
   single: 'it has one replica: scale the app up to add a second one',
   short: 'its other pods are not ready: `muster status` says why',
   kept: 'muster does not move StatefulSet pods, or pods with a volume or a custom toleration: delete a pod with kubectl to reschedule it',

@@ -20,10 +20,11 @@ export interface MissingImage {
   readonly isCertain: boolean
 }
 
-/** Returns the newest ready pod of a Deployment that a failover could move to another machine. */
+/** Returns the newest ready pod of the app that a failover could move to another machine. */
 export const findMovablePod = (app: Workload, index: WorkloadIndex): AppPod | undefined =>
-  (app.kind === 'Deployment' ? index.podsOf(app) : [])
-    .filter((pod) => pod.isMovable && index.isServing(pod))
+  (app.kind === 'DaemonSet' ? [] : index.podsOf(app))
+    .filter((pod) => (app.kind === 'Deployment' && pod.isMovable) || index.standbysOf(pod).length > 0)
+    .filter((pod) => index.isServing(pod))
     .sort((a, b) => b.createdAt - a.createdAt)[0]
 
 export function listMissingImages(app: Workload, index: WorkloadIndex): MissingImage[] {
@@ -31,10 +32,14 @@ export function listMissingImages(app: Workload, index: WorkloadIndex): MissingI
   if (pod === undefined) return []
 
   const runningMachines = index.machinesOf([app])
-  const candidates = index.workingNodes
-    .values()
-    .filter((node) => nodeAllowsWorkload(node, app))
-    .take(PREPULL_MACHINES_MAX)
+  const standbyNames = index.standbysOfApp(app).map(({ standby }) => standby)
+  const candidates = new Set([
+    ...index.workingNodes.filter(({ name }) => standbyNames.includes(name)),
+    ...index.workingNodes
+      .values()
+      .filter((node) => nodeAllowsWorkload(node, app))
+      .take(PREPULL_MACHINES_MAX),
+  ])
 
   return [...candidates].flatMap(({ name: machine, images }) => {
     // Skip machines that already run the app. Also skip machines that report no container images: a kubelet can be

@@ -48,8 +48,9 @@ export function listRisks(index: WorkloadIndex): string[] {
       ),
     ),
     ...findSinglePointOfFailure(dnsWorkloads, 'DNS (coredns)', true),
+    // The status judges each claim with the failover annotation by itself.
     ...apps
-      .filter(hasVolume)
+      .filter((app) => hasVolume(app) && index.standbysOfApp(app).length === 0)
       .flatMap((app) => findSinglePointOfFailure([app], `${fullName(app)} with its volume`, false)),
     ...apps
       .filter((app) => !hasVolume(app))
@@ -135,5 +136,12 @@ export function computeRisk(
   }
 
   const crowding = findCrowding(app, index)
-  return { risk: crowding && { machine: crowding.machine, hint: CROWDING_HINTS[crowding.cause] } }
+  if (crowding === null) return { risk: null }
+
+  const standbys = index.standbysOfApp(app)
+  if (standbys.length === 0)
+    return { risk: { machine: crowding.machine, hint: CROWDING_HINTS[crowding.cause] } }
+
+  const hint = 'its volume would not fail over now: `muster status` says why'
+  return { risk: standbys.every(({ risk }) => risk === null) ? null : { machine: crowding.machine, hint } }
 }

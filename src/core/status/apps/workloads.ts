@@ -2,10 +2,12 @@
  * Defines and indexes the Kubernetes objects from which app health is computed (host/observe/health/read-workloads.ts),
  * combined with muster's own view of unreachable machines. Times are milliseconds since 1970.
  */
+
 import type { NodeSelectorTerm } from '../../kubernetes/node-affinity.ts'
 import { acceptsPod, type Taint, type Toleration } from '../../kubernetes/tolerations.ts'
 import type { AppHealth } from '../health.ts'
 import type { StatusNode } from '../status.ts'
+import type { StandbyStatus } from './standbys.ts'
 import type { Volume } from './volumes.ts'
 
 type MemberLiveness = Pick<StatusNode, 'name' | 'role' | 'alive' | 'lastSeenMs' | 'serving'>
@@ -187,6 +189,8 @@ export interface Workloads {
   readonly ingresses: readonly AppIngress[]
   readonly classes: readonly IngressClass[]
   readonly placement: Placement | null
+  /** The claims with the failover annotation. Only the readers that need them add them. */
+  readonly standbys?: readonly StandbyStatus[]
 }
 
 export const workloadKey = ({
@@ -300,6 +304,18 @@ export class WorkloadIndex {
     return claims
       .map((name) => this.#volumesByClaim.get(fullName({ namespace, name })))
       .find((volume) => volume?.machine != null)
+  }
+
+  /** Returns the standbys of those of the pod's claims that have the failover annotation. */
+  standbysOf({ namespace, claims }: AppPod): StandbyStatus[] {
+    return (this.snapshot.standbys ?? []).filter(({ claim }) =>
+      claims.some((name) => claim === fullName({ namespace, name })),
+    )
+  }
+
+  /** Returns the standbys of the app's serving pods. */
+  standbysOfApp(app: Workload): StandbyStatus[] {
+    return this.podsOf(app).flatMap((pod) => (this.isServing(pod) ? this.standbysOf(pod) : []))
   }
 
   /** Returns the workloads whose pods the Service selects. */

@@ -1,5 +1,7 @@
 /** Computes the key figures of a cluster, such as the number of live machines and the age of its backups. */
+
 import { agoText } from '../../base/duration-text.ts'
+import { standbyText } from '../apps/standbys.ts'
 import { type ClusterHealth, groupAppsByOwner, isAppUp } from '../health.ts'
 import type { StatusDocument } from '../status.ts'
 import { type Line, line } from './tone.ts'
@@ -38,7 +40,10 @@ export function listFigures(
     add('last backup', backup.at === null ? 'none yet' : backupAge(backup.at))
   }
 
-  const { volumes = 0, saved, protection } = health.remarks ?? {}
+  const { volumes = 0, saved, protection, standbys = [] } = health.remarks ?? {}
+  if (!showsNames) addShare('volumes ready to fail over', standbys, ({ risk }) => risk === null)
+  else for (const status of standbys) add('standby', `${status.claim}: ${standbyText(status)}`)
+
   if (saved !== undefined) {
     const { count, oldest } = saved
     const ages = oldest.map(({ claim, at }) => `${claim} ${backupAge(at)}`)

@@ -1,4 +1,5 @@
 /** Lists what the health reports show to be amiss with apps and resources. */
+import { standbyRisks } from '../apps/standbys.ts'
 import { type AppHealth, type ClusterHealth, describeOverloads, isAppDown, isAppUp } from '../health.ts'
 import { hasKubernetes, nodeName, type StatusDocument } from '../status.ts'
 import { byTone, type Line, line, type Tone } from './tone.ts'
@@ -35,6 +36,7 @@ export function listObservations(status: StatusDocument, health: ClusterHealth |
     if (memory) addPod(`${memory.pod} uses ${Math.round(memory.amount / 2 ** 20)} MiB of memory`)
     if (logs) addPod(`${logs.pod} writes ${Math.round(logs.amount / 2 ** 20)} MiB of logs per second`)
   }
+  add('at risk', 'plain', standbyRisks(remarks?.standbys ?? []))
   add('at risk', 'plain', remarks?.risks)
   for (const machine of machines) {
     add(

@@ -135,6 +135,12 @@ const publicWarnings = (warnings: AppWarnings): AppWarnings => ({
   risks: warnings.risks.map(() => SEE_STATUS_HINT),
   pressures: warnings.pressures?.map(() => SEE_STATUS_HINT),
   oomKills: warnings.oomKills?.map(() => SEE_STATUS_HINT),
+  standbys: warnings.standbys?.map(({ risk }) => ({
+    claim: '',
+    standby: null,
+    copyAgeMs: null,
+    risk: risk && SEE_STATUS_HINT,
+  })),
   volumes: warnings.volumes,
   saved: warnings.saved && {
     count: warnings.saved.count,

@@ -1,4 +1,5 @@
 /** Implements `muster volume list`. */
+
 import type { Command } from 'commander'
 import {
   type Context,
@@ -12,6 +13,7 @@ import { sanitizeDeep } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { formatTable } from '../../../cli/terminal/table.ts'
 import { errorText } from '../../../core/base/error-text.ts'
+import { standbyRisks, standbyText } from '../../../core/status/apps/standbys.ts'
 import { agoText, durationText } from '../../../host/api/status-text.ts'
 import { VOLUME_ROUTES } from '../api.ts'
 import type { VolumeCopy } from '../core/copies.ts'
@@ -150,10 +152,12 @@ function volumeLines({ volumes, unsaved, notCopied = [] }: VolumeListing, now: n
     backup,
     places: locations,
     offSite,
+    failover,
     order: request,
   }: ListedVolume): string[] => [
     claim,
     isAlive ? machine : `${machine} (unreachable)`,
+    failover === undefined ? '' : standbyText(failover),
     backup === null ? '' : sizeText(backup.bytes),
     `${isAwaitingRestore ? 'unknown' : backupText(backup, now)}${isScheduled ? '' : ', switched off'}`,
     backup === null ? '' : COPY_KIND_TEXT[backup.kind],
@@ -167,9 +171,10 @@ function volumeLines({ volumes, unsaved, notCopied = [] }: VolumeListing, now: n
     ...(volumes.length === 0
       ? ['no claim has a local volume']
       : formatTable(
-          ['volume', 'machine', 'size', 'backup', 'copy', 'on', 'off site with app', 'now'],
+          ['volume', 'machine', 'standby', 'size', 'backup', 'copy', 'on', 'off site with app', 'now'],
           volumes.map(row),
         )),
+    ...standbyRisks(volumes.flatMap(({ failover }) => failover ?? [])).map((risk) => `at risk: ${risk}`),
     ...unsaved.map(({ name, why: reason }) => `not saved: ${name}: ${reason}`),
     ...warnings.flatMap(({ message, hint }) => [`warning: ${message}`, `  hint: ${hint}`]),
   ]

@@ -14,8 +14,9 @@ export async function offerMove(client: DaemonClient, machine: string, context: 
   // Only the offer is omitted. The checks of the departure itself follow.
   if (reply.kind !== 'answered' || !reply.value.ok) return
 
+  // The drain moves a volume that has a standby, together with the other volumes of its pods.
   const claims = reply.value.volumes.flatMap((volume) =>
-    volume.machine === machine && volume.isAlive ? volume.claim : [],
+    volume.machine === machine && volume.isAlive && !volume.failover?.standby ? volume.claim : [],
   )
   if (
     claims.length === 0 ||

@@ -5,6 +5,7 @@
 
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
+import { type StandbyStatus, standbyStatusSchema } from '../../../core/status/apps/standbys.ts'
 import { directorySchema } from './copies.ts'
 import { type DeletedVolume, deletedVolumeProblems } from './deleted-volumes.ts'
 import { problemsOfVolume } from './problems.ts'
@@ -47,6 +48,8 @@ const listedSchema = z.object({
   isAwaitingRestore: z.boolean().optional(),
   /** The error of the volume's last automatic restore. Null while that restore is running or waiting for a machine. */
   restoreError: reasonSchema.nullish(),
+  /** Present if the claim has the failover annotation. */
+  failover: standbyStatusSchema.optional(),
   problems: z.array(reasonSchema.extend({ message: z.string() })),
   /** The requested backup, restore or move that is in progress. */
   order: z.object({ id: z.string(), progress: z.string() }).nullable(),
@@ -122,6 +125,14 @@ export const listedNotCopied = (
       hint,
     })),
   )
+
+export const withStandbys = (listing: VolumeListing, standbys: readonly StandbyStatus[]): VolumeListing => ({
+  ...listing,
+  volumes: listing.volumes.map((volume) => {
+    const failover = standbys.find(({ claim }) => claim === volume.claim)
+    return failover === undefined ? volume : { ...volume, failover }
+  }),
+})
 
 export function toListedVolume(volume: LocalVolume, view: ClusterView): ListedVolume {
   const { claim, machine, path, policy, record } = volume

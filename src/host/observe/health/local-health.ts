@@ -5,6 +5,7 @@ import { evaluateApps } from '../../../core/status/apps/app-health.ts'
 import { listEndpoints } from '../../../core/status/apps/endpoints.ts'
 import { listOomKills, listPressures } from '../../../core/status/apps/pressure.ts'
 import { findMachinesMissingImages, listRisks } from '../../../core/status/apps/risks.ts'
+import { reportedStandbys, type StandbyStatus } from '../../../core/status/apps/standbys.ts'
 import { sharedAddressRisks, unreachableAppWarnings } from '../../../core/status/apps/unreachable.ts'
 import { type Volume, type VolumeAge, volumeBackupSummary } from '../../../core/status/apps/volumes.ts'
 import {
@@ -45,6 +46,7 @@ export interface LocalHealthOptions extends LocalControlPlane {
   readonly replicatedVolumes: ReadReplicatedVolumes
   newestBackup(): MachineHealthReport['backup']
   volumeAges?(): Promise<readonly VolumeAge[]>
+  standbys?(): Promise<readonly StandbyStatus[]>
   settings(): KubernetesSettings | null
 }
 
@@ -60,12 +62,16 @@ export function createLocalHealth({
   replicatedVolumes,
   settings,
   volumeAges,
+  standbys = async () => [],
   ...controlPlane
 }: LocalHealthOptions): LocalHealth {
   const reader = new WorkloadReader(controlPlane)
 
-  const buildIndex = (workloads: Workloads): WorkloadIndex =>
-    new WorkloadIndex(workloads, controlPlane.status().nodes, Date.now())
+  /** Standbys matter only together with the pods, so a brief read skips both. */
+  async function buildIndex(workloads: Workloads): Promise<WorkloadIndex> {
+    const known = workloads.placement === null ? [] : await readForPeer(controlPlane, standbys)
+    return new WorkloadIndex({ ...workloads, standbys: known }, controlPlane.status().nodes, Date.now())
+  }
 
   return {
     machine: async () => ({
@@ -74,7 +80,7 @@ export function createLocalHealth({
     }),
     async apps(isBrief) {
       const workloads = await (isBrief ? reader.readBrief() : reader.readCached())
-      const index = buildIndex(workloads)
+      const index = await buildIndex(workloads)
       const apps = evaluateApps(index, Date.now()).slice(0, APPS_MAX)
       if (isBrief) return apps
 
@@ -82,13 +88,15 @@ export function createLocalHealth({
       return apps.map((app) => ({ ...app, endpoints: endpoints.get(workloadKey(app)) }))
     },
     async appWarnings() {
-      const index = buildIndex(await reader.readCached())
+      const index = await buildIndex(await reader.readCached())
       const status = controlPlane.status()
       const pressures = listPressures(index)
       const oomKills = listOomKills(index)
       const machinesMissingImages = findMachinesMissingImages(index).slice(0, MISSING_IMAGES_MAX)
+      const reported = reportedStandbys(index.snapshot.standbys ?? [])
 
       return {
+        ...(reported.length > 0 && { standbys: reported }),
         ...(pressures.length > 0 && { pressures }),
         ...(oomKills.length > 0 && { oomKills }),
         unanswered: unreachableAppWarnings(index, status, settings(), Date.now()),
