@@ -21,6 +21,7 @@ import type { Bench } from './bench/setting.ts'
 import { soak } from './bench/soak.ts'
 import { thirtyMachines } from './bench/thirty.ts'
 import { updates } from './bench/updates.ts'
+import { volumeFailover } from './bench/volume-failover.ts'
 import { installMissing } from './machines/packages.ts'
 import { findProgram } from './machines/program.ts'
 import { cleanStale } from './machines/registry.ts'
@@ -56,6 +57,7 @@ const BENCHES: Readonly<Record<string, Measure>> = {
       ...(await saveAndMove(shop, say)),
     ]
   }),
+  'volume-failover': withRealK3s(volumeFailover),
   thirty: thirtyMachines,
   hundred: hundredMachines,
   fleet,
@@ -74,7 +76,7 @@ const USAGE = `usage: npm run bench -- [--only NAME] [--runs R] [--idle-seconds 
   --json             one JSON document on standard output
 
 K3S_BIN=/path/to/k3s, or K0S_BIN with K0S_IMAGES, puts the real program under \`k3s\`.
-idle, apps and soak need K3S_BIN, and the release's archive of images in K3S_IMAGES.`
+idle, apps, volume-failover and soak need K3S_BIN, and the release's archive of images in K3S_IMAGES.`
 
 interface Options extends Omit<Bench, 'program' | 'say'> {
   readonly only: readonly string[]
