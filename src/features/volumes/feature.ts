@@ -10,6 +10,7 @@ import type { FeatureGauge } from '../../host/observe/metrics/state-metrics.ts'
 import { CLAIM_ROUTES, VOLUME_ROUTES } from './api.ts'
 import type { DatastoreBackups } from './backup-server/app-backups.ts'
 import { reserveVolume } from './backup-server/reserve-volume.ts'
+import { withStandbys } from './core/listing.ts'
 import { departingVolumes, membersAfterDeparture } from './departing-volumes.ts'
 import { toErrorReason } from './errors.ts'
 import { CLAIMS_CALL, FinalBackups } from './final-backups.ts'
@@ -72,7 +73,12 @@ export function volumesFeature(
       ...volumes.machine.quarantined.problems(),
     ],
     routes: bindRoutes(VOLUME_ROUTES, {
-      localVolumes: ({ brief }) => volumeAnswer(volumes.list(brief === '1')),
+      localVolumes: ({ brief }) =>
+        volumeAnswer(
+          volumes
+            .list(brief === '1')
+            .then(async (listing) => withStandbys(listing, await volumes.standbys())),
+        ),
       volumeBackups: ({ claim }, signal) => volumeAnswer(volumes.backups(claim, signal)),
       volumeFile: (request, signal) => jsonLines(getFile(volumes, ask, request, signal)),
       deletedClaims: () => volumeAnswer(volumes.withServer((server) => deletedClaims(server, ask))),
@@ -91,6 +97,7 @@ export function volumesFeature(
     ],
     metrics: () => [...listGauges(volumes.ages())],
     volumeAges: () => volumes.loadAges(),
+    standbys: () => volumes.standbys(),
   }
 }
 

@@ -2,19 +2,11 @@
 
 import { durationText } from '../../../core/base/duration-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
+import type { StandbyStatus } from '../../../core/status/apps/standbys.ts'
 import type { FailoverGroup } from './failover-groups.ts'
 import type { Pairing } from './pairing.ts'
 import { groupOf, isMemberAlive, isPaired, type PairingFacts, usableStandbys } from './pairing-actions.ts'
 import { type ClusterView, isAlive, type LocalVolume, type Reason } from './record.ts'
-
-export interface StandbyStatus {
-  readonly claim: string
-  readonly standby: string | null
-  /** The time since the standby's copy last equalled the volume, or null if that is unknown. */
-  readonly copyAgeMs: number | null
-  /** Why a failover would not succeed now, or null if it would. */
-  readonly risk: string | null
-}
 
 /** A risk without a hint passes by itself, so it raises no problem. */
 type Risk = Reason | { readonly message: string; readonly hint: null }
