@@ -7,7 +7,7 @@ import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { pipeline } from 'node:stream'
-import { createGunzip } from 'node:zlib'
+import { createGunzip, createZstdDecompress } from 'node:zlib'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
@@ -15,7 +15,6 @@ import { runProgram, streamProgram } from '../../host/base/run-program.ts'
 import { fileTooLargeError } from '../../host/downloads/errors.ts'
 import { findInode, imageHasPath } from '../../host/os/images/debugfs.ts'
 import { detectImageFormat, FORMAT_HEADER_BYTES, readImageFormat } from '../../host/os/images/image-format.ts'
-import { decompressZstdFrames } from '../../host/os/images/zstd.ts'
 import type { UploadRequest } from '../../host/os/sources/upload-requests.ts'
 import { type DiskImage, readDiskImage } from '../pxe/disk-image.ts'
 import { DiskError } from './errors.ts'
@@ -74,10 +73,10 @@ export async function openImageFile(name: string): Promise<ImageFile> {
 export async function unpackedReader(path: string): Promise<ImageFile['read']> {
   const outerFormat = await readImageFormat(path)
   const openRawStream = () => createReadStream(path, { highWaterMark: READ_CHUNK_BYTES })
-  if (outerFormat === 'gzip') {
-    return () => pipeline(openRawStream(), createGunzip({ chunkSize: READ_CHUNK_BYTES }), () => undefined)
-  }
-  return outerFormat === 'zstd' ? () => decompressZstdFrames(openRawStream()) : openRawStream
+  if (outerFormat !== 'gzip' && outerFormat !== 'zstd') return openRawStream
+
+  const createDecompressor = outerFormat === 'gzip' ? createGunzip : createZstdDecompress
+  return () => pipeline(openRawStream(), createDecompressor({ chunkSize: READ_CHUNK_BYTES }), () => undefined)
 }
 
 async function detectForm(name: string, bytes: AsyncIterable<Uint8Array>): Promise<ImageFile['form']> {

@@ -8,7 +8,7 @@ import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { basename, dirname, join, normalize, resolve } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { createGunzip } from 'node:zlib'
+import { createGunzip, createZstdDecompress } from 'node:zlib'
 import { pipe } from 'it-pipe'
 import type { TarHeader } from 'modern-tar'
 import { errorText } from '../../../core/base/error-text.ts'
@@ -17,7 +17,6 @@ import { runProgram } from '../../base/run-program.ts'
 import { explainDenial, likelyDenial } from '../../base/security-policy.ts'
 import { SlotError } from '../slot-engine.ts'
 import { type ExtractedLayer, type HardLink, mergeLayer, WHITEOUT } from './layer-merge.ts'
-import { decompressZstdFrames } from './zstd.ts'
 
 /** If the disk fills up in the middle of a write, tar reports only how many bytes it wrote. */
 const DISK_FULL = /no space left on device|wrote only \d+ of \d+ bytes/i
@@ -134,15 +133,12 @@ async function openUncompressed(path: string): Promise<Readable> {
   const source = createReadStream(path)
   const isGzip = head[0] === 0x1f && head[1] === 0x8b
   const isZstd = head[0] === 0x28 && head[1] === 0xb5 && head[2] === 0x2f && head[3] === 0xfd
-  if (isZstd) return Readable.from(decompressZstdFrames(source), { objectMode: false })
-  if (!isGzip) return source
+  if (!isGzip && !isZstd) return source
 
-  const gunzip = createGunzip()
-  // Forward read errors to the consumer of the decompressed stream.
-  pipeline(source, gunzip).catch((error: unknown) =>
-    gunzip.destroy(error instanceof Error ? error : undefined),
-  )
-  return gunzip
+  const decompressor = isGzip ? createGunzip() : createZstdDecompress()
+  // The pipeline destroys the decompressor with any error, so the consumer sees it.
+  pipeline(source, decompressor).catch(() => undefined)
+  return decompressor
 }
 
 async function untar(

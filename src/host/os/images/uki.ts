@@ -4,8 +4,9 @@
  */
 import { createReadStream } from 'node:fs'
 import { open } from 'node:fs/promises'
+import { pipeline } from 'node:stream'
+import { createZstdDecompress } from 'node:zlib'
 import { SlotError } from '../slot-engine.ts'
-import { decompressZstdFrames } from './zstd.ts'
 
 /** The size of a section header in a PE (EFI) executable. */
 const SECTION_HEADER_BYTES = 40
@@ -19,9 +20,8 @@ export async function namesInUki(
   searchedNames: readonly string[],
 ): Promise<ReadonlySet<string>> {
   const { start, bytes } = await findSection(path, '.initrd')
-  const archive = new ByteReader(
-    decompressZstdFrames(createReadStream(path, { start, end: start + bytes - 1 })),
-  )
+  const initrd = createReadStream(path, { start, end: start + bytes - 1 })
+  const archive = new ByteReader(pipeline(initrd, createZstdDecompress(), () => undefined))
 
   const foundNames = new Set<string>()
   try {
@@ -89,11 +89,11 @@ async function findSection(
 }
 
 class ByteReader {
-  readonly #source: AsyncGenerator<Uint8Array, void, undefined>
+  readonly #source: AsyncIterator<Uint8Array, undefined>
   #buffered: Buffer = Buffer.alloc(0)
 
-  constructor(source: AsyncGenerator<Uint8Array, void, undefined>) {
-    this.#source = source
+  constructor(source: AsyncIterable<Uint8Array>) {
+    this.#source = source[Symbol.asyncIterator]()
   }
 
   async take(bytes: number): Promise<Buffer> {
@@ -115,7 +115,7 @@ class ByteReader {
   }
 
   async close(): Promise<void> {
-    await this.#source.return()
+    await this.#source.return?.()
   }
 
   async #nextChunk(): Promise<Uint8Array> {

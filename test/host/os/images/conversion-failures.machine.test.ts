@@ -2,11 +2,9 @@
 import { randomBytes } from 'node:crypto'
 import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { Readable } from 'node:stream'
 import { zstdCompressSync } from 'node:zlib'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { type PrepareOptions, prepareImage } from '../../../../src/host/os/images/prepare-image.ts'
-import { decompressZstdFrames } from '../../../../src/host/os/images/zstd.ts'
 import type { PreparedImage } from '../../../../src/host/os/slot-engine.ts'
 import { LayerCache } from '../../../../src/host/os/sources/layer-cache.ts'
 import { Uploads } from '../../../../src/host/os/sources/uploads.ts'
@@ -117,13 +115,4 @@ it('an upload reports a full disk, and resumes with the same chunk once there is
 
   expect(await send()).toBe(bytes.length)
   expect(digestOf(readFileSync(join(directory, 'content', sha256)))).toBe(sha256)
-})
-
-it('a read error in the middle of a Zstandard layer reaches the reader', async () => {
-  async function* failingDisk(): AsyncGenerator<Uint8Array> {
-    yield zstdCompressSync(randomBytes(10_000)).subarray(0, 5_000)
-    throw new Error('EIO')
-  }
-
-  await expect(Array.fromAsync(decompressZstdFrames(Readable.from(failingDisk())))).rejects.toThrow('EIO')
 })
