@@ -98,7 +98,6 @@ write_files:
       'covers only the installation',
       `#cloud-config\napt: {proxy: "http://proxy.example"}\n${BLOCK}`,
     ],
-    ['contains no-break spaces', 'no-break spaces', BLOCK.replaceAll(' ', '\u00a0')],
   ])('succeeds with a warning if the cloud-config %s', async (_, warning, text) => {
     expect(await userData(text)).toMatchObject({ code: 0, stderr: expect.stringContaining(warning) })
   })
@@ -125,6 +124,14 @@ write_files:
   it.each([
     ['a file path as --url', 'not an HTTP or HTTPS URL', BLOCK, ['--url', './muster.deb']],
     ['a --checksum that is too short', 'has 63 digits', BLOCK, ['--checksum', SHA256.slice(1)]],
+    ['no-break spaces', 'in.yaml:2: has a no-break space', BLOCK.replaceAll(' ', '\u00a0'), []],
+    [
+      'a no-break space in valid YAML',
+      'in.yaml:3: has a no-break space',
+      `#cloud-config\napt:\n\u00a0 a: b\n${BLOCK}`,
+      [],
+    ],
+    ['a code fence', 'in.yaml:1: has a code fence', `\`\`\`yaml\n${BLOCK}\`\`\`\n`, []],
     ['a misspelled setting', 'in.yaml:3: muster.tokn', `${BLOCK}  tokn: 1\n`, []],
     ['a cloud-config without a `muster:` block', 'no `muster:` block', '#cloud-config\nruncmd: []\n', []],
     ['a token_file key', 'replace token_file with the token itself', 'muster: {token_file: /etc/token}', []],

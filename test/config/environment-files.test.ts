@@ -42,35 +42,37 @@ it('gives a login shell and the service the same proxy, although each inherits a
 })
 
 it.each([
-  [LOGIN, 'an empty value with a trailing space above', `ftp_proxy= \nhttps_proxy=${PROXY}\n`, []],
-  [LOGIN, 'a comment after the value', `https_proxy=${PROXY}  # head office\n`, []],
-  [LOGIN, 'a comment after a quoted value', `https_proxy="${PROXY}" # head office\n`, [1]],
-  [LOGIN, 'spaces around the equals sign', `\nhttps_proxy = ${PROXY}\n`, [2]],
-  [LOGIN, 'a bare export', `https_proxy=${PROXY}\nexport https_proxy\n`, [1]],
-  [LOGIN, 'a backslash at the end of the line above', `A=b\\\nhttps_proxy=${PROXY}\n`, [2]],
-  [LOGIN, 'a backslash at the end of the file', `https_proxy=${PROXY}\\\n`, [1]],
-  [LOGIN, 'Windows line endings', `A=b\r\nhttps_proxy=${PROXY}\r\n`, []],
-  [LOGIN, 'UTF-16', Buffer.from(`\uFEFFhttps_proxy=${PROXY}\r\n`, 'utf16le'), [1]],
-  [LOGIN, 'a comment in Latin-1', Buffer.from(`# Büro\nhttps_proxy=${PROXY}\n`, 'latin1'), []],
-  [SERVICE, 'a comment after the value', `HTTPS_PROXY=${PROXY} # head office\n`, [1]],
-  [SERVICE, 'export', `export HTTPS_PROXY=${PROXY}\n`, [1]],
-  [SERVICE, 'a byte-order mark', `\uFEFFHTTPS_PROXY=${PROXY}\n`, [1]],
-  [SERVICE, 'an open quote above', `A="b\nHTTPS_PROXY=${PROXY}\n`, [2]],
-  [SERVICE, 'a commented-out proxy', `; HTTPS_PROXY=old:1\nHTTPS_PROXY='${PROXY}'\n#HTTPS_PROXY=old:1\n`, []],
-  [SERVICE, 'a dollar sign in the password', 'HTTPS_PROXY=http://anna:pa$word@proxy.example:3128\n', []],
-])(
-  'uses the proxy of /%s with %s, and warns only if other programs misread it',
-  (path, _, content, lines) => {
-    const config = configOf(machineWith({ [path]: content }))
-    expect(proxyOf(config)).toBe(PROXY)
-    expect(warnedLines(config)).toEqual(lines)
-  },
-)
+  [LOGIN, 'an empty value with a trailing space above', `ftp_proxy= \nhttps_proxy=${PROXY}\n`],
+  [LOGIN, 'a comment after the value', `https_proxy=${PROXY}  # head office\n`],
+  [LOGIN, 'a comment after a quoted value', `https_proxy="${PROXY}" # head office\n`],
+  [LOGIN, 'spaces around the equals sign', `\nhttps_proxy = ${PROXY}\n`],
+  [LOGIN, 'a bare export', `https_proxy=${PROXY}\nexport https_proxy\n`],
+  [LOGIN, 'a backslash at the end of the line above', `A=b\\\nhttps_proxy=${PROXY}\n`],
+  [LOGIN, 'Windows line endings', `A=b\r\nhttps_proxy=${PROXY}\r\n`],
+  [LOGIN, 'UTF-16', Buffer.from(`\uFEFFhttps_proxy=${PROXY}\r\n`, 'utf16le')],
+  [LOGIN, 'a comment in Latin-1', Buffer.from(`# Büro\nhttps_proxy=${PROXY}\n`, 'latin1')],
+  [SERVICE, 'a comment after the value', `HTTPS_PROXY=${PROXY} # head office\n`],
+  [SERVICE, 'export', `export HTTPS_PROXY=${PROXY}\n`],
+  [SERVICE, 'a byte-order mark', `\uFEFFHTTPS_PROXY=${PROXY}\n`],
+  [SERVICE, 'an open quote above', `A="b\nHTTPS_PROXY=${PROXY}\n`],
+  [SERVICE, 'a commented-out proxy', `; HTTPS_PROXY=old:1\nHTTPS_PROXY='${PROXY}'\n#HTTPS_PROXY=old:1\n`],
+  [SERVICE, 'a dollar sign in the password', 'HTTPS_PROXY=http://anna:pa$word@proxy.example:3128\n'],
+  [SERVICE, 'a comment that names another proxy', `HTTPS_PROXY=${PROXY} # was https_proxy=old:1\n`],
+  [LOGIN, 'tabs', `\texport\thttps_proxy\t=\t"${PROXY}"\t\n`],
+  [SERVICE, 'an older line above', `HTTPS_PROXY=old:1\nHTTPS_PROXY=${PROXY}\n`],
+])('uses the proxy of /%s with %s', (path, _, content) => {
+  const config = configOf(machineWith({ [path]: content }))
+  expect(proxyOf(config)).toBe(PROXY)
+  expect(warnedLines(config)).toEqual([])
+})
 
 it.each([
   [LOGIN, 'a # in the password', 'https_proxy=http://anna:4711#Rose@proxy.example:3128'],
   [SERVICE, 'a # in the password', 'HTTPS_PROXY=http://anna:4711#Rose@proxy.example:3128'],
   [LOGIN, 'typographic quotes', `https_proxy=“${PROXY}”`],
+  [LOGIN, 'a backslash at the end', `https_proxy=${PROXY}\\`],
+  [SERVICE, 'an open quote', `HTTPS_PROXY="${PROXY}`],
+  [LOGIN, 'a reference to another variable', 'https_proxy=$http_proxy'],
   [LOGIN, 'a colon', `https_proxy: ${PROXY}`],
   [LOGIN, 'the syntax of csh', `setenv https_proxy ${PROXY}`],
   [LOGIN, 'two assignments', `export http_proxy=${PROXY} https_proxy=${PROXY}`],
@@ -80,6 +82,18 @@ it.each([
   expect(() => proxyOf(config)).toThrow('not a valid proxy URL')
   expect(warnedLines(config)).toEqual([2])
   expect(JSON.stringify(config.warnings)).not.toContain('Rose')
+})
+
+it('refuses to connect if PAM has cut a password at its #, although the rest is a valid URL', () => {
+  const root = machineWith({ [LOGIN]: 'https_proxy=http://anna:4711#Rose@proxy.example:3128\n' })
+  expect(() => proxyOf(configOf(root, { https_proxy: 'http://anna:4711' }))).toThrow('not a valid proxy URL')
+})
+
+it('keeps the exemptions that systemd has read from continued lines, and warns about the line', () => {
+  const root = machineWith({ [SERVICE]: `HTTPS_PROXY=${PROXY}\nNO_PROXY=a.lan,\\\nfiles.lan\n` })
+  const config = configOf(root, { HTTPS_PROXY: PROXY, NO_PROXY: 'a.lan,files.lan' })
+  expect(proxyOf(config, 'https://files.lan')).toBeUndefined()
+  expect(warnedLines(config)).toEqual([2])
 })
 
 it('keeps the exemptions and warns if no_proxy refers to another variable', () => {

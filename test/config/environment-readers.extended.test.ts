@@ -1,18 +1,17 @@
-/** Compares muster's reading of generated environment files with that of PAM, systemd and the install script. */
+/** Compares muster's reading of generated environment files with that of systemd and the install script. */
 import { join } from 'node:path'
 import { execa } from 'execa'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { PROXY_SETTINGS_SCRIPT } from '../../src/config/user-data/proxy-settings-script.ts'
-import { parseAsPam, parseAsSystemd } from '../../src/host/base/environment/file-syntax.ts'
 import { readMachineEnvironment } from '../../src/host/base/environment/machine-environment.ts'
+import { parseAsSystemd } from '../../src/host/base/environment/systemd-syntax.ts'
 import { goOutboundVariables } from '../../src/host/base/outbound/proxies.ts'
 import { putFile, testDirectory } from '../directories.ts'
 import { TEST_SEED } from '../options.ts'
 
 const NAMES = ['https_proxy', 'HTTPS_PROXY', 'http_proxy', 'no_proxy', 'NO_PROXY', 'ftp_proxy', 'OTHER']
 const PROXIES = ['http://proxy:3128', 'proxy:8080', 'http://anna:4711#Rose@proxy:1', 'http://a:pa$s@proxy:2']
-// The continuation line is not indented, because releases of PAM differ in whether they keep that space.
 const OTHER_VALUES = ['', 'a.lan,b.lan', 'a.lan,\\\nb.lan', '$NO_PROXY', 'http://shop\\\\anna:p@proxy:3']
 const QUOTES = [
   ['', ''],
@@ -46,27 +45,20 @@ const generate = (numRuns: number) => fc.sample(file, { seed: TEST_SEED, numRuns
 const usedOf = (variables: object) =>
   Object.fromEntries(Object.entries(variables).filter(([name]) => NAMES.includes(name)))
 
-it.for([
-  ['pam', parseAsPam],
-  ['systemd', parseAsSystemd],
-] as const)(
-  'parses environment files exactly as the real %s does',
-  { tags: ['python3', 'systemd'] },
-  async ([program, parse]) => {
-    const directory = testDirectory()
-    const texts = generate(400)
-    const paths = texts.map((text, index) => putFile(join(directory, `${index}`), text))
-    const { stdout } = await execa('python3', [
-      join(import.meta.dirname, 'read-environment.py'),
-      program,
-      ...paths,
-    ])
-    for (const [index, real] of JSON.parse(stdout).entries()) {
-      const text = texts[index] ?? ''
-      expect(usedOf(Object.fromEntries(parse(text))), JSON.stringify(text)).toEqual(usedOf(real))
-    }
-  },
-)
+it('parses environment files exactly as the real systemd does', {
+  tags: ['python3', 'systemd'],
+}, async () => {
+  const directory = testDirectory()
+  const texts = generate(400)
+  const paths = texts.map((text, index) => putFile(join(directory, `${index}`), text))
+
+  const { stdout } = await execa('python3', [join(import.meta.dirname, 'read-environment.py'), ...paths])
+
+  for (const [index, real] of JSON.parse(stdout).entries()) {
+    const text = texts[index] ?? ''
+    expect(usedOf(Object.fromEntries(parseAsSystemd(text))), JSON.stringify(text)).toEqual(usedOf(real))
+  }
+})
 
 it('the install script chooses the same proxies and exemptions as muster', async () => {
   const texts = generate(300)

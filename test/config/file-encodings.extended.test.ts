@@ -35,6 +35,7 @@ describe('a configuration file', () => {
     ['with CR line endings', clean.replaceAll('\n', '\r')],
     ['with Unicode line separators', clean.replaceAll('\n', '\u2028')],
     ['with a byte-order mark after an empty line', `\n\uFEFF${clean}`],
+    ['with trailing NUL bytes', `${clean}\0\0\0`],
     ['with a DOS end-of-file character', `${clean}\u001A`],
     ['with an empty second YAML document', `${clean}---\n# nothing\n`],
     ['with quotes around its numbers', muster('servers: "3"', 'expect: " 3"', 'vpn: {port: "51871"}')],

@@ -1,9 +1,8 @@
-"""Prints, as JSON, the variables that the real pam_env or systemd reads from each file: pam|systemd FILE..."""
+"""Prints, as JSON, the variables that the real systemd reads from each file: FILE..."""
 import ctypes
 import glob
 import itertools
 import json
-import os
 import sys
 
 Strings = ctypes.POINTER(ctypes.c_char_p)
@@ -14,19 +13,6 @@ def as_dict(strings):
     return dict(entry.decode().split('=', 1) for entry in entries)
 
 
-def read_with_pam(path):
-    pam = ctypes.CDLL('libpam.so.0')
-    pam.pam_getenvlist.restype = Strings
-    directory = os.path.dirname(path)
-    with open(f'{directory}/test', 'w') as service:
-        service.write(f'session required pam_env.so conffile=/dev/null envfile={path}\n')
-    handle = ctypes.c_void_p()
-    conversation = (ctypes.c_void_p * 2)()
-    assert pam.pam_start_confdir(b'test', b'nobody', conversation, directory.encode(), ctypes.byref(handle)) == 0
-    pam.pam_open_session(handle, 0)
-    return as_dict(pam.pam_getenvlist(handle))
-
-
 def read_with_systemd(path):
     """Calls the function with which the service manager reads an EnvironmentFile."""
     library, *_ = glob.glob('/usr/lib*/**/systemd/libsystemd-shared-*.so') + glob.glob('/usr/lib*/systemd/libsystemd-shared-*.so')
@@ -35,5 +21,4 @@ def read_with_systemd(path):
     return as_dict(strings)
 
 
-read = {'pam': read_with_pam, 'systemd': read_with_systemd}[sys.argv[1]]
-print(json.dumps([read(path) for path in sys.argv[2:]]))
+print(json.dumps([read_with_systemd(path) for path in sys.argv[1:]]))

@@ -201,3 +201,14 @@ items:
     expect(JSON.stringify(reading)).toMatch(cause)
   })
 })
+
+it.each([
+  ['UTF-16 without a byte-order mark', Buffer.from(HEAD, 'utf16le'), 1],
+  ['Latin-1', Buffer.from(`# a\n# Büro\n${HEAD}`, 'latin1'), 2],
+  ['NUL bytes', Buffer.from(`# a\n\n\0\0${HEAD}`), 3],
+])('a manifest with %s is refused, and the error names the line', (_, bytes, line) => {
+  expect(readManifest(bytes, 'app.yaml')).toMatchObject({
+    message: expect.stringContaining(`is not UTF-8 text: line ${line} `),
+    hint: 'save it as UTF-8',
+  })
+})

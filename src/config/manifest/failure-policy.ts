@@ -4,7 +4,7 @@
  * overrides the policy of its HelmChart.
  */
 import { isRecord } from '../../host/base/files/json.ts'
-import { decodeYaml } from '../../host/base/files/text-encoding.ts'
+import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { editDocuments, insertField, yamlDocuments } from './kubernetes-yaml.ts'
 import { valueAtPath } from './object-checks.ts'
 import { expandListItems } from './read-manifest.ts'
@@ -33,7 +33,7 @@ export function withFailurePolicy(
 ): { text: string } | 'unchanged' | 'impossible' {
   let outcome = 'unchanged' as 'unchanged' | 'edited' | 'impossible'
 
-  const text = editDocuments(decodeYaml(bytes).text ?? '', (document) => {
+  const text = editDocuments(decodeText(bytes).text ?? '', (document) => {
     if (outcome === 'impossible' || !needsPolicy(document)) return document
     const edited = insertField(document, ['spec', 'failurePolicy'], policy, lacksPolicy)
     const isValid = yamlDocuments(edited).every((parsed) => 'value' in parsed)

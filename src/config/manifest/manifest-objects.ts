@@ -1,6 +1,6 @@
 /** Parses a manifest into complete Kubernetes objects for the daemon. */
 import { setImmediate } from 'node:timers/promises'
-import { decodeYaml } from '../../host/base/files/text-encoding.ts'
+import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { yamlDocuments } from './kubernetes-yaml.ts'
 import { expandListItems, identifyManifestObject, MANIFEST_BYTES_MAX, readManifest } from './read-manifest.ts'
 
@@ -15,7 +15,7 @@ export async function* manifestObjects(bytes: Uint8Array): AsyncGenerator<unknow
     return parsedManifest.kind === 'error' ? parsedManifest.message : 'it is not a manifest'
   }
 
-  const text = bytes.length > MANIFEST_BYTES_MAX ? null : decodeYaml(bytes).text
+  const text = bytes.length > MANIFEST_BYTES_MAX ? null : decodeText(bytes).text
   if (text === null) return errorMessage()
   if (bytes.subarray(0, 4).includes(0)) return 'it is in UTF-16, which `muster app apply URL` converts'
 

@@ -1,9 +1,8 @@
 /** Parses a manifest as Kubernetes tools do, and reports in advance what they would reject. */
 import { isRecord } from '../../host/base/files/json.ts'
-import { decodeYaml } from '../../host/base/files/text-encoding.ts'
+import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { describeNonTextFile } from '../reading/config-files.ts'
-import { CODE_FENCE, UNICODE_SPACE } from '../reading/document.ts'
-import { pasteMistakeHint } from '../reading/pasted-text.ts'
+import { findPasteArtifact, pasteMistakeHint } from '../reading/pasted-text.ts'
 import { ciphertextError, embeddedFileWarnings, listScalars } from './ciphertext.ts'
 import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
 import { objectWarnings, valueAtPath } from './object-checks.ts'
@@ -44,7 +43,7 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
     return refuse({ ...MANIFEST_TOO_LARGE, message: `${file} ${MANIFEST_TOO_LARGE.message}` })
   }
 
-  const { text, brokenLine } = decodeYaml(bytes)
+  const { text, brokenLine } = decodeText(bytes)
   if (text === null) {
     const [message, hint] = describeNonTextFile(bytes, brokenLine)
     return refuse({ message: `${file} ${message}`, hint })
@@ -197,30 +196,11 @@ function wrongFileType(text: string, file: string): ManifestIssue | null {
   }
 }
 
-/** Matches a Unicode space in the indentation, after a list item's dash, or after a key's colon. */
-const UNICODE_SPACE_IN_SYNTAX = new RegExp(
-  `^[ -]*(?:\\w[\\w./-]*:)?(?:${UNICODE_SPACE.source}|[\\u200B\\uFEFF])`,
-  'm',
-)
-
-/**
- * Reports Markdown code fences and Unicode spaces, which usually come from copy and paste. The text is not modified.
- */
+/** Reports a Markdown code fence or a Unicode space. The text is not modified. */
 export function pasteError(text: string, file: string): ManifestIssue | null {
-  const lineAt = (offset: number): number => text.slice(0, offset).split('\n').length
-  const fenceOffset = text.search(CODE_FENCE)
-  const spaceOffset = text.search(UNICODE_SPACE_IN_SYNTAX)
+  const artifact = findPasteArtifact(text)
+  if (artifact === null) return null
 
-  if (fenceOffset >= 0) {
-    return {
-      message: `${file} has a code fence at line ${lineAt(fenceOffset)}`,
-      hint: 'delete the Markdown ``` lines, because they are not YAML',
-    }
-  }
-
-  if (spaceOffset < 0) return null
-  return {
-    message: `${file} has a no-break space or another unusual space at line ${lineAt(spaceOffset)}`,
-    hint: 'YAML needs plain spaces: retype them, or download the file instead of copying it from a web page',
-  }
+  const line = text.slice(0, artifact.offset).split('\n').length
+  return { message: `${file} has ${artifact.description} at line ${line}`, hint: artifact.hint }
 }

@@ -12,7 +12,7 @@ import {
 } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { errorCode } from '../../core/base/error-text.ts'
-import { decodeText } from '../../host/base/files/text-encoding.ts'
+import { decodeInstalledFile } from '../../host/base/files/text-encoding.ts'
 import { CLOUD_DIRECTORIES, KAIROS_CLOUD_CONFIG } from '../../host/os/kairos/cloud-config.ts'
 import { type ConfigIssue, type ConfigLocation, NO_LOCATION } from '../config-error.ts'
 import { decryptIfEncrypted } from './decrypting.ts'
@@ -130,7 +130,7 @@ export function readConfigFile(
   }
 
   const isPublic = content.isPublic && bytes === content.bytes
-  const { text, brokenLine } = decodeText(bytes)
+  const { text, brokenLine } = decodeInstalledFile(bytes)
   if (text === null && !isDiscovered) {
     errors.push(fileError(file, location, ...describeNonTextFile(bytes, brokenLine)))
     return null
@@ -198,7 +198,7 @@ export function describeNonTextFile(
 }
 
 export const describeEncodingError = (line: number): readonly [message: string, hint: string] => [
-  `is not UTF-8 text: line ${line} contains a character in another encoding`,
+  `is not UTF-8 text: line ${line} contains a control character, or a character in another encoding`,
   'save it as UTF-8',
 ]
 

@@ -13,6 +13,7 @@ import {
 } from 'yaml'
 import { type ConfigIssue, type ConfigLocation, formatKeyPath } from '../config-error.ts'
 import { type ConfigFile, describeEncodingError, readConfigFile } from './config-files.ts'
+import { CODE_FENCE, UNICODE_SPACE } from './pasted-text.ts'
 import { isJinjaTemplate, unsupportedUserDataFormat } from './user-data-forms.ts'
 import { yamlErrorDetail } from './yaml-errors.ts'
 
@@ -220,9 +221,6 @@ export function lineOfKeyPath(
 
   return offset === undefined ? null : lines.linePos(offset).line
 }
-
-export const UNICODE_SPACE = /[\u00A0\u2000-\u200A\u202F\u205F\u3000]/g
-export const CODE_FENCE = /^```[\w-]*[ \t]*$/gm
 
 /** Replaces Unicode spaces and removes code fences, which come from copy and paste. Line numbers are preserved. */
 export const removePasteArtifacts = (text: string): string =>

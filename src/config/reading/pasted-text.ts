@@ -58,3 +58,36 @@ export function lookalikeCharacterHint(line: string): string | null {
   }
   return null
 }
+
+export const UNICODE_SPACE = /[\u00A0\u2000-\u200A\u202F\u205F\u3000]/g
+export const CODE_FENCE = /^```[\w-]*[ \t]*$/gm
+
+/** Matches a Unicode space in the indentation, after a list item's dash, or after a key's colon. */
+const UNICODE_SPACE_IN_SYNTAX = new RegExp(
+  `^[ -]*(?:\\w[\\w./-]*:)?(?:${UNICODE_SPACE.source}|[\\u200B\\uFEFF])`,
+  'm',
+)
+
+export interface PasteArtifact {
+  readonly offset: number
+  readonly description: string
+  readonly hint: string
+}
+
+export const unusualSpaceAt = (offset: number): PasteArtifact => ({
+  offset,
+  description: 'a no-break space or another unusual space',
+  hint: 'YAML needs plain spaces: retype them, or download the file instead of copying it from a web page',
+})
+
+/** Finds a Markdown code fence or a Unicode space in YAML's syntax. Both usually come from copy and paste. */
+export function findPasteArtifact(text: string): PasteArtifact | null {
+  const fenceOffset = text.search(CODE_FENCE)
+  if (fenceOffset >= 0) {
+    const hint = 'delete the Markdown ``` lines, because they are not YAML'
+    return { offset: fenceOffset, description: 'a code fence', hint }
+  }
+
+  const spaceOffset = text.search(UNICODE_SPACE_IN_SYNTAX)
+  return spaceOffset < 0 ? null : unusualSpaceAt(spaceOffset)
+}

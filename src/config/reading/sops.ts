@@ -9,7 +9,7 @@ import {
   type SopsPart,
   splitSopsParts,
 } from '../../host/base/files/encrypted-file.ts'
-import { decodeYaml } from '../../host/base/files/text-encoding.ts'
+import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { type ProgramOutcome, runProgramSync } from '../../host/base/run-program.ts'
 
 export type Environment = Readonly<Record<string, string | undefined>>
@@ -50,7 +50,7 @@ export function decrypt(bytes: Buffer, options: DecryptOptions): Buffer | Decryp
   const tool = detectNonSopsEncryption(bytes)
   if (tool !== null) return encryptedWith(tool)
 
-  const { text } = decodeYaml(bytes)
+  const { text } = decodeText(bytes)
   if (text === null || !hasSopsPart(text)) return bytes
   if (options.env === null) return SOPS_NOT_ALLOWED
 

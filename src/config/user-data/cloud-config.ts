@@ -14,7 +14,12 @@ import {
   visit,
 } from 'yaml'
 import { ConfigError } from '../config-error.ts'
-import { removePasteArtifacts, UNICODE_SPACE } from '../reading/document.ts'
+import {
+  findPasteArtifact,
+  type PasteArtifact,
+  UNICODE_SPACE,
+  unusualSpaceAt,
+} from '../reading/pasted-text.ts'
 import { unsupportedUserDataFormat } from '../reading/user-data-forms.ts'
 import { yamlErrorDetail } from '../reading/yaml-errors.ts'
 import { hasPlaceholder, maskMatches, PLACEHOLDER, STATEMENT_LINE, VALUE_LINE } from './placeholders.ts'
@@ -23,8 +28,6 @@ export interface CloudConfig {
   readonly file: string
   readonly text: string
   readonly document: Document
-  /** Whether code fences or no-break spaces broke the file's structure, and were replaced in `text`. */
-  readonly isPasted: boolean
 }
 
 export const nodeStart = (node: Node): number => node.range?.[0] ?? 0
@@ -53,13 +56,11 @@ const plainSource = (node: Node): string =>
   isScalar(node) && node.type === 'PLAIN' ? (node.source ?? '') : ''
 
 export function parseCloudConfig(file: string, text: string): CloudConfig {
-  let input: CloudConfig = { file, isPasted: false, ...parseLikePyYaml(text) }
-  const isBroken =
-    input.document.errors.length > 0 ||
-    listNodes(input.document).some((node) => PASTED_START.test(plainSource(node)))
-  if (isBroken && removePasteArtifacts(text) !== text) {
-    input = { file, isPasted: true, ...parseLikePyYaml(removePasteArtifacts(text)) }
-  }
+  const input: CloudConfig = { file, ...parseLikePyYaml(text) }
+  // A no-break space can leave the YAML valid, and silently become part of a key or a value.
+  const pastedNode = listNodes(input.document).find((node) => PASTED_START.test(plainSource(node)))
+  if (pastedNode !== undefined) refusePasted(input, unusualSpaceAt(nodeStart(pastedNode)))
+
   const [error] = input.document.errors
   if (error === undefined) return input
 
@@ -78,6 +79,9 @@ export function parseCloudConfig(file: string, text: string): CloudConfig {
     )
   }
 
+  const artifact = findPasteArtifact(text)
+  if (artifact !== null) refusePasted(input, artifact)
+
   const hint = `check indentation, quotes and brackets at this line${hasPlaceholder(text) ? ', or fill in the template first' : ''}`
   const unsupportedFormat = /^Content-Type:/im.test(text) ? unsupportedUserDataFormat(text) : null
   return refuseUserData(
@@ -86,6 +90,10 @@ export function parseCloudConfig(file: string, text: string): CloudConfig {
     null,
     ...(unsupportedFormat ?? ([`is not valid YAML here${yamlErrorDetail(error)}`, hint] as const)),
   )
+}
+
+function refusePasted(input: CloudConfig, { offset, description, hint }: PasteArtifact): never {
+  refuseUserData(input, offset, null, `has ${description} here`, hint)
 }
 
 /** Parses the text with its placeholders masked. The returned text has spaces instead of tabs between tokens. */

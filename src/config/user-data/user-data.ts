@@ -1,9 +1,9 @@
 /** Turns a configuration file into cloud-init user data that installs, configures and starts muster. */
-import { isUtf8 } from 'node:buffer'
 import { readFileSync } from 'node:fs'
 import { posix } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import { isAlias, isMap, isScalar, isSeq } from 'yaml'
+import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { ConfigError, type ConfigIssue } from '../config-error.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { type ConfigFile, readConfigFile } from '../reading/config-files.ts'
@@ -97,14 +97,8 @@ export function makeUserData(path: string, installOptions: InstallOptions): User
 }
 
 /** Unlike `source.text`, keeps the byte-order marks and Unicode line separators inside values. */
-function exactText({ file, text }: ConfigFile): string {
-  const bytes = readFileSync(file)
-  if (!isUtf8(bytes) || bytes.includes(0) || bytes.includes(0x1a)) return text
-  return bytes
-    .toString()
-    .replace(/\r\n?|\u0085/g, '\n')
-    .replace(/^\uFEFF+/gm, '')
-}
+const exactText = ({ file, text }: ConfigFile): string =>
+  decodeText(readFileSync(file)).text?.replaceAll('\u0085', '\n') ?? text
 
 /** Only the first line of a cloud-init or Ansible template may precede the header. */
 const withHeader = (text: string): string =>
@@ -265,10 +259,6 @@ function needsBootCommand(input: CloudConfig, { map, start }: Entry): boolean {
 }
 
 function* userDataWarnings(input: CloudConfig, { map }: Entry, bytes: number): Generator<string> {
-  if (input.isPasted) {
-    yield `warning: ${input.file} has no-break spaces or code fences from a web page, which the output replaces; check the embedded files`
-  }
-
   const hasAptProxy = ['proxy', 'http_proxy', 'https_proxy'].some((key) => map.hasIn(['apt', key]))
   if (hasAptProxy && !/https_proxy=/i.test(input.text)) {
     yield 'warning: the proxy in `apt:` covers only the installation; if k3s and its images need it too, write HTTPS_PROXY into /etc/default/muster with `write_files`'

@@ -13,7 +13,7 @@ import {
   readManifest,
   secretExposureWarnings,
 } from '../../../config/manifest/read-manifest.ts'
-import { decodeYaml } from '../../../host/base/files/text-encoding.ts'
+import { decodeText } from '../../../host/base/files/text-encoding.ts'
 import { type AppObject, apiGroupOf } from '../app-report.ts'
 import type { DefinedObject } from '../needed-objects.ts'
 import { type ManifestSource, optionName, type SourceOptions } from './app-source.ts'
@@ -52,7 +52,7 @@ export async function loadManifest(
   const objectsByPart: (readonly ManifestObject[])[] = []
   for (const part of parts) {
     const { label, bytes, secrets } = await readPart(part, options, context)
-    const { text } = decodeYaml(bytes)
+    const { text } = decodeText(bytes)
     // Like kubectl, skip a folder's files that contain only comments.
     if ('isInFolder' in part && !/^[ \t]*(?!---)[^#\s]/m.test(text ?? 'binary')) continue
 

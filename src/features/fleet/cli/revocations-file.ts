@@ -5,7 +5,7 @@ import { NO_LOCATION } from '../../../config/config-error.ts'
 import { CONFIG_BYTES_MAX, readLimitedFile } from '../../../config/reading/config-files.ts'
 import { YAML_ALIASES_MAX } from '../../../config/reading/document.ts'
 import { decrypt, type Environment } from '../../../config/reading/sops.ts'
-import { decodeText } from '../../../host/base/files/text-encoding.ts'
+import { decodeInstalledFile } from '../../../host/base/files/text-encoding.ts'
 import { type FleetFile, parseFleetFile } from './fleet-file.ts'
 
 /** Drops all other keys. `parseFleetFile` validates the remaining values. */
@@ -32,7 +32,7 @@ export function readRevocationsFile(file: string, env: Environment): FleetFile |
 
   // Without the key, the values that SOPS has left in plain text are still readable.
   const decrypted = decrypt(storedFile.bytes, { env })
-  const content = decodeText('hint' in decrypted ? storedFile.bytes : decrypted).text ?? ''
+  const content = decodeInstalledFile('hint' in decrypted ? storedFile.bytes : decrypted).text ?? ''
   if (!/^[^#\n]*\brevoked\b/m.test(content)) return null
 
   try {

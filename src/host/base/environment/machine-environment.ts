@@ -2,22 +2,20 @@
  * Completes a process' environment from /etc/default/muster and /etc/environment. A login shell gets only the second
  * file and a service only the first, so every muster process reads both.
  *
- * Where PAM or systemd would lose or garble a proxy or CA setting, muster warns and uses what the line says.
+ * A proxy or CA setting counts only as a plain assignment. Any other line about one causes a warning.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { parseEnv } from 'node:util'
 import { errorCode } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { decodeText } from '../files/text-encoding.ts'
+import { decodeInstalledFile } from '../files/text-encoding.ts'
 import { OUTBOUND_NAMES, outboundVariables, type Variables } from '../outbound/settings.ts'
-import type { Assignments } from './file-syntax.ts'
-import {
-  type EnvironmentFileFormat,
-  LOGIN_FILE,
-  parseIntendedSettings,
-  SERVICE_FILE,
-  type SettingFlaw,
-} from './intended-settings.ts'
+import { COMMENT, PLAIN_ASSIGNMENT, PROXY_MENTION, UNRELATED_ASSIGNMENT } from './setting-lines.ts'
+import { parseAsSystemd } from './systemd-syntax.ts'
+
+/** This is not a valid URL, so connections fail instead of bypassing the proxy. */
+const UNUSABLE_PROXY = 'unusable proxy'
 
 interface SourceLocation {
   readonly file: string
@@ -35,81 +33,123 @@ export interface MachineEnvironment {
 }
 
 interface EnvironmentFile {
-  /** The variables that PAM or systemd take from the file. */
-  readonly systemAssignments: Assignments
+  readonly path: string
+  readonly bytes: Buffer
+  /** The last assignment to each variable, even if its line is not plain. */
+  readonly assignments: Map<string, { readonly value: string; readonly line: number }>
   readonly outbound: Record<string, string>
-  readonly locations: Map<string, SourceLocation>
-  readonly warnings: HostProblem[]
+  readonly warnings: readonly HostProblem[]
 }
 
 export function readMachineEnvironment(env: Variables, root = '/'): MachineEnvironment {
-  const serviceFile = readEnvironmentFile(SERVICE_FILE, root)
-  const loginFile = readEnvironmentFile(LOGIN_FILE, root)
+  const serviceFile = readEnvironmentFile(join(root, 'etc/default/muster'))
+  const loginFile = readEnvironmentFile(join(root, 'etc/environment'))
   const files = [serviceFile, loginFile]
 
   // A value that PAM or systemd copied from a file counts as that file's, so that a shell and the service agree.
   const isInherited = (name: string): boolean =>
-    files.some(({ systemAssignments }) => systemAssignments.get(name) === env[name])
-
+    files.some(({ assignments }) => isSameValue(assignments.get(name)?.value, env[name]))
   const processVariables = Object.fromEntries(Object.entries(env).filter(([name]) => !isInherited(name)))
-  const musterVariables = [...serviceFile.systemAssignments].filter(([name]) => name.startsWith('MUSTER_'))
+
+  const serviceVariables = parseAsSystemd(serviceFile.bytes.toString())
+  const musterVariables = [...serviceVariables].filter(([name]) => name.startsWith('MUSTER_'))
 
   return {
     outbound: outboundVariables(processVariables, serviceFile.outbound, loginFile.outbound),
     service: { ...Object.fromEntries(musterVariables), ...env },
-    warnings: [...serviceFile.warnings, ...loginFile.warnings],
-    locationOf: (name) =>
-      name in processVariables
-        ? null
-        : (serviceFile.locations.get(name) ?? loginFile.locations.get(name) ?? null),
+    warnings: [
+      ...serviceFile.warnings,
+      ...misreadWarnings(serviceFile, serviceVariables),
+      ...loginFile.warnings,
+    ],
+    locationOf(name: string): SourceLocation | null {
+      if (name in processVariables) return null
+
+      for (const { path, assignments } of files) {
+        const line = assignments.get(name)?.line
+        if (line !== undefined) return { file: path, line }
+      }
+      return null
+    },
   }
 }
 
-function readEnvironmentFile(format: EnvironmentFileFormat, root: string): EnvironmentFile {
-  const path = join(root, format.path)
-  const file: EnvironmentFile = {
-    systemAssignments: new Map(),
-    outbound: {},
-    locations: new Map(),
-    warnings: [],
-  }
+/** Ignores quotes and comments, of which PAM and systemd each leave different parts in a value. */
+function isSameValue(written: string | undefined, inherited: string | undefined): boolean {
+  const bare = (value: string): string => value.replace(/["']|[#\n].*/gs, '').trim()
+  return written !== undefined && inherited !== undefined && bare(written) === bare(inherited)
+}
 
-  let bytes: Buffer
+function readEnvironmentFile(path: string): EnvironmentFile {
   try {
-    bytes = readFileSync(path)
+    return parseEnvironmentFile(path, readFileSync(path))
   } catch (error) {
-    if (errorCode(error) === 'ENOENT') return file
-    const message = `${path}: the file cannot be read (${errorCode(error)}), so its settings are not used`
-    return { ...file, warnings: [ignoredSettingWarning(message, 'run muster as root, or repair the file')] }
-  }
+    const emptyFile = parseEnvironmentFile(path, Buffer.alloc(0))
+    if (errorCode(error) === 'ENOENT') return emptyFile
 
-  const systemAssignments = format.parse(bytes.toString())
-  const settings = parseIntendedSettings(decodeText(bytes).text ?? bytes.toString('latin1'), format)
-  for (const { name, value, line, flaw } of settings) {
-    const isAsWritten = systemAssignments.get(name)?.trim() === value
-    const effectiveFlaw = flaw ?? (isAsWritten ? null : misreadFlaw(name, format.readerName))
-    if (effectiveFlaw !== null) {
-      file.warnings.push(
-        ignoredSettingWarning(`${path}:${line}: ${effectiveFlaw.message}`, effectiveFlaw.hint),
-      )
+    const message = `${path}: the file cannot be read (${errorCode(error)}), so its settings are not used`
+    return { ...emptyFile, warnings: [ignoredWarning(message, 'run muster as root, or repair the file')] }
+  }
+}
+
+function parseEnvironmentFile(path: string, bytes: Buffer): EnvironmentFile {
+  const assignments: EnvironmentFile['assignments'] = new Map()
+  const outbound: Record<string, string> = {}
+  const unusableProxies: Record<string, string> = {}
+  const warnings: HostProblem[] = []
+
+  // A comment in another encoding does not make the settings unreadable.
+  const text = decodeInstalledFile(bytes).text ?? bytes.toString('latin1')
+  // Each line is parsed alone, so that an open quote cannot swallow the next one.
+  for (const [index, line] of text.split(/\r?\n/).entries()) {
+    const code = line.replace(COMMENT, '').replace(/^\s*export\s+/, '')
+    const [name = '', value = ''] = Object.entries(parseEnv(code))[0] ?? []
+    assignments.set(name, { value, line: index + 1 })
+    if (UNRELATED_ASSIGNMENT.test(code)) continue
+
+    const isUsed = OUTBOUND_NAMES.includes(name)
+    if (isUsed && PLAIN_ASSIGNMENT.test(code)) {
+      outbound[name] = value.trim()
+      continue
     }
 
-    if (value === null) continue
-    if (OUTBOUND_NAMES.includes(name)) file.outbound[name] = value
-    file.locations.set(name, { file: path, line })
+    const proxyNames = [...code.matchAll(PROXY_MENTION)].map(([, proxyName = '']) => proxyName)
+    for (const proxyName of proxyNames) {
+      delete outbound[proxyName]
+      unusableProxies[proxyName.toUpperCase()] = UNUSABLE_PROXY
+    }
+
+    const unreadName = isUsed ? name : proxyNames[0]
+    if (unreadName !== undefined) warnings.push(unreadLineWarning(`${path}:${index + 1}`, unreadName))
   }
-  return { ...file, systemAssignments }
+
+  return { path, bytes, assignments, outbound: { ...unusableProxies, ...outbound }, warnings }
 }
 
-const ignoredSettingWarning = (message: string, hint: string): HostProblem => ({
+/** Reports each of muster's own variables for which systemd reads something other than the line seems to say. */
+function misreadWarnings(
+  { path, assignments }: EnvironmentFile,
+  serviceVariables: ReadonlyMap<string, string>,
+): HostProblem[] {
+  return [...assignments]
+    .filter(([name, { value }]) => name.startsWith('MUSTER_') && serviceVariables.get(name) !== value)
+    .map(([name, { line }]) =>
+      ignoredWarning(
+        `${path}:${line}: systemd and muster do not read ${name} as it is written`,
+        'write NAME=VALUE alone on its line, close all quotes on the lines above, and save the file as plain UTF-8',
+      ),
+    )
+}
+
+/** The warning never quotes the value, which may contain a password. */
+const unreadLineWarning = (location: string, name: string): HostProblem =>
+  ignoredWarning(
+    `${location}: muster cannot read ${name} from this line`,
+    'write one NAME=VALUE on one line, with plain quotes or none, and without a $VARIABLE or a backslash; in a password, write # as %23 and \\ as %5C',
+  )
+
+const ignoredWarning = (message: string, hint: string): HostProblem => ({
   code: 'config.ignored',
   message,
   hint,
-})
-
-const misreadFlaw = (name: string, reader: string): SettingFlaw => ({
-  message: OUTBOUND_NAMES.includes(name)
-    ? `${reader} does not read ${name} as it is written, so other programs may not use the value that muster uses`
-    : `${reader} and muster do not read ${name} as it is written`,
-  hint: 'write NAME=VALUE alone on its line, close all quotes on the lines above, and save the file as plain UTF-8 with Unix line endings',
 })

@@ -4,7 +4,7 @@ import { delimiter, join } from 'node:path'
 import { createSecureContext, getCACertificates, type SecureContext } from 'node:tls'
 import { errorCode } from '../../../core/base/error-text.ts'
 import { readDirectoryOrEmpty } from '../files/read.ts'
-import { decodeText } from '../files/text-encoding.ts'
+import { decodeInstalledFile } from '../files/text-encoding.ts'
 import { CA_FILE_VARIABLES, type Variables } from './settings.ts'
 
 /** The system's CA bundle on Debian, Alpine and Arch, on Fedora and RHEL, and on SUSE. */
@@ -73,7 +73,7 @@ function fileVersion(path: string): string {
 
 function readText(path: string): string {
   const bytes = readFileSync(path)
-  return decodeText(bytes).text ?? bytes.toString('latin1')
+  return decodeInstalledFile(bytes).text ?? bytes.toString('latin1')
 }
 
 const parseCertificates = (text: string): string[] =>

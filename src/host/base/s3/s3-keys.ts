@@ -5,7 +5,7 @@
 import { readFileSync, statSync } from 'node:fs'
 import { parse } from 'csv-parse/sync'
 import { errorText } from '../../../core/base/error-text.ts'
-import { decodeText } from '../files/text-encoding.ts'
+import { decodeInstalledFile } from '../files/text-encoding.ts'
 
 export interface S3Keys {
   readonly id: string
@@ -75,7 +75,7 @@ export function parseS3Keys(text: string, path: string, desiredProfile?: string)
 }
 
 function readKeysText(path: string): string {
-  const { text } = decodeText(readKeysFile(path))
+  const { text } = decodeInstalledFile(readKeysFile(path))
   if (text === null) throw new Error(`${path} is not a text file`)
   return text
 }

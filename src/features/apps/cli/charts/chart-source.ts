@@ -20,7 +20,7 @@ import {
 import { MANIFEST_BYTES_MAX } from '../../../../config/manifest/read-manifest.ts'
 import { describeNonTextFile } from '../../../../config/reading/config-files.ts'
 import { joinNames } from '../../../../core/base/join-names.ts'
-import { decodeYaml } from '../../../../host/base/files/text-encoding.ts'
+import { decodeText } from '../../../../host/base/files/text-encoding.ts'
 import {
   type ChartSource,
   type FileSource,
@@ -91,7 +91,7 @@ export async function loadValuesFile(source: FileSource, context: Context): Prom
     )
   }
 
-  const { text, brokenLine } = decodeYaml(bytes)
+  const { text, brokenLine } = decodeText(bytes)
   if (text === null) {
     const [message, hint] = describeNonTextFile(bytes, brokenLine)
     throw new UsageError(`${label} ${message}`, hint)
