@@ -340,10 +340,19 @@ describe('loading the configuration', () => {
     expect(errorsIn(text)).toEqual([errorAt('1 muster', 'YAML anchor', '10000')])
   })
 
-  it('reports a YAML error if a file nests lists 200,000 levels deep', () => {
-    expect(errorsIn(`muster: ${'['.repeat(200_000)}`)[0]).toMatch(
-      /^(-|1) -: (cannot be read as|is not valid) YAML/,
-    )
+  it.each([
+    ['nests lists 200,000 levels deep', `muster: ${'['.repeat(200_000)}`, '1 -: is nested too deeply'],
+    [
+      'repeats a key 50,000 times',
+      `muster:\n${'  servers: 3\n'.repeat(50_000)}`,
+      '1003 -: repeats keys more than',
+    ],
+  ])('rejects a file that %s', (_, text, error) => {
+    expect(errorsIn(text)).toEqual([expect.stringContaining(error)])
+  })
+
+  it('reports only the first 20 duplicate keys', () => {
+    expect(errorsIn(`muster:\n${'  servers: 3\n'.repeat(900)}`)).toHaveLength(20)
   })
 
   it('reports only one error for a file with invalid YAML, and still validates the other files', () => {

@@ -8,7 +8,7 @@ import {
   GIT_CRYPT,
 } from '../../host/base/files/encrypted-file.ts'
 import { isRecord } from '../../host/base/files/json.ts'
-import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
+import { type ManifestIssue, storedDocuments } from './kubernetes-yaml.ts'
 
 const SOPS: EncryptionTool = {
   name: 'SOPS',
@@ -76,7 +76,7 @@ export function embeddedFileWarnings(value: unknown, file: string): ManifestIssu
 
 /** Returns the values in a YAML text. In a file of another format, each line counts, without a leading `NAME=`. */
 export function listValues(text: string): string[] {
-  const documents = [...yamlDocuments(text)]
+  const documents = [...storedDocuments(text)]
   const isYaml = documents.every((document) => 'value' in document && typeof document.value === 'object')
   if (isYaml) return documents.flatMap((document) => ('value' in document ? listScalars(document.value) : []))
   return text.split('\n').map((line) => line.replace(/^[\w.-]+ *= *(?=[^=])/, '').trim())

@@ -5,7 +5,7 @@
  */
 import { isRecord } from '../../host/base/files/json.ts'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
-import { editDocuments, insertField, yamlDocuments } from './kubernetes-yaml.ts'
+import { editDocuments, insertField, storedDocuments } from './kubernetes-yaml.ts'
 import { valueAtPath } from './object-checks.ts'
 import { expandListItems } from './read-manifest.ts'
 
@@ -19,7 +19,7 @@ function lacksPolicy(object: unknown): boolean {
 /** Parses only documents that name the API group, because parsing a large manifest would block the daemon. */
 const needsPolicy = (document: string): boolean =>
   document.includes(HELM_GROUP) &&
-  yamlDocuments(document).some(
+  storedDocuments(document).some(
     (parsed) => 'value' in parsed && expandListItems(parsed.value).some(lacksPolicy),
   )
 
@@ -36,7 +36,7 @@ export function withFailurePolicy(
   const text = editDocuments(decodeText(bytes).text ?? '', (document) => {
     if (outcome === 'impossible' || !needsPolicy(document)) return document
     const edited = insertField(document, ['spec', 'failurePolicy'], policy, lacksPolicy)
-    const isValid = yamlDocuments(edited).every((parsed) => 'value' in parsed)
+    const isValid = storedDocuments(edited).every((parsed) => 'value' in parsed)
     outcome = isValid && !needsPolicy(edited) ? 'edited' : 'impossible'
     return edited
   })

@@ -1,7 +1,7 @@
 /** Checks Helm values files, and keeps track of those that muster has decrypted. */
 import { isRecord } from '../../host/base/files/json.ts'
 import { ciphertextError, listValues, redactValues } from './ciphertext.ts'
-import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
+import { type ManifestIssue, storedDocuments, yamlDocuments } from './kubernetes-yaml.ts'
 import { MANIFEST_WARNINGS_MAX, pasteError } from './read-manifest.ts'
 
 /** Checks a values file. The error never quotes a value. */
@@ -34,7 +34,7 @@ export const helmValuesWarnings = (text: string, file: string): ManifestIssue[] 
 
 export const hasValues = (files: readonly string[]): boolean =>
   files.some((text) =>
-    [...yamlDocuments(text)].some(
+    [...storedDocuments(text)].some(
       (document) => 'error' in document || Object.keys(document.value ?? {}).length > 0,
     ),
   )

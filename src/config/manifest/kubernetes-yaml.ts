@@ -1,12 +1,14 @@
 /** Parses YAML as Kubernetes and Helm do, and edits a manifest's text without re-serialising it. */
 
-import { isMap, isSeq, parseDocument, type YAMLError, type YAMLMap } from 'yaml'
+import { isMap, isSeq, YAMLError, type YAMLMap } from 'yaml'
 import type { Explanation } from '../../core/base/problem.ts'
 import { isRecord, jsonOrNull } from '../../host/base/files/json.ts'
 import { describeValue } from '../config-error.ts'
 import { lookalikeCharacterHint, pasteMistakeHint } from '../reading/pasted-text.ts'
 import { yamlErrorDetail } from '../reading/yaml-errors.ts'
-import { respellAsYaml12 } from './yaml-respelling.ts'
+import { BatchedDocument } from './yaml-batches.ts'
+import { INPUT_LIMITS, STORED_LIMITS, YamlLimitError, type YamlLimits } from './yaml-outline.ts'
+import { findYamlExcess, type Respelling, respellAsYaml12 } from './yaml-respelling.ts'
 import { type OverriddenKey, ValueError, ValueReader } from './yaml-values.ts'
 
 /** An error or warning about a manifest. */
@@ -43,24 +45,21 @@ function splitDocuments(file: string): DocumentSource[] {
 }
 
 /** Yields one document at a time, because a parsed document uses about forty times its size in memory. */
-export function* yamlDocuments(text: string, file = 'the manifest'): Generator<YamlDocument> {
+export function* yamlDocuments(
+  text: string,
+  file = 'the manifest',
+  limits = INPUT_LIMITS,
+): Generator<YamlDocument> {
   let line = 1
   for (const part of splitDocuments(text)) {
-    const parsed = readDocument(part.text, line, file)
-    const json = part.isTakenForJson ? jsonOrNull(part.text) : null
-    if (json !== null) {
-      yield {
-        value: json,
-        line,
-        warnings: 'error' in parsed ? [] : parsed.keyWarnings,
-        isMistakenForJson: false,
-      }
-    } else {
-      yield 'error' in parsed ? parsed : { ...parsed, isMistakenForJson: part.isTakenForJson }
-    }
+    yield readDocument(part, { file, firstLine: line, limits })
     line += part.text.split('\n').length - 1
   }
 }
+
+/** Yields the documents of a text that was accepted earlier, possibly by a release with other limits. */
+export const storedDocuments = (text: string): Generator<YamlDocument> =>
+  yamlDocuments(text, 'the manifest', STORED_LIMITS)
 
 /**
  * Rewrites the two forms that kubectl reads but k3s rejects: several JSON objects without `---` between them, and a YAML
@@ -68,7 +67,7 @@ export function* yamlDocuments(text: string, file = 'the manifest'): Generator<Y
  */
 export function rewriteForK3s(text: string): string {
   const rewriteDocument = ({ text: document, isTakenForJson }: DocumentSource): string => {
-    if (!isTakenForJson || jsonOrNull(document) !== null) return document
+    if (!isTakenForJson || findYamlExcess(document) !== null || jsonOrNull(document) !== null) return document
     const objects = document.split(/(?<=\})\s*\n(?=\{)/)
     if (objects.every((object) => jsonOrNull(object) !== null)) return objects.join('\n---\n')
     return document.replace('{', '!!map {')
@@ -105,52 +104,93 @@ export function insertField(
   value: string,
   isSelected: (object: unknown) => boolean,
 ): string {
-  const { document, originalOffset } = parseLikeKubernetes(original)
-  const reader = new ValueReader()
-  reader.read(document.contents)
+  const { text, longLists, originalOffset } = respell(original, STORED_LIMITS)
+  const batched = new BatchedDocument(text, longLists)
+  const items = batched.document.get('items')
+  const edits: TextEdit[] = []
 
-  const items = document.get('items')
-  let source = original
-  for (const object of (isSeq(items) ? items.items : [document.contents]).filter(isMap).reverse()) {
+  const editObject = (object: unknown): void => {
+    if (!isMap(object)) return
     const parent = object.items.findLast((item) => String(item.key) === parentKey)?.value
-    if (!isMap(parent) || !isSelected(reader.valueOfMap(object))) continue
+    if (!isMap(parent) || !isSelected(reader.valueOfMap(object))) return
     const fields = reader.valueOfMap(parent)
-    if (isRecord(fields) && !fields[key]) source = withField(source, parent, [key, value], originalOffset)
+    if (isRecord(fields) && !fields[key])
+      edits.push(fieldEdit(original, parent, [key, value], originalOffset))
   }
 
-  return source
+  // An item of a `List` is edited right after it has been read, because its syntax tree is not kept.
+  const reader: ValueReader = new ValueReader(function* (list) {
+    for (const item of batched.itemsOf(list)) {
+      yield item
+      if (list === items) editObject(item)
+    }
+  })
+  reader.read(batched.document.contents)
+  if (!isSeq(items)) editObject(batched.document.contents)
+
+  const chunks = edits.map(
+    (edit, index) => original.slice(edits[index - 1]?.end ?? 0, edit.start) + edit.text,
+  )
+  return chunks.join('') + original.slice(edits.at(-1)?.end ?? 0)
 }
 
-function withField(
+interface TextEdit {
+  readonly start: number
+  readonly end: number
+  readonly text: string
+}
+
+function fieldEdit(
   source: string,
   parent: YAMLMap,
   [key, value]: readonly [string, string],
   originalOffset: (offset: number) => number,
-): string {
-  const [emptyStart, emptyEnd] = parent.get(key, true)?.range?.map(originalOffset) ?? []
-  if (emptyStart !== undefined) return `${source.slice(0, emptyStart)} "${value}" ${source.slice(emptyEnd)}`
+): TextEdit {
+  const [emptyStart, emptyEnd = 0] = parent.get(key, true)?.range?.map(originalOffset) ?? []
+  if (emptyStart !== undefined) return { start: emptyStart, end: emptyEnd, text: ` "${value}" ` }
 
   const parentOffset = originalOffset(parent.range?.[0] ?? 0)
   const start = (parent.flow ? parentOffset : source.lastIndexOf('\n', parentOffset)) + 1
   const pair = `"${key}": "${value}"`
   const flowEntry = parent.items.length === 0 ? pair : `${pair}, `
-  const entry = parent.flow ? flowEntry : `${/^ */.exec(source.slice(start))?.[0]}${pair}\n`
-  return source.slice(0, start) + entry + source.slice(start)
+  const text = parent.flow ? flowEntry : `${/^ */.exec(source.slice(start))?.[0]}${pair}\n`
+  return { start, end: start, text }
 }
 
-function parseLikeKubernetes(original: string) {
-  // Kubernetes ends the last line, which a block scalar then includes.
-  const { text, ...respelling } = respellAsYaml12(original.endsWith('\n') ? original : `${original}\n`)
-  const document = parseDocument(text, {
-    schema: 'failsafe',
-    resolveKnownTags: false,
-    prettyErrors: false,
-    uniqueKeys: false,
-    logLevel: 'error',
-    // Accept a `#` comment with no space before it, as Kubernetes does. The parser's strict mode would reject it.
-    strict: false,
-  })
-  return { document, ...respelling }
+/** Kubernetes ends the last line, which a block scalar then includes. */
+const respell = (original: string, limits: YamlLimits): Respelling =>
+  respellAsYaml12(original.endsWith('\n') ? original : `${original}\n`, limits)
+
+interface DocumentContext {
+  readonly file: string
+  readonly firstLine: number
+  readonly limits: YamlLimits
+}
+
+const lineAtOffset = (text: string, offset: number, firstLine: number): number =>
+  firstLine + text.slice(0, offset).split('\n').length - 1
+
+function readDocument({ text, isTakenForJson }: DocumentSource, context: DocumentContext): YamlDocument {
+  const { file, firstLine, limits } = context
+  let respelling: Respelling
+  try {
+    respelling = respell(text, limits)
+  } catch (error) {
+    if (error instanceof YamlLimitError)
+      return { error: limitError(error, file, lineAtOffset(text, error.offset, firstLine)) }
+    throw error
+  }
+
+  const json = isTakenForJson ? jsonOrNull(text) : null
+  if (json === null) {
+    const parsed = parseAndConvert(text, respelling, context)
+    return 'error' in parsed ? parsed : { ...parsed, isMistakenForJson: isTakenForJson }
+  }
+
+  // Only the YAML parser finds repeated keys, and only new input needs that warning.
+  const parsed = limits === INPUT_LIMITS ? parseAndConvert(text, respelling, context) : null
+  const warnings = parsed === null || 'error' in parsed ? [] : parsed.keyWarnings
+  return { value: json, line: firstLine, warnings, isMistakenForJson: false }
 }
 
 type ParseResult =
@@ -163,30 +203,22 @@ type ParseResult =
     }
   | { readonly error: ManifestIssue }
 
-function readDocument(text: string, firstLine: number, file: string): ParseResult {
+function parseAndConvert(
+  original: string,
+  respelling: Respelling,
+  { file, firstLine }: DocumentContext,
+): ParseResult {
+  const lineAt = (offset: number): number => lineAtOffset(original, offset, firstLine)
+  const lineOf = (offset: number): number => lineAt(respelling.originalOffset(offset))
+
   try {
-    return parseAndConvert(text, firstLine, file)
-  } catch (error) {
-    if (error instanceof RangeError) return { error: tooDeepError(file, firstLine) }
-    throw error
-  }
-}
+    const batched = new BatchedDocument(respelling.text, respelling.longLists)
+    const { contents, errors } = batched.document
+    if (errors[0] !== undefined) throw errors[0]
 
-function parseAndConvert(text: string, firstLine: number, file: string): ParseResult {
-  const lineAt = (offset: number): number => firstLine + text.slice(0, offset).split('\n').length - 1
-  const { document, originalOffset, mistakes } = parseLikeKubernetes(text)
-  const lineOf = (offset: number): number => lineAt(originalOffset(offset))
-
-  const [error] = document.errors
-  if (error !== undefined) {
-    const line = lineOf(error.pos[0])
-    return { error: syntaxError(error, file, line, text.split('\n')[line - firstLine] ?? '') }
-  }
-
-  const reader = new ValueReader()
-  try {
-    const value = reader.read(document.contents)
-    const spellingWarnings = mistakes.map(({ offset, description, effect, hint }) => ({
+    const reader = new ValueReader((list) => batched.itemsOf(list))
+    const value = reader.read(contents)
+    const spellingWarnings = respelling.mistakes.map(({ offset, description, effect, hint }) => ({
       message: `${file} has ${description} at line ${lineAt(offset)}, ${effect}`,
       hint,
     }))
@@ -194,18 +226,25 @@ function parseAndConvert(text: string, firstLine: number, file: string): ParseRe
       .slice(0, WARNINGS_PER_KIND_MAX)
       .map((overriddenKey) => overriddenWarning(overriddenKey, file, lineOf(overriddenKey.offset)))
 
-    const line = lineOf(document.contents?.range?.[0] ?? 0)
+    const line = lineOf(contents?.range[0] ?? 0)
     return { value, line, keyWarnings, warnings: [...spellingWarnings, ...keyWarnings] }
   } catch (failure) {
     if (failure instanceof ValueError) return { error: valueError(failure, file, lineOf(failure.offset)) }
-    throw failure
+    if (failure instanceof RangeError) return { error: tooDeepError(file, firstLine) }
+    if (!(failure instanceof YAMLError)) throw failure
+
+    const line = lineOf(failure.pos[0])
+    return { error: syntaxError(failure, file, line, original.split('\n')[line - firstLine] ?? '') }
   }
 }
 
-const tooDeepError = (file: string, line: number): ManifestIssue => ({
-  message: `${file} cannot be read from line ${line} on: it is nested too deeply`,
-  hint: 'put deeply nested data into a quoted string',
+const limitError = ({ message, hint }: YamlLimitError, file: string, line: number): ManifestIssue => ({
+  message: `${file} cannot be read from line ${line} on: it ${message}`,
+  hint,
 })
+
+const tooDeepError = (file: string, line: number): ManifestIssue =>
+  limitError(new YamlLimitError('depth', 0), file, line)
 
 /** The error never quotes `source`, the text of the line, which may contain a secret. */
 function syntaxError(error: YAMLError, file: string, line: number, source: string): ManifestIssue {

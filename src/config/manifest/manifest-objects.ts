@@ -1,7 +1,7 @@
 /** Parses a manifest into complete Kubernetes objects for the daemon. */
 import { setImmediate } from 'node:timers/promises'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
-import { yamlDocuments } from './kubernetes-yaml.ts'
+import { storedDocuments } from './kubernetes-yaml.ts'
 import { expandListItems, identifyManifestObject, MANIFEST_BYTES_MAX, readManifest } from './read-manifest.ts'
 
 /**
@@ -19,7 +19,7 @@ export async function* manifestObjects(bytes: Uint8Array): AsyncGenerator<unknow
   if (text === null) return errorMessage()
   if (bytes.subarray(0, 4).includes(0)) return 'it is in UTF-16, which `muster app apply URL` converts'
 
-  for (const document of yamlDocuments(text)) {
+  for (const document of storedDocuments(text)) {
     if ('error' in document) return errorMessage()
     for (const item of document.value === null ? [] : expandListItems(document.value)) {
       if (identifyManifestObject(item) === null) return errorMessage()

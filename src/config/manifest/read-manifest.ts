@@ -4,7 +4,7 @@ import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { describeNonTextFile } from '../reading/config-files.ts'
 import { findPasteArtifact, pasteMistakeHint } from '../reading/pasted-text.ts'
 import { ciphertextError, embeddedFileWarnings, listScalars } from './ciphertext.ts'
-import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
+import { type ManifestIssue, storedDocuments, yamlDocuments } from './kubernetes-yaml.ts'
 import { objectWarnings, valueAtPath } from './object-checks.ts'
 
 /** The size limit of a manifest. etcd accepts objects up to 1.5 MiB, and the largest CRD sets are about 4 MB. */
@@ -95,7 +95,7 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
 
 /** Returns the complete objects of a manifest that {@link readManifest} has accepted. */
 export const parseManifestValues = (text: string): unknown[] =>
-  [...yamlDocuments(text)].flatMap((document) => {
+  [...storedDocuments(text)].flatMap((document) => {
     if ('error' in document) throw new Error(document.error.message)
     return document.value === null ? [] : expandListItems(document.value)
   })

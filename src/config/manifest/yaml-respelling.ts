@@ -3,6 +3,7 @@
  * document into tokens by go-yaml's rules, and respells each token that the package would refuse or read differently.
  * The result is only parsed: the cluster gets the user's own text.
  */
+import { INPUT_LIMITS, type LongList, Outline, YamlLimitError, type YamlLimits } from './yaml-outline.ts'
 
 export interface Respelling {
   readonly text: string
@@ -10,6 +11,7 @@ export interface Respelling {
   originalOffset(offset: number): number
   /** The first mistake of each kind that the `yaml` package would not report. */
   readonly mistakes: readonly Mistake[]
+  readonly longLists: readonly LongList[]
 }
 
 interface Mistake {
@@ -23,6 +25,8 @@ interface Edit {
   readonly start: number
   readonly end: number
   readonly text: string
+  /** The offset in the respelled document at which `text` ends. */
+  readonly respelledEnd: number
 }
 
 /** YAML 1.1 also ends a line at NEL, and at the Unicode line and paragraph separators. */
@@ -48,8 +52,9 @@ const BLANKS = /[ \t\n]*/y
 const BLOCK_PLAIN_END = /:(?=[ \t\n]|$)|(?<=[ \t])#|\n|$/g
 const FLOW_PLAIN_END = /:(?=[ \t\n]|$)|(?<=[ \t])#|[\n,[\]{}]|$/g
 
-export function respellAsYaml12(original: string): Respelling {
-  const { text, edits, mistakes } = new Scanner(original).scan()
+/** @throws YamlLimitError */
+export function respellAsYaml12(original: string, limits: YamlLimits): Respelling {
+  const { text, edits, mistakes, longLists } = new Scanner(original, limits).scan()
   const chunks: string[] = []
   let copiedUpTo = 0
   for (const edit of edits) {
@@ -58,18 +63,33 @@ export function respellAsYaml12(original: string): Respelling {
   }
 
   const originalOffset = offsetConverter(edits)
-  return { text: chunks.join('') + text.slice(copiedUpTo), originalOffset, mistakes }
+  return { text: chunks.join('') + text.slice(copiedUpTo), originalOffset, mistakes, longLists }
+}
+
+/** Checks YAML or JSON text against the limits for input, in much less time and memory than parsing it takes. */
+export function findYamlExcess(text: string): YamlLimitError | null {
+  try {
+    new Scanner(text, INPUT_LIMITS).scan()
+    return null
+  } catch (error) {
+    if (error instanceof YamlLimitError) return error
+    throw error
+  }
 }
 
 const offsetConverter =
   (edits: readonly Edit[]) =>
   (offset: number): number => {
-    let growth = 0
-    for (const { start, end, text } of edits) {
-      if (offset < start + growth + text.length) return Math.min(start, offset - growth)
-      growth += text.length - (end - start)
+    // A binary search for the first edit that ends after the offset.
+    let [low, high] = [0, edits.length]
+    while (low < high) {
+      const middle = (low + high) >>> 1
+      if (offset < (edits[middle]?.respelledEnd ?? 0)) high = middle
+      else low = middle + 1
     }
-    return offset - growth
+
+    const { end = 0, respelledEnd = 0 } = edits[low - 1] ?? {}
+    return Math.min(edits[low]?.start ?? Infinity, offset - (respelledEnd - end))
   }
 
 class Scanner {
@@ -80,19 +100,28 @@ class Scanner {
   readonly #mistakes: Mistake[] = []
   /** The columns of the enclosing block maps and lists. */
   readonly #indents: number[] = []
+  readonly #outline: Outline
   #position = 0
+  /** How much longer the respelled text is than the original, up to the position. */
+  #growth = 0
   #lineStart = 0
   /** The number of open brackets. */
   #flowDepth = 0
   /** The column of the token on this line that a colon would make a key. */
   #keyColumn: number | null = null
+  /** The last value token, which a colon would make a key. */
+  #lastValue: string | null = null
 
-  constructor(original: string) {
+  constructor(original: string, limits: YamlLimits) {
     this.#original = original
     this.#text = original.replace(OTHER_BREAKS, '\n')
+    this.#outline = new Outline(limits, {
+      originalOffset: () => this.#position,
+      respelledOffset: () => this.#position + this.#growth,
+    })
   }
 
-  scan(): { text: string; edits: readonly Edit[]; mistakes: readonly Mistake[] } {
+  scan(): Omit<Respelling, 'originalOffset'> & { readonly edits: readonly Edit[] } {
     const controlOffset = this.#text.search(CONTROL_CHARACTER)
     if (controlOffset >= 0) {
       this.#reject(
@@ -106,7 +135,12 @@ class Scanner {
       if (this.#flowDepth > 0) this.#scanFlowToken()
       else this.#scanBlockToken()
     }
-    return { text: this.#text, edits: this.#edits, mistakes: this.#mistakes }
+    return {
+      text: this.#text,
+      edits: this.#edits,
+      mistakes: this.#mistakes,
+      longLists: this.#outline.longLists,
+    }
   }
 
   get #indent(): number {
@@ -123,9 +157,14 @@ class Scanner {
     while (this.#indent > column) this.#indents.pop()
 
     const character = this.#text.charAt(this.#position)
-    if (this.#peek(BLOCK_INDICATOR) !== '') {
+    const indicator = this.#peek(BLOCK_INDICATOR)
+    this.#outline.blockToken(column, indicator === '-')
+
+    if (indicator !== '') {
       const start = character === ':' ? (this.#keyColumn ?? column) : column
       if (start > this.#indent) this.#indents.push(start)
+      if (indicator === '-') this.#outline.dash(column, this.#peek(SPACES, this.#lineStart).length === column)
+      else this.#outline.blockKey(start, indicator === ':' ? this.#lastValue : null)
       this.#keyColumn = null
       this.#consume(character)
     } else if (character === '|' || character === '>') {
@@ -140,9 +179,15 @@ class Scanner {
     const character = this.#text.charAt(this.#position)
     // Inside brackets, these two are indicators even without a space after them.
     if (character === '?' || character === ':') {
-      this.#consume(character, `${character} `)
-    } else if (',]}'.includes(character)) {
-      if (character !== ',') this.#flowDepth -= 1
+      if (character === ':') this.#outline.key(this.#lastValue)
+      const hasSpace = this.#text.charAt(this.#position + 1) === ' '
+      this.#consume(character, hasSpace ? character : `${character} `)
+    } else if (character === ',') {
+      this.#consume(character)
+      this.#outline.nextItem()
+    } else if (character === ']' || character === '}') {
+      this.#flowDepth -= 1
+      this.#outline.close()
       this.#consume(character)
     } else {
       this.#scanValueToken()
@@ -150,9 +195,11 @@ class Scanner {
   }
 
   #scanValueToken(): void {
-    const character = this.#text.charAt(this.#position)
+    const start = this.#position
+    const character = this.#text.charAt(start)
     if (character === '[' || character === '{') {
       this.#flowDepth += 1
+      this.#outline.open(character === '[' ? 'list' : 'map', null)
       this.#consume(character)
     } else if (character === '"' || character === "'") {
       this.#scanQuotedScalar()
@@ -163,10 +210,16 @@ class Scanner {
     } else {
       this.#scanPlainScalar()
     }
+    this.#lastValue = this.#text.slice(start, this.#position)
   }
 
   #skipSpaces(): void {
     const spaces = this.#peek(SPACES_AND_COMMENTS)
+    if (spaces === '' || spaces === ' ') {
+      this.#position += spaces.length
+      return
+    }
+
     const isInFlow = this.#flowDepth > 0
     const tabOffset = isInFlow ? -1 : spaces.search(/(?<=\n)\t+[^\t\n]|(?<=\n)\t+$/)
     if (tabOffset >= 0) {
@@ -307,7 +360,11 @@ class Scanner {
   #consume(token: string, spelling = token): void {
     const start = this.#position
     this.#position += token.length
-    if (spelling !== token) this.#edits.push({ start, end: this.#position, text: spelling })
+    if (spelling !== token) {
+      this.#growth += spelling.length - token.length
+      const end = this.#position
+      this.#edits.push({ start, end, text: spelling, respelledEnd: end + this.#growth })
+    }
 
     const lastBreak = token.lastIndexOf('\n')
     if (lastBreak < 0) return

@@ -1,5 +1,16 @@
 /** Converts parsed YAML to the JSON value that Kubernetes and Helm get from it. */
-import { isAlias, isMap, isNode, isPair, isScalar, isSeq, type Node, type Pair, type Scalar } from 'yaml'
+import {
+  isAlias,
+  isMap,
+  isNode,
+  isPair,
+  isScalar,
+  isSeq,
+  type Node,
+  type Pair,
+  type Scalar,
+  type YAMLSeq,
+} from 'yaml'
 import { isRecord } from '../../host/base/files/json.ts'
 
 /** Why a document has no JSON value. */
@@ -23,6 +34,8 @@ export interface OverriddenKey {
 
 /** The most values that aliases may add to a document. go-yaml's limit is slightly lower. */
 const ALIASED_VALUES_MAX = 1_500_000
+/** A long string counts as several values, so that its aliases cannot expand to gigabytes. */
+const CHARACTERS_PER_VALUE = 64
 const TAG_PREFIX = 'tag:yaml.org,2002:'
 
 const offsetOf = (node: unknown): number => (isNode(node) ? (node.range?.[0] ?? 0) : 0)
@@ -32,15 +45,21 @@ export class ValueReader {
   readonly overriddenKeys: OverriddenKey[] = []
   /** Each anchor's value, and the number of values in it. */
   readonly #anchors = new Map<string, { readonly value: unknown; readonly size: number }>()
-  readonly #maps = new Map<Node, unknown>()
+  readonly #maps = new WeakMap<Node, unknown>()
+  readonly #itemsOf: (list: YAMLSeq) => Iterable<unknown>
   #literalValueCount = 0
   #aliasedValueCount = 0
+
+  constructor(itemsOf: (list: YAMLSeq) => Iterable<unknown>) {
+    this.#itemsOf = itemsOf
+  }
 
   read(node: unknown): unknown {
     if (isAlias(node)) return this.#resolveAlias(node.source, node)
 
     const countBefore = this.#literalValueCount + this.#aliasedValueCount
-    this.#literalValueCount += 1
+    this.#literalValueCount +=
+      1 + (isScalar(node) ? Math.floor((node.source?.length ?? 0) / CHARACTERS_PER_VALUE) : 0)
     const value = this.#readContent(node)
     const size = this.#literalValueCount + this.#aliasedValueCount - countBefore
 
@@ -56,7 +75,7 @@ export class ValueReader {
 
   #readContent(node: unknown): unknown {
     if (isScalar(node)) return scalarValue(node)
-    if (isSeq(node)) return node.items.map((item) => this.read(item))
+    if (isSeq(node)) return Array.from(this.#itemsOf(node), (item) => this.read(item))
     if (isMap(node)) return this.#readMap(node.items)
     return isPair(node) ? this.#readMap([node]) : null
   }

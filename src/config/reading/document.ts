@@ -11,7 +11,8 @@ import {
   parseDocument,
   visit,
 } from 'yaml'
-import { type ConfigIssue, type ConfigLocation, formatKeyPath } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, formatKeyPath, REPORTED_KEYS_MAX } from '../config-error.ts'
+import { findYamlExcess } from '../manifest/yaml-respelling.ts'
 import { type ConfigFile, describeEncodingError, readConfigFile } from './config-files.ts'
 import { CODE_FENCE, UNICODE_SPACE } from './pasted-text.ts'
 import { isJinjaTemplate, unsupportedUserDataFormat } from './user-data-forms.ts'
@@ -79,22 +80,21 @@ export class ConfigDocument {
     }
 
     const text = removePasteArtifacts(source.text)
+    const excess = findYamlExcess(text)
+    if (excess !== null)
+      return refuse(text.slice(0, excess.offset).split('\n').length, excess.message, excess.hint)
+
     const lines = new LineCounter()
-    let document: Document
-    try {
-      // Allow duplicate YAML keys for now. They are rejected later, but only in the sections that muster reads.
-      document = parseDocument(text, {
-        lineCounter: lines,
-        prettyErrors: false,
-        uniqueKeys: false,
-        // Enable merge keys (`<<: *name`), because Kairos supports them.
-        merge: true,
-        // With the log level `silent`, the YAML parser would not report a file that contains several documents.
-        logLevel: 'error',
-      })
-    } catch {
-      return refuse(null, 'cannot be read as YAML', 'it is nested too deeply')
-    }
+    // Allow duplicate YAML keys for now. They are rejected later, but only in the sections that muster reads.
+    const document = parseDocument(text, {
+      lineCounter: lines,
+      prettyErrors: false,
+      uniqueKeys: false,
+      // Enable merge keys (`<<: *name`), because Kairos supports them.
+      merge: true,
+      // With the log level `silent`, the YAML parser would not report a file that contains several documents.
+      logLevel: 'error',
+    })
 
     const error = document.errors[0]
     if (error !== undefined) {
@@ -150,7 +150,7 @@ export class ConfigDocument {
         ...topLevelDuplicates,
         ...findDuplicateKeys(node, [key], Number.MAX_SAFE_INTEGER),
       ]
-      for (const path of duplicatePaths) {
+      for (const path of duplicatePaths.slice(0, REPORTED_KEYS_MAX)) {
         const message = 'appears twice in the same map'
         errors.push({ ...this.locationOf(path), message, hint: 'remove the duplicate key' })
       }

@@ -14,6 +14,7 @@ import {
   visit,
 } from 'yaml'
 import { ConfigError } from '../config-error.ts'
+import { findYamlExcess } from '../manifest/yaml-respelling.ts'
 import {
   findPasteArtifact,
   type PasteArtifact,
@@ -34,7 +35,7 @@ export const nodeStart = (node: Node): number => node.range?.[0] ?? 0
 export const lineAtOffset = (text: string, offset: number): number => text.slice(0, offset).split('\n').length
 
 export function refuseUserData(
-  { file, text }: CloudConfig,
+  { file, text }: Pick<CloudConfig, 'file' | 'text'>,
   offset: number,
   key: string | null,
   message: string,
@@ -56,6 +57,9 @@ const plainSource = (node: Node): string =>
   isScalar(node) && node.type === 'PLAIN' ? (node.source ?? '') : ''
 
 export function parseCloudConfig(file: string, text: string): CloudConfig {
+  const excess = findYamlExcess(text)
+  if (excess !== null) refuseUserData({ file, text }, excess.offset, null, excess.message, excess.hint)
+
   const input: CloudConfig = { file, ...parseLikePyYaml(text) }
   // A no-break space can leave the YAML valid, and silently become part of a key or a value.
   const pastedNode = listNodes(input.document).find((node) => PASTED_START.test(plainSource(node)))

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { parse, stringify } from 'yaml'
+import { findYamlExcess } from '../../config/manifest/yaml-respelling.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import { readMachineEnvironment } from '../../host/base/environment/machine-environment.ts'
 import { isRecord } from '../../host/base/files/json.ts'
@@ -144,6 +145,9 @@ async function fetchCloudConfig(url: string, root: string): Promise<CloudConfig>
     await fetchBytes(url, origin, AbortSignal.timeout(REQUEST_TIMEOUT_MS), RESPONSE_BYTES_MAX),
   )
   if (!CLOUD_CONFIG_HEADER.test(text)) throw new Error('the response has no #cloud-config line')
+  const excess = findYamlExcess(text)
+  if (excess !== null) throw new Error(`the response ${excess.message}`)
+
   try {
     return parseCloudConfig(text)
   } catch {

@@ -2,6 +2,7 @@
 import { parse } from 'yaml'
 import * as z from 'zod'
 import { NO_LOCATION } from '../../../config/config-error.ts'
+import { findYamlExcess } from '../../../config/manifest/yaml-respelling.ts'
 import { CONFIG_BYTES_MAX, readLimitedFile } from '../../../config/reading/config-files.ts'
 import { YAML_ALIASES_MAX } from '../../../config/reading/document.ts'
 import { decrypt, type Environment } from '../../../config/reading/sops.ts'
@@ -34,6 +35,7 @@ export function readRevocationsFile(file: string, env: Environment): FleetFile |
   const decrypted = decrypt(storedFile.bytes, { env })
   const content = decodeInstalledFile('hint' in decrypted ? storedFile.bytes : decrypted).text ?? ''
   if (!/^[^#\n]*\brevoked\b/m.test(content)) return null
+  if (findYamlExcess(content) !== null) return 'unreadable'
 
   try {
     const options = {
