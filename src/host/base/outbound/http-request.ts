@@ -88,7 +88,10 @@ export function createHttpAgent(
   })
 }
 
-/** Supplies an agent's sockets through `createConnection`, which is Node's extension point for that. */
+/**
+ * Supplies an agent's sockets through `createConnection`, which is Node's extension point for that. Node's own tunnel
+ * (`proxyEnv`) cannot be cancelled, and reaches an https:// proxy with neither a server name nor muster's CAs.
+ */
 const withSockets = (agent: HttpAgent, openSocket: () => Promise<Socket>): HttpAgent =>
   Object.assign(agent, {
     createConnection(_: unknown, callback: (error: Error | null, socket?: Socket) => void): void {
