@@ -3,7 +3,7 @@
 import { valueAtPath } from '../../../../config/manifest/object-checks.ts'
 import { identifyManifestObject, parseManifestValues } from '../../../../config/manifest/read-manifest.ts'
 import type { AppObject, ReleaseReport, ServedKind } from '../../app-report.ts'
-import { withoutObjects } from '../../object-identity.ts'
+import { objectKey, withoutObjects } from '../../object-identity.ts'
 import { deletionLines, formatAppObjects } from '../deletions.ts'
 import { toAppObject } from '../manifest-source.ts'
 import { withEffectiveNamespace } from '../namespace.ts'
@@ -35,8 +35,8 @@ const withReleaseNamespace = ({ namespace }: ReleaseReport, object: AppObject): 
 })
 
 /** Returns the claims that are upgrade hooks. Helm deletes and recreates them at each upgrade. */
-const hookClaims = (rendered: string, release: ReleaseReport): AppObject[] =>
-  parseObjects(rendered).flatMap(({ object, hook }) =>
+const hookClaims = (objects: ReturnType<typeof parseObjects>, release: ReleaseReport): AppObject[] =>
+  objects.flatMap(({ object, hook }) =>
     object.kind === 'PersistentVolumeClaim' && String(hook).includes('upgrade')
       ? withReleaseNamespace(release, toAppObject(object))
       : [],
@@ -75,7 +75,7 @@ export const unknownPreview = (reason: string, release: ReleaseReport): ChartPre
   deleted: null,
   objectsAtRisk: [
     ...withoutObjects(release.objects, release.withData),
-    ...hookClaims(release.rendered ?? '', release),
+    ...hookClaims(parseObjects(release.rendered ?? ''), release),
   ],
   warnings:
     release.objects.length > 0 || release.rendered
@@ -92,14 +92,13 @@ export function buildPreview(
     withEffectiveNamespace(withReleaseNamespace(release, object), kinds)
 
   const excludeObjects = (objects: readonly AppObject[], excluded: readonly AppObject[]): AppObject[] => {
-    const normalizedExcluded = excluded.map(normalize)
-    return objects.filter((object) => withoutObjects([normalize(object)], normalizedExcluded).length > 0)
+    const excludedKeys = new Set(excluded.map((object) => objectKey(normalize(object))))
+    return objects.filter((object) => !excludedKeys.has(objectKey(normalize(object))))
   }
 
-  const desiredObjects = parseObjects(rendered).flatMap(({ object, hook }) =>
-    hook ? [] : toAppObject(object),
-  )
-  const recreatedClaims = hookClaims(rendered, release)
+  const renderedObjects = parseObjects(rendered)
+  const desiredObjects = renderedObjects.flatMap(({ object, hook }) => (hook ? [] : toAppObject(object)))
+  const recreatedClaims = hookClaims(renderedObjects, release)
   const droppedObjects = excludeObjects(release.objects, desiredObjects)
   const deleted = withoutObjects(droppedObjects, [...release.withData, ...release.keptOnUninstall])
   const keptObjects = withoutObjects(droppedObjects, deleted)
