@@ -1,6 +1,6 @@
 /**
  * A volume's machine and its standby in one process, each with its own file system. Both machines use the same paths in
- * a real cluster. Here the link between them replaces `disk` with `server/volumes` in each path.
+ * a real cluster. Here the link between them replaces `disk` with `server/apps` in each path.
  */
 import { randomUUID } from 'node:crypto'
 import { basename, join } from 'node:path'
@@ -29,14 +29,14 @@ export async function createStandbyRig(options: Parameters<typeof createRig>[0] 
   const clock = options.clock ?? SYSTEM_CLOCK
   const translate = (value: unknown, from: string, to: string): unknown =>
     JSON.parse(JSON.stringify(value).replaceAll(`${scratch}/${from}/`, `${scratch}/${to}/`))
-  const onStandby = (path: string): string => translate(path, 'disk', 'server/volumes') as string
+  const onStandby = (path: string): string => translate(path, 'disk', 'server/apps') as string
 
   const send: PeerClient['send'] = async (_, call, request, signal) => {
     const deliver = async (): Promise<unknown> => {
       const handlers = pair.standby.copies.peerCalls as DedicatedHandler[]
       const handler = handlers.find(({ protocol }) => protocol === call.protocol)
-      const parsed = call.request.parse(translate(request, 'disk', 'server/volumes'))
-      return translate(await handler?.run(parsed as never, signal, 'a' as NodeId), 'server/volumes', 'disk')
+      const parsed = call.request.parse(translate(request, 'disk', 'server/apps'))
+      return translate(await handler?.run(parsed as never, signal, 'a' as NodeId), 'server/apps', 'disk')
     }
     return call.response.parse(await pair.link(call.protocol.split('/')[3] ?? '', deliver, request))
   }
@@ -81,15 +81,18 @@ export async function createStandbyRig(options: Parameters<typeof createRig>[0] 
 
     /** Drops everything that the standby has not synced, and restarts it. */
     async cutStandbyPower(): Promise<void> {
-      await rig.sh(
-        `mountpoint -q server; ${STOP_FILE_SYSTEM} <server; umount server; mount -o loop server.img server`,
-      )
+      // The image is copied, because another test's mount namespace can keep the stopped file system alive.
+      await rig.sh(`mountpoint -q server; ${STOP_FILE_SYSTEM} <server; umount server
+        cp server.img next.img; mv next.img server.img; mount -o loop server.img server`)
       pair.restartStandby()
     },
 
     /** Returns the directory of a volume's standby copy, without staging it. */
     copyOf: (path = rig.path): Promise<string> =>
-      rig.sh(`realpath -e server/volumes/.muster/${basename(path)}/standby/*[0-9]/*`),
+      rig.sh(`realpath -e server/apps/.muster/${basename(path)}/standby/*[0-9]/*`),
+
+    stagedCopyOf: (path: string, order: string): string =>
+      join(scratch, 'server/apps/.muster', basename(path), 'incoming', order, basename(path)),
 
     /** Puts a volume's standby copy in place as a failover does, and returns its directory. */
     async takeOver(path = rig.path): Promise<string> {

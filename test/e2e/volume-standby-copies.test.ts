@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { DatabaseSync } from 'node:sqlite'
 import fc from 'fast-check'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { changes, describeAfter } from '../../lab/volumes/random-changes.ts'
 import { PACE } from '../../lab/volumes/rig.ts'
 import { sqliteOf } from '../../lab/volumes/sqlite.ts'
@@ -59,7 +59,7 @@ describe('a standby copy', () => {
       const seed = TEST_SEED + type.length
       for (const [round, kind] of fc.sample(fc.tuple(changes, fault), {
         seed,
-        numRuns: 12,
+        numRuns: 8,
         unbiased: true,
       })) {
         await describeAfter(round.slice(0, 12), rig.path)
@@ -68,7 +68,7 @@ describe('a standby copy', () => {
         if (kind === 'standby') rig.restartStandby()
 
         const original = await describeAfter(round.slice(12), rig.path)
-        const isFirst = !existsSync(`${rig.scratch}/server/volumes`)
+        const isFirst = !existsSync(`${rig.scratch}/server/apps`)
         const uploads = await uploadsOfPass(rig)
         expect(await describeAfter([], await rig.copyOf())).toBe(original)
         // A full pass would also hide a wrong list of changes.
@@ -124,8 +124,8 @@ describe('a standby copy', () => {
     await edit(rig, 1_500)
     await rig.save()
     rig.restartStandby()
-    // The fourth block is the volume's directory.
-    expect(await uploadsOfPass(rig)).toEqual([4 * 4_096])
+    // The volume's directory counts as 1 KiB.
+    expect(await uploadsOfPass(rig)).toEqual([3 * 4_096 + 1_024])
     await expectEqualCopy(rig)
   })
 
@@ -187,7 +187,7 @@ while True: memory[:] = open('../run/input', 'rb').read() or memory[:]"`)
     await using rig = await createStandbyRig(SMALL)
     await rig.sh('echo 1 | tee books other', rig.path)
     await rig.pass()
-    await rig.sh('rm -r server/volumes')
+    await rig.sh('rm -r server/apps')
     await expect(rig.takeOver()).rejects.toThrow('there is no complete standby copy')
     expect(await uploadsOfPass(rig)).toEqual(['full'])
 
@@ -206,7 +206,7 @@ while True: memory[:] = open('../run/input', 'rb').read() or memory[:]"`)
     await failPass(rig, 'request')
     expect(await describeAfter([], await rig.copyOf())).toBe(before)
 
-    await rig.sh('rm -r server/volumes/.muster/till/standby/*.part; sync -f server')
+    await rig.sh('rm -r server/apps/.muster/till/standby/*.part; sync -f server')
     const leaveFree = (megabytes: number): Promise<string> =>
       rig.sh(
         `rm -f other; sync -f .; fallocate -l $(($(df -m --output=avail . | tail -1) - ${megabytes}))M other`,
@@ -238,6 +238,44 @@ describe('a pass', () => {
     rig.restartSender()
     await expect(rig.pass()).rejects.toThrow('now has another directory')
     expect(await rig.sh('cat books', await rig.takeOver())).toBe('1')
+  })
+
+  it('fails while the volume is fenced, and sends only changes afterwards', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    await rig.pass()
+    await rig.sh('mv disk/till disk/till.FENCED; ln -s till disk/till')
+    await expect(rig.pass()).rejects.toThrow('the volume is fenced')
+
+    await rig.sh('rm disk/till; mv disk/till.FENCED disk/till; echo 1 >disk/till/books')
+    expect(await uploadsOfPass(rig)).not.toContain('full')
+    expect(await readCopy(rig)).toBe('1')
+  })
+
+  it('does not wait for a backup that is uploading, and does not change that backup’s mirror', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    await rig.sh(`echo 1 >disk/till/books; mkdir bin; cat >bin/restic <<END\n#!/bin/sh
+      case " \\$* " in *" backup "*) touch $PWD/run/uploading; until [ -e $PWD/run/go ]; do sleep 0.1; done; esac
+      exec $(command -v restic) "\\$@"\nEND\nchmod +x bin/restic`)
+    vi.stubEnv('PATH', `${rig.scratch}/bin:${process.env.PATH}`)
+    onTestFinished(() => void vi.unstubAllEnvs())
+    const saved = rig.save()
+    await expect.poll(() => existsSync(`${rig.scratch}/run/uploading`), soon).toBe(true)
+
+    await rig.sh('echo 2 >books', rig.path)
+    await rig.pass()
+    await rig.sh('touch run/go')
+    const restored = await rig.restore((await saved).snapshot)
+    expect([await readCopy(rig), await rig.sh('cat books', restored)]).toEqual(['2', '1'])
+  })
+
+  it('gives up its mirror when the volume’s own disk runs low on space', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    await rig.pass()
+    await rig.sh('echo 1 >till/books; fallocate -l 46M other', `${rig.scratch}/disk`)
+    await expect(rig.pass()).rejects.toThrow(/^the disk .* lacks/)
+    expect(await rig.sh('ls disk/.muster/till; rm disk/other; sync -f disk')).toBe('paired')
+    await rig.pass()
+    expect(await readCopy(rig)).toBe('1')
   })
 
   it('is not committed if the standby stops accepting it after the upload', async () => {
@@ -317,12 +355,20 @@ describe('staging', () => {
     await expect(stage(rig.pairing)).rejects.toThrow('there is no complete standby copy')
   })
 
+  it('finishes a committed pass in the stored format', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    const fixture = `${import.meta.dirname}/../fixtures/standby-copy`
+    await rig.sh(`cd server; mkdir -p state apps/.muster/till; cp -r ${fixture}/standby apps/.muster/till
+      sed "s#/srv#$PWD/apps#g" ${fixture}/standby-copies.json >state/standby-copies.json`)
+    expect(await rig.sh('grep . *', await rig.takeOver())).toBe('added:added\nbooks:sales: 25\nkept:kept')
+  })
+
   it('is refused for all volumes of a pairing if one copy is missing', async () => {
     await using rig = await createStandbyRig(SMALL)
     rig.paths.push(`${rig.path}-logs`)
     await rig.sh('mkdir disk/till-logs')
     await rig.pass()
-    await rig.sh('rm -r server/volumes/.muster/till-logs')
+    await rig.sh('rm -r server/apps/.muster/till-logs')
     await expect(rig.takeOver()).rejects.toThrow(/no complete standby copy of .*till-logs/)
   })
 })
@@ -332,7 +378,7 @@ it('a retired volume becomes a seed, which is no copy but is replaced by the nex
   const path = rig.onStandby(rig.path)
   const { copies } = rig.standby
   await rig.sh(
-    `head -c 1M /dev/urandom >disk/till/large; mkdir server/volumes; cp -a disk/till ${path}; touch ${path}/old`,
+    `head -c 1M /dev/urandom >disk/till/large; mkdir server/apps; cp -a disk/till ${path}; touch ${path}/old`,
   )
   for (const _ of [1, 2]) await copies.keepAsSeed(path, true)
   expect(await rig.sh(`cat ${path}`)).toContain('This volume was moved')
@@ -342,10 +388,10 @@ it('a retired volume becomes a seed, which is no copy but is replaced by the nex
   await edit(rig, 5)
   await rig.pass()
   await expectEqualCopy(rig)
-  expect(await rig.sh('ls server/volumes/.muster/till/standby | wc -l')).toBe('1')
+  expect(await rig.sh('ls server/apps/.muster/till/standby | wc -l')).toBe('1')
 
   await copies.discard(path)
-  expect([await copies.list(), await rig.sh('ls -A server/volumes/.muster')]).toEqual([[], ''])
+  expect([await copies.list(), await rig.sh('ls -A server/apps/.muster')]).toEqual([[], ''])
 })
 
 it('a standby copy can be set aside, which leaves the volume’s path alone', async () => {

@@ -37,7 +37,11 @@ export class QuarantinedCopies {
   async add(volume: string, now: number): Promise<string | null> {
     if (await isPlaceholder(volume)) await rm(volume)
     const location = dataLocation(volume)
-    if (!existsSync(location)) return null
+    return existsSync(location) ? await this.addFrom(location, volume, now) : null
+  }
+
+  /** Renames the directory `location`, which has data of a volume, to that volume's DIR.aside-TIME. */
+  async addFrom(location: string, volume: string, now: number): Promise<string> {
     await this.track([volume])
 
     const asidePath = `${volume}.aside-${new Date(now).toISOString().replaceAll(/[-:]/g, '')}`

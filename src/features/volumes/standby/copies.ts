@@ -16,7 +16,7 @@ import type { PeerCallHandler } from '../../../host/net/rpc/call.ts'
 import type { PeerClient } from '../../../host/net/rpc/peers.ts'
 import type { Machine } from '../core/record.ts'
 import { VolumeError } from '../errors.ts'
-import { withFreeSpaceGuard } from '../free-space.ts'
+import { NoSpaceError, withFreeSpaceGuard } from '../free-space.ts'
 import { findWritersOfAll, requireUnchanged, SECOND_PASS_AFTER_MS } from '../machine/consistent-copy.ts'
 import { requireDisks } from '../machine/mounted-disks.ts'
 import { addPaths, readPaths } from '../machine/path-list.ts'
@@ -104,6 +104,10 @@ export class StandbyCopies {
           `${job.to.name} did not receive a complete copy`,
           `see \`muster logs\` on ${job.to.name}, and check its disk`,
         )
+      } catch (error) {
+        // This machine's own disk is nearly full, so the app needs the space more.
+        if (error instanceof NoSpaceError) for (const path of job.paths) await this.#removeMirror(path)
+        throw error
       } finally {
         for (const volume of volumes) volume.usedAt = this.#options.clock.monotonic()
       }
@@ -164,14 +168,18 @@ export class StandbyCopies {
     for (const path of (await readPaths(this.#mirrorsFile)).filter(isUnused)) {
       await this.#queues.run([path], async () => {
         if (!isUnused(path)) return
-        this.#outgoing.delete(path)
-        await removeTree(workPathOf(await resolveVolumePath(path), 'outgoing'))
+        await this.#removeMirror(path)
         await this.#mirrorsWrites.run(async () => {
           const others = (await readPaths(this.#mirrorsFile)).filter((other) => other !== path)
           await writeDurably(this.#mirrorsFile, others.join('\n'))
         })
       })
     }
+  }
+
+  async #removeMirror(path: string): Promise<void> {
+    this.#outgoing.delete(path)
+    await removeTree(workPathOf(await resolveVolumePath(path), 'outgoing'))
   }
 
   async #outgoingOf(path: string): Promise<Outgoing> {

@@ -235,12 +235,7 @@ export class CopyStore {
 
       await this.#stopReceiving(stored)
       const { machine, clock } = this.#options
-      const realPath = await resolveVolumePath(path)
-      const asidePath = `${realPath}.aside-${new Date(clock.now()).toISOString().replaceAll(/[-:]/g, '')}`
-      await machine.quarantined.track([realPath])
-      await rename(root, asidePath)
-      await syncDirectory(dirname(asidePath))
-      return asidePath
+      return await machine.quarantined.addFrom(root, await resolveVolumePath(path), clock.now())
     })
   }
 

@@ -149,6 +149,7 @@ export class OutgoingMirror {
     await this.#readMirror(jobOptions)
     this.#digest = digestTree(this.#tree)
     if (this.#digest !== digestTree(volumeTree)) throw new InconsistentCopy('its local copy is incomplete')
+    this.#unfinished.clear()
     this.#isConsistent = true
   }
 
@@ -262,7 +263,6 @@ export class OutgoingMirror {
         isLive: true,
       })
     }
-    if (isPaused) this.#unfinished.clear()
 
     for (const path of affected) {
       const entry = volumeTree.get(path)
