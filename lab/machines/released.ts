@@ -12,7 +12,7 @@ const ROOT = join(import.meta.dirname, '../..')
 /** 0.9.0, the latest release. It must work in one cluster with this checkout during a rolling update. */
 export const PREVIOUS_RELEASE = 'd6812c60f'
 
-// The tests run the following releases only to write data, which this checkout must open.
+// The tests run the following releases to write data that this checkout must open, or as a peer that it refuses.
 
 /** 0.9.0, the last release that forms a cluster from the token of the examples. */
 export const LAST_PUBLIC_TOKEN_RELEASE = 'd6812c60f'
@@ -32,8 +32,6 @@ export const LEVEL_16_RELEASE = 'ff7c959e'
 export const LEVEL_15_RELEASE = '741021ba'
 /** 0.1.0, whose installed disks must remain upgradable. */
 export const DEBIAN_12_RELEASE = '3613af61'
-/** The first release. Later releases can read its state, but all machines must be updated at the same time. */
-export const FIRST_RELEASE = '0536c11'
 
 /** A built release. The caller must delete `directory`. */
 export interface Released {

@@ -168,7 +168,6 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
     case 'hardware-ids':
     case 'downtime':
     case 'reached-members':
-    case 'bootstrap-levels':
       return null
     case 'errand-order':
       return effect.spec === null

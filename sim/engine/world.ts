@@ -31,6 +31,7 @@ export interface World {
   readonly now: number
   readonly encoded: boolean
   readonly hasSlots: boolean
+  readonly hasEarlierReleases: boolean
   readonly hasServingChecks: boolean
   readonly hasGuardedCommands: boolean
   readonly isRack: boolean
@@ -159,6 +160,9 @@ export async function runSchedule(
     },
     encoded: schedule.encoded,
     hasSlots: schedule.hasSlots === true,
+    hasEarlierReleases:
+      schedule.machines.some(({ release }) => release !== undefined) ||
+      schedule.faults.some(({ kind }) => kind === 'install'),
     hasServingChecks: schedule.faults.some(
       (fault) => fault.kind === 'upgrade' && fault.image.startsWith('podless'),
     ),

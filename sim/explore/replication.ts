@@ -115,8 +115,6 @@ export function replicationModel({
     settle: (state) => {
       disableTimers(state)
       const { replication, durable } = state
-      // Only the first entry depends on the initial members' format levels.
-      if ((durable.certified?.index ?? 0) > 0) state.bootstrapLevels = new Map()
       if (replication.role !== 'candidate') replication.votes.clear()
       const { leadership } = replication
       const led =

@@ -4,15 +4,13 @@ import type { FaultType } from './fault.ts'
 
 export interface Install {
   readonly kind: 'install'
-  /** With `needed`, the current release is installed only if the machine's release is too old for the format level. */
-  readonly release: Release | 'present' | 'needed'
+  readonly release: Release | 'present'
 }
 
 export const install: FaultType<Install> = {
   inject: ({ world, machine, trace }, { release }) => {
-    const core = coreOf(release === 'needed' ? 'present' : release)
-    const isTooOld = machine.core.level < world.oracles.levels.highestLevel()
-    if (core === machine.core || (release === 'needed' && !isTooOld)) return
+    const core = coreOf(release)
+    if (core === machine.core) return
     trace(`gets the ${release} release, of level ${core.level}`)
     world.counters.add(core === CURRENT_CORE ? 'updates of muster' : 'fallbacks to an earlier release')
     machine.install(core)

@@ -5,7 +5,6 @@
 
 import { assertNever, type Millis, millis, type NodeId } from '../../src/core/base/ids.ts'
 import type { Settings } from '../../src/core/base/settings.ts'
-import type { BootstrapLevels } from '../../src/core/consensus/state.ts'
 import type { Effect, Event, NodeStart } from '../../src/core/events.ts'
 import type { SavedDowntime } from '../../src/core/membership/state.ts'
 import type { ReachedMembers } from '../../src/core/os/state.ts'
@@ -120,7 +119,6 @@ export function createMachine(
   let copy: { readonly durable: Durable | null; readonly datastore: DatastoreCopy } | null = null
   let armed: Trap | null = null
   let downtime: SavedDowntime | null = null
-  let bootstrapLevels: BootstrapLevels = []
   let reachedMembers: ReachedMembers | null = null
 
   const clock = (): Millis => {
@@ -176,7 +174,6 @@ export function createMachine(
       ...hardware(),
       boot: guarded?.bootId() ?? null,
       downtime,
-      bootstrapLevels,
       reachedMembers,
       shutdown: shutdown.start(),
       ephemeral: null,
@@ -197,6 +194,8 @@ export function createMachine(
     datastore.started()
     world.pods?.setPower(machine, true)
     os?.started()
+    // The leader raises an older format level only if it knows that a machine has no fallback slot.
+    if (os === null && world.hasEarlierReleases) handle({ kind: 'os', observed: null })
   }
 
   const crash = (power: boolean): void => {
@@ -256,7 +255,6 @@ export function createMachine(
   const carryOut = (effects: readonly Effect[]): void => {
     let newest: Durable | null = null
     for (const effect of effects) {
-      if (effect.kind === 'bootstrap-levels') bootstrapLevels = effect.levels
       if (effect.kind === 'persist') newest = effect.durable
     }
     if (newest === null) perform(effects, 0)
@@ -324,7 +322,6 @@ export function createMachine(
     world.trace?.effect(machine, effect)
     switch (effect.kind) {
       case 'persist':
-      case 'bootstrap-levels':
       case 'hardware-ids':
       case 'network-secret':
         return
@@ -450,7 +447,6 @@ export function createMachine(
     disk = createDisk(random, plan.diskMs, world.encoded)
     copy = null
     downtime = null
-    bootstrapLevels = []
     reachedMembers = null
     shutdown.wiped()
     hasFingerprint = true

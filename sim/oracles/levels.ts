@@ -1,9 +1,9 @@
 /**
- * Checks rule 16, using the real schemas and voters of earlier releases to determine what they can read and compute.
+ * Checks rule 16, using the real schemas and voters of the previous release to determine what it can read and compute.
  */
 
 import type { NodeId } from '../../src/core/base/ids.ts'
-import { FIRST_LEVEL } from '../../src/core/base/levels.ts'
+import { BASE_FORMAT_LEVEL, FIRST_LEVEL } from '../../src/core/base/levels.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import { CURRENT_CORE } from '../engine/releases.ts'
@@ -12,8 +12,6 @@ import type { Machine } from '../machine/machine.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 export interface LevelOracle extends Oracle {
-  /** The highest level of a plan that any disk has had, certified or not. */
-  highestLevel(): number
   started(machine: Machine): void
   reads(machine: Machine, message: Message): boolean
 }
@@ -21,15 +19,10 @@ export interface LevelOracle extends Oracle {
 /** Every release must be able to read these messages, or it could form a second cluster. */
 const OF_ALL_LEVELS: ReadonlySet<Message['kind']> = new Set(['digest', 'records', 'genesis.share'])
 
-/** How long peers may take to learn that a machine was downgraded. */
-const DOWNGRADE_KNOWN_MS = 10_000
-
 export function createLevelOracle(violate: Violate, world: () => World): LevelOracle {
   /** The highest level of the releases that each machine has run. */
   const supported = new Map<NodeId, number>()
   const ranEarlier = new Set<NodeId>()
-  /** For each cluster generation, the lowest level of a release that held a plan beyond the genesis. */
-  const shared = new Map<string, number>()
   const raised = new Set<string>()
   let highest = FIRST_LEVEL
 
@@ -43,12 +36,15 @@ export function createLevelOracle(violate: Violate, world: () => World): LevelOr
     if (raised.has(`${plan.era} ${level}`)) return
     raised.add(`${plan.era} ${level}`)
     world().counters.add(plan.raisedFrom === undefined ? 'clusters begun at the new level' : 'levels raised')
-    if (plan.raisedFrom === undefined && (shared.get(plan.era) ?? level) < level)
-      violate(16, 'the level of a cluster with an earlier release rose without an operator')
+
+    const raise = plan.history.findLast(({ cause }) => cause === 'raised')
+    if (raise?.by?.who !== 'muster') return
+    world().counters.add('levels raised by the leader')
+    // The simulated slots report no format level, so only an operator may give them up.
+    if (world().hasSlots) violate(16, 'the leader raised the level although a fallback slot may be too old')
   }
 
   return {
-    highestLevel: () => highest,
     started: ({ core, keys: { id }, disk: { durable } }) => {
       supported.set(id, Math.max(core.level, supported.get(id) ?? 0))
       if (core === CURRENT_CORE) return
@@ -56,18 +52,9 @@ export function createLevelOracle(violate: Violate, world: () => World): LevelOr
       if (durable !== null && !core.durableSchema.safeParse(durable).success)
         violate(16, `an earlier release treats the state of ${id} as corrupt, and moves it aside`)
     },
-    reads: ({ core, keys, awakeSince }, message) => {
+    reads: ({ core }, message) => {
       if (core === CURRENT_CORE || core.messageSchema.safeParse(message).success) return true
-      // The sender may not know yet that the machine was downgraded. 0.2.0 logs such a message and drops it.
-      const isLate =
-        (message.kind === 'command' && message.ordered.command.verb === 'raise') ||
-        (supportedBy(keys.id) > core.level && world().now - awakeSince < DOWNGRADE_KNOWN_MS)
-      // Peers know one level for each identity, so they cannot serve clones that run different releases.
-      const hasNewerClone = world().machines.some(
-        (other) => other.keys.id === keys.id && other.core.level > core.level,
-      )
-      const mayBeMistaken = core.level === FIRST_LEVEL && (isLate || hasNewerClone)
-      if ((highest <= core.level && !mayBeMistaken) || OF_ALL_LEVELS.has(message.kind))
+      if (core.level >= BASE_FORMAT_LEVEL || OF_ALL_LEVELS.has(message.kind))
         violate(16, `an earlier release cannot read a '${message.kind}'`)
       return false
     },
@@ -89,8 +76,6 @@ export function createLevelOracle(violate: Violate, world: () => World): LevelOr
       for (const plan of plans) if (plan?.level !== undefined) checkRaised(plan, plan.level)
       const [was, is] = [before?.certified?.plan, certified?.plan]
       if (is === undefined || was?.era !== is.era) return
-      if (is.history.length > 0)
-        shared.set(is.era, Math.min(supportedBy(id), shared.get(is.era) ?? CURRENT_CORE.level))
       if ((is.level ?? 0) < (was.level ?? 0)) violate(16, `the level goes down on ${id}`)
       const hidden = was.settings.k3s?.server.env.MUSTER_FAILOVER_AFTER_MS
       const isOnlyRaised = is.level !== was.level && certified?.index === (before?.certified?.index ?? 0) + 1

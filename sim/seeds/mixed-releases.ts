@@ -1,6 +1,7 @@
 /**
- * Adds earlier releases to a schedule. Machines are updated one by one, and an operator raises the format level, both
- * too early and at the right time, while machines crash and fall back. Some seeds cut the power during bootstrap.
+ * Adds the previous release to a schedule, often in a cluster of an older format level. Machines are updated one by one,
+ * and the leader or an operator raises the level, while machines crash and fall back. Some seeds cut the power during
+ * bootstrap.
  */
 
 import { randomFrom } from '../engine/random.ts'
@@ -11,8 +12,8 @@ import type { Fault } from '../faults/list.ts'
 
 export const MIXED_REQUIRED_COUNTERS = [
   'levels raised',
+  'levels raised by the leader',
   'fallbacks to an earlier release',
-  'starts refused for a newer format level',
   'ruins',
   'power cuts during bootstrap',
 ]
@@ -26,20 +27,23 @@ export function drawMixed(seed: number): Schedule {
   const { length } = schedule.machines
   if (length > MACHINES_MAX) return { ...drawMixed(seed + 1), seed }
   const random = randomFrom(seed, 'releases')
-  // The previous release has the newest format level, so only the oldest release leaves a level to raise.
-  const earlier = random.pick<Release>(['previous', 'oldest'])
+  const earlier = random.pick<Release>([
+    'previous',
+    'previous',
+    'level-15',
+    'level-15',
+    'level-16',
+    'level-18',
+  ])
   const offMs = random.perMille(250) ? random.pick([5_000, 30_000, 90_000]) : 0
   const raiseAt = offMs + random.between(20_000, Math.max(schedule.calmAt, 60_000))
   const lateAt = raiseAt + 20_000
   const calmAt = Math.max(schedule.calmAt, lateAt + LAST_RAISE_MS)
   const share = random.pick(offMs > 0 ? [0, 400] : [1_000, 1_000, 400])
-  // Releases before 0.4.0 have no serving checks.
-  const faults: Fault[] = schedule.faults.map((fault) =>
-    fault.kind === 'upgrade' ? { ...fault, image: fault.image.replace('podless', 'sick') } : fault,
-  )
+  const faults: Fault[] = [...schedule.faults]
   if (offMs > 0) faults.push({ kind: 'bootstrap-power-cut', at: 0, machine: random.below(length), offMs })
-  for (const at of [random.below(raiseAt), raiseAt, lateAt])
-    faults.push({ kind: 'raise', at, machine: random.below(length) })
+  const operatorRaisesAt = random.perMille(500) ? [random.below(raiseAt), raiseAt, lateAt] : []
+  for (const at of operatorRaisesAt) faults.push({ kind: 'raise', at, machine: random.below(length) })
   const machines = schedule.machines.map((plan, machine) => {
     const install = (release: Install['release'], at: number) =>
       faults.push({ kind: 'install', at, machine, release })
@@ -61,7 +65,6 @@ export function drawMixed(seed: number): Schedule {
       })
       if (random.perMille(500)) install(earlier, raiseAt + 2_000)
     }
-    install('needed', calmAt)
     return random.perMille(share) ? { ...plan, release: earlier } : plan
   })
   // Disable forgeries and corruption, which would produce messages that no release sends.

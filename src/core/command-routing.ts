@@ -24,7 +24,6 @@ import { releasesWithMissingFeature } from './kubernetes/releases.ts'
 import { olderMembersError, olderSlotsError, raiseError } from './membership/level-checks.ts'
 import { rotatedSecrets, sealServerSecret } from './membership/secrets.ts'
 import { isCaughtUp, promotionError, removalObstacle } from './membership/server-replacement.ts'
-import { listsSettingsInOldReason } from './old-formats/legacy-text.ts'
 import { type Basis, basisError } from './plan/basis.ts'
 import type { CommandChange } from './plan/change-schema.ts'
 import { firstIndexForCommand } from './plan/changes/commands.ts'
@@ -142,7 +141,7 @@ function queueCommand(step: Step, event: CommandEvent): CommandAnswer | null {
 
 /**
  * Rejects a command that needs a newer data format than the cluster supports. The check runs before the command is
- * forwarded, because a leader with an older release could not even parse the command.
+ * forwarded, because a leader with the previous release could not even parse the command.
  */
 function levelError(state: NodeState, plan: Plan, command: Command): CommandAnswer | null {
   if (command.verb === 'raise') return olderMembersError(state, plan, command.level)
@@ -160,9 +159,8 @@ export const manifestAction = (name: string, isSet: boolean): string => `${isSet
 
 function historyReason(command: Command, event: CommandEvent): string | null {
   const reason = event.why === null ? null : redactedText(event.why)
-  const listsSettings = event.listsSettings ?? listsSettingsInOldReason(reason)
-
-  const unlistedSettings = command.verb === 'config' && !listsSettings ? Object.keys(command.settings) : []
+  const unlistedSettings =
+    command.verb === 'config' && !event.listsSettings ? Object.keys(command.settings) : []
   const parts: string[] = []
   if (unlistedSettings.length > 0) parts.push(`changed: ${unlistedSettings.join(', ')}`)
   if (command.verb === 'run-all') parts.push(truncateCommand(formatRedactedCommand(command.words)))
@@ -296,7 +294,7 @@ export function handleLeave(step: Step, from: NodeId, message: MessageOf<'leave'
 }
 
 /** Validates a command on the leader and proposes it, or answers at once if it is invalid or already applied. */
-function executeCommand(step: Step, replyTo: NodeId, ordered: CommandRequest, basis?: Basis): void {
+export function executeCommand(step: Step, replyTo: NodeId, ordered: CommandRequest, basis?: Basis): void {
   const { state } = step
   const { proposals } = state
   const committed = committedOf(state)

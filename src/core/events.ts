@@ -8,7 +8,6 @@ import type { Claim } from './base/record.ts'
 import type { Secret } from './base/secret.ts'
 import type { Settings } from './base/settings.ts'
 import type { LeaderRecord } from './consensus/leader-record.ts'
-import type { BootstrapLevels } from './consensus/state.ts'
 import type { ClusterGeneration } from './generations/generation.ts'
 import type { RecoveryScan } from './generations/recovery-scan.ts'
 import type { CommandStartRequest } from './guarded-commands/state.ts'
@@ -51,7 +50,6 @@ export interface NodeStart {
   readonly storedHardwareIds?: HardwareIds | null
   /** How long other members had been unreachable when the daemon last ran. */
   readonly downtime?: SavedDowntime | null
-  readonly bootstrapLevels?: BootstrapLevels
   readonly reachedMembers?: ReachedMembers | null
   /** The kernel's boot ID, or null if it is unknown. */
   readonly boot: string | null
@@ -173,11 +171,6 @@ export type LogFields = Readonly<Record<string, string | number | boolean | null
  */
 export type Effect =
   | { readonly kind: 'persist'; readonly durable: Durable }
-  /**
-   * Saves the highest format level that each member of a new cluster supports. This is written before the node's state
-   * file, so that the first leader can still choose the cluster's level after a crash.
-   */
-  | { readonly kind: 'bootstrap-levels'; readonly levels: BootstrapLevels }
   | { readonly kind: 'send'; readonly to: NodeId; readonly message: Message }
   | { readonly kind: 'dial'; readonly peer: NodeId; readonly addresses: readonly string[] }
   | { readonly kind: 'mesh'; readonly spec: MeshSpec }

@@ -17,7 +17,6 @@
 import { sameItems } from './base/codec.ts'
 import type { Crypto } from './base/crypto.ts'
 import { assertNever, type Millis, term } from './base/ids.ts'
-import { FIRST_LEVEL } from './base/levels.ts'
 import { type Deadline, log, NEVER, persist, type Step, send } from './base/step.ts'
 import { MESH_CONNECT_TIMEOUT_MS } from './base/timing.ts'
 import { bootstrapDeadlines, initialBootstrapState, tickBootstrap } from './bootstrap/bootstrap.ts'
@@ -35,7 +34,6 @@ import {
   tickHeartbeats,
 } from './consensus/heartbeats.ts'
 import { farServers } from './consensus/latencies.ts'
-import { storeBootstrapLevels } from './consensus/level.ts'
 import { isAnyPeerMeshUnreachable } from './consensus/mesh-paths.ts'
 import { blockIfRemoved } from './consensus/removed.ts'
 import { replicationDeadlines, tickReplication } from './consensus/replication.ts'
@@ -79,7 +77,7 @@ import {
   renewRecord,
   tickGossip,
 } from './gossip/gossip.ts'
-import { isCompatibleMessage, levelOfPeer } from './gossip/release-compatibility.ts'
+import { isCompatibleMessage } from './gossip/release-compatibility.ts'
 import {
   beginGuardedCommand,
   cancelGuardedCommand,
@@ -93,6 +91,7 @@ import {
 import { initialGuardedCommandState } from './guarded-commands/phase.ts'
 import { emitHostSpecs } from './host-specs.ts'
 import { announceRecovery, interceptRecoveryMessage, restrictEffectsInRecovery } from './in-recovery.ts'
+import { tickLevelRaise } from './level-raise.ts'
 import { lockResultReport } from './locks/lock-result.ts'
 import { admissionDeadlines, tickAdmission } from './membership/admission.ts'
 import { acceptsMessageFrom, disconnectRevoked, notifyRemoved, requestLeave } from './membership/departure.ts'
@@ -104,7 +103,6 @@ import {
   membershipDeadlines,
   tickMembership,
 } from './membership/server-replacement.ts'
-import { fromOldMessage, toOldMessage } from './old-formats/messages.ts'
 import { initialOsState } from './os/os-phase.ts'
 import { buildOsReport, reportedDownloadProgress } from './os/os-report.ts'
 import { handleObservedOsState, osDeadlines, tickOsRolloutStep } from './os/os-rollout-step.ts'
@@ -192,7 +190,6 @@ function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): No
       ...initialBootstrapState(now),
       problems: (startInfo.preflight ?? []).filter(blocksBootstrap),
     },
-    bootstrapLevels: new Map(startInfo.bootstrapLevels),
     recover: initialRecoverState(),
     joining: initialJoiningState(now),
     membership: initialMembershipState(now),
@@ -260,7 +257,7 @@ function handleEvent(step: Step, event: Event): void {
     case 'timer':
       return
     case 'message': {
-      const message = fromOldMessage(event.message)
+      const { message } = event
       if (interceptRecoveryMessage(step, event.from, message)) return
       recordPeerSeen(step, event.from)
       if (isCompatibleMessage(state, event.from, message) && acceptsMessageFrom(step, event.from, message)) {
@@ -416,17 +413,10 @@ function finishStep(step: Step): Effect[] {
 
   publishState(step)
   storeHardware(step)
-  storeBootstrapLevels(step)
 
   if (step.dirty) step.effects.unshift({ kind: 'persist', durable: step.state.durable })
-  return restrictEffectsInRecovery(step.state, step.effects).map((effect) => forReceiver(step.state, effect))
+  return restrictEffectsInRecovery(step.state, step.effects)
 }
-
-/** Converts an outgoing message to the old format if the receiver runs 0.2.0. @until 15 */
-const forReceiver = (state: NodeState, effect: Effect): Effect =>
-  effect.kind === 'send' && levelOfPeer(state, effect.to) <= FIRST_LEVEL
-    ? { ...effect, message: toOldMessage(effect.message, state.claim.name) }
-    : effect
 
 function tickParticipation(step: Step): void {
   tickClone(step)
@@ -453,6 +443,7 @@ function tickLockHolder(step: Step): void {
 function proposeChanges(step: Step): void {
   tickMembership(step)
   tickCommands(step)
+  tickLevelRaise(step)
   tickAppsWait(step)
   tickPriorities(step)
   tickRolloutProgress(step)

@@ -226,8 +226,6 @@ export interface NodeState extends StateOfGeneration {
   gossip: GossipState
   /** The state of the protocol that bootstraps a new cluster. */
   bootstrap: BootstrapState
-  /** The format level that each initial member of the cluster supports, as stored on disk (consensus/level.ts). */
-  bootstrapLevels: ReadonlyMap<NodeId, number>
   readonly recover: RecoverState
   joining: JoiningState
   readonly membership: MembershipState

@@ -10,7 +10,6 @@ import { type Millis, millis, type NodeId, term } from '../../src/core/base/ids.
 import type { Claim } from '../../src/core/base/record.ts'
 import type { ClusterSettings, Settings } from '../../src/core/base/settings.ts'
 import type { Step } from '../../src/core/base/step.ts'
-import type { BootstrapLevels } from '../../src/core/consensus/state.ts'
 import type { Effect, Event } from '../../src/core/events.ts'
 import type { SavedDowntime } from '../../src/core/membership/state.ts'
 import { start } from '../../src/core/node.ts'
@@ -58,7 +57,6 @@ export interface Actor {
   /** The state that survives a power cut. */
   disk: Durable | null
   downtime: SavedDowntime | null
-  bootstrapLevels: BootstrapLevels
   /** All messages that the node has sent. */
   readonly outbox: { readonly to: NodeId; readonly message: Message }[]
   /** All effects except messages. */
@@ -135,7 +133,6 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
       hasServingChecks: options.hasServingChecks === true,
       boot: options.boot?.(index, boots.get(actor) ?? 0) ?? null,
       downtime: actor.downtime,
-      bootstrapLevels: actor.bootstrapLevels,
       entropy: randomBytes(randomFrom(world.now, `entropy ${index}`), 32),
       wallMs: 1_700_000_000_000 + world.now,
       durable: actor.disk,
@@ -169,9 +166,6 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
           break
         case 'downtime':
           actor.downtime = effect.downtime
-          break
-        case 'bootstrap-levels':
-          actor.bootstrapLevels = effect.levels
           break
         case 'send':
           actor.outbox.push({ to: effect.to, message: effect.message })
@@ -328,7 +322,6 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
       isOn: false,
       disk: null,
       downtime: null,
-      bootstrapLevels: [],
       outbox: [],
       effects: [],
       order: null,

@@ -1,17 +1,16 @@
-/** Tests format levels by running the real cores of earlier releases alongside this one. */
+/** Tests format levels by running the real core of the previous release alongside this one. */
 import { describe, expect, test } from 'vitest'
 import * as z from 'zod'
-import { LEVEL_15_RELEASE, PREVIOUS_RELEASE } from '../../lab/machines/released.ts'
-import { type Core, CURRENT_CORE, coreOf, RELEASES } from '../../sim/engine/releases.ts'
+import { PREVIOUS_RELEASE } from '../../lab/machines/released.ts'
+import { type Core, CURRENT_CORE, coreOf, PREVIOUS_COMMIT } from '../../sim/engine/releases.ts'
 import { encode } from '../../src/core/base/codec.ts'
 import { nodeId } from '../../src/core/base/ids.ts'
-import { FIELD_LEVELS, levelOf, MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
+import { FIELD_LEVELS, MAX_FORMAT_LEVEL, requiredFormatLevel } from '../../src/core/base/levels.ts'
 import { effectiveHeartbeatInterval } from '../../src/core/kubernetes/etcd-heartbeat.ts'
 import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { factoryResetIdOf, RESET_ID_UNKNOWN } from '../../src/core/membership/factory-reset.ts'
 import { settingsOf } from '../../src/core/old-formats/plan.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
-import { DATA_DAMAGED } from '../../src/core/plan/datastore-alarms.ts'
 import { HISTORY_MAX, RECENT_COMMANDS_MAX } from '../../src/core/plan/plan.ts'
 import { decodeMessage } from '../../src/core/protocol.ts'
 import {
@@ -33,7 +32,8 @@ import {
 import { agentsOf, configure, orderOf, reconcile, running } from './k3s-harness.ts'
 import { slotCluster, upgrade } from './os-harness.ts'
 
-const OLDEST = coreOf('oldest')
+const AT_LEVEL_15 = coreOf('level-15')
+const TOO_OLD = coreOf('too-old')
 const RAISE = { verb: 'raise', level: MAX_FORMAT_LEVEL } as const
 const LEVEL_16_SETTINGS = { failoverAfterMs: 20_000, operators: [nodeId('boss')], readers: [nodeId('guest')] }
 const planOf = (world: TestWorld) => planIn(leaderOf(world)).plan
@@ -58,88 +58,122 @@ function install(world: TestWorld, actors: readonly Actor[], core: Core = CURREN
   }
 }
 
+const releaseProblemsOn = (world: TestWorld, actor: Actor) =>
+  statusIn(world, actor).problems.filter(({ message }) => message.includes('is too old'))
+
 describe('a new cluster', () => {
-  test('starts at the newest format level, although its genesis stays readable by muster 0.2.0', async () => {
+  test('starts at the newest format level, although its genesis keeps the first level', async () => {
     const world = await running({ count: 3, cluster: LEVEL_16_SETTINGS })
     expect(planOf(world)).toMatchObject({ level: MAX_FORMAT_LEVEL, settings: LEVEL_16_SETTINGS })
     expect(sent(leaderOf(world), 'offer')[0]?.causes.map(({ what }) => what.kind)).toEqual(['level', 'lead'])
-    const { id: _, ...certified } = genesisIn(world.actor(0))
-    expect(OLDEST.messageSchema.safeParse({ kind: 'genesis.share', certified }).success).toBe(true)
+    expect(requiredFormatLevel('settings', genesisIn(world.actor(0)).genesis.settings)).toBe(15)
   })
 
-  test('admits a machine whose muster release is too old for the cluster’s format level only after muster is updated on that machine', async () => {
+  test('admits a machine whose muster release is too old only after muster is updated on that machine', async () => {
     const world = await formed({
       count: 2,
       expect: 1,
       off: (i) => i === 1,
-      core: (i) => (i === 1 ? OLDEST : CURRENT_CORE),
+      core: (i) => (i === 1 ? TOO_OLD : CURRENT_CORE),
     })
     const [server, old] = [world.actor(0), world.actor(1)]
     world.switchOn(old)
     world.pass(60_000)
     expect(genesisIn(old).id).toBe(genesisIn(server).id)
-    expect(JSON.stringify(statusIn(world, server).problems)).toContain(`format level ${MAX_FORMAT_LEVEL}`)
-    expect(JSON.stringify(statusIn(world, old).problems)).toContain('release.too-new')
+    expect(releaseProblemsOn(world, server)).toMatchObject([
+      { hint: expect.stringContaining('host-1 to 0.9.0') },
+    ])
+    expect(releaseProblemsOn(world, old)).toMatchObject([{ hint: expect.stringContaining('to 0.9.0') }])
     expect(resultOf(world, { verb: 'approve', node: old.id, as: 'agent' })).toContain('its muster is too old')
     install(world, [old])
     expect(planOf(world).members).toHaveLength(2)
-    for (const actor of world.actors)
-      expect(JSON.stringify(statusIn(world, actor).problems)).not.toContain('format level')
+    for (const actor of world.actors) expect(releaseProblemsOn(world, actor)).toEqual([])
+  })
+
+  test('forms only once if enough machines of this release and of a too old release start together', async () => {
+    const world = await createWorld({ count: 6, expect: 3, core: (i) => (i < 3 ? TOO_OLD : CURRENT_CORE) })
+    world.until(() => world.actors.every(({ disk }) => disk?.genesis != null))
+    expect(new Set(world.actors.map((actor) => genesisIn(actor).id)).size).toBe(1)
+    expect(world.actors.slice(3).flatMap((actor) => sent(actor, 'prepare'))).toEqual([])
+
+    install(world, world.actors.slice(0, 3))
+    world.until(() => planOf(world).members.length === 6)
   })
 })
 
-describe('after a power cut between bootstrap and the first Raft log entry,', () => {
-  const BACKUPS = { volumeBackupsMs: 3_600_000 }
-
-  /** Cuts the power of the three initial members. The last one stays off. */
-  async function cutPower(cores: readonly Core[], { losesLevels = false } = {}): Promise<TestWorld> {
-    const world = await createWorld({
-      count: 3,
-      cluster: BACKUPS,
-      core: (i) => cores[i] ?? CURRENT_CORE,
-      off: () => true,
-    })
-    world.drop = (_from, _to, { kind }) => kind === 'poll'
-    for (const actor of world.actors) world.switchOn(actor)
-    world.until(() => world.actors.every(({ disk }) => disk?.genesis != null))
-    for (const actor of world.actors) {
-      expect(actor.disk).toMatchObject({ certified: { index: 0 }, voting: { accepted: null } })
-      world.switchOff(actor)
-      if (losesLevels) actor.bootstrapLevels = []
-    }
-    world.drop = () => false
-    for (const actor of world.actors.slice(0, 2)) world.switchOn(actor)
-    world.until(() => isFormed(world))
-    return world
+test('a new cluster gets its format level and settings after a power cut before its first entry, while a member stays off', async () => {
+  const backups = { volumeBackupsMs: 3_600_000 }
+  const world = await createWorld({ count: 3, cluster: backups, off: () => true })
+  world.drop = (_from, _to, { kind }) => kind === 'poll'
+  for (const actor of world.actors) world.switchOn(actor)
+  world.until(() => world.actors.every(({ disk }) => disk?.genesis != null))
+  for (const actor of world.actors) {
+    expect(actor.disk).toMatchObject({ certified: { index: 0 }, voting: { accepted: null } })
+    world.switchOff(actor)
   }
 
-  test.each(['present', 'previous', '0.7.0'] as const)(
-    'the cluster still gets its initial format level and settings while a member that runs the %s release of muster stays powered off',
-    async (release) => {
-      const world = await cutPower([CURRENT_CORE, CURRENT_CORE, coreOf(release)])
-      expect(planOf(world)).toMatchObject({ level: coreOf(release).level, settings: BACKUPS })
-    },
-  )
+  world.drop = () => false
+  for (const actor of world.actors.slice(0, 2)) world.switchOn(actor)
+  world.until(() => isFormed(world))
+  expect(planOf(world)).toMatchObject({ level: MAX_FORMAT_LEVEL, settings: backups })
+})
 
-  test('the leader delays writing the first entry while a member’s supported format level is unknown', async () => {
-    const world = await cutPower([], { losesLevels: true })
+describe('the leader of a cluster with an older format level', () => {
+  const reportNoSlots = (world: TestWorld, actors = world.actors): void => {
+    for (const actor of actors) world.dispatch(actor, { kind: 'os', observed: null })
     world.pass(30_000)
-    expect(planIn(leaderOf(world)).index).toBe(0)
-    install(world, [leaderOf(world), world.actor(2)])
-    expect(planOf(world)).toMatchObject({ level: MAX_FORMAT_LEVEL, settings: BACKUPS })
+  }
+
+  test('raises the level while other members still run the previous release, which follows', async () => {
+    const world = await formed({ count: 3, core: () => AT_LEVEL_15 })
+    install(world, world.actors)
+    const leader = leaderOf(world)
+    install(world, followersOf(world), coreOf('previous'))
+    reportNoSlots(world)
+
+    expect(leaderOf(world)).toBe(leader)
+    for (const actor of world.actors) expect(planIn(actor).plan).toMatchObject({ level: 19, raisedFrom: 15 })
+    expect(planOf(world).history.at(-1)).toMatchObject({ cause: 'raised', by: { who: 'muster' } })
   })
 
-  test.each([
-    ['a powered-off member runs muster 0.2.0', [CURRENT_CORE, CURRENT_CORE, OLDEST], false],
-    ['the leader cannot learn which level a powered-off member supports', [], true],
-    ['all machines ran muster 0.3.0 during bootstrap', Array<Core>(3).fill(coreOf('0.3.0')), false],
-  ])('the cluster starts at the older format level 15 if %s', async (_, cores, losesLevels) => {
-    const world = await cutPower(cores, { losesLevels })
-    world.pass(90_000)
-    expect(logged(leaderOf(world), 'level.founders-unknown')).toHaveLength(losesLevels ? 1 : 0)
-    install(world, world.actors.toReversed())
-    expect(levelOf(planOf(world))).toBe(15)
-    expect(resultOf(world, RAISE)).toBe('ok')
+  test('waits for a member that has not looked at its slots, that is off, or that is too old', async () => {
+    const world = await formed({ count: 4, core: () => coreOf('level-18') })
+    install(world, world.actors)
+    const [agent = world.actor(0)] = agentsOf(world)
+    const servers = world.actors.filter((actor) => actor !== agent)
+    reportNoSlots(world, servers)
+    expect(planOf(world).level).toBe(18)
+
+    world.switchOff(agent)
+    world.pass(60_000)
+    expect(planOf(world).level).toBe(18)
+
+    install(world, [agent], TOO_OLD)
+    reportNoSlots(world)
+    expect(planOf(world).level).toBe(18)
+    expect(resultOf(world, RAISE)).toContain(`on ${agent.claim.name} is too old for format level 19`)
+
+    install(world, [agent])
+    reportNoSlots(world)
+    expect(planOf(world).level).toBe(19)
+  })
+
+  test('waits until every fallback slot is known to support the level', async () => {
+    const world = await slotCluster({ count: 3, core: () => coreOf('level-18') })
+    install(world, world.actors)
+    const levelAfterReports = (...fallbacks: (number | undefined)[]): number | undefined => {
+      for (const [i, [actor, { facts }]] of [...world.slots].entries()) {
+        const fallback = fallbacks[i]
+        const observed = fallback === undefined ? facts : { ...facts, levels: { fallback, recovery: 15 } }
+        world.dispatch(actor, { kind: 'os', observed })
+      }
+      world.pass(30_000)
+      return planOf(world).level
+    }
+
+    expect(levelAfterReports(19, 19, undefined)).toBe(18)
+    expect(levelAfterReports(19, 19, 18)).toBe(18)
+    expect(levelAfterReports(19, 19, 19)).toBe(19)
   })
 })
 
@@ -152,11 +186,11 @@ test.each([
   ],
   [
     'suggests that muster may be too old if the cluster was raised to the newest format level',
-    OLDEST,
+    AT_LEVEL_15,
     true,
     true,
   ],
-  ['does not suggest that muster is too old if the cluster has format level 15', OLDEST, false, false],
+  ['does not suggest that muster is too old if the cluster has format level 15', AT_LEVEL_15, false, false],
 ])(
   'the hint about a lost quorum, unlike that about one unreachable machine, %s',
   async (_, core, isRaised, isNamed) => {
@@ -191,18 +225,14 @@ test('a machine with the previous release joins an updated cluster', async () =>
   expect(planIn(world.actor(1)).plan.members).toHaveLength(2)
 })
 
-describe('a cluster formed by muster 0.2.0', () => {
-  test('refuses to raise its format level until every machine reports a new enough muster release', async () => {
-    const world = await formed({ count: 3, core: (i) => (i === 2 ? OLDEST : CURRENT_CORE) })
-    const [first, old] = [world.actor(0), world.actor(2)]
-    expect(resultOf(world, RAISE, null, first)).toContain(
-      `on host-2 is too old for format level ${MAX_FORMAT_LEVEL}`,
-    )
+describe('a cluster of format level 15', () => {
+  test('refuses newer settings until an operator raises its level, which needs every machine', async () => {
+    const world = await formed({ count: 3, core: () => AT_LEVEL_15 })
+    const old = world.actor(2)
     install(world, world.actors)
     expect(resultOf(world, { verb: 'config', settings: LEVEL_16_SETTINGS, acceptDowntime: false })).toContain(
       'needs format level 16',
     )
-    for (const { disk } of world.actors) expect(OLDEST.durableSchema.safeParse(disk).success).toBe(true)
     world.switchOff(old)
     world.pass(30_000)
     expect(resultOf(world, RAISE)).toContain('version on host-2 is unknown')
@@ -212,7 +242,7 @@ describe('a cluster formed by muster 0.2.0', () => {
   })
 
   test('keeps every machine’s k3s configuration unchanged when the format level is raised during a rollout', async () => {
-    const world = await running({ count: 3, cluster: LEVEL_16_SETTINGS, core: () => OLDEST })
+    const world = await running({ count: 3, cluster: LEVEL_16_SETTINGS, core: () => AT_LEVEL_15 })
     install(world, followersOf(world))
     const { k3s } = planOf(world).settings
     const version = 'v1.30.1+k3s1'
@@ -240,8 +270,14 @@ describe('a cluster formed by muster 0.2.0', () => {
       const world = await createWorld({
         count: 3,
         cluster: { ...LEVEL_16_SETTINGS, servers: 3, distribution, k3s },
-        core: (i) => (i === 0 ? OLDEST : CURRENT_CORE),
+        core: () => AT_LEVEL_15,
       })
+      world.until(() => isFormed(world))
+      for (const actor of world.actors.slice(1)) {
+        world.switchOff(actor)
+        actor.core = CURRENT_CORE
+        world.switchOn(actor)
+      }
       for (const actor of world.actors)
         world.dispatch(actor, {
           kind: 'latencies',
@@ -259,23 +295,10 @@ describe('a cluster formed by muster 0.2.0', () => {
       expect(effectiveHeartbeatInterval(planOf(world).settings)).toBe(1_000)
     },
   )
-
-  test('detects a server’s damaged datastore even if that server and the leader run different muster releases', async () => {
-    for (const isLeaderOld of [true, false]) {
-      const world = await running({ count: 3, core: () => OLDEST })
-      if (!isLeaderOld) install(world, world.actors)
-      const [server = world.actor(0)] = followersOf(world)
-      install(world, [server], isLeaderOld ? CURRENT_CORE : OLDEST)
-      const problems = [{ code: DATA_DAMAGED, severity: 'error', message: 'torn', hint: 'wait' }] as const
-      reconcile(world, (actor) => (actor === server ? { healthy: false, problems } : {}))
-      world.pass(5_000)
-      expect([...leaderOf(world).state.membership.damagedSince.keys()]).toEqual([server.id])
-    }
-  })
 })
 
 test('the cluster refuses to raise its format level during an OS rollout, and refuses an OS rollback to a muster release that is too old for the raised level', async () => {
-  const world = await slotCluster({ count: 3, core: () => OLDEST })
+  const world = await slotCluster({ count: 3, core: () => AT_LEVEL_15 })
   install(world, world.actors)
   const reportSlots = (fallback: number): void => {
     for (const [actor, slots] of world.slots) {
@@ -328,7 +351,7 @@ describe('the record that a machine was removed for a factory reset', () => {
     ['kept despite history pruning if the cluster was raised from format level 15', true, MARK],
     ['lost through history pruning if the cluster stays at format level 15', false, RESET_ID_UNKNOWN],
   ])('is %s', async (_, isRaised, mark) => {
-    const world = await formed({ count: 4, core: () => OLDEST })
+    const world = await formed({ count: 4, core: () => AT_LEVEL_15 })
     const [{ id } = world.actor(0)] = agentsOf(world)
     resultOf(world, { verb: 'remove', node: id }, `factory reset ${MARK}: full`)
     install(world, world.actors)
@@ -374,62 +397,24 @@ function pathsOf(schema: unknown, path: string): string[] {
   ]
 }
 
-test('the simulator and the end-to-end tests check compatibility against the same earlier muster releases', () => {
-  expect(RELEASES).toMatchObject({
-    previous: { commit: PREVIOUS_RELEASE },
-    oldest: { commit: LEVEL_15_RELEASE },
-  })
+test('the simulator and the end-to-end tests check compatibility against the same previous release', () => {
+  expect(PREVIOUS_COMMIT).toBe(PREVIOUS_RELEASE)
 })
 
-test.each([
-  // This plan change and this command raise the format level, so they must be valid at the lower level.
-  ['oldest', ['cause.level', 'command.raise']],
-  // muster 0.3.0 drops unknown keys of unsigned messages, so these keys need no higher level.
-  [
-    '0.3.0',
-    [
-      'message.beat.facts.serving',
-      'message.beat.facts.unready',
-      'message.beat.facts.architecture',
-      'message.beat.answer.view.nodes.distributionVersion',
-      'message.lead.view.nodes.distributionVersion',
-      'message.beat.answer.view.nodes.unready',
-      'message.lead.view.nodes.unready',
-      'message.beat.answer.view.apps',
-      'message.beat.answer.view.excused',
-      'message.beat.answer.view.nodes.serving',
-      'message.beat.facts.os.localTime',
-      'message.beat.answer.view.nodes.os.localTime',
-      'message.lead.view.nodes.os.localTime',
-      'message.command.basis',
-      'message.command.answer.outdated',
-      'message.lead.view.apps',
-      'message.lead.view.excused',
-      'message.beat.answer.view.idle',
-      'message.lead.view.idle',
-      'message.beat.facts.downloading',
-      'message.lead.view.nodes.serving',
-      'message.trouble.problem.isSpaceAlarm',
-    ],
-  ],
-] as const)(
-  'a minimum format level is declared for every message or state field added since the %s release of muster, unless the field is safe at any level',
-  (release, unlisted) => {
-    const earlier = coreOf(release)
-    const known = ({ messageSchema: message, durableSchema: state }: Core): string[] =>
-      Object.entries({ message, state }).flatMap(([root, schema]) =>
-        pathsOf(z.toJSONSchema(schema, { io: 'input', unrepresentable: 'any' }), root),
-      )
-    const before = new Set(known(earlier))
-    const added = [...new Set(known(CURRENT_CORE))].filter((path) => !before.has(path))
-    const isTopmost = (path: string): boolean => !added.some((other) => path.startsWith(`${other}.`))
-    const topmost = added.filter(isTopmost)
-    const rows = Object.entries(FIELD_LEVELS).filter(
-      ([path, level]) => level > earlier.level && !path.startsWith('backup.') && isTopmost(path),
-    )
-    expect(topmost.sort()).toEqual([...rows.map(([path]) => path), ...unlisted].sort())
-  },
-)
+test('a format level is declared for every stored field that was added since the previous release', () => {
+  const previous = coreOf('previous')
+  const known = ({ durableSchema }: Core): string[] =>
+    pathsOf(z.toJSONSchema(durableSchema, { io: 'input', unrepresentable: 'any' }), 'state')
+  const before = new Set(known(previous))
+  expect(before).toContain('plan.missedRotations')
+
+  const added = [...new Set(known(CURRENT_CORE))].filter((path) => !before.has(path))
+  const isTopmost = (path: string): boolean => !added.some((other) => path.startsWith(`${other}.`))
+  const declared = Object.entries(FIELD_LEVELS).filter(
+    ([path, level]) => level > previous.level && isTopmost(path),
+  )
+  expect(added.filter(isTopmost).sort()).toEqual(declared.map(([path]) => path).sort())
+})
 
 test('agents receive the updated list of an app’s container image archives without a rollout', async () => {
   const world = await running({ count: 4 })

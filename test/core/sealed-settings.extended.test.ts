@@ -95,9 +95,14 @@ describe('the cluster’s bucket', () => {
   })
 })
 
-test('a cluster with muster 0.5.0 gets a bucket and lasting key labels only after its format level is raised', async () => {
-  const previous = coreOf('0.5.0')
-  const world = await formed({ count: 3, core: (i) => (i === 2 ? previous : CURRENT_CORE) })
+test('a cluster of format level 16 gets a bucket and lasting key labels only after its format level is raised', async () => {
+  const world = await formed({ count: 3, core: () => coreOf('level-16') })
+  for (const actor of world.actors) {
+    world.switchOff(actor)
+    actor.core = CURRENT_CORE
+    world.switchOn(actor)
+  }
+  world.pass(20_000)
   const [anna, ben] = [nodeId('key-of-anna'), nodeId('key-of-ben')]
   const change = { verb: 'config', acceptDowntime: false } as const
   expect(
@@ -106,13 +111,6 @@ test('a cluster with muster 0.5.0 gets a bucket and lasting key labels only afte
   expect(runCommand(world, world.actor(0), setBucket(world, 'first')).message).toContain(
     'needs format level 17',
   )
-  expect(runCommand(world, world.actor(0), { verb: 'raise', level: MAX_FORMAT_LEVEL }).message).toContain(
-    'host-2 is too old',
-  )
-  world.switchOff(world.actor(2))
-  world.actor(2).core = CURRENT_CORE
-  world.switchOn(world.actor(2))
-  world.pass(20_000)
   expect(resultOf(world, { verb: 'raise', level: MAX_FORMAT_LEVEL })).toBe('ok')
   expect(resultOf(world, setBucket(world, 'first'))).toBe('ok')
 
@@ -126,8 +124,8 @@ test('a cluster with muster 0.5.0 gets a bucket and lasting key labels only afte
   expect(planOf(world).labels).toEqual(labels)
 })
 
-test('a cluster with muster 0.6.0 refuses revocations and a heartbeat, and once raised refuses a revoked key until it is reinstated', async () => {
-  const world = await formed({ count: 1, expect: 1, core: () => coreOf('0.6.0') })
+test('a cluster of format level 17 refuses revocations and a heartbeat, and once raised refuses a revoked key until it is reinstated', async () => {
+  const world = await formed({ count: 1, expect: 1, core: () => coreOf('level-17') })
   world.switchOff(world.actor(0))
   world.actor(0).core = CURRENT_CORE
   world.switchOn(world.actor(0))

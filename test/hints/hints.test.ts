@@ -54,7 +54,7 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/host/observe/preflight/storage.test.ts': ['disk.noexec'],
   'test/host/observe/preflight/volatile-data.test.ts': ['disk.ephemeral'],
   'test/core/in-recovery.test.ts': ['boot.passive', 'boot.recovery', 'node.recovery.NAME'],
-  'test/core/gossip/release-compatibility.test.ts': ['release.below-level'],
+  'test/core/gossip/release-compatibility.test.ts': ['release.too-old'],
   'test/core/generations/enter-generation.test.ts': ['era.conflict', 'era.leaving'],
   'test/core/membership/membership-problems.test.ts': ['servers.one', 'servers.two'],
   'test/core/membership/small-servers.extended.test.ts': ['servers.small'],
@@ -164,7 +164,6 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/pods/bad-images.test.ts': ['ingress.unreachable'],
   'test/e2e/offline.slow.test.ts': ['datastore.not-fetched'],
   'test/e2e/rollout.slow.test.ts': ['os.fell-back', 'os.halted'],
-  'test/releases/first.test.ts': ['release.too-old'],
 }
 
 /** Problem codes, keyed by the reason why no test follows their hint. */

@@ -3,17 +3,17 @@ import type { Scenario } from '../../sim/engine/scenario.ts'
 import { runSchedule } from '../../sim/engine/world.ts'
 import type { Fault } from '../../sim/faults/list.ts'
 import { drawMixed } from '../../sim/seeds/mixed-releases.ts'
-import { FIRST_LEVEL, levelOf, MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
+import { levelOf, MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import { expectReady, planOf, simulate } from './run-scenario.ts'
 
 const ALL = [0, 1, 2]
 const initial: Scenario = {
   expect: 3,
-  machines: ALL.map(() => ({ release: 'oldest' })),
+  machines: ALL.map(() => ({ release: 'level-15' })),
   membership: { replaceAfterMs: 0 },
 }
 
-const install = (at: number, machine: number, release: 'present' | 'oldest'): Fault => ({
+const install = (at: number, machine: number, release: 'present' | 'level-15'): Fault => ({
   kind: 'install',
   at,
   machine,
@@ -27,30 +27,21 @@ const recovered: Fault[] = [
   { kind: 'recover', at: 125_000, machine: 2, signed: false },
 ]
 
-describe('after an update from muster 0.2.0 and a recovery from the loss of quorum, a cluster', () => {
+describe('after an update at format level 15 and a recovery from the loss of quorum, a cluster', () => {
   test.each([
+    ['keeps the format level to which it was raised before the quorum loss', [raise(80_000)]],
     [
-      'keeps the format level to which it was raised before the quorum loss',
-      [raise(80_000)],
-      MAX_FORMAT_LEVEL,
+      'keeps its previously raised format level even if the surviving server briefly ran the previous release again',
+      [raise(80_000), install(101_000, 2, 'level-15'), install(106_000, 2, 'present')],
     ],
-    [
-      'keeps its previously raised format level even if the surviving server briefly ran muster 0.2.0 again',
-      [raise(80_000), install(101_000, 2, 'oldest'), install(106_000, 2, 'present')],
-      MAX_FORMAT_LEVEL,
-    ],
-    ['can raise its format level', [raise(160_000)], MAX_FORMAT_LEVEL],
-    [
-      'can return to muster 0.2.0 if the format level was never raised',
-      [install(160_000, 2, 'oldest')],
-      FIRST_LEVEL,
-    ],
-  ])('%s', async (_, faults, level) => {
+    ['has been raised by its leader', []],
+    ['can return to the previous release', [install(160_000, 2, 'level-15')]],
+  ])('%s', async (_, faults) => {
     const run = await simulate({ ...initial, faults: [...updated, ...recovered, ...faults], calmAt: 180_000 })
     expectReady(run)
     const survivor = run.machine(2)
     expect(planOf(survivor).voters).toEqual([survivor.keys.id])
-    expect(levelOf(planOf(survivor))).toBe(level)
+    expect(levelOf(planOf(survivor))).toBe(MAX_FORMAT_LEVEL)
     expect(run.count('datastores reset')).toBe(1)
   })
 })

@@ -6,11 +6,18 @@
  *     16   0.3.0 to 0.5.0
  *     17   0.6.0
  *     18   0.7.0 and 0.8.0
- *     19   0.9.0
+ *     19   0.9.0 and 0.10.0
  */
 
 /** The highest format level that this release supports. */
 export const MAX_FORMAT_LEVEL = 19
+/** The previous release, which is the oldest one that can run in one cluster with this release. */
+export const OLDEST_RELEASE = '0.9.0'
+/**
+ * The highest format level of OLDEST_RELEASE. Every supported peer has this level, so new clusters start at it, and the
+ * leader raises older clusters to it. When you raise this constant, test/architecture lists the obsolete code.
+ */
+export const BASE_FORMAT_LEVEL = 19
 /**
  * The format level of every cluster's initial state (genesis). It never changes, so that every release can recognise an
  * existing cluster instead of forming a second one (rule 1 of docs/protocol.md).
@@ -18,9 +25,9 @@ export const MAX_FORMAT_LEVEL = 19
 export const FIRST_LEVEL = 15
 
 /**
- * Maps each field's path to the format level that introduced the field. Paths under `settings`, `command`, `cause` and
- * `message` are checked automatically. Before writing any other field, call {@link supportsField} to check the
- * cluster's level.
+ * Maps each field's path to the format level that introduced the field. Paths under `settings`, `command` and
+ * `cause` are checked automatically. Before writing any other field, call {@link supportsField} to check the cluster's
+ * level.
  */
 export const FIELD_LEVELS = {
   'settings.failoverAfterMs': 16,
@@ -63,37 +70,7 @@ export const FIELD_LEVELS = {
   'plan.errand.queued': 19,
   'plan.missedRotations': 19,
 
-  'message.trouble.inRecovery': 16,
-  'message.beat.facts.datastore.damaged': 16,
-  'message.beat.facts.os.levels': 16,
-  'message.beat.answer.view.nodes.os.levels': 16,
-  'message.lead.view.nodes.os.levels': 16,
-  // These message fields were added after muster 0.3.0. They need no new format level, because 0.3.0 ignores them.
-  'message.beat.facts.serving': 16,
-  'message.beat.answer.view.nodes.serving': 16,
-  'message.lead.view.nodes.serving': 16,
-  'message.beat.answer.view.apps': 16,
-  'message.lead.view.apps': 16,
-  'message.beat.answer.view.excused': 16,
-  'message.lead.view.excused': 16,
-  'message.beat.answer.view.idle': 16,
-  'message.lead.view.idle': 16,
-  'message.beat.facts.downloading': 16,
-  'message.beat.facts.unready': 16,
-  'message.beat.answer.view.nodes.unready': 16,
-  'message.lead.view.nodes.unready': 16,
-  'message.beat.facts.os.localTime': 16,
-  'message.beat.answer.view.nodes.os.localTime': 16,
-  'message.lead.view.nodes.os.localTime': 16,
-  'message.trouble.problem.isSpaceAlarm': 16,
-  'message.beat.facts.architecture': 16,
-  'message.beat.answer.view.nodes.distributionVersion': 16,
-  'message.lead.view.nodes.distributionVersion': 16,
-  'message.command.basis': 16,
-  'message.command.answer.outdated': 16,
-
   'state.hardware': 16,
-  'backup.settings': 16,
 } as const satisfies Record<string, number>
 
 /** An object with a format level: a plan, or the `cluster` part of a status. */

@@ -549,9 +549,6 @@ export const PROBLEMS = {
   'range.pod': warning('The pod range contains an address that this machine uses.'),
   'range.service': warning('The Service range contains an address that this machine uses.'),
 
-  'release.below-level': warning('Another machine’s muster is too old for the cluster’s format level.', {
-    scope: 'shared',
-  }),
   'release.too-new': error('Another machine’s muster is too new to work with this one.'),
   'release.too-old': error('Another machine’s muster is too old to work with this one.'),
 

@@ -10,7 +10,6 @@ import type { Statement } from '../base/crypto.ts'
 import type { Digest, NodeId, Term } from '../base/ids.ts'
 import { FIRST_LEVEL } from '../base/levels.ts'
 import { deriveSecret, type Step } from '../base/step.ts'
-import { presentRecords } from '../gossip/gossip.ts'
 import { settingsAtLevel } from '../old-formats/settings.ts'
 import {
   type BootstrapMember,
@@ -91,17 +90,16 @@ export function highestAccepted(
   return highest
 }
 
-/** The format level of the first release that accepts the ranking `minimum-first` in a proposal. */
-const MINIMUM_FIRST_LEVEL = 19
-
 export function newGenesis(step: Step, promises: readonly BootstrapPromise[]): Genesis {
   const { state, crypto } = step
   const { cluster } = state.settings
 
-  // @until 18: older releases reject a proposal whose servers were not ranked by size alone.
-  const hasOlderRelease = presentRecords(state, step.now).some(({ rules }) => rules < MINIMUM_FIRST_LEVEL)
-  const ranking = hasOlderRelease ? 'size' : serverRankingFor(cluster)
-  const content = genesisContent(step, promises, settingsAtLevel(FIRST_LEVEL, cluster), ranking)
+  const content = genesisContent(
+    step,
+    promises,
+    settingsAtLevel(FIRST_LEVEL, cluster),
+    serverRankingFor(cluster),
+  )
 
   const secret = deriveSecret(step, 'servers')
   const secrets = content.voters.map((node) => {
@@ -153,6 +151,7 @@ export function proposalError(step: Step, proposal: Proposal): string | null {
   const followsFrom = (ranking: ServerRanking): boolean =>
     sameBytes(encode(content), encode(genesisContent(step, firstLayer.promises, genesis.settings, ranking)))
 
+  // A proposal that an earlier release accepted and stored may rank the servers by size alone.
   if (!followsFrom(serverRankingFor(genesis.settings)) && !followsFrom('size')) {
     return 'its genesis does not follow from its promises'
   }

@@ -3,6 +3,7 @@
 import type { Millis } from '../base/ids.ts'
 import { hasTrait } from '../base/problem.ts'
 import { isNodePresent } from '../gossip/gossip.ts'
+import { isCompatible } from '../gossip/release-compatibility.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { isClusterBelieved, isOrphanDataBelieved } from './joining.ts'
@@ -34,5 +35,17 @@ export function bootstrapRefusal(state: NodeState, now: Millis): BootstrapRefusa
     return isFormed ? 'formed' : 'datastore'
   }
 
-  return null
+  return seesIncompatibleFounder(state, now) ? 'blocked' : null
+}
+
+/** Machines that ignore each other's promises could form two clusters, so this node leaves bootstrap to the others. */
+function seesIncompatibleFounder(state: NodeState, now: Millis): boolean {
+  const { founders: allowedMembers } = state.settings
+
+  for (const knownRecord of state.gossip.records.values()) {
+    const { record } = knownRecord.signed
+    const mayForm = record.founding && (allowedMembers === null || allowedMembers.includes(record.id))
+    if (mayForm && !isCompatible(state, record) && isNodePresent(state, knownRecord, now)) return true
+  }
+  return false
 }

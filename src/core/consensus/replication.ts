@@ -58,7 +58,6 @@ import {
   recordVoterAck,
   tickElection,
 } from './election.ts'
-import { chooseInitialLevel } from './level.ts'
 import { adoptCommittedPlan, pullPlanIfNewer, sharePlan } from './plan-sync.ts'
 import { becomeIdle } from './roles.ts'
 import { isCheckingForStaleDisk, markSignedSinceStartup, rememberSignedEntry } from './stale-disk-check.ts'
@@ -128,8 +127,6 @@ function appendNext(step: Step): void {
   if (leadership === null || leadership.pending !== null || committed === null) return
 
   const { voting } = state.durable
-  chooseInitialLevel(step, leadership, committed.plan)
-  if (leadership.mustChooseLevel) return
   if (voting.accepted === null && (leadership.queue.length === 0 || isBatching(step, leadership))) return
 
   const entry = buildEntry(step, leadership, committed)

@@ -10,6 +10,7 @@
  * An `idle` node follows a leader but never starts an election. It is an agent, or a voter that is blocked or is still
  * checking for a stale disk. Only the `become…` functions change the role, leader, term and leadership.
  */
+
 import { sortedBy } from '../base/codec.ts'
 import { type Digest, type Millis, type NodeId, type Term, term } from '../base/ids.ts'
 import { deadlineAfter, jitter, log, NEVER, persist, type Step } from '../base/step.ts'
@@ -20,6 +21,7 @@ import {
 } from '../base/timing.ts'
 import type { CommittedPlan } from '../plan/plan.ts'
 import { voteStatement } from './leader-record.ts'
+import { initialLevelChange } from './level.ts'
 import { markSignedSinceStartup } from './stale-disk-check.ts'
 import type { Leadership, ReplicationState, RoleState } from './state.ts'
 import { voterChainAfter } from './voters.ts'
@@ -121,8 +123,11 @@ export function becomeLeader(step: Step, committed: CommittedPlan): void {
     heartbeatAt: now,
     publishAt: now,
     admitAt: now,
-    mustChooseLevel: committed.index === 0 && state.durable.voting.accepted === null,
+    raiseLevelAt: now,
   }
+
+  const isFirstEntry = committed.index === 0 && state.durable.voting.accepted === null
+  if (isFirstEntry) leadership.queue.unshift(initialLevelChange(state, committed.plan))
 
   become(step, { role: 'leader', leader: state.id, leaderTerm, leadership })
   replication.ackedAt.clear()

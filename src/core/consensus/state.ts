@@ -1,14 +1,7 @@
 /** The part of a node's state that belongs to consensus. */
 import * as z from 'zod'
 import type { Millis, NodeId, Term } from '../base/ids.ts'
-import {
-  BOOTSTRAP_MEMBERS_MAX,
-  countSchema,
-  digestSchema,
-  levelSchema,
-  nodeIdSchema,
-  termSchema,
-} from '../base/record.ts'
+import { countSchema, digestSchema, nodeIdSchema, termSchema } from '../base/record.ts'
 import { type PlanChange, planChangeSchema } from '../plan/change-schema.ts'
 import type { JointConfig } from '../plan/joint-config.ts'
 import { type PlanSignature, planSchema, type VoterChange } from '../plan/plan.ts'
@@ -132,8 +125,8 @@ export interface Leadership {
   publishAt: Millis
   /** The earliest time at which a large cluster admits the next batch of nodes. */
   admitAt: Millis
-  /** True while the leader of a newly formed cluster has yet to choose the cluster's format level (level.ts). */
-  mustChooseLevel: boolean
+  /** When the leader next checks whether it can raise the format level (level-raise.ts). */
+  raiseLevelAt: Millis
 }
 
 export interface RoleState {
@@ -163,7 +156,3 @@ export interface EntryPosition {
   readonly term: number
   readonly index: number
 }
-
-/** The highest format level that each initial member of the cluster supported during bootstrap. */
-export const bootstrapLevelsSchema = z.array(z.tuple([nodeIdSchema, levelSchema])).max(BOOTSTRAP_MEMBERS_MAX)
-export type BootstrapLevels = z.infer<typeof bootstrapLevelsSchema>

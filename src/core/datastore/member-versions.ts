@@ -22,8 +22,8 @@ export function distributionVersionOf(state: NodeState, plan: Plan, id: NodeId):
   const reportedVersion = state.heartbeats.view.nodes.get(id)?.distributionVersion
   if (reportedVersion !== undefined) return reportedVersion
 
-  // A leader with 0.8.0 passes on no versions, and a new leader knows none for a machine that is off. A server can use
-  // the Kubernetes Node instead, except with k0s, whose kubelet does not report the full release name.
+  // A new leader knows no version for a machine that is off. A server can use the Kubernetes Node instead, except with
+  // k0s, whose kubelet does not report the full release name.
   const name = nameOf(plan, id)
   const kubeletVersion = state.distribution.nodes.find((node) => node.name === name)?.version ?? ''
   return parseK3sVersion(kubeletVersion) === null ? null : kubeletVersion
@@ -48,7 +48,7 @@ export function skewContext(view: StateAt): SkewContext {
     return { membership: 'member', serverVersions: [], ...(snapshotVersion != null && { snapshotVersion }) }
   }
 
-  const { nodes, datastore } = state.heartbeats.view
+  const { nodes } = state.heartbeats.view
   const otherServers = liveServers(view, plan).filter((id) => id !== state.id)
   if (plan.datastore.members.includes(state.id)) {
     // Only ready servers count, so that the servers never keep each other from starting after a power cut.
@@ -63,10 +63,7 @@ export function skewContext(view: StateAt): SkewContext {
   }
 
   const role = isServer(plan, state.id) ? 'joining-server' : 'agent'
-  const versions = listVersions(state, plan, otherServers)
-  // @until 18: an older leader passes on only the version of one server.
-  if (versions.length === 0 && datastore?.version != null) versions.push(datastore.version)
-  return { membership: role, serverVersions: versions }
+  return { membership: role, serverVersions: listVersions(state, plan, otherServers) }
 }
 
 /** Whether this machine may have booted a new OS image on trial. That trial must fail if the image's k3s is unusable. */

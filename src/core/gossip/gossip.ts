@@ -9,6 +9,7 @@
 import { setBounded } from '../base/bounded-map.ts'
 import { sameItems, sortedBy } from '../base/codec.ts'
 import { compareText, type Millis, millis, type NodeId, term } from '../base/ids.ts'
+import { MAX_FORMAT_LEVEL } from '../base/levels.ts'
 import { type NodeRecord, type SignedRecord, signRecord, verifyRecord } from '../base/record.ts'
 import {
   type Deadline,
@@ -46,7 +47,6 @@ import { nodeRank } from '../plan/genesis.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-import { advertisedLevel, isFarBehind } from './advertised-level.ts'
 import { clonedBlock, recordSupersededSession } from './clones.ts'
 import {
   addToBucket,
@@ -101,14 +101,6 @@ const discoverySlowdown = ({ genesisId, gossip }: NodeState): number =>
     ? Math.min(1 + Math.floor(gossip.records.size / LARGE_CLUSTER_MIN_MEMBERS), DISCOVERY_SLOWDOWN_MAX)
     : 1
 
-const localLevel = ({ state, now }: Step): number =>
-  advertisedLevel(state.id, state.durable.certified?.plan, () =>
-    [...state.gossip.records.values()].map((knownRecord) => ({
-      record: knownRecord.signed.record,
-      isPresent: isNodePresent(state, knownRecord, now),
-    })),
-  )
-
 /** Signs a new version of this node's gossip record, and sends it to the peers. */
 export function renewRecord(step: Step): void {
   const { state } = step
@@ -131,7 +123,7 @@ export function renewRecord(step: Step): void {
     addresses: [...state.addresses],
     endpoints: [...state.endpoints],
     version: state.version,
-    rules: localLevel(step),
+    rules: MAX_FORMAT_LEVEL,
   })
 
   storeRecord(step, signed)
@@ -370,14 +362,6 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
   const plan = durable.certified?.plan
   if (hasMoved && plan !== undefined && memberOf(plan, id) !== undefined) gossip.endpointChanges += 1
   addToBucket(gossip, rank, signed)
-
-  // A peer that starts or stops running a much older release can change the level that this node advertises.
-  const concernsOldRelease = [signed.record, previousRecord].some(
-    (record) => record && isFarBehind(record.rules),
-  )
-  if (concernsOldRelease && localLevel(step) !== recordOf(step.state, step.state.id)?.rules) {
-    gossip.renewAt = step.now
-  }
 
   if (previousRecord !== undefined && isNewSession) checkForClone(step, id)
   return true

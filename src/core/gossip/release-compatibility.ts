@@ -5,8 +5,9 @@
  */
 import type { Millis, NodeId } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
-import { levelOf, MAX_FORMAT_LEVEL } from '../base/levels.ts'
+import { BASE_FORMAT_LEVEL, levelOf, MAX_FORMAT_LEVEL, OLDEST_RELEASE } from '../base/levels.ts'
 import type { HostProblem } from '../base/problem.ts'
+import type { NodeRecord } from '../base/record.ts'
 import type { Message } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { presentRecords, recordOf } from './gossip.ts'
@@ -23,54 +24,50 @@ const DISCOVERY_MESSAGES: ReadonlySet<Message['kind']> = new Set([
   'survey',
 ])
 
-/** The oldest supported format level (0.2.0). When you raise it, test/architecture lists the obsolete code. */
-export const OLDEST_FORMAT_LEVEL = 15
+/**
+ * Returns the highest format level that a node supports. 0.9.0 advertises a lower level while it knows a much older
+ * member, so its version decides. @until 19
+ */
+export const supportedLevelOf = ({ version, rules }: NodeRecord): number =>
+  version.startsWith(OLDEST_RELEASE) ? BASE_FORMAT_LEVEL : rules
 
-const isCompatible = (level: number): boolean => level >= OLDEST_FORMAT_LEVEL && level <= MAX_FORMAT_LEVEL + 1
+export const isTooOld = ({ durable }: NodeState, record: NodeRecord): boolean =>
+  supportedLevelOf(record) < Math.max(BASE_FORMAT_LEVEL, levelOf(durable.certified?.plan))
 
-const clusterLevel = ({ durable }: NodeState): number => levelOf(durable.certified?.plan)
+const isTooNew = (record: NodeRecord): boolean => supportedLevelOf(record) > MAX_FORMAT_LEVEL + 1
 
-/** Returns the highest format level that a peer supports, or the cluster's level if the peer has not advertised one. */
-export const levelOfPeer = (state: NodeState, id: NodeId): number =>
-  recordOf(state, id)?.rules ?? clusterLevel(state)
+export const isCompatible = (state: NodeState, record: NodeRecord): boolean =>
+  !isTooOld(state, record) && !isTooNew(record)
 
-export const isBelowLevel = (state: NodeState, id: NodeId): boolean =>
-  levelOfPeer(state, id) < clusterLevel(state)
-
-export const isCompatibleMessage = (state: NodeState, from: NodeId, { kind }: Message): boolean =>
-  DISCOVERY_MESSAGES.has(kind) || (isCompatible(levelOfPeer(state, from)) && !isBelowLevel(state, from))
-
-/** Reports machines that are compatible with this release, but too old for the cluster's format level. */
-export function levelProblems(state: NodeState, now: Millis): HostProblem[] {
-  const names = presentRecords(state, now)
-    .filter(({ id, rules }) => isCompatible(rules) && isBelowLevel(state, id))
-    .map(({ claim }) => claim.name)
-  if (names.length === 0) return []
-  return [
-    {
-      code: 'release.below-level',
-      message: `muster on ${joinNames(names)} is too old for this cluster’s format level ${clusterLevel(state)}, and cannot take part in the cluster`,
-      hint: 'update muster there, or boot the OS image with the newer muster; the machine then rejoins automatically',
-    },
-  ]
+/** A peer sends its record first when it connects, so a peer without a record is not presumed to be incompatible. */
+export function isCompatibleMessage(state: NodeState, from: NodeId, { kind }: Message): boolean {
+  const record = recordOf(state, from)
+  return DISCOVERY_MESSAGES.has(kind) || record === undefined || isCompatible(state, record)
 }
 
+/** The upgrade step for a machine whose release is too old. */
+export const updateHint = (where: string): string =>
+  `update muster on ${where} to ${OLDEST_RELEASE} or later, or boot an OS image with such a release; the machine then rejoins automatically`
+
 export function releaseProblems(state: NodeState, now: Millis): HostProblem[] {
-  const incompatibleRecords = presentRecords(state, now).filter(({ rules }) => !isCompatible(rules))
+  const records = presentRecords(state, now)
+  const olderNames = records.filter((record) => isTooOld(state, record)).map(({ claim }) => claim.name)
+  const newerNames = records.filter(isTooNew).map(({ claim }) => claim.name)
+  const problems: HostProblem[] = []
 
-  const buildVersionProblems = (isOlder: boolean, where: string): HostProblem[] => {
-    const names = incompatibleRecords
-      .filter(({ rules }) => rules < MAX_FORMAT_LEVEL === isOlder)
-      .map(({ claim }) => claim.name)
-    if (names.length === 0) return []
-    return [
-      {
-        code: isOlder ? 'release.too-old' : 'release.too-new',
-        message: `muster on ${joinNames(names)} is too ${isOlder ? 'old' : 'new'} to work with this release`,
-        hint: `update muster ${where}; until then everything keeps running, but the two releases cannot agree on cluster changes`,
-      },
-    ]
+  if (olderNames.length > 0) {
+    problems.push({
+      code: 'release.too-old',
+      message: `muster on ${joinNames(olderNames)} is too old to work with this release`,
+      hint: updateHint(joinNames(olderNames)),
+    })
   }
-
-  return [...buildVersionProblems(true, 'there'), ...buildVersionProblems(false, 'here')]
+  if (newerNames.length > 0) {
+    problems.push({
+      code: 'release.too-new',
+      message: `muster on ${joinNames(newerNames)} is too new to work with this release`,
+      hint: 'update muster here; until then everything keeps running, but the two releases cannot agree on cluster changes',
+    })
+  }
+  return problems
 }

@@ -7,6 +7,7 @@ import { levelOf } from '../base/levels.ts'
 import type { Step } from '../base/step.ts'
 import { isReporting, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { recordOf } from '../gossip/gossip.ts'
+import { supportedLevelOf } from '../gossip/release-compatibility.ts'
 import { type CommandAnswer, refusedAnswer } from '../plan/commands.ts'
 import type { Member } from '../plan/genesis.ts'
 import { isImageOf } from '../plan/os.ts'
@@ -15,12 +16,10 @@ import type { NodeState } from '../state.ts'
 
 /** Rejects a format level if any member is known to run a release that is too old for it. */
 export function olderMembersError(state: NodeState, plan: Plan, level: number): CommandAnswer | null {
-  const supportedLevel = ({ id }: Member): number => recordOf(state, id)?.rules ?? level
-  // Name only the oldest members, because the others advertise a lower level while they work with them.
-  const lowestLevel = Math.min(...plan.members.map(supportedLevel))
-  const olderMembers = plan.members.filter(
-    (member) => lowestLevel < level && supportedLevel(member) === lowestLevel,
-  )
+  const olderMembers = plan.members.filter(({ id }) => {
+    const record = recordOf(state, id)
+    return record !== undefined && supportedLevelOf(record) < level
+  })
   if (olderMembers.length === 0) return null
 
   return refusedAnswer(

@@ -1,31 +1,11 @@
 /**
- * Reads and writes the comment field of a gzip stream (RFC 1952, 2.3.1). Backups of format level 15 store the cluster
+ * Reads the comment field of a gzip stream (RFC 1952, 2.3.1). Backups of format level 15 store the cluster
  * settings in that field.
  */
 
 const HEADER_BYTES = 10
 const FLAGS_OFFSET = 3
 const COMMENT_FLAG = 0x10
-
-/** Inserts a comment, which must contain no zero byte, into a gzip stream that has no optional header fields. */
-export function gzipCommentWriter(comment: Uint8Array): (chunk: Uint8Array) => Uint8Array[] {
-  const header: number[] = []
-
-  return (chunk) => {
-    const missingBytes = HEADER_BYTES - header.length
-    if (missingBytes === 0) return [chunk]
-
-    header.push(...chunk.subarray(0, missingBytes))
-    if (header.length < HEADER_BYTES) return []
-
-    return [
-      Uint8Array.from(header.with(FLAGS_OFFSET, COMMENT_FLAG)),
-      comment,
-      Uint8Array.of(0),
-      chunk.subarray(missingBytes),
-    ]
-  }
-}
 
 /** Returns a pass-through filter for a gzip stream, which copies the header's comment field into `commentChunks`. */
 export function gzipCommentReader(

@@ -1,4 +1,4 @@
-/** Reads key labels from the history, which is the only place for them below format level 17. @until 16 */
+/** Reads key labels from the history, which is the only place for them below format level 17. */
 import type { NodeId } from '../base/ids.ts'
 import { KEY_LABEL_LENGTH_MAX } from '../base/settings.ts'
 import type { KeyLabels } from '../plan/key-labels.ts'

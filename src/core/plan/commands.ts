@@ -15,7 +15,6 @@ import { COMMAND_ANSWER_TIMEOUT_MS } from '../base/timing.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { archiveSchema } from '../kubernetes/app-archives.ts'
 import { manifestFileSchema, manifestListSchema, manifestNameSchema } from '../kubernetes/settings.ts'
-import { isOldTimeoutAnswer } from '../old-formats/legacy-text.ts'
 import { clusterSettingsSchema } from './cluster-settings.ts'
 import { guardedCommandSchema } from './command-rollout.ts'
 import { keyLabelsSchema } from './key-labels.ts'
@@ -244,8 +243,8 @@ export const LEADER_TIMEOUT_ANSWER: CommandAnswer = timeoutAnswer(
 )
 
 /** Whether a refused command can be retried. Timeouts are excluded, because the command may have been applied. */
-export const isTemporaryRefusal = ({ later: isTemporary, timedOut, message }: CommandAnswer): boolean =>
-  isTemporary && !timedOut && !isOldTimeoutAnswer(message)
+export const isTemporaryRefusal = ({ later: isTemporary, timedOut }: CommandAnswer): boolean =>
+  isTemporary && !timedOut
 
 export const commandStatement = (generation: Digest, command: Command, index: number): Statement =>
   statement('command', generation, command, index)

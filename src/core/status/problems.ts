@@ -32,7 +32,7 @@ import { mixedVersionProblems } from '../datastore/member-versions.ts'
 import { generationProblems } from '../generations/generation-problems.ts'
 import { cloneProblems } from '../gossip/clones.ts'
 import { presentRecords, recordOf } from '../gossip/gossip.ts'
-import { levelProblems, releaseProblems } from '../gossip/release-compatibility.ts'
+import { releaseProblems } from '../gossip/release-compatibility.ts'
 import { awaitsReboot, missingRebootProblems } from '../guarded-commands/awaited-reboot.ts'
 import { downtimeMs } from '../membership/downtime.ts'
 import { membershipProblems } from '../membership/membership-problems.ts'
@@ -70,7 +70,6 @@ const PROBLEM_SOURCES: Readonly<Record<string, ProblemSource>> = {
   installation: earlierInstallationProblems,
   own: localProblems,
   release: releaseProblems,
-  level: levelProblems,
   founding: bootstrapProblems,
   silence: reachabilityProblems,
   paths: onlyForMembers(pathProblems),

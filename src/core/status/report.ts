@@ -15,6 +15,7 @@ import { pathTo as meshPathTo, relayTo as meshRelayTo, rttTo } from '../consensu
 import { committedOf, planOf } from '../consensus/voters.ts'
 import { distributionVersionOf } from '../datastore/member-versions.ts'
 import { presentRecords, recordOf } from '../gossip/gossip.ts'
+import { supportedLevelOf } from '../gossip/release-compatibility.ts'
 import { lockHistoryEntry, lockSince, rolloutStepAgeMs } from '../membership/membership-problems.ts'
 import { fromOldPlan } from '../old-formats/plan.ts'
 import { displayedCause } from '../plan/backup-entry.ts'
@@ -322,9 +323,10 @@ function pendingNode(state: NodeState, id: NodeId, now: Millis): StatusNode {
 }
 
 function buildVersionFields(state: NodeState, id: NodeId): Pick<StatusNode, 'version' | 'level'> {
-  // A gossip record calls the highest supported format level `rules`.
-  const record = id === state.id ? { version: state.version, rules: MAX_FORMAT_LEVEL } : recordOf(state, id)
-  return record === undefined ? {} : { version: record.version, level: record.rules }
+  if (id === state.id) return { version: state.version, level: MAX_FORMAT_LEVEL }
+
+  const record = recordOf(state, id)
+  return record === undefined ? {} : { version: record.version, level: supportedLevelOf(record) }
 }
 
 function lastSeen(state: NodeState, id: NodeId, now: Millis): number | null {

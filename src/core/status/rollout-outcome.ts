@@ -1,5 +1,4 @@
 /** Tells from a status document whether a rollout has ended, and whether a cluster runs an OS image. */
-import { isOldWindowWait } from '../old-formats/legacy-text.ts'
 import { isImageOf, type OsRelease } from '../plan/os.ts'
 import {
   countDone,
@@ -30,7 +29,7 @@ export function rolloutOutcome(status: StatusDocument, kind: StatusRollout['kind
   }
 
   const changing = nodes.find((node) => node.state === 'changing')
-  const scheduled = nodes.find(({ isScheduled, detail }) => isScheduled ?? isOldWindowWait(detail))
+  const scheduled = nodes.find(({ isScheduled }) => isScheduled)
   const displayedNode = changing ?? scheduled
   const details = (
     displayedNode ? [displayedNode] : nodes.filter((node) => node.state === 'waiting').slice(0, 3)

@@ -6,13 +6,12 @@
 
 import { setBounded } from '../base/bounded-map.ts'
 import type { Millis, NodeId } from '../base/ids.ts'
-import { levelOf } from '../base/levels.ts'
 import { type HostProblem, isError } from '../base/problem.ts'
 import { deadlineAfter, type Step, sendAll } from '../base/step.ts'
 import { SHARED_PROBLEM_RESEND_INTERVAL_MS, SHARED_PROBLEM_TTL_MS } from '../base/timing.ts'
 import { isLeader, planOf } from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
-import { isBelowLevel } from '../gossip/release-compatibility.ts'
+import { isTooOld, updateHint } from '../gossip/release-compatibility.ts'
 import { missingRebootProblems } from '../guarded-commands/awaited-reboot.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
@@ -72,17 +71,17 @@ export function tickSharedProblems(step: Step): void {
   sendAll(step, state.links.keys(), { kind: 'trouble', problem, ...(inRecovery && { inRecovery }) })
 }
 
-/**
- * Tells peers that their muster version is too old for the cluster's format level. Such peers cannot detect this
- * themselves, because they cannot parse the plan.
- */
+/** Tells peers that their muster release is too old, which they cannot detect themselves. */
 function notifyOutdatedPeers(step: Step): void {
   const { state } = step
-  const outdatedPeers = [...state.links.keys()].filter((id) => isBelowLevel(state, id))
+  const outdatedPeers = [...state.links.keys()].filter((id) => {
+    const record = recordOf(state, id)
+    return record !== undefined && isTooOld(state, record)
+  })
   const problem = {
-    code: 'release.below-level',
-    message: `the cluster has format level ${levelOf(planOf(state))}, but the muster version on the machine that shows this message is too old for that level`,
-    hint: 'update muster on the machine that shows this message, or boot that machine’s newer OS image',
+    code: 'release.too-old',
+    message: 'muster on the machine that shows this message is too old to take part in the cluster',
+    hint: updateHint('the machine that shows this message'),
   }
   sendAll(step, outdatedPeers, { kind: 'trouble', problem })
 }

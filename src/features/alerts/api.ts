@@ -23,16 +23,8 @@ export const webhookSchema = z.object({
 })
 export type WebhookSetting = z.infer<typeof webhookSchema>
 
-const clusterEventsQuerySchema = followQuerySchema.extend({
-  /**
-   * Requests `app.down` and `app.up` as event types. Without this flag, muster 0.2.0 reports them as generic problem
-   * events. @until 15
-   */
-  apps: z.literal('1').optional(),
-})
-
 export const EVENT_ROUTES = {
-  clusterEvents: get('/v1/notices', 'read', { request: clusterEventsQuerySchema, lines: clusterEventSchema }),
+  clusterEvents: get('/v1/notices', 'read', { request: followQuerySchema, lines: clusterEventSchema }),
   /** Sends a test event to this machine's webhook. */
   testEvent: post('/v1/notices/test', 'machine', { answer: commandAnswerSchema }),
 } satisfies RouteTable

@@ -22,7 +22,7 @@ import { refuseInDrill } from './receiver.ts'
 
 const EVENTS_CALL = peerCall({
   about: 'events',
-  request: z.object({ follow: z.boolean(), apps: z.boolean().optional() }),
+  request: z.object({ follow: z.boolean() }),
   item: z.unknown(),
 })
 
@@ -85,9 +85,7 @@ export function alertsFeature(
         follow ? followEvents(delivery, signal) : delivery.recent(),
       ),
       handleCall(DELIVERED_CALL, ({ ids }) => delivery.delivered(ids)),
-      // The outage list also has entries for apps that are only at risk (`isRisk`). Return those entries only if the
-      // caller asks for them, because older releases would report those apps as down. @until 15
-      handleCall(OUTAGES_CALL, ({ risks }) => outageWatch.outages().filter(({ isRisk }) => risks || !isRisk)),
+      handleCall(OUTAGES_CALL, () => outageWatch.outages()),
     ],
     // Export the number of app outages, which only servers track. App names are omitted, because the metrics endpoint
     // has no authentication.
@@ -107,8 +105,8 @@ function testFailureAnswer(error: unknown): CommandAnswer {
 
 export const eventRoutes = (ask: QueryPeer, sendTestEvent: () => Promise<CommandAnswer>): BoundRoute[] =>
   bindRoutes(EVENT_ROUTES, {
-    clusterEvents: ({ node, follow, apps }, signal) =>
-      jsonLines(ask(node, EVENTS_CALL, { follow: follow === '1', apps: apps === '1' }, signal)),
+    clusterEvents: ({ node, follow }, signal) =>
+      jsonLines(ask(node, EVENTS_CALL, { follow: follow === '1' }, signal)),
     testEvent: () => sendTestEvent(),
   })
 

@@ -43,6 +43,7 @@ const FULL_POLL_INTERVAL_MS = 60_000
 
 export const OUTAGES_CALL = peerCall({
   about: 'outages',
+  // 0.9.0 omits the apps that are only at risk (`isRisk`), unless the caller sets `risks`. @until 19
   request: z.object({ risks: z.boolean().optional() }),
   item: outageSchema,
   itemsMax: OUTAGES_MAX,

@@ -68,7 +68,7 @@ export function guardAppCommands(dependencies: GuardDependencies): Required<Feat
   }
 }
 
-/** Releases up to 0.4.0 drop an archive as soon as the newest manifest no longer names it. They expect success. */
+/** Accepts a command that drops image archives without running it, if a kept version or a pod may still need them. */
 async function answerIfImagesStay(
   { context, history }: GuardDependencies,
   { app, add, drop }: Extract<Command, { verb: 'archives' }>,

@@ -8,8 +8,8 @@
  *     16 bytes                    GCM tag
  *     32 bytes                    SHA-256 of all before; needs no key
  *
- * Secrets and settings (saved-settings.ts) are JSON, each with a 4-byte length prefix. Version 1, which a cluster of
- * format level 15 writes, lacks the settings section (core/old-formats/backup.ts).
+ * Secrets and settings (saved-settings.ts) are JSON, each with a 4-byte length prefix. Version 1, which earlier
+ * releases wrote, lacks the settings section (core/old-formats/backup.ts).
  */
 import { createCipheriv, createDecipheriv, createHash, randomBytes } from 'node:crypto'
 import { createReadStream, createWriteStream } from 'node:fs'
@@ -21,10 +21,9 @@ import { pipe } from 'it-pipe'
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import { type Digest, digest } from '../../core/base/ids.ts'
-import { FIRST_LEVEL, supportsField } from '../../core/base/levels.ts'
 import { digestSchema } from '../../core/base/record.ts'
 import { backupKey, type Token } from '../../core/base/token.ts'
-import { gzipCommentReader, gzipCommentWriter } from '../../core/old-formats/backup.ts'
+import { gzipCommentReader } from '../../core/old-formats/backup.ts'
 import { hashFile } from '../../host/base/files/checksum.ts'
 import { makeDirectoryDurably, moveDurably, writeDurably } from '../../host/base/files/durable-file.ts'
 import {
@@ -134,16 +133,14 @@ export async function encryptBackup(
   fields: Omit<BackupHeader, 'salt' | 'lock'>,
   token: Token,
   path: string,
-  level = FIRST_LEVEL,
 ): Promise<void> {
-  const isOldFormat = !supportsField({ level }, 'backup.settings')
   const salt = randomBytes(SALT_BYTES)
   const header: BackupHeader = {
     ...fields,
     salt: salt.toString('base64'),
     lock: computeKeyCheck(token, salt),
   }
-  const headerBytes = Buffer.from(`${isOldFormat ? OLD_MAGIC : MAGIC}${JSON.stringify(header)}\n`)
+  const headerBytes = Buffer.from(`${MAGIC}${JSON.stringify(header)}\n`)
   if (headerBytes.length > HEADER_BYTES_MAX) throw new RangeError('the backup header is too long')
 
   const cipher = createCipheriv('aes-256-gcm', backupKey(token, salt).reveal(), NONCE)
@@ -164,12 +161,9 @@ export async function encryptBackup(
   }
 
   try {
-    const plain = plaintextChunks(snapshot, isOldFormat ? [secrets] : [secrets, settings])
-    const addSettingsComment = mapChunks(
-      isOldFormat && settings !== null ? gzipCommentWriter(Buffer.from(JSON.stringify(settings))) : null,
-    )
+    const plain = plaintextChunks(snapshot, [secrets, settings])
     const file = createWriteStream(partialPath, { mode: 0o600 })
-    await pipeline(plain, createGzip({ level: 1 }), addSettingsComment, cipher, addHeaderAndTrailer, file)
+    await pipeline(plain, createGzip({ level: 1 }), cipher, addHeaderAndTrailer, file)
     await moveDurably(partialPath, path)
   } catch (error) {
     await rm(partialPath, { force: true })

@@ -119,7 +119,6 @@ function buildBackupCluster(context: FeatureContext): BackupCluster | null {
   return {
     id: digest(cluster.id),
     network: cluster.network,
-    level: cluster.level,
     kind,
     self: { id: nodeId(self.id), name: self.name },
     isReady: self.stage === 'ready',

@@ -136,7 +136,6 @@ export class BackupSaver {
   async #write({ restoredId, ...request }: BackupRequest): Promise<string> {
     const { distribution, content, clock, log } = this.#options
     const { local, workDirectory } = this.#locations
-    const cluster = this.#locations.cluster()
     const [token] = this.#options.tokens()
     if (token === null) {
       throw new BackupError(
@@ -187,7 +186,6 @@ export class BackupSaver {
       { ...header, version, status, bytes },
       token,
       path,
-      cluster.level,
     )
 
     // Delete the snapshot first, so that the unpacked copy needs no further space.

@@ -21,8 +21,6 @@ export interface BackupCluster {
   readonly self: { readonly id: NodeId; readonly name: string }
   readonly setup: ClusterSetup
   readonly lastRestore: LastRestore | null
-  /** The plan's format level. */
-  readonly level?: number | undefined
   readonly isReady: boolean
   readonly isRestoring: boolean
   readonly isTokenRotated: boolean

@@ -6,9 +6,8 @@ import { resetIdSchema } from '../../core/plan/plan.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { jsonCodec } from '../../host/net/p2p/streams/typed-stream.ts'
 import type { DedicatedCall, PeerCallHandler } from '../../host/net/rpc/call.ts'
-import { handleCall, handleDedicated, peerCall } from '../../host/net/rpc/call.ts'
+import { handleDedicated } from '../../host/net/rpc/call.ts'
 import type { NamedMember } from '../../host/net/rpc/client.ts'
-import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
 import type { PeerClient } from '../../host/net/rpc/peers.ts'
 import { PeerCallError } from '../../host/net/rpc/protocol.ts'
 import { NoResetError } from './errors.ts'
@@ -32,12 +31,6 @@ const RESET_CALL: DedicatedCall<z.infer<typeof requestSchema>, ResetResponse> = 
   timeoutMs: 60_000,
   rate: { perSecond: 5, burst: 50 },
 }
-
-/**
- * The fallback factory reset RPC for members whose older muster release lacks the dedicated reset protocol.
- * @until 15
- */
-const LEGACY_RESET_CALL = peerCall({ about: 'factory-reset', request: requestSchema, item: methodSchema })
 
 export function resetHandlers(
   { self, members, log }: Pick<FeatureContext, 'self' | 'members' | 'log'>,
@@ -70,14 +63,7 @@ export function resetHandlers(
     }
   }
 
-  return [
-    handleDedicated(RESET_CALL, ({ mark }, _, from) => handleReset(mark, from)),
-    handleCall(LEGACY_RESET_CALL, async ({ mark }, _, from) => {
-      const result = await handleReset(mark, from)
-      if (result.ok) return [result.way]
-      throw new PeerCallError('MUSTER_E_NO_RESET', result.message, result.hint)
-    }),
-  ]
+  return [handleDedicated(RESET_CALL, ({ mark }, _, from) => handleReset(mark, from))]
 }
 
 /**
@@ -90,17 +76,10 @@ export type PrepareReset = (
 ) => Promise<ResetResponse>
 
 export const resetCaller =
-  ({ ask, send }: PeerClient): PrepareReset =>
+  ({ send }: PeerClient): PrepareReset =>
   ({ id, name }, mark, signal) =>
     send(id, RESET_CALL, { mark }, signal)
       .then((result) => (result.ok ? result : { ...result, message: `${name}: ${result.message}` }))
-      .catch(async (error: unknown) => {
-        if (!isUnsupportedCall(error)) throw error
-        for await (const item of await ask(id, LEGACY_RESET_CALL, { mark }, signal)) {
-          return { ok: true as const, way: methodSchema.parse(item) }
-        }
-        throw error
-      })
       .catch((error: unknown): ResetResponse => {
         if (error instanceof PeerCallError) return { ok: false, message: error.message, hint: error.hint }
         const hint = `bring the machine back online. If that is not possible, run \`muster node remove ${name}\`, and select the reset entry in its boot menu`

@@ -150,15 +150,9 @@ const READINESS_DELAY = stringify({
   readinessProbe: { initialDelaySeconds: 8, periodSeconds: 2, failureThreshold: 3 },
 })
 
-/** Returns the Helm values that should replace the `current` ones. */
-function desiredValues(replicas: number, current: string | undefined): string {
-  // With one replica, k3s' defaults let the pod run on any Node.
-  if (replicas < 2) return ''
-  const values = traefikValues(replicas)
-  // Keep the values of muster 0.3.0, which lack the delay. Otherwise, each change of leader between the two releases
-  // would restart Traefik.
-  return current === values ? values : values + READINESS_DELAY
-}
+/** With one replica, k3s' defaults let the pod run on any Node. */
+const desiredValues = (replicas: number): string =>
+  replicas < 2 ? '' : traefikValues(replicas) + READINESS_DELAY
 
 /** A HelmChart and its HelmChartConfig have these fields in common. */
 const helmSchema = z.object({
@@ -194,7 +188,7 @@ export async function spreadIngress(api: ApiRequester, nodes: Nodes): Promise<Sc
 
   const { tolerations } = valuesSchema.parse(parse(chart.spec.valuesContent) ?? {})
   const replicas = Math.max(1, replicasAmong(serversOf(nodes), tolerations))
-  const valuesContent = desiredValues(replicas, storedConfig?.spec.valuesContent)
+  const valuesContent = desiredValues(replicas)
   // Copy the failurePolicy from Traefik's HelmChart to its HelmChartConfig, unless a user has chosen `abort` there.
   // Left unset, the policy would default to `reinstall`, which uninstalls Traefik after a failed upgrade.
   const { failurePolicy } = storedConfig?.spec.failurePolicy === 'abort' ? storedConfig.spec : chart.spec

@@ -52,7 +52,7 @@ export async function recoveryProgress(
       if (!alive || stage !== 'ready') return [{ what, why: alive ? 'it is not ready' : 'it is unreachable' }]
       if (!hasKubernetes(status)) return []
       const { failure } = (await itemFrom(context.ask, id, CHECK_NOW_CALL, { run: runId })) ?? {
-        failure: 'it did not run the serving checks, which need muster 0.4.0 or later',
+        failure: 'it did not report the result of its serving checks',
       }
       return failure === null ? [] : [{ what, why: failure }]
     })

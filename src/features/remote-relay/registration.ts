@@ -67,7 +67,7 @@ export class Registration {
       {
         code: 'remote.rendezvous',
         message: `operators cannot reach this machine through the rendezvous: ${formatHostPort(this.#address)} ${this.#failure.why}`,
-        hint: 'check that `muster rendezvous` 0.4.0 or later runs there, and that this machine may connect to its port. If the message names a limit, raise that option of the rendezvous',
+        hint: 'check that `muster rendezvous` runs there, and that this machine may connect to its port. If the message names a limit, raise that option of the rendezvous',
       },
     ]
   }

@@ -4,9 +4,7 @@ import type { NodeId } from '../../core/base/ids.ts'
 import { type ShutdownRequestMessage, shutdownRequestMessageSchema } from '../../core/shutdown/request.ts'
 import { jsonCodec } from '../../host/net/p2p/streams/typed-stream.ts'
 import type { DedicatedCall, PeerCallHandler } from '../../host/net/rpc/call.ts'
-import { handleCall, handleDedicated, peerCall } from '../../host/net/rpc/call.ts'
-import { itemFrom } from '../../host/net/rpc/collect.ts'
-import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
+import { handleDedicated } from '../../host/net/rpc/call.ts'
 import type { PeerClient } from '../../host/net/rpc/peers.ts'
 import { SHUTDOWN_CALL_TIMEOUT_MS } from './core/calls.ts'
 import { type ShutdownReport, shutdownReportSchema } from './core/stages.ts'
@@ -27,29 +25,13 @@ const SHUTDOWN_CALL: DedicatedCall<Request, ShutdownReport> = {
   rate: { perSecond: 5, burst: 50 },
 }
 
-/**
- * The fallback shutdown RPC for members whose older muster release lacks the dedicated shutdown protocol.
- * @until 15
- */
-const LEGACY_SHUTDOWN_CALL = peerCall({
-  about: 'shutdown',
-  request: requestSchema,
-  item: SHUTDOWN_CALL.response,
-  isRoutine: true,
-})
-
 export const shutdownHandlers = (
   answer: (order: ShutdownRequestMessage | null, from: NodeId) => ShutdownReport,
-): PeerCallHandler[] => [
-  handleDedicated(SHUTDOWN_CALL, ({ order }, _, from) => answer(order, from)),
-  handleCall(LEGACY_SHUTDOWN_CALL, ({ order }, _, from) => [answer(order, from)]),
-]
+): PeerCallHandler[] => [handleDedicated(SHUTDOWN_CALL, ({ order }, _, from) => answer(order, from))]
 
 export const shutdownCaller =
-  ({ ask, send }: PeerClient): ShutdownMachine['call'] =>
+  ({ send }: PeerClient): ShutdownMachine['call'] =>
   (id, order, callerSignal) => {
     const signal = AbortSignal.any([callerSignal, AbortSignal.timeout(SHUTDOWN_CALL_TIMEOUT_MS)])
-    return send(id, SHUTDOWN_CALL, { order }, signal).catch((error: unknown) =>
-      isUnsupportedCall(error) ? itemFrom(ask, id, LEGACY_SHUTDOWN_CALL, { order }, signal) : null,
-    )
+    return send(id, SHUTDOWN_CALL, { order }, signal).catch(() => null)
   }

@@ -20,12 +20,7 @@ import { daemonSecrets } from '../observe/journal/daemon-secrets.ts'
 import { runPreflightChecks } from '../observe/preflight/checks.ts'
 import { type Preflight, startPreflight } from '../observe/preflight/preflight.ts'
 import { platformArchitecture } from '../os/images/oci.ts'
-import {
-  BOOTSTRAP_LEVELS_FILE,
-  DOWNTIME_FILE,
-  HARDWARE_IDS_FILE,
-  REACHED_MEMBERS_FILE,
-} from '../state/auxiliary-files.ts'
+import { DOWNTIME_FILE, HARDWARE_IDS_FILE, REACHED_MEMBERS_FILE } from '../state/auxiliary-files.ts'
 import { type CoreDriver, type CoreHost, startCoreDriver, startReadOnlyDriver } from '../state/core-driver.ts'
 import { ephemeralReason } from '../state/ephemeral.ts'
 import { machineClaim } from '../state/identity/claim.ts'
@@ -95,7 +90,6 @@ export function startCore(
     hardwareIds: machineHardwareIds('/', knownHardwareIds?.board),
     storedHardwareIds: knownHardwareIds,
     downtime: DOWNTIME_FILE.read(stateDirectory),
-    bootstrapLevels: BOOTSTRAP_LEVELS_FILE.read(stateDirectory) ?? [],
     reachedMembers: REACHED_MEMBERS_FILE.read(stateDirectory),
     boot: bootId(),
     shutdown: shutdownHoldOf(context.shutdown),
@@ -155,7 +149,6 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
     lookup,
     blockPeers: setRevoked,
     save: context.store.save,
-    saveBootstrapLevels: (levels) => BOOTSTRAP_LEVELS_FILE.save(stateDirectory, levels),
     applyMeshSpec: (spec) => {
       mesh.apply(spec)
       names.update(config.writesHostNames ? meshNames(spec) : [])

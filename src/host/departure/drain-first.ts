@@ -17,7 +17,6 @@ import {
 } from '../../core/plan/commands.ts'
 import type { Member } from '../../core/plan/genesis.ts'
 import type { ClusterCaller } from '../net/rpc/collect.ts'
-import { PeerCallError } from '../net/rpc/protocol.ts'
 import { DRAIN_CALL, type DrainReport, type DrainRequest } from './drain-call.ts'
 
 export interface PlannedDeparture extends DeparturePreview {
@@ -135,11 +134,9 @@ async function followDrain(
         return { name, waiting: report.waiting, warnings: [], isCancelled: report.isCancelled }
       }
     } catch (error) {
-      const isOlderRelease = error instanceof PeerCallError && error.code === 'MUSTER_E_OLDER'
       const isAlive = cluster.status().nodes.some((node) => node.id === id && node.alive)
-      if (isOlderRelease || !isAlive || performance.now() - answeredAt >= NO_ANSWER_TIMEOUT_MS) {
-        const reason = isOlderRelease ? 'its muster is too old for that' : errorText(error)
-        return { name, waiting: null, warnings: [`was not drained: ${reason}`] }
+      if (!isAlive || performance.now() - answeredAt >= NO_ANSWER_TIMEOUT_MS) {
+        return { name, waiting: null, warnings: [`was not drained: ${errorText(error)}`] }
       }
       await sleep(RETRY_DELAY_MS)
     }

@@ -24,8 +24,6 @@ const RETRY_BACKOFF_MS = 1_000
 const RETRY_BACKOFF_MAX_MS = 5 * 60_000
 /** How long a peer is banned after it sends a corrupt file or violates the protocol. */
 const BAN_DURATION_MS = 10 * 60_000
-/** The polling interval for peers whose muster release does not support the file protocol. */
-const OLD_RELEASE_POLL_INTERVAL_MS = 30_000
 const SLOW_MARK_DURATION_MS = 10 * 60_000
 
 interface DownloadPeer {
@@ -40,7 +38,6 @@ interface DownloadPeer {
   backoffUntil: number
   failures: number
   slowUntil: number
-  isOlderRelease: boolean
 }
 
 type DownloadPeersOptions = Pick<DownloadOptions, 'network' | 'rateLimit' | 'localBlocks' | 'log' | 'count'>
@@ -88,12 +85,8 @@ export class DownloadPeers {
     }
 
     const duePeers = [...connectedMembers].filter((id) => {
-      const { isPollPending, lastPolledAt, bannedUntil, isOlderRelease } = this.#stateOf(id)
-      return (
-        !isPollPending &&
-        lastPolledAt + (isOlderRelease ? OLD_RELEASE_POLL_INTERVAL_MS : intervalMs) <= now &&
-        bannedUntil <= now
-      )
+      const { isPollPending, lastPolledAt, bannedUntil } = this.#stateOf(id)
+      return !isPollPending && lastPolledAt + intervalMs <= now && bannedUntil <= now
     })
 
     const polledPeers =
@@ -147,20 +140,10 @@ export class DownloadPeers {
     const now = performance.now()
 
     const accountedFor = aliveMembers.filter(({ id }) => {
-      const { fileInfo, isOlderRelease, bannedUntil } = this.#stateOf(id)
-      return fileInfo !== null || isOlderRelease || bannedUntil > now
+      const { fileInfo, bannedUntil } = this.#stateOf(id)
+      return fileInfo !== null || bannedUntil > now
     })
     return accountedFor.length >= Math.min(aliveMembers.length, POLLED_PEERS_MAX)
-  }
-
-  /** Whether a connected peer runs a muster release that is too old for the file protocol. */
-  get hasOlderRelease(): boolean {
-    return (
-      this.#options
-        .network()
-        ?.connected()
-        .some((id) => this.#peerStates.get(id)?.isOlderRelease === true) ?? false
-    )
   }
 
   wrongFileReports(): WrongFileReport[] {
@@ -216,7 +199,6 @@ export class DownloadPeers {
       lastProgressAt: never,
       lastPolledAt: never,
       isPollPending: false,
-      isOlderRelease: false,
       failures: 0,
       backoffUntil: never,
       slowUntil: never,
@@ -235,7 +217,6 @@ export class DownloadPeers {
     } catch (error) {
       if (error instanceof ProtocolViolation) this.ban(id, error.message)
       peer.fileInfo = null
-      peer.isOlderRelease = error instanceof Error && error.name === 'UnsupportedProtocolError'
     } finally {
       peer.isPollPending = false
       this.#onChange()
@@ -250,7 +231,7 @@ export class DownloadPeers {
       peer.lastProgressAt = performance.now()
     }
 
-    Object.assign(peer, { fileInfo, isOlderRelease: false })
+    peer.fileInfo = fileInfo
   }
 
   /** Sends a file request. A null `offset` asks only for the file's status, and `others` is then irrelevant. */

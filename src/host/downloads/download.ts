@@ -160,7 +160,7 @@ export class Download {
     const isStuckWithoutUrl =
       this.artefact.url === null && clock() - this.#lastProgressAt > NO_SOURCE_GRACE_MS
     if (isStuckWithoutUrl && this.#usablePeers().every((peer) => !peer.hasWholeFile && peer.bytes <= bytes)) {
-      this.#reportProblem(noSourceError(this.artefact, this.#peers.hasOlderRelease))
+      this.#reportProblem(noSourceError(this.artefact))
     }
     this.poll()
   }

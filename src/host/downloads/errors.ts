@@ -63,20 +63,12 @@ export const fileTooLargeError = (fileName: string, bytes: number): ContentError
     'make the file smaller: leave out what can be downloaded later, such as container images',
   )
 
-/**
- * Builds the error for a file that has no download URL and that no connected machine has.
- * @param hasOlderRelease whether a connected peer runs an older release that cannot send the file
- */
-export const noSourceError = (
-  artefact: { readonly name: string; readonly sha256: string },
-  hasOlderRelease = false,
-): ContentError =>
+/** Builds the error for a file that has no download URL and that no connected machine has. */
+export const noSourceError = (artefact: { readonly name: string; readonly sha256: string }): ContentError =>
   new ContentError(
     'MUSTER_E_CONTENT_NOBODY',
     `no connected machine has ${artefact.name} (SHA-256 ${artefact.sha256}), and the file has no download URL`,
-    hasOlderRelease
-      ? 'machines with an older muster cannot share files with this machine: update muster there, or load the file here with `muster bundle load`'
-      : 'load the file on one of the machines with `muster bundle load`, or add its URL to the configuration',
+    'load the file on one of the machines with `muster bundle load`, or add its URL to the configuration',
   )
 
 /** Converts a file system error to a ContentError. A full disk has its own code, because an operator can fix it. */

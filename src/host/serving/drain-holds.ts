@@ -7,9 +7,7 @@ import { type Observation, WorkloadIndex } from '../../core/status/apps/workload
 import { machinesInMaintenance } from '../../core/status/cluster-events.ts'
 import type { LocalControlPlane } from '../distribution/control-plane.ts'
 import { handleCall, type PeerCallHandler, peerCall } from '../net/rpc/call.ts'
-import { type ClusterCaller, itemsFromAnyServer, liveServers } from '../net/rpc/collect.ts'
-import type { QueryPeer } from '../net/rpc/peers.ts'
-import { PeerCallError } from '../net/rpc/protocol.ts'
+import { type ClusterCaller, itemsFromAnyServer } from '../net/rpc/collect.ts'
 import { readForPeer } from '../observe/health/local-health.ts'
 import { readWorkloads } from '../observe/health/read-workloads.ts'
 
@@ -38,24 +36,11 @@ export const drainHoldsHandler = (controlPlane: LocalControlPlane): PeerCallHand
   })
 
 export async function queryDrainHolds(
-  { status, ask }: ClusterCaller,
+  cluster: ClusterCaller,
   signal: AbortSignal,
 ): Promise<Observation<readonly EvictionHold[]>> {
-  let outdatedServers = 0
-
-  const askAndCountOutdated: QueryPeer = (...call) =>
-    ask(...call).catch((error: unknown) => {
-      if (error instanceof PeerCallError && error.code === 'MUSTER_E_OLDER') outdatedServers += 1
-      throw error
-    })
-
   const querySignal = AbortSignal.any([signal, AbortSignal.timeout(QUERY_TIMEOUT_MS)])
-  const holds = await itemsFromAnyServer({ status, ask: askAndCountOutdated }, HOLDS_CALL, {}, querySignal)
-  if (holds !== null) return { state: 'known', value: holds }
-
-  // @until 17: servers with muster 0.6.0 lack this RPC, so waiting would only delay the upgrade that adds it.
-  if (outdatedServers > 0 && outdatedServers === liveServers(status().nodes, {}).length) {
-    return { state: 'known', value: [] }
-  }
-  return { state: 'unknown', reason: 'no server has answered' }
+  const holds = await itemsFromAnyServer(cluster, HOLDS_CALL, {}, querySignal)
+  if (holds === null) return { state: 'unknown', reason: 'no server has answered' }
+  return { state: 'known', value: holds }
 }

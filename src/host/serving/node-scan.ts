@@ -40,8 +40,8 @@ export const nodeScanSchema = z.object({
   /** The addresses of kube-system pods on other machines, which are used to test cross-node connectivity. */
   peers: z.array(targetSchema).max(PEERS_MAX),
   entryPoint: entryPointSchema.nullable(),
-  /** The directories of the volumes on this machine. A server with muster 0.4.0 does not report them. */
-  volumes: z.array(z.string()).max(VOLUMES_MAX).optional(),
+  /** The directories of the volumes on this machine. */
+  volumes: z.array(z.string()).max(VOLUMES_MAX),
   pods: z.array(workloadPodSchema),
 })
 export type NodeScan = z.infer<typeof nodeScanSchema>

@@ -5,7 +5,7 @@ import { connect } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import ipaddr from 'ipaddr.js'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
-import { type CheckOutcome, failedOutcome, PASSED, skippedOutcome } from '../../core/serving/verdict.ts'
+import { type CheckOutcome, failedOutcome, PASSED } from '../../core/serving/verdict.ts'
 import type { EntryPoint, NodeScan, ProbeTarget } from './node-scan.ts'
 
 export const PROBE_TIMEOUT_MS = 2_000
@@ -82,7 +82,6 @@ export function findLocalAddressInSubnet(otherAddress: string | undefined): stri
 
 /** Checks that the directories of this machine's volumes exist and are writable, even if no pod uses them now. */
 export async function probeVolumes(paths: NodeScan['volumes']): Promise<CheckOutcome> {
-  if (paths === undefined) return skippedOutcome('the server runs muster 0.4.0')
   for (const path of paths) {
     const reason = await access(path, constants.W_OK).then(() => null, errorText)
     if (reason !== null) return failedOutcome(`a volume is not writable: ${reason}`)

@@ -42,8 +42,6 @@ export interface CheckedMachine {
   sandboxImage(): string | null
   /** Whether k3s or k0s has started and is ready. */
   isReady(): boolean
-  /** Whether this machine can start a test pod. Agents need a server newer than muster 0.3.0 to create it for them. */
-  canScanNode(): boolean
   /**
    * Reads this Node's pods and the addresses that its network checks connect to. Returns null if the Node does not
    * exist, and throws if the Kubernetes API is unavailable.
@@ -322,7 +320,6 @@ export class RolloutChecks {
     }
 
     if (image === null) return await withoutPods('no built-in containerd')
-    if (!machine.canScanNode()) return await withoutPods('all servers run muster 0.3.0 or older')
 
     // Delete the test pod as soon as no check needs it, because it counts towards the Node's pod limit.
     const isRequired = (check: ServingCheck): boolean =>
@@ -414,8 +411,8 @@ function optionalIfUnknown(run: CheckRun, baseline: Baseline | null): readonly S
   // The Kubernetes API was already down before this rollout step. Tolerate all failed checks, because the rollout may
   // be the fix and may have to reach every machine first. Only a newly booted OS image must still pass them.
   if (baseline !== null) return run.spec.isTrial ? [] : SERVING_CHECKS
-  // The upgrade began under muster 0.3.0 or older, which did not record which apps were ready. An app may have been
-  // broken all along, so wait for unready apps for only half of the timeout.
+  // Nothing records which apps were ready before this step. An app may have been broken all along, so wait for unready
+  // apps for only half of the timeout.
   return elapsedMs(run) >= run.spec.deadlineMs / 2 ? [...POLICY_CHECKS, 'workloads'] : []
 }
 

@@ -70,7 +70,7 @@ const PROBE_CALL = peerCall({
   timeoutMs: 10_000,
   isRoutine: true,
 })
-/** The RPC by which a machine asks a server to connect to the machine's pods. muster 0.4.0 does not answer it. */
+/** The RPC by which a machine asks a server to connect to the machine's pods. */
 const INBOUND_CALL = peerCall({
   about: 'serving-inbound',
   request: z.object({}),
@@ -118,7 +118,6 @@ export function startServing(options: ServingOptions): Serving {
       hasKubernetes,
       sandboxImage: () => (hasKubernetes() ? readSandboxImage(options) : null),
       isReady: () => options.status().self.stage === 'ready',
-      canScanNode: () => options.status().self.role === 'server' || otherServers(options).length > 0,
       scanNode: (pod) => scanLocalNode(options, pod),
       runningContainers,
       probeFromPod,
@@ -196,12 +195,10 @@ async function watchedEntryPoint(options: ServingOptions): Promise<EntryPoint | 
   })
 }
 
-/** Lists the other servers that can help check this machine's health. muster 0.3.0 and older lack the RPCs for that. */
+/** Lists the other servers that can help check this machine's health. */
 function otherServers(options: ServingOptions): StatusNode[] {
   const { nodes, self } = options.status()
-  return nodes.filter(
-    ({ id, role, version = '' }) => role === 'server' && id !== self.id && !/^0\.[0-3]\./.test(version),
-  )
+  return nodes.filter(({ id, role }) => role === 'server' && id !== self.id)
 }
 
 /** Manages this Node's test pod and reads its probe targets. Agents cannot create pods, so they ask a server. */

@@ -1,7 +1,6 @@
 /** Stores core state that needs its own files, because earlier releases reject a state file with an unknown key. */
 import { join } from 'node:path'
 import type { ZodType } from 'zod'
-import { bootstrapLevelsSchema } from '../../core/consensus/state.ts'
 import { hardwareIdsSchema } from '../../core/membership/hardware-ids.ts'
 import { savedDowntimeSchema } from '../../core/membership/state.ts'
 import { reachedMembersSchema } from '../../core/os/state.ts'
@@ -27,8 +26,6 @@ const auxiliaryFile = <T>(name: string, schema: ZodType<T>): AuxiliaryFile<T> =>
   },
 })
 
-/** The format levels of the machines that bootstrap the cluster (core/consensus/level.ts). */
-export const BOOTSTRAP_LEVELS_FILE = auxiliaryFile('founder-levels.json', bootstrapLevelsSchema)
 /** How long other nodes had been unreachable when this daemon last ran (core/membership/downtime.ts). */
 export const DOWNTIME_FILE = auxiliaryFile('silence.json', savedDowntimeSchema)
 /** The machine that created the state, below format level 16. Without these IDs, the check for a moved disk is skipped. */

@@ -17,7 +17,6 @@ import {
   type LeaderRecord,
   leaderRecordKey,
 } from '../../core/consensus/leader-record.ts'
-import type { BootstrapLevels } from '../../core/consensus/state.ts'
 import { committedOf, departureOf, planOf } from '../../core/consensus/voters.ts'
 import { skewContext } from '../../core/datastore/member-versions.ts'
 import {
@@ -107,7 +106,6 @@ export interface CoreHost {
   saveHardwareIds(hardwareIds: HardwareIds): void
   saveDowntime(downtime: SavedDowntime): void
   saveReachedMembers(reached: ReachedMembers): void
-  saveBootstrapLevels(levels: BootstrapLevels): Promise<void>
   /** Blocks connections with revoked peers. Each call replaces the previous list. */
   blockPeers(peers: readonly NodeId[]): void
   /** Switches the network to a new secret after a token rotation. */
@@ -484,11 +482,6 @@ class RunningCoreDriver implements CoreDriver {
    * (rule 2 of docs/protocol.md): no peer may see a vote that this node could forget in a power cut.
    */
   async #persistThenPerform(effects: readonly Effect[]): Promise<void> {
-    const newestLevels = effects.findLast((effect) => effect.kind === 'bootstrap-levels')
-    if (newestLevels !== undefined) {
-      await this.#saveWithRetries(() => this.#host.saveBootstrapLevels(newestLevels.levels))
-    }
-
     const newestState = effects.findLast((effect) => effect.kind === 'persist')
     if (newestState !== undefined) await this.#saveWithRetries(() => this.#host.save(newestState.durable))
 
@@ -534,7 +527,6 @@ class RunningCoreDriver implements CoreDriver {
     // In effects, an `errand` is a guarded command, an `era` a cluster generation, and a `survey` a recovery scan.
     switch (effect.kind) {
       case 'persist':
-      case 'bootstrap-levels':
         // `#persistThenPerform` has saved these already.
         return
       case 'send':

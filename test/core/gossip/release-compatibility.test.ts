@@ -1,17 +1,16 @@
 import { describe, expect, test } from 'vitest'
-import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
-import { OLDEST_FORMAT_LEVEL } from '../../../src/core/gossip/release-compatibility.ts'
+import { BASE_FORMAT_LEVEL, MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, formed, leaderOf, planIn, statusIn } from '../harness.ts'
 
 /** Makes one of three servers appear to the others to support this format level. */
-async function withServerAtLevel(release: number) {
+async function withServerAtLevel(release: number, version = 'test') {
   const world = await formed({ count: 3 })
   const one = defined(world.actors.find((actor) => actor !== leaderOf(world)))
   const others = world.actors.filter((actor) => actor !== one)
   const overrideLevel = (of: Actor, by: Actor): void => {
     const known = by.state.gossip.records.get(of.id)
-    if (known !== undefined) known.signed.record.rules = release
+    if (known !== undefined) Object.assign(known.signed.record, { rules: release, version })
   }
   for (const other of others) overrideLevel(one, other)
   // Otherwise the server would publish a new record with its real level.
@@ -34,9 +33,17 @@ describe('in a cluster with mixed muster releases, a server', () => {
     },
   )
 
+  test('with 0.9.0 counts towards the quorum although it advertises a lower level for an older member', async () => {
+    const { world, one, others } = await withServerAtLevel(16, '0.9.0+d6812c60')
+    const [a, b] = atLeast(2, others)
+    expect(statusIn(world, a).problems.map(({ code }) => code)).not.toContain('release.too-old')
+    expect(statusIn(world, a).nodes.find(({ id }) => id === one.id)?.level).toBe(BASE_FORMAT_LEVEL)
+    world.switchOff(a)
+    world.until(() => b.state.replication.role === 'leader' || one.state.replication.role === 'leader')
+  })
+
   test.each([
-    ['below the oldest supported one', OLDEST_FORMAT_LEVEL - 1, 'release.too-old', 'there'],
-    ['one lower than that of the other servers', MAX_FORMAT_LEVEL - 1, 'release.below-level', 'there'],
+    ['below the oldest supported one', BASE_FORMAT_LEVEL - 1, 'release.too-old', 'on host-'],
     ['two higher than that of the other servers', MAX_FORMAT_LEVEL + 2, 'release.too-new', 'here'],
   ])('does not count towards the quorum if its format level is %s', async (_, level, code, where) => {
     const { world, one, others } = await withServerAtLevel(level)

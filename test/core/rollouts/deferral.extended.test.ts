@@ -290,8 +290,14 @@ test('below format level 19, refusals name the absent agent and a way out that w
     count: 4,
     cluster: { distribution: 'k3s', k3s },
     claim: (index) => ({ serverPreference: index === 3 ? 'never' : 'neutral' }),
-    core: (index) => coreOf(index === 0 ? '0.7.0' : 'present'),
+    core: () => coreOf('level-18'),
   })
+  for (const actor of world.actors) {
+    world.switchOff(actor)
+    actor.core = coreOf('present')
+    world.switchOn(actor)
+  }
+  world.pass(20_000)
   reconcileAllUntil(world, () => leaderOf(world).state.durable.certified?.plan.datastore.members.length === 3)
   const site = siteOf(world)
   const old = world.actor(0)

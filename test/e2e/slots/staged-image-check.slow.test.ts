@@ -1,9 +1,11 @@
 /** Uses real root file systems, with a script as a fake muster. */
+
 import { execFileSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { staticBusybox } from '../../../lab/machines/busybox.ts'
+import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
 import { otherProviderProblem } from '../../../src/host/os/kairos/other-provider.ts'
 import { stagedImageError } from '../../../src/host/os/rollout-step/staged-image-check.ts'
 import { type Shell, systemShell } from '../../../src/host/os/shell.ts'
@@ -19,7 +21,11 @@ const MUSTER = 'usr/bin/muster'
 const WANTED = 'etc/systemd/system/multi-user.target.wants/muster.service'
 
 /** Builds a root whose muster runs the script. `isStarted` says whether a service starts muster. */
-function rootWith(script: string | null, isStarted = true): string {
+function rootWith(
+  script: string | null,
+  isStarted = true,
+  version = `{"level": ${MAX_FORMAT_LEVEL}}`,
+): string {
   const root = join(directory, 'root')
   rmSync(root, { recursive: true, force: true })
   for (const at of ['bin', 'dev', 'proc', 'sys', 'run', 'etc', 'usr/bin'])
@@ -28,7 +34,11 @@ function rootWith(script: string | null, isStarted = true): string {
   for (const name of ['tr', 'cat', 'true', 'sed', 'tail', 'grep', 'env'])
     symlinkSync('sh', join(root, 'bin', name))
   if (script !== null) {
-    putFile(join(root, MUSTER), `#!/bin/sh\n${script}\n`, 0o755)
+    putFile(
+      join(root, MUSTER),
+      `#!/bin/sh\n[ "$*" != 'version --json' ] || { echo '${version}'; exit; }\n${script}\n`,
+      0o755,
+    )
   }
   if (isStarted) {
     mkdirSync(dirname(join(root, WANTED)), { recursive: true })
@@ -95,11 +105,12 @@ it('an OS image is rejected if muster is installed in /opt and cannot run in the
   expect(await check(root)).toMatch(/its muster does not start/)
 })
 
-it('an OS image is rejected if the muster release in the image is too old for the cluster’s format level', async () => {
-  const printing = (json: string): string => rootWith(`[ "$1" != version ] || echo '${json}'`)
-  expect(await check(printing('{"version": "0.2.0"}'))).toBeNull()
-  expect(await check(printing('{"version": "0.2.0"}'), { level: 16 })).toMatch(/too old for .* level 16/)
-  expect(await check(printing('{"level": 16}'), { level: 16 })).toBeNull()
+it('an OS image is rejected if its muster is older than the previous release, or too old for the cluster’s format level', async () => {
+  const printing = (json: string): string => rootWith('true', true, json)
+  expect(await check(printing('{"version": "0.2.0"}'))).toMatch(/too old for .* level 19/)
+  expect(await check(printing('{"level": 18}'), { level: 18 })).toMatch(/too old for .* level 19/)
+  expect(await check(printing('{"level": 19}'), { level: 18 })).toBeNull()
+  expect(await check(printing('{"level": 19}'), { level: 20 })).toMatch(/too old for .* level 20/)
 })
 
 describe('the pre-upgrade inspection of an OS image', () => {
@@ -139,17 +150,23 @@ describe('the pre-upgrade inspection of an OS image', () => {
 })
 
 /** Returns a script that prints this error as `muster config check --json` would. */
-const finds = (fault: Readonly<Record<'key' | 'message' | 'hint', string>>): string =>
+const finds = (fault: Readonly<Record<string, string>>): string =>
   `[ "$1" = version ] || { echo '${JSON.stringify({ faults: [fault] }, null, 2)}'; exit 2; }`
 
 it('an OS image is rejected before an upgrade if its muster release does not support a key in the machine’s configuration', async () => {
-  const why = await check(rootWith(finds({ key: 'muster.remote', message: 'unknown key', hint: 'x' })))
+  const why = await check(
+    rootWith(finds({ key: 'muster.remote', kind: 'unknown-key', message: 'unknown key', hint: 'x' })),
+  )
   expect(why).toMatch(/older, and exits because it does not know `muster.remote`/)
   expect(await check(rootWith(finds({ key: 'muster.ca', message: 'is not there', hint: 'x' })))).toBeNull()
 })
 
 it('a Kairos OS image is rejected if Kairos’ own Kubernetes provider would also act on muster’s configuration', async () => {
-  const fault = { key: 'p2p', ...otherProviderProblem('system/providers/agent-provider-kairos') }
+  const fault = {
+    kind: 'other-provider',
+    key: 'p2p',
+    ...otherProviderProblem('system/providers/agent-provider-kairos'),
+  }
   expect(await check(rootWith(finds(fault)))).toMatch(/agent-provider-kairos.*use a \*core\* image/)
   expect(
     await check(rootWith(finds(fault)), { here: `config ${JSON.stringify({ faults: [fault] })}\n` }),

@@ -43,21 +43,17 @@ describe('a datastore backup from an earlier release', () => {
 })
 
 describe('a datastore backup file', () => {
-  it.each([15, 16])(
-    'stores the cluster settings and a large manifest encrypted, and returns both unchanged, at format level %i',
-    async (level) => {
-      const directory = testDirectory()
-      const packed = randomBytes(400_000).toString('base64')
-      const manifests = [{ name: 'till', url: null, sha256: 'cd'.repeat(32), packed }]
-      const settings = { manifests, fixed: {}, args: ['--tls-san=käse.example'] }
-      const { path } = await backupIn(directory, 'first', 1_000, 300_000, settings, level)
-      const opened = await openBackup(path, [token()], join(directory, 'open'), 'first')
-      expect(opened.settings).toEqual(settings)
-      expect(readFileSync(opened.path).equals(readFileSync(join(directory, 'snapshot')))).toBe(true)
-      for (const text of ['tls-san', packed.slice(0, 20)])
-        expect(readFileSync(path).includes(text)).toBe(false)
-    },
-  )
+  it('stores the cluster settings and a large manifest encrypted, and returns both unchanged', async () => {
+    const directory = testDirectory()
+    const packed = randomBytes(400_000).toString('base64')
+    const manifests = [{ name: 'till', url: null, sha256: 'cd'.repeat(32), packed }]
+    const settings = { manifests, fixed: {}, args: ['--tls-san=käse.example'] }
+    const { path } = await backupIn(directory, 'first', 1_000, 300_000, settings)
+    const opened = await openBackup(path, [token()], join(directory, 'open'), 'first')
+    expect(opened.settings).toEqual(settings)
+    expect(readFileSync(opened.path).equals(readFileSync(join(directory, 'snapshot')))).toBe(true)
+    for (const text of ['tls-san', packed.slice(0, 20)]) expect(readFileSync(path).includes(text)).toBe(false)
+  })
 
   it('can be decrypted with the network token alone, and contains no secrets in plain text', async () => {
     const directory = testDirectory()

@@ -3,7 +3,6 @@ import { createHash, randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { digest } from '../../../src/core/base/ids.ts'
-import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
 import { makeToken, type Token } from '../../../src/core/base/token.ts'
 import { type CheckedBackup, checkBackup, encryptBackup } from '../../../src/features/backups/backup-file.ts'
 import type { SavedSettings } from '../../../src/features/backups/saved-settings.ts'
@@ -27,7 +26,6 @@ export async function backupIn(
   at = 1_000,
   bytes = 300_000,
   settings: SavedSettings | null = null,
-  level = MAX_FORMAT_LEVEL,
 ): Promise<CheckedBackup & { path: string }> {
   const path = join(directory, `${name}.sealed`)
   const recorded = {
@@ -47,7 +45,6 @@ export async function backupIn(
     recorded,
     token(),
     path,
-    level,
   )
   return { ...(await checkBackup(path)), path }
 }

@@ -101,7 +101,10 @@ it('after a site’s OS rollout has halted, `sites apply` requires --retry for t
 it('`sites apply` does not time out while a site’s rollout waits for its maintenance window', async () => {
   const { a, write, apply } = await setUp()
   const detail = 'waits for its maintenance window, 02:00-03:00'
-  a.nextRollout = { state: 'running', nodes: [{ name: 'till', role: 'server', state: 'waiting', detail }] }
+  a.nextRollout = {
+    state: 'running',
+    nodes: [{ name: 'till', role: 'server', state: 'waiting', detail, isScheduled: true }],
+  }
   write('fleet.yaml', `${FLEET.replace(V1, V2)}window: 02:00-03:00`)
   const running = apply('--yes --timeout 1ms')
   await eventually(() => expect(a.commands).toMatchObject([{ policy: { window: '02:00-03:00' } }]))

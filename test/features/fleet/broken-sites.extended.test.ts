@@ -224,7 +224,7 @@ it('an app reaches all waves while the pilot’s image waits for its window, and
   const { a, b, write, apply } = await setUp()
   a.nextRollout = {
     state: 'running',
-    nodes: [waiting('till', 'waits for its maintenance window, 22:00-23:00')],
+    nodes: [{ ...waiting('till', 'waits for its maintenance window, 22:00-23:00'), isScheduled: true }],
   }
   write('fleet.yaml', `${FLEET.replace(V1, V2)}window: 22:00-23:00`)
   write('till.yaml', NEW_APP)

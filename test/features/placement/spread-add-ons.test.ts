@@ -53,7 +53,7 @@ describe('when it configures k3s’ bundled Traefik, muster', () => {
     expect(api.objects.get(CONFIG)).toMatchObject({ spec: { valuesContent: '' } })
   })
 
-  it('does not update the Helm values that an older muster release wrote until the replica count changes', async () => {
+  it('replaces the Helm values that an earlier muster release wrote', async () => {
     const api = withChart()
     const values = () => (api.objects.get(CONFIG) as { spec: { valuesContent: string } }).spec.valuesContent
     await spreadIngress(api, nodes(3))
@@ -61,8 +61,7 @@ describe('when it configures k3s’ bundled Traefik, muster', () => {
     expect(probe).toContain('initialDelaySeconds: 8')
     const annotations = { 'muster.dev/written': sha256Hex(valuesContent).slice(0, 16) }
     api.change(CONFIG, { metadata: { annotations }, spec: { valuesContent } })
-    expect(await spreadIngress(api, nodes(3))).toEqual([])
-    await spreadIngress(api, nodes(5))
+    await spreadIngress(api, nodes(3))
     expect(values()).toContain('initialDelaySeconds: 8')
   })
 

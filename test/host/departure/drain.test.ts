@@ -15,7 +15,6 @@ import {
 } from '../../../src/host/departure/drain-first.ts'
 import { SelfDrain } from '../../../src/host/departure/self-drain.ts'
 import type { QueryPeer } from '../../../src/host/net/rpc/peers.ts'
-import { PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
 import { leaderOf, planIn, statusIn } from '../../core/harness.ts'
 import { running } from '../../core/k3s-harness.ts'
 import { defined } from '../../defined.ts'
@@ -202,22 +201,18 @@ describe('the removal of a reachable machine', () => {
     expect(steps).toEqual(['drain'])
   })
 
-  it.each([
-    [new PeerCallError('MUSTER_E_OLDER', '', ''), 'its muster is too old for that'],
-    [new Error('it does not answer'), 'it does not answer'],
-  ])('goes ahead with a warning if the machine cannot be asked (%#)', async (failure, reason) => {
+  it('goes ahead with a warning if the machine cannot be asked', async () => {
     const { member, cluster, remove } = await departingAgent()
-    cluster.failure = failure
-    expect(await remove()).toEqual(acceptedAnswer(`removed; ${member.name} was not drained: ${reason}`))
+    cluster.failure = new Error('it does not answer')
+    expect(await remove()).toEqual(
+      acceptedAnswer(`removed; ${member.name} was not drained: it does not answer`),
+    )
   })
 
-  it.each([
-    ['runs an older release', new PeerCallError('MUSTER_E_OLDER', '', ''), true],
-    ['has just failed', new Error('it does not answer'), false],
-  ])('does not keep asking a machine that %s', async (_, failure, alive) => {
+  it('does not keep asking a machine that has just failed', async () => {
     const { member, status, cluster, remove } = await departingAgent()
-    cluster.failure = failure
-    Object.assign(defined(status.nodes.find(({ id }) => id === member.id)), { alive })
+    cluster.failure = new Error('it does not answer')
+    Object.assign(defined(status.nodes.find(({ id }) => id === member.id)), { alive: false })
     await remove()
     expect(cluster.calls).toBe(2)
   })

@@ -265,14 +265,14 @@ describe('a download asks the same peer again', () => {
   })
 })
 
-it('a file without a URL is reported as missing, with a hint about an older peer, until a machine with the file connects', async () => {
+it('a file without a URL is reported as missing until a machine with the file connects', async () => {
   await nodes.startMember()
   const node = await startNode()
   const stored = download(node, { ...artefact, url: null })
   await eventually(() => {
     skip(1_000)
     expect(node.content.problems()).toMatchObject([
-      { code: 'content.nobody-has', hint: expect.stringContaining('older muster') },
+      { code: 'content.nobody-has', hint: expect.stringContaining('muster bundle load') },
     ])
   })
 

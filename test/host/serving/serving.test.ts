@@ -45,7 +45,6 @@ function start(order: Partial<ServingSpec>, state: Partial<NodeScan> | null, sto
     hasKubernetes: (): boolean => true,
     sandboxImage: (): string | null => 'pause',
     isReady: (): boolean => true,
-    canScanNode: (): boolean => true,
     scanNode: async (pod): Promise<NodeScan | null> =>
       state === null && pod !== null ? Promise.reject(new Error('timeout')) : { ...HEALTHY, ...state },
     runningContainers: async () => new Map([['live', '7']]),
@@ -154,12 +153,6 @@ describe('without saved pre-upgrade health check results,', () => {
       failure: null,
       skipped: expect.stringContaining('volumes, workloads (no built-in containerd)'),
     })
-  })
-
-  test('an agent skips the serving checks if the servers run a muster release that is too old to support the checks', async () => {
-    const { machine, round } = start({}, null)
-    machine.canScanNode = () => false
-    expect(await round()).toMatchObject({ failure: null, skipped: expect.stringContaining('0.3.0') })
   })
 })
 

@@ -2,17 +2,8 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { digest, nodeId } from '../../../src/core/base/ids.ts'
-import { BOOTSTRAP_LEVELS_FILE, REACHED_MEMBERS_FILE } from '../../../src/host/state/auxiliary-files.ts'
+import { REACHED_MEMBERS_FILE } from '../../../src/host/state/auxiliary-files.ts'
 import { testDirectory } from '../../directories.ts'
-
-it('reading founder-levels.json returns the saved format levels of the founders, or null if the file is missing or damaged', async () => {
-  const directory = testDirectory()
-  expect(BOOTSTRAP_LEVELS_FILE.read(directory)).toBeNull()
-  await BOOTSTRAP_LEVELS_FILE.save(directory, [[nodeId('a'), 16]])
-  expect(BOOTSTRAP_LEVELS_FILE.read(directory)).toEqual([['a', 16]])
-  writeFileSync(join(directory, 'founder-levels.json'), '[["a","16"]]')
-  expect(BOOTSTRAP_LEVELS_FILE.read(directory)).toBeNull()
-})
 
 it('reading reached-members.json returns the saved members, or null if the file is missing or damaged', async () => {
   const directory = testDirectory()
@@ -26,8 +17,9 @@ it('reading reached-members.json returns the saved members, or null if the file 
 
 it('a failed save of an auxiliary file names the file, and has a hint for the status', async () => {
   const missing = join(testDirectory(), 'missing')
-  await expect(BOOTSTRAP_LEVELS_FILE.save(missing, [])).rejects.toMatchObject({
+  const reached = { era: digest('e'.repeat(64)), attempt: 3, members: [] }
+  await expect(REACHED_MEMBERS_FILE.save(missing, reached)).rejects.toMatchObject({
     code: 'MUSTER_E_STATE_IO',
-    message: expect.stringContaining(join(missing, 'founder-levels.json')),
+    message: expect.stringContaining(join(missing, 'reached-members.json')),
   })
 })

@@ -77,10 +77,6 @@ class RecordingHost implements CoreHost {
     this.saved.push(durable)
     this.done.push('saved')
   }
-  async saveBootstrapLevels(): Promise<void> {
-    await this.disk()
-    this.done.push('saved founder levels')
-  }
   send(to: NodeId, bytes: Uint8Array): void {
     this.done.push(`sent ${decodeMessage(bytes).kind} to ${to === peer ? 'peer' : to}`)
   }
@@ -141,15 +137,6 @@ describe('the daemon’s consensus event loop', () => {
     writing.resolve()
     await eventually(() => expect(sent()).toContain('sent records to peer'))
     expect(machine.done[0]).toBe('saved')
-  })
-
-  it('saves the founders’ format levels to disk before voting in a bootstrap election', async () => {
-    const node = run()
-    await eventually(() => expect(machine.done).toEqual(['saved']))
-    node.handle({ kind: 'connected', peer })
-    node.handle({ kind: 'message', from: peer, message: { kind: 'prepare', term: term(1), expect: 3 } })
-    await eventually(() => expect(sent()).toContain('sent promise to peer'))
-    expect(machine.done.slice(1, 3)).toEqual(['saved founder levels', 'saved'])
   })
 
   it('answers a request to remove a node with "not in a cluster" if the machine has joined no cluster', async () => {

@@ -30,7 +30,7 @@ import { trackFailedImages } from '../../../src/host/os/failed-images.ts'
 import { readRolloutStep } from '../../../src/host/os/rollout-step/record-file.ts'
 import { trackSlotLevels } from '../../../src/host/os/slot-levels.ts'
 import { KeptImages } from '../../../src/host/os/sources/kept-images.ts'
-import { BOOTSTRAP_LEVELS_FILE, HARDWARE_IDS_FILE } from '../../../src/host/state/auxiliary-files.ts'
+import { HARDWARE_IDS_FILE } from '../../../src/host/state/auxiliary-files.ts'
 import { openEnvelope } from '../../../src/host/state/envelope.ts'
 import { createCrypto } from '../../../src/host/state/identity/crypto.ts'
 import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
@@ -335,7 +335,6 @@ describe('the current muster release', () => {
     const durable = STATE_FORMAT.parse(rawState(at('067b2902/node-1')))
     expect(durable).toEqual(rawState(at('067b2902/node-1')))
     expect(durable.certified?.plan).toMatchObject({ settings: { operators }, archives: [{ app: 'shop' }] })
-    expect(BOOTSTRAP_LEVELS_FILE.read(at('067b2902/node-1'))).toEqual([[SERVER, 16]])
     expect(readMarker(at('067b2902/node-1/k3s/pods.json'))).toEqual({ genesis: cluster, epoch: 1 })
   })
 

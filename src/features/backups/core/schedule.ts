@@ -139,8 +139,5 @@ export function overdueMs(
   return newest >= due || now - startedAt < BACKUP_OVERDUE_GRACE_MS ? null : now - newest
 }
 
-/**
- * The error shown when an agent tries to list the servers' backups. The CLI matches this text if an old daemon sends no
- * `isForbidden`.
- */
+/** The error shown when an agent tries to list the servers' backups. */
 export const ONLY_SERVERS_REASON = 'only servers are told: ask there'

@@ -8,7 +8,7 @@ import { isServer, type Plan } from '../../../core/plan/plan.ts'
 import type { ShutdownRecord, ShutdownRequestMessage } from '../../../core/shutdown/request.ts'
 import type { ShutdownPeer, ShutdownReport } from './stages.ts'
 
-/** How often a server calls each member during a shutdown. Older releases accept only one call per second. */
+/** How often a server calls each member during a shutdown. */
 export const SHUTDOWN_CALL_INTERVAL_MS = 1_500
 export const SHUTDOWN_CALL_TIMEOUT_MS = 4_000
 

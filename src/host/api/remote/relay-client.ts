@@ -176,7 +176,7 @@ export function relayFailure(name: string, errors: readonly unknown[]): Error {
       }
       return buildError(
         `the rendezvous is unavailable, so the state of ${name} is unknown`,
-        `check this computer’s ${errors.some(isCausedByProxy) ? 'proxy, which must allow CONNECT to the port' : 'network'}, and that \`muster rendezvous\` 0.4.0 or later runs there with its --remote-port (default ${REMOTE_RELAY_PORT}/tcp) open`,
+        `check this computer’s ${errors.some(isCausedByProxy) ? 'proxy, which must allow CONNECT to the port' : 'network'}, and that \`muster rendezvous\` runs there with its --remote-port (default ${REMOTE_RELAY_PORT}/tcp) open`,
       )
   }
 }

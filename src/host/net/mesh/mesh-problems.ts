@@ -117,7 +117,7 @@ export const toolFailedError = (command: string, output: string): MeshError =>
 export const suboptimalPathsProblem = (paths: readonly string[]): HostProblem => ({
   code: 'mesh.lesser-path',
   message: `the mesh is not using the preferred network, and may be slower: it reaches ${paths.join(', ')}`,
-  hint: 'check the cables, switch ports and firewalls at both ends; the mesh returns once that network is stable, if both machines run muster 0.8.0 or later. If you disconnected the network on purpose, restart muster on that machine',
+  hint: 'check the cables, switch ports and firewalls at both ends; the mesh returns once that network is stable. If you disconnected the network on purpose, restart muster on that machine',
 })
 
 export function meshErrorToProblem(error: unknown): HostProblem {

@@ -23,8 +23,7 @@ export const LISTED_MACHINES_MAX = 32
 export const MACHINE_LIST_BYTES_MAX = 2 * 1024
 /**
  * A rendezvous server's list of the other machines with the same token. `others` is null if the server refuses this
- * machine because it has too many clients, in total or for this token. Since muster 0.4.0, `limit` says which limit was
- * reached.
+ * machine because it has too many clients, in total or for this token. `limit` says which limit was reached.
  */
 export const machineListSchema = z.object({
   others: z.array(idSchema).max(LISTED_MACHINES_MAX).nullable(),

@@ -11,8 +11,7 @@
 import { mkdir } from 'node:fs/promises'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
-import { FIRST_LEVEL, levelOf } from '../../../core/base/levels.ts'
-import { kindOfOldConfigError } from '../../../core/old-formats/legacy-text.ts'
+import { BASE_FORMAT_LEVEL, levelOf } from '../../../core/base/levels.ts'
 import { jsonOrNull } from '../../base/files/json.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { namesInUki } from '../images/uki.ts'
@@ -105,7 +104,7 @@ const FINDING_MESSAGES: Readonly<Record<Finding, (detail: string) => string>> = 
   refuses: (key) =>
     `its muster is older, and exits because it does not know ${key}: install a newer muster, or first remove that key from the configuration`,
   older: (level) =>
-    `its muster is too old for the cluster’s format level ${level}: install the current muster when you build the image`,
+    `its muster is too old for the cluster, which needs format level ${level}: install the current muster when you build the image`,
   shut: () => 'it cannot unlock an encrypted disk: build it with the current `muster image build`',
   beside: (detail) => detail,
   ends: (detail) => `its muster does not start: install it again when you build the image (${detail})`,
@@ -128,8 +127,11 @@ export interface StagedImageCheckOptions {
 /** Returns why muster could not start in the staged image. Null if it can, or if the image cannot be inspected. */
 export async function stagedImageError(
   engine: Pick<SlotEngine, 'stagedRoot'>,
-  { shell, mountPoint, level: formatLevel = FIRST_LEVEL, log }: StagedImageCheckOptions,
+  { shell, mountPoint, level = BASE_FORMAT_LEVEL, log }: StagedImageCheckOptions,
 ): Promise<SlotError | null> {
+  // A release below the base level cannot work with this one, even if the cluster has not reached that level yet.
+  const formatLevel = Math.max(level, BASE_FORMAT_LEVEL)
+
   try {
     const root = (await engine.stagedRoot?.()) ?? null
     if (root === null) return null
@@ -209,15 +211,14 @@ function parseConfigFindings(text: string): readonly (readonly [Finding, string]
   // detected later, when muster starts in the new OS image.
   const { faults: errors } = text.startsWith('{') ? configCheckSchema.parse(JSON.parse(text)) : { faults: [] }
 
-  const errorOfKind = (errorKind: string) =>
-    errors.find(({ kind, message }) => (kind ?? kindOfOldConfigError(message)) === errorKind)
+  const errorOfKind = (errorKind: string) => errors.find(({ kind }) => kind === errorKind)
 
   const unknownKey = errorOfKind('unknown-key')
   const otherProvider = errorOfKind('other-provider')
-  return [
-    ...(unknownKey === undefined ? [] : [['refuses', `\`${unknownKey.key}\``] as const]),
-    ...(otherProvider === undefined
-      ? []
-      : [['beside', `${otherProvider.message}: ${otherProvider.hint}`] as const]),
-  ]
+
+  const findings: [Finding, string][] = []
+  if (unknownKey !== undefined) findings.push(['refuses', `\`${unknownKey.key}\``])
+  if (otherProvider !== undefined)
+    findings.push(['beside', `${otherProvider.message}: ${otherProvider.hint}`])
+  return findings
 }

@@ -78,7 +78,7 @@ export class EndpointProbes {
     )
   }
 
-  /** Returns the first endpoint whose network works in both directions. Releases up to 0.7.0 never answer. */
+  /** Returns the first endpoint whose network works in both directions. */
   async firstAnswering(
     network: TunnelNetwork,
     peer: UsablePeer,

@@ -7,7 +7,7 @@ import { pollEvery } from '../../../base/shared-timer.ts'
 import { shuffled } from '../../../base/shuffled.ts'
 import { CONNECTION_REQUEST_TTL_MS, type PeerStore } from '../dialling/peer-store.ts'
 import { TARGET_RELAYED_CONNECTIONS } from '../relay/relay-dialling.ts'
-import { MESSAGE_PROTOCOLS } from '../streams/messages.ts'
+import { MESSAGE_PROTOCOL } from '../streams/messages.ts'
 import { TARGET_CONNECTIONS } from './connection-limit.ts'
 import { type Connections, closeGracefully } from './connections.ts'
 
@@ -79,4 +79,4 @@ const isDirect = ({ direct }: Connection): boolean => direct
  */
 const isIdle = ({ timeline, streams }: Connection): boolean =>
   Date.now() - timeline.open >= CONNECTION_REQUEST_TTL_MS &&
-  streams.every(({ protocol }) => MESSAGE_PROTOCOLS.includes(protocol))
+  streams.every(({ protocol }) => protocol === MESSAGE_PROTOCOL)

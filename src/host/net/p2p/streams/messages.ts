@@ -17,12 +17,8 @@ import { UnreachablePeerError } from './backpressure.ts'
 import { FrameError, Frames, writeFrame } from './frames.ts'
 import { SendQueue } from './send-queue.ts'
 
+/** The libp2p protocol for cluster messages. It never changes, so that every release can discover every cluster. */
 export const MESSAGE_PROTOCOL = '/muster/2'
-/**
- * The libp2p protocols for cluster messages. The old `/muster/1` is still accepted, so that a machine running the early
- * build 0536c11 can be told that a cluster already exists (see release-compatibility.ts).
- */
-export const MESSAGE_PROTOCOLS = [MESSAGE_PROTOCOL, '/muster/1']
 
 /** A stream counts as dead if a write makes no progress for this long, even if the connection looks open. */
 const STALL_TIMEOUT_MS = 5_000
@@ -84,7 +80,7 @@ class MessageTransport implements Messages {
 
   async start(): Promise<void> {
     await this.#options.node.handle(
-      MESSAGE_PROTOCOLS,
+      MESSAGE_PROTOCOL,
       (stream, connection) => this.#receive(stream, connection),
       {
         maxInboundStreams: INBOUND_STREAMS_MAX,
@@ -307,7 +303,7 @@ async function ensureStream(channel: PeerChannel, connection: Connection): Promi
   open?.stream.close({ signal: AbortSignal.timeout(CLOSE_TIMEOUT_MS) }).catch(() => undefined)
 
   const signal = AbortSignal.timeout(OPEN_TIMEOUT_MS)
-  const stream = await connection.newStream(MESSAGE_PROTOCOLS, { signal }).catch((error: unknown) => {
+  const stream = await connection.newStream(MESSAGE_PROTOCOL, { signal }).catch((error: unknown) => {
     throw signal.aborted
       ? new UnreachablePeerError('timed out while opening a message stream to the peer')
       : error

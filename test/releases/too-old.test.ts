@@ -1,8 +1,10 @@
+/** Tests machines with 0.8.0, the newest release that cannot run in one cluster with this one. */
 import { rmSync } from 'node:fs'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
-import { FIRST_RELEASE, installRelease, type Released, release } from '../../lab/machines/released.ts'
+import { installRelease, LAST_LEVEL_18_RELEASE, type Released, release } from '../../lab/machines/released.ts'
 import type { LabView } from '../../lab/machines/view.ts'
+import type { StatusDocument } from '../../src/core/status/status.ts'
 import { atLeast } from '../defined.ts'
 import {
   cachedProgram,
@@ -13,13 +15,12 @@ import {
   statusOf,
   TIMEOUT_MS,
   untilReady,
-  untilSeen,
 } from '../e2e/cluster.ts'
 
 let released: Released
 
 beforeAll(async () => {
-  released = await release(FIRST_RELEASE)
+  released = await release(LAST_LEVEL_18_RELEASE)
 })
 afterAll(() => {
   if (released !== undefined) rmSync(released.directory, { recursive: true })
@@ -33,14 +34,14 @@ const untilProblem = (host: LabHost, code: string): Promise<unknown> =>
     TIMEOUT_MS,
   )
 
-it('a cluster formed by muster’s first release keeps its ID and etcd data when all machines are updated to the current release', async ({
+it('a cluster of muster 0.8.0 keeps its ID and etcd data, and is raised, when all machines are updated to the current release', async ({
   onTestFinished,
 }) => {
   const { lab } = await createCluster({ name: 'first', hosts: 3, distribution: 'etcd' })
   onTestFinished(() => lab.destroy())
-  const [hosts, first] = [lab.hosts, installRelease(lab, released)]
+  const [hosts, tooOld] = [lab.hosts, installRelease(lab, released)]
   const [one, ...others] = atLeast(1, hosts)
-  for (const host of hosts) host.install(first)
+  for (const host of hosts) host.install(tooOld)
   await startAll(hosts)
   const view = await untilReady(hosts)
   const genesis = genesisOf(view)
@@ -60,6 +61,7 @@ it('a cluster formed by muster’s first release keeps its ID and etcd data when
   const after = await untilReady(hosts)
   expect(genesisOf(after)).toBe(genesis)
   expect(await keys.get(one, addressesIn(after), 'motto')).toBe('one token')
+  await one.untilStatus('the leader has raised the level', ({ cluster }) => cluster.level === 19, TIMEOUT_MS)
 })
 
 it('a machine that discovers a cluster of an incompatible muster release does not form a second cluster', async ({
@@ -69,10 +71,10 @@ it('a machine that discovers a cluster of an incompatible muster release does no
   // lab's 2 s are too short on a busy computer.
   const { lab } = await createCluster({ name: 'beside', hosts: 3, expect: 1, more: { settle: undefined } })
   onTestFinished(() => lab.destroy())
-  const first = installRelease(lab, released)
+  const tooOld = installRelease(lab, released)
   const [old, next, late] = atLeast(3, lab.hosts)
-  old.install(first)
-  late.install(first)
+  old.install(tooOld)
+  late.install(tooOld)
   await old.startDaemon()
   const genesis = genesisOf(await untilReady([old]))
   const untilClusterDiscovered = (host: LabHost): Promise<unknown> =>
@@ -94,8 +96,13 @@ it('a machine that discovers a cluster of an incompatible muster release does no
 
   await late.startDaemon()
   await untilClusterDiscovered(late)
-  await untilSeen(lab.hosts, 'the status reports the old release', async () =>
-    (await statusOf(old)).problems.some(({ code }) => code === 'release.too-old'),
-  )
+  for (const host of [old, late]) {
+    const errorsIn = ({ problems }: StatusDocument) =>
+      problems.filter(({ message }) => /is too old/.test(message))
+    await host.untilStatus('the status has the error', (status) => errorsIn(status).length > 0, TIMEOUT_MS)
+    expect(errorsIn(await statusOf(host))).toMatchObject([
+      { hint: expect.stringContaining('to 0.9.0 or later') },
+    ])
+  }
   expect((await statusOf(late)).cluster.id).toBe(genesis)
 })
