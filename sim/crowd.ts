@@ -4,10 +4,10 @@ import { encodeMessage, MESSAGE_BYTES_MAX, type Message } from '../src/core/prot
 import { BYTES_BURST } from '../src/host/base/rate-limit.ts'
 import { TARGET_CONNECTIONS } from '../src/host/net/p2p/connections/connection-limit.ts'
 import { flagsOf, runCommand, wholeNumber } from './campaign/flags.ts'
+import { runSchedule } from './engine/run-schedule.ts'
 import { scheduleOf } from './engine/scenario.ts'
 import type { Schedule } from './engine/schedule.ts'
-import type { Trace } from './engine/trace.ts'
-import { runSchedule, type World } from './engine/world.ts'
+import type { Trace, World } from './engine/world.ts'
 
 const USAGE = `usage: npm run sim -- crowd [--machines N] [--json]
 

@@ -14,7 +14,7 @@ import { hasTool } from '../machines/packages.ts'
 import type { MusterProgram } from '../machines/program.ts'
 import { SLOTS_SETTINGS } from '../slots/slot-machines.ts'
 import { configMaps } from './config-maps.ts'
-import { createSlotSetup, type SlotSetup } from './rollout.ts'
+import { createSlotSetup, type SlotSetup } from './slot-setup.ts'
 
 export interface DemoEnvironment {
   readonly kind: 'namespaces' | 'loopback'

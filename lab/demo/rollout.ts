@@ -2,51 +2,19 @@
  * Demonstrates an OS upgrade. Machines get a new image one at a time while a client writes to the datastore. The
  * rollout halts if a machine fails to boot the image.
  */
-import { join } from 'node:path'
 import type { LabHost } from '../machines/host.ts'
 import { type EtcdKeys, keyValue } from '../machines/key-value.ts'
-import type { Lab } from '../machines/lab.ts'
-import { OriginServer } from '../machines/origin.ts'
 import { geneses, isDistributed, isReady, leaderHost } from '../machines/view.ts'
 import type { StatusChange, StatusWatch } from '../machines/watch.ts'
 import { DatastoreWriter, type WriteStats } from '../machines/writer.ts'
 import { Downtimes } from '../slots/downtime.ts'
-import { type SlotMachines, slotMachines } from '../slots/slot-machines.ts'
-import { makeSystem, type SystemImage } from '../slots/system-image.ts'
 import { type Check, check, leaderStatus, servers } from './checks.ts'
 import type { DemoEnvironment } from './environment.ts'
 import type { Narrator } from './narrator.ts'
 import type { DemoOptions } from './options.ts'
-
-/** The additional parts of a demo whose machines boot from slots. */
-export interface SlotSetup {
-  readonly machines: SlotMachines
-  readonly origin: OriginServer
-  make(version: string, diesOn: readonly string[]): SystemImage
-  listener: { onReboot(host: LabHost): void; onBoot(host: LabHost, version: string): void } | null
-}
+import type { SlotSetup } from './slot-setup.ts'
 
 const TIMEOUT_MS = 600_000
-const IMAGE_BYTES = 32 * 1024 * 1024
-
-export async function createSlotSetup(lab: Lab): Promise<SlotSetup> {
-  const origin = await OriginServer.start(lab)
-  const make = (version: string, diesOn: readonly string[]): SystemImage =>
-    makeSystem(join(lab.directory, `${version}.img`), { version, diesOn: [...diesOn] }, IMAGE_BYTES)
-  const made: SlotSetup = {
-    origin,
-    make,
-    listener: null,
-    machines: slotMachines({
-      lab,
-      system: make('v1', []),
-      onReboot: (host) => made.listener?.onReboot(host),
-      onBoot: (host, { version }) => made.listener?.onBoot(host, version),
-    }),
-  }
-  return made
-}
-
 export async function rollout(
   environment: DemoEnvironment,
   slots: SlotSetup,

@@ -1,7 +1,9 @@
 /** Shows an A/B upgrade in the deterministic simulator, for computers on which the demo cannot create machines. */
+
+import { runSchedule } from '../../sim/engine/run-schedule.ts'
 import { scheduleOf } from '../../sim/engine/scenario.ts'
-import { createTrace, type Trace } from '../../sim/engine/trace.ts'
-import { runSchedule, type World } from '../../sim/engine/world.ts'
+import { createTrace } from '../../sim/engine/trace.ts'
+import type { Trace, World } from '../../sim/engine/world.ts'
 import { DEFAULT_ROLLOUT_POLICY, type ObservedOsState } from '../../src/core/plan/os.ts'
 import { type Check, check } from './checks.ts'
 import type { Narrator } from './narrator.ts'

@@ -6,11 +6,10 @@ import { type Digest, digest, MAX_TERM, type NodeId, term } from '../../src/core
 import { type NodeRecord, signRecord } from '../../src/core/base/record.ts'
 import type { CommittedPlan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
-import type { Keys } from '../engine/crypto.ts'
-import { randomBytes } from '../engine/crypto.ts'
+import { type Keys, randomBytes } from '../engine/crypto.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
-import type { Endpoint } from '../network/network.ts'
+import type { Endpoint } from '../machine/machine.ts'
 import { forgeBestServerRecord, inventPlan, inventProposal } from './forgeries.ts'
 
 export interface ByzantinePlan {

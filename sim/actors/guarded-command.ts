@@ -4,28 +4,12 @@
  */
 
 import { COMMAND_ANSWER_TIMEOUT_MS, GUARDED_COMMAND_APPROVAL_TIMEOUT_MS } from '../../src/core/base/timing.ts'
-import type { Effect } from '../../src/core/events.ts'
 import { REBOOT_MS } from '../engine/defaults.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
-import type { Fault } from '../faults/list.ts'
-import { createGuardedCommandRunnerPart, type GuardedCommandRunnerPart } from '../machine/command-runner.ts'
-import type { Machine } from '../machine/machine.ts'
-
-export type GuardedCommandFault = Extract<Fault, { kind: 'guarded-command' }>
-
-export interface GuardedCommandPart {
-  /** The kernel's boot ID, new with each boot. */
-  bootId(): string
-  started(): void
-  stopped(power: boolean): void
-  run(fault: GuardedCommandFault, calmAt: number): void
-  answered(effect: Extract<Effect, { kind: 'answer' }>): void
-  watch(process: string): void
-  readonly isRunning: boolean
-  readonly runner: GuardedCommandRunnerPart
-  readonly boots: number
-}
+import type { GuardedCommandFault } from '../faults/operator-requests.ts'
+import { createGuardedCommandRunnerPart } from '../machine/command-runner.ts'
+import type { GuardedCommandPart, Machine } from '../machine/machine.ts'
 
 const RETRY_MS = 1_000
 const POLL_INTERVAL_MS = 500

@@ -6,39 +6,15 @@
 import { assertNever, type Digest, type NodeId } from '../../src/core/base/ids.ts'
 import { COMMAND_ANSWER_TIMEOUT_MS } from '../../src/core/base/timing.ts'
 import { generationStatement } from '../../src/core/generations/generation.ts'
-import type { GenerationProposal, RecoveryScan } from '../../src/core/generations/recovery-scan.ts'
+import type { GenerationProposal } from '../../src/core/generations/recovery-scan.ts'
 import { type Command, type CommandRequest, commandStatement } from '../../src/core/plan/commands.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Keys } from '../engine/crypto.ts'
-import type { World } from '../engine/world.ts'
-import type { Fault } from '../faults/list.ts'
+import type { Operator, World } from '../engine/world.ts'
+import type { CommandFault } from '../faults/operator-requests.ts'
 import type { Machine } from '../machine/machine.ts'
 import { OPERATOR } from '../oracles/operator-commands.ts'
 import { checkDropped, isRecoveryDue, seesAllMachines } from '../oracles/recoveries.ts'
-
-type CommandFault = Extract<Fault, { kind: 'command' }>
-
-export interface Operator {
-  readonly keys: Keys | null
-  sendCommand(fault: CommandFault): void
-  /** Requests a recovery proposal, and confirms it on this machine and then on the other survivors. */
-  recover(machine: Machine, isSigned: boolean): void
-  /**
-   * Runs the recovery on one machine after another, until all live machines are in the same new generation. The operator
-   * recovers again if that generation also loses its quorum.
-   */
-  recoverQuorum(isSigned: boolean): void
-  /** Whether {@link recoverQuorum} was called. */
-  readonly isRecovering: boolean
-  /** Whether a recovery was requested on a machine that could not know of another one. */
-  readonly hasRecoveredBlindly: boolean
-  /** The time of the first request for a recovery, or minus infinity. */
-  readonly surveyedFirstAt: number
-  surveyed(machine: Machine, request: string, survey: RecoveryScan): void
-  command(server: Machine, command: Command): void
-  /** Requests the disruption lock for a guarded command, and returns whether the request could be sent. */
-  requestLock(machine: Machine, acceptDowntime: boolean, request: string): boolean
-}
 
 const ATTACKER = 'thief'
 /** The response timeout, which allows for a machine that is frozen or blocked by its disk. */

@@ -1,8 +1,8 @@
 /** Runs many schedules, and summarises their events and violations. */
 import { isDeepStrictEqual } from 'node:util'
 import { ENOUGH_SEEDS } from '../engine/counters.ts'
+import { type Result, runSchedule } from '../engine/run-schedule.ts'
 import type { Schedule } from '../engine/schedule.ts'
-import { type Result, runSchedule } from '../engine/world.ts'
 import { type Coverage, coverageCounters, coverageOf, isCoverageCounter, type Scope } from './coverage.ts'
 
 export interface ReplayableSchedule {

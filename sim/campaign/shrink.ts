@@ -3,8 +3,8 @@
  * deadline (rule 11) never changes, because a shorter one would fail without any bug.
  */
 import { errorText } from '../../src/core/base/error-text.ts'
+import { runSchedule } from '../engine/run-schedule.ts'
 import type { MachinePlan, Schedule } from '../engine/schedule.ts'
-import { runSchedule } from '../engine/world.ts'
 import { type Fault, kindOf } from '../faults/list.ts'
 
 export interface Shrunk {

@@ -1,7 +1,7 @@
 /** Runs a campaign on all cores: each thread takes every n-th seed. */
 import { availableParallelism } from 'node:os'
 import { Worker } from 'node:worker_threads'
-import { drawSchedule } from '../engine/schedule.ts'
+import { drawSchedule } from '../engine/draw-schedule.ts'
 import { type ReplayableSchedule, type Tally, tallyOf } from './campaign.ts'
 
 export interface Seeds {

@@ -1,13 +1,6 @@
 /** Counts events, to show that a campaign actually exercised each fault and behaviour. */
 import { FAULTS } from '../faults/list.ts'
-
-export interface Counters {
-  add(name: string, count?: number): void
-  logged(event: string): void
-  /** Records that an oracle skipped a check of this rule, so that the run did not check the rule in full. */
-  unchecked(rule: number | 'all'): void
-  readonly counts: ReadonlyMap<string, number>
-}
+import type { Counters } from './world.ts'
 
 export const uncheckedCounter = (rule: number | 'all'): string => `skipped checks of rule ${rule}`
 

@@ -6,17 +6,7 @@ import type { Command } from '../../src/core/plan/commands.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { Machine } from '../machine/machine.ts'
-import type { World } from './world.ts'
-
-export interface Trace {
-  attach(world: World): void
-  event(machine: Machine, event: Event): void
-  /** Called after the effect has run, so the effects of a machine that crashes first are not traced. */
-  effect(machine: Machine, effect: Effect): void
-  disk(machine: Machine, durable: Durable): void
-  machine(machine: Machine, text: string): void
-  note(at: number, text: string): void
-}
+import type { Trace, World } from './world.ts'
 
 /** Frequent message kinds, which the trace omits by default. */
 const ROUTINE: ReadonlySet<Message['kind']> = new Set([

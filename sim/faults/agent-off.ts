@@ -1,4 +1,6 @@
 /** An agent is powered off for a long time, or permanently. Nothing happens if the cluster has no running agent. */
+import type { Crash } from './crash.ts'
+import type { Dies } from './dies.ts'
 import type { FaultType } from './fault.ts'
 
 export interface AgentOff {
@@ -17,7 +19,7 @@ export const agentOff: FaultType<AgentOff> = {
     )
     const machine = agents[from % agents.length]?.index
     if (machine === undefined) return
-    if (offMs === null) inject({ kind: 'dies', at, machine })
-    else inject({ kind: 'crash', at, machine, point: null, power: true, skip: 0, offMs })
+    if (offMs === null) inject<Dies>({ kind: 'dies', at, machine })
+    else inject<Crash>({ kind: 'crash', at, machine, point: null, power: true, skip: 0, offMs })
   },
 }

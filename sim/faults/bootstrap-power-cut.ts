@@ -1,5 +1,7 @@
 /** Cuts the power of all machines as soon as one of them has stored the genesis. */
+
 import type { FaultType } from './fault.ts'
+import type { PowerCut } from './power-cut.ts'
 
 export interface BootstrapPowerCut {
   readonly kind: 'bootstrap-power-cut'
@@ -13,9 +15,9 @@ export const bootstrapPowerCut: FaultType<BootstrapPowerCut> = {
   inject: ({ world, calmAt, later, inject }, fault) => {
     if (world.now >= calmAt) return
     if (world.machines.every(({ disk }) => disk.durable?.genesis == null))
-      return later(POLL_MS, () => inject(fault))
+      return later(POLL_MS, () => inject<BootstrapPowerCut>(fault))
     world.counters.add('power cuts during bootstrap')
     const offMs = world.machines.map(({ index }) => (index === fault.machine ? fault.offMs : 1_000))
-    inject({ ...fault, kind: 'power-cut', offMs })
+    inject<PowerCut>({ ...fault, kind: 'power-cut', offMs })
   },
 }

@@ -3,13 +3,7 @@
 import type { Random } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
-import type { Fault } from './list.ts'
-
-/** When and where a fault occurs: a time in milliseconds, and a machine's index in the schedule. */
-export interface Target {
-  readonly at: number
-  readonly machine: number
-}
+import type { Target } from './target.ts'
 
 export interface DrawContext {
   readonly random: Random
@@ -30,7 +24,8 @@ export interface FaultContext {
   later(ms: number, run: () => void): void
   /** Adds a line to the trace. */
   trace(text: string): void
-  inject(fault: Fault): void
+  /** Injects another fault, whose type the caller names. */
+  inject<F extends { readonly kind: string }>(fault: NoInfer<F> & Target): void
 }
 
 export interface FaultType<F extends { readonly kind: string }> {

@@ -25,7 +25,7 @@ import { datastoreLoss } from './datastore-loss.ts'
 import { deleteNodes } from './delete-nodes.ts'
 import { dies } from './dies.ts'
 import { diskFull } from './disk-full.ts'
-import type { FaultContext, FaultType, Target } from './fault.ts'
+import type { FaultContext, FaultType } from './fault.ts'
 import { forget } from './forget.ts'
 import { guardedCommand } from './guarded-command.ts'
 import { install } from './install.ts'
@@ -49,6 +49,7 @@ import { steer } from './steer.ts'
 import { steerOs } from './steer-os.ts'
 import { stolenKey } from './stolen-key.ts'
 import { switchFailure } from './switch-failure.ts'
+import type { Target } from './target.ts'
 import { targeted } from './targeted.ts'
 import { upgrade } from './upgrade.ts'
 import { wipe } from './wipe.ts'
@@ -123,7 +124,7 @@ export function inject(world: World, fault: Fault, calmAt: number): void {
     calmAt,
     later: (ms, run) => world.at(Math.min(world.now + ms, calmAt), run),
     trace: (text) => world.trace?.machine(machine, text),
-    inject: (other) => inject(world, other, calmAt),
+    inject: (other: Target) => inject(world, other as Fault, calmAt),
   }
   kindOf(fault).inject(context, fault)
 }

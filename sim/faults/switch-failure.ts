@@ -1,5 +1,6 @@
 /** A switch fails, and leaves the leader with a bare majority of the servers. No machine goes down. */
 import { majorityOf } from '../../src/core/plan/quorum.ts'
+import type { Cut } from './cut.ts'
 import type { FaultType } from './fault.ts'
 
 export interface SwitchFailure {
@@ -19,6 +20,6 @@ export const switchFailure: FaultType<SwitchFailure> = {
     const [machine, ...others] = majority.flatMap((id) => world.machineOf(id)?.index ?? [])
     if (machine === undefined) return
     world.counters.add('switch failures')
-    inject({ kind: 'cut', at, machine, with: others, oneWay: false, ms })
+    inject<Cut>({ kind: 'cut', at, machine, with: others, oneWay: false, ms })
   },
 }

@@ -5,9 +5,10 @@ import type { Machine } from '../machine/machine.ts'
 import type { ComponentFault } from './components.ts'
 import type { Crash } from './crash.ts'
 import type { Cut } from './cut.ts'
-import type { FaultContext, FaultType, Target } from './fault.ts'
+import type { FaultContext, FaultType } from './fault.ts'
 import type { Pause } from './pause.ts'
 import type { Sever } from './sever.ts'
+import type { Target } from './target.ts'
 
 export interface TargetedFault {
   readonly kind: 'targeted'
@@ -61,7 +62,7 @@ function poll(
   const victim = fresh.find(() => random.perMille(fault.perMille))
   if (victim === undefined) return
   world.counters.add('leaders targeted')
-  context.inject({
+  context.inject<InjectedFault>({
     at: fault.at,
     machine: victim.index,
     ...faultFor(fault, victim.index, world.machines.length, random),

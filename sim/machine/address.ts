@@ -3,13 +3,7 @@
  */
 import type { AddressSpec } from '../../src/core/plan/specs.ts'
 import type { World } from '../engine/world.ts'
-import type { Machine } from './machine.ts'
-
-export interface AddressPart {
-  order(order: AddressSpec): void
-  stopped(power: boolean): void
-  held(): string | null
-}
+import type { AddressPart, Machine } from './machine.ts'
 
 const TOOL_MS = [5, 20, 20, 200] as const
 

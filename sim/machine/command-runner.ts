@@ -4,22 +4,12 @@
  */
 
 import { GUARDED_COMMAND_APPROVAL_TIMEOUT_MS } from '../../src/core/base/timing.ts'
-import type { Effect } from '../../src/core/events.ts'
 import type { GuardedCommandSpec } from '../../src/core/plan/command-rollout.ts'
 import { REBOOT_MS } from '../engine/defaults.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
 import { createDrain } from './drain.ts'
-import type { Machine } from './machine.ts'
-
-export interface GuardedCommandRunnerPart {
-  order(order: GuardedCommandSpec | null): void
-  answered(effect: Extract<Effect, { kind: 'answer' }>): void
-  stopped(power: boolean): void
-  runs(process: string): boolean
-  /** Whether the command ended while the daemon was stopped, and no order has made the daemon read its result. */
-  isUnreported(attempt: number): boolean
-}
+import type { GuardedCommandRunnerPart, Machine } from './machine.ts'
 
 const RETRY_MS = 1_000
 const LATE_MS = 45_000

@@ -1,8 +1,7 @@
 /** Determines which datastore members are responsive, and whether they have a quorum. */
 
 import type { World } from '../engine/world.ts'
-import type { Datastore, Member } from './datastore.ts'
-import type { Machine } from './machine.ts'
+import type { Datastore, Machine, Member } from './machine.ts'
 
 /** etcd changes its membership only if all voters have been connected for this long. */
 const STEADY_MS = 5_000

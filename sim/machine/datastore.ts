@@ -3,76 +3,13 @@
  * learner can join at a time. The simulated host reconciles like src/host/distribution.
  */
 
-import type { Digest, NodeId } from '../../src/core/base/ids.ts'
 import type { HostProblem } from '../../src/core/base/problem.ts'
-import type { Effect } from '../../src/core/events.ts'
 import type { DistributionSpec, ObservedDistributionState } from '../../src/core/plan/specs.ts'
 import type { World } from '../engine/world.ts'
 import { KEEPS_FAILING, MEMBER_REMOVED, NO_DATA, NO_SNAPSHOT, STALE_MEMBER } from './datastore-problems.ts'
 import { quorumsOf } from './datastore-quorums.ts'
-import { createK3s, type K3s, type K3sCopy, k3sSummary } from './k3s.ts'
-import type { Machine } from './machine.ts'
-import type { Part } from './parts.ts'
-
-export interface Datastore {
-  readonly id: string
-  readonly genesis: Digest
-  readonly epoch: number
-  readonly madeBy: string
-  /** Whether the datastore started empty, instead of from another datastore's data. */
-  readonly isInitialised: boolean
-  members: Member[]
-  readonly restoredIn: number | null
-}
-
-export interface Member {
-  /** The node ID when the member joined. The machine may have a new identity by now. */
-  readonly id: NodeId
-  readonly name: string
-  readonly machine: Machine
-  voter: boolean
-  running: boolean
-  startedAt: number
-}
-
-interface Data {
-  readonly genesis: Digest
-  readonly epoch: number
-  store: Datastore | null
-  member: Member | null
-}
-
-export type DatastoreCopy = { readonly data: Data | null; readonly k3s: K3sCopy }
-
-export interface DatastorePart extends Part {
-  order(effect: Extract<Effect, { kind: 'distribution' }>): void
-  factsAtStart(): ObservedDistributionState
-  /** Whether this machine is a responsive voter of the datastore with this ID. */
-  serves(id: string | null): boolean
-  copy(): DatastoreCopy
-  /** Replaces the data while the machine is off. Null deletes the data. */
-  restore(copy: DatastoreCopy | null): void
-  /** `servedAt` is when the member last responded as a voter. `muteUntil` is when the driver resumed its reports. */
-  readonly servedAt: number
-  readonly muteUntil: number
-  /** Whether the API server or kubelet, and this machine's Node, are ready. */
-  isReady(): boolean
-  readonly k3s: K3s['disk']
-  readonly isBroken: boolean
-  /** Whether the machine has settings with which k3s cannot start. */
-  hasBadSettings(): boolean
-  /** Whether the core's latest order is to stop the datastore. */
-  isOrderedToStop(): boolean
-  setBroken(isBroken: boolean): void
-  setHung(isHung: boolean): void
-  deleteNode(): void
-  /** Whether etcd lists this machine as a voter although it has lost its data. */
-  isStale(): boolean
-  isRemoved(): boolean
-  /** When a fault last deleted or replaced the data. */
-  readonly lostAt: number
-  readonly data: { readonly genesis: Digest; readonly epoch: number; readonly store: Datastore | null } | null
-}
+import { createK3s, k3sSummary } from './k3s.ts'
+import type { Data, Datastore, DatastorePart, Machine, Member } from './machine.ts'
 
 const START_MS = [300, 800, 800, 3_000] as const
 const POLL_MS = 400

@@ -5,14 +5,11 @@
 
 import type { HostProblem } from '../../src/core/base/problem.ts'
 import { parseK3sVersion } from '../../src/core/kubernetes/settings.ts'
-import type { KubernetesSpec, ObservedDistributionState } from '../../src/core/plan/specs.ts'
+import type { ObservedDistributionState } from '../../src/core/plan/specs.ts'
 import { memoize } from '../engine/memoize.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
-import type { Datastore } from './datastore.ts'
-import type { Machine } from './machine.ts'
-
-export type K3sOrder = KubernetesSpec
+import type { Datastore, K3sCopy, K3sDisk, K3sOrder, Machine } from './machine.ts'
 
 interface Api {
   /** Secret that encrypts the datastore's content. A server starts only with the right one. */
@@ -21,21 +18,6 @@ interface Api {
   readonly agentSecrets: Map<number, string>
   readonly nodes: Map<string, { readonly password: string; machine: Machine; version: string }>
 }
-
-interface Disk {
-  /** The revision of the settings that k3s was last started with. */
-  revision: number | null
-  version: string
-  snapshot: string | null
-  snapshots: ReadonlySet<string>
-  prepared: ReadonlySet<number>
-  /** Arguments that k3s compares when a server joins. */
-  compared: string
-  /** The node password, which is created with the disk. k3s binds a node name to this password. */
-  readonly password: string
-}
-
-export type K3sCopy = Disk
 
 export interface DatastoreControl {
   isRunning(): boolean
@@ -58,7 +40,7 @@ export interface K3s {
   setHung(isHung: boolean): void
   /** Deletes a running server's Node, which only a restart registers again. */
   deleteNode(): void
-  readonly disk: Readonly<Disk>
+  readonly disk: Readonly<K3sDisk>
   isReady(): boolean
   isBroken(): boolean
   hasBadSettings(order: K3sOrder): boolean
@@ -117,7 +99,7 @@ export function createK3s(world: World, machine: Machine): K3s {
   let startedWith: string | null = null
   const { counters } = world
 
-  function blank(): Disk {
+  function blank(): K3sDisk {
     disks += 1
     const password = `${machine.index}.${disks}`
     return {

@@ -1,31 +1,20 @@
-/**
- * A simulated machine. It drives the core exactly like the real host (see the header of src/core/node.ts), but can
- * crash at any point.
- */
+/** Declares a simulated machine and its parts. It imports none of their implementations, which refer back to it. */
 
-import { assertNever, type Millis, millis, type NodeId } from '../../src/core/base/ids.ts'
+import type { Digest, Millis, NodeId } from '../../src/core/base/ids.ts'
+import type { HostProblem } from '../../src/core/base/problem.ts'
 import type { Settings } from '../../src/core/base/settings.ts'
-import type { Effect, Event, NodeStart } from '../../src/core/events.ts'
-import type { SavedDowntime } from '../../src/core/membership/state.ts'
-import type { ReachedMembers } from '../../src/core/os/state.ts'
-import { type Durable, levelOfState, type NodeState } from '../../src/core/state.ts'
-import { createGuardedCommandPart, type GuardedCommandPart } from '../actors/guarded-command.ts'
-import { identityAt, type Keys, randomBytes, sha256 } from '../engine/crypto.ts'
-import { type Random, randomFrom } from '../engine/random.ts'
-import { type Core, coreOf } from '../engine/releases.ts'
-import type { MachinePlan } from '../engine/schedule.ts'
-import type { World } from '../engine/world.ts'
-import { createDistances } from '../network/distances.ts'
-import { addressesOf, type Endpoint } from '../network/network.ts'
-import { type AddressPart, createAddressPart } from './address.ts'
-import { createAnswers } from './answers.ts'
-import { createDatastorePart, type DatastoreCopy, type DatastorePart } from './datastore.ts'
-import { type CrashPoint, createDisk, type Disk, type Trap } from './disk.ts'
-import { probeKubelets } from './kubelets.ts'
-import { createMeshPart, type MeshPart } from './parts.ts'
-import { lackingApps } from './pods.ts'
-import { ShutdownPart } from './shutdown.ts'
-import { createOsPart, type OsPart } from './slots.ts'
+import type { Effect, Event } from '../../src/core/events.ts'
+import type { GuardedCommandSpec } from '../../src/core/plan/command-rollout.ts'
+import type { OsRollout, OsSpec } from '../../src/core/plan/os.ts'
+import type { AddressSpec, KubernetesSpec, ObservedDistributionState } from '../../src/core/plan/specs.ts'
+import type { Message } from '../../src/core/protocol.ts'
+import type { ServingSpec } from '../../src/core/serving/types.ts'
+import type { ShutdownHold } from '../../src/core/shutdown/request.ts'
+import type { NodeState } from '../../src/core/state.ts'
+import type { Keys } from '../engine/crypto.ts'
+import type { Core } from '../engine/releases.ts'
+import type { GuardedCommandFault } from '../faults/operator-requests.ts'
+import type { Disk, Trap } from './disk.ts'
 
 export interface Machine extends Endpoint {
   readonly name: string
@@ -79,523 +68,182 @@ export interface Machine extends Endpoint {
   handle(event: Event): void
 }
 
-const BATCH_MAX = 256
-const SAVE_RETRY_MS = 1_000
+export interface Endpoint {
+  readonly index: number
+  /** Returns null while the endpoint is off. */
+  id(): NodeId | null
+  connected(peer: NodeId): void
+  disconnected(peer: NodeId): void
+  receive(from: NodeId, message: Message): void
+}
 
-export function createMachine(
-  world: World,
-  index: number,
-  plan: MachinePlan,
-  settings: Settings,
-  identities: readonly Keys[],
-): Machine {
-  const name = index < 26 ? String.fromCharCode(97 + index) : `n${index}`
-  const random: Random = randomFrom(world.seed, `machine ${index}`)
-  const { counters, oracles } = world
-  let core = coreOf(plan.release ?? 'present')
-  /** Whether the daemon exits because its state has a newer format level (host/state/state-format.ts). */
-  let isTooOld = false
-  let life = 0
-  let keys = identityAt(identities, 0)
-  let disk = createDisk(random, plan.diskMs, world.encoded)
-  let state: NodeState | null = null
-  let bootedAt = 0
-  /** Counts daemon starts, so that callbacks from an earlier process are ignored. */
-  let run = 0
-  let paused = false
-  let awakeSince = 0
-  let leftAt = Number.NEGATIVE_INFINITY
-  let busy = false
-  /** Events that an effect causes wait for the remaining effects, so that an older order never follows a newer one. */
-  let isPerforming = false
-  let inbox: Event[] = []
-  let timerAt = Number.POSITIVE_INFINITY
-  let moves = 0
-  let isDead = false
-  const formerIds: NodeId[] = []
-  const answers = createAnswers(world, name)
-  let wallJumpMs = 0
-  let hasFingerprint = true
-  let copy: { readonly durable: Durable | null; readonly datastore: DatastoreCopy } | null = null
-  let armed: Trap | null = null
-  let downtime: SavedDowntime | null = null
-  let reachedMembers: ReachedMembers | null = null
+export interface Part {
+  started(): void
+  /** Called when the daemon stops. If `power` is set, the whole machine has stopped. */
+  stopped(power: boolean): void
+  wiped(): void
+  hang(hangs: boolean): void
+  /** Makes commands fail, which the component reports. */
+  fail(fails: boolean): void
+  /** Keeps the component working, but suppresses its reports. */
+  mute(isMute: boolean): void
+  muted(): boolean
+  readonly reportedProblems: readonly HostProblem[]
+}
 
-  const clock = (): Millis => {
-    const elapsed = world.now - bootedAt
-    return millis(elapsed + Math.floor((elapsed * plan.driftPpm) / 1_000_000))
-  }
+export interface MeshPart extends Part {
+  /** Removes the mesh interface, and prevents it from being re-created. */
+  lose(isLost: boolean): void
+  order(effect: Extract<Effect, { kind: 'mesh' }>): void
+  address(): string | null
+  isUp(): boolean
+  isReportedUp(): boolean
+  knows(machine: number): Known
+}
 
-  const lanAddress = (): string => `192.${168 + moves}.${index >> 7}.${(index % 128) + 1}`
-  let endpoint = `${lanAddress()}:51820`
+/** What this machine knows about a peer. A peer with an outdated endpoint can still initiate the connection. */
+export type Known = typeof UNKNOWN | typeof PEER | typeof FOUND
 
-  const reportAddresses = (): void => handle(addressesOf(lanAddress(), endpoint))
+export const UNKNOWN = 0
 
-  const hardware = (): Pick<NodeStart, 'fingerprint' | 'hardwareIds'> => {
-    const idOf = (text: string) => sha256(new TextEncoder().encode(text))
-    if (plan.board === undefined)
-      return { fingerprint: hasFingerprint ? idOf(`machine ${index} ${life}`) : null }
-    return {
-      fingerprint: idOf(`machine ${index} boot ${run}`),
-      hardwareIds: { board: idOf(plan.board), networks: [idOf(`MAC ${index}`)], disks: [] },
-    }
-  }
+export const PEER = 1
 
-  const boot = (): void => {
-    if (state !== null || isDead) return
-    isTooOld = disk.durable !== null && levelOfState(disk.durable) > core.level
-    if (isTooOld) {
-      counters.add('starts refused for a newer format level')
-      return
-    }
-    oracles.levels.started(machine)
-    run += 1
-    bootedAt = world.now
-    awakeSince = world.now
-    busy = false
-    paused = false
-    inbox = []
-    timerAt = Number.POSITIVE_INFINITY
-    counters.add('boots')
-    world.trace?.machine(machine, disk.durable === null ? 'starts with an empty disk' : 'starts again')
-    const first = core.start(keys.crypto, clock(), {
-      id: keys.id,
-      settings,
-      claim: {
-        name: plan.hostName,
-        sealKey: keys.sealKey,
-        wireguardKey: keys.wireguardKey,
-        lanAddress: lanAddress(),
-        serverPreference: plan.preference,
-        cpus: plan.cpus,
-        memoryMiB: plan.memoryMiB,
-      },
-      version: 'sim',
-      ...hardware(),
-      boot: guarded?.bootId() ?? null,
-      downtime,
-      reachedMembers,
-      shutdown: shutdown.start(),
-      ephemeral: null,
-      damaged: null,
-      hasServingChecks: world.hasServingChecks,
-      entropy: randomBytes(random, 32),
-      wallMs: 1_700_000_000_000 + world.now + plan.wallOffsetMs + wallJumpMs,
-      durable: disk.durable,
-      distribution: datastore.factsAtStart(),
-    })
-    state = first.state
-    guarded?.started()
-    world.network.joined(index)
-    carryOut(first.effects)
-    if (state === null) return
-    reportAddresses()
-    mesh.started()
-    datastore.started()
-    world.pods?.setPower(machine, true)
-    os?.started()
-    // The leader raises an older format level only if it knows that a machine has no fallback slot.
-    if (os === null && world.hasEarlierReleases) handle({ kind: 'os', observed: null })
-  }
+export const FOUND = 2
 
-  const crash = (power: boolean): void => {
-    if (state === null) return
-    run += 1
-    answers.clear()
-    distances.forget()
-    leftAt = world.now
-    state = null
-    inbox = []
-    armed = null
-    counters.add('crashes')
-    world.trace?.machine(machine, power ? 'loses power' : 'is killed')
-    mesh.stopped(power)
-    datastore.stopped(power)
-    address.stopped(power)
-    shutdown.stopped(power)
-    if (power) world.pods?.setPower(machine, false)
-    os?.stopped(power)
-    guarded?.stopped(power)
-    world.network.left(index, power)
-  }
+export type K3sOrder = KubernetesSpec
 
-  const trapped = (point: CrashPoint): boolean => {
-    if (armed?.point !== point || armed.skip >= 0) return false
-    const { power, onCrash } = armed
-    counters.add(`crashes ${point}`)
-    crash(power)
-    onCrash()
-    return true
-  }
+export interface K3sDisk {
+  /** The revision of the settings that k3s was last started with. */
+  revision: number | null
+  version: string
+  snapshot: string | null
+  snapshots: ReadonlySet<string>
+  prepared: ReadonlySet<number>
+  /** Arguments that k3s compares when a server joins. */
+  compared: string
+  /** The node password, which is created with the disk. k3s binds a node name to this password. */
+  readonly password: string
+}
 
-  const drain = (): void => {
-    while (state !== null && !busy && !paused && inbox.length > 0) {
-      const now = clock()
-      const batch = inbox.length <= BATCH_MAX ? inbox : inbox.slice(0, BATCH_MAX)
-      inbox = inbox.length <= BATCH_MAX ? [] : inbox.slice(BATCH_MAX)
-      let effects: Effect[] = []
-      for (const [i, event] of batch.entries()) {
-        const answer = stepOnce(state, now, event, i < batch.length - 1)
-        effects = effects.length === 0 ? answer : [...effects, ...answer]
-      }
-      carryOut(effects)
-    }
-    if (state !== null && !busy) oracles.settled(machine)
-  }
+export type K3sCopy = K3sDisk
 
-  const stepOnce = (of: NodeState, now: Millis, event: Event, isBehind = false): Effect[] => {
-    const effects = core.step(keys.crypto, of, now, event, isBehind)
-    world.stepped(index, event, effects.length)
-    oracles.failover.stepped(machine, event, effects)
-    oracles.manifests.stepped(machine, event, effects)
-    world.trace?.event(machine, event)
-    return effects
-  }
+export interface Datastore {
+  readonly id: string
+  readonly genesis: Digest
+  readonly epoch: number
+  readonly madeBy: string
+  /** Whether the datastore started empty, instead of from another datastore's data. */
+  readonly isInitialised: boolean
+  members: Member[]
+  readonly restoredIn: number | null
+}
 
-  const carryOut = (effects: readonly Effect[]): void => {
-    let newest: Durable | null = null
-    for (const effect of effects) {
-      if (effect.kind === 'persist') newest = effect.durable
-    }
-    if (newest === null) perform(effects, 0)
-    else save(newest, effects)
-  }
+export interface Member {
+  /** The node ID when the member joined. The machine may have a new identity by now. */
+  readonly id: NodeId
+  readonly name: string
+  readonly machine: Machine
+  voter: boolean
+  running: boolean
+  startedAt: number
+}
 
-  const save = (durable: Durable, effects: readonly Effect[]): void => {
-    if (armed !== null) armed.skip -= 1
-    if (trapped('before-write')) return
-    if (armed?.point === 'in-write' && armed.skip < 0) {
-      const { id } = keys
-      if (disk.tear(durable)) {
-        world.trace?.disk(machine, durable)
-        oracles.persisted(id, durable)
-      }
-      trapped('in-write')
-      return
-    }
-    const latency = disk.latency()
-    if (latency === 0 && !disk.full) {
-      saved(durable, effects)
-      return
-    }
-    busy = true
-    const thisRun = run
-    world.at(world.now + latency + (disk.full ? SAVE_RETRY_MS : 0), () => {
-      if (run !== thisRun) return
-      if (disk.full) {
-        counters.add('failed writes')
-        awakeSince = world.now
-        save(durable, effects)
-        return
-      }
-      busy = false
-      saved(durable, effects)
-      drain()
-      rearm()
-    })
-  }
+export interface Data {
+  readonly genesis: Digest
+  readonly epoch: number
+  store: Datastore | null
+  member: Member | null
+}
 
-  const saved = (durable: Durable, effects: readonly Effect[]): void => {
-    disk.replace(durable)
-    counters.add('writes')
-    world.trace?.disk(machine, durable)
-    oracles.persisted(keys.id, durable)
-    if (trapped('after-write')) return
-    const isLast = armed?.point === 'between-effects' && armed.skip < 0
-    const dieAfter = isLast ? random.below(effects.length) : -1
-    perform(effects, dieAfter)
-  }
+export type DatastoreCopy = { readonly data: Data | null; readonly k3s: K3sCopy }
 
-  const perform = (effects: readonly Effect[], dieAfter: number): void => {
-    const thisRun = run
-    isPerforming = true
-    for (let i = 0; i < effects.length; i++) {
-      const effect = effects[i]
-      if (effect === undefined || run !== thisRun) break
-      performOne(effect)
-      if (i === dieAfter) trapped('between-effects')
-    }
-    isPerforming = false
-  }
+export interface DatastorePart extends Part {
+  order(effect: Extract<Effect, { kind: 'distribution' }>): void
+  factsAtStart(): ObservedDistributionState
+  /** Whether this machine is a responsive voter of the datastore with this ID. */
+  serves(id: string | null): boolean
+  copy(): DatastoreCopy
+  /** Replaces the data while the machine is off. Null deletes the data. */
+  restore(copy: DatastoreCopy | null): void
+  /** `servedAt` is when the member last responded as a voter. `muteUntil` is when the driver resumed its reports. */
+  readonly servedAt: number
+  readonly muteUntil: number
+  /** Whether the API server or kubelet, and this machine's Node, are ready. */
+  isReady(): boolean
+  readonly k3s: Readonly<K3sDisk>
+  readonly isBroken: boolean
+  /** Whether the machine has settings with which k3s cannot start. */
+  hasBadSettings(): boolean
+  /** Whether the core's latest order is to stop the datastore. */
+  isOrderedToStop(): boolean
+  setBroken(isBroken: boolean): void
+  setHung(isHung: boolean): void
+  deleteNode(): void
+  /** Whether etcd lists this machine as a voter although it has lost its data. */
+  isStale(): boolean
+  isRemoved(): boolean
+  /** When a fault last deleted or replaced the data. */
+  readonly lostAt: number
+  readonly data: { readonly genesis: Digest; readonly epoch: number; readonly store: Datastore | null } | null
+}
 
-  const performOne = (effect: Effect): void => {
-    world.trace?.effect(machine, effect)
-    switch (effect.kind) {
-      case 'persist':
-      case 'hardware-ids':
-      case 'network-secret':
-        return
-      case 'downtime':
-        downtime = effect.downtime
-        return
-      case 'reached-members':
-        reachedMembers = effect.reached
-        return
-      case 'send':
-        oracles.sent(machine, effect.to, effect.message)
-        world.network.send(index, effect.to, effect.message)
-        return
-      case 'dial':
-        // The simulator never connects two machines with the same key. test/e2e covers that on a real network.
-        if (effect.peer !== keys.id) world.network.dial(index, effect.peer)
-        return
-      case 'mesh':
-        oracles.ordered(machine, effect)
-        mesh.order(effect)
-        return
-      case 'distribution':
-        oracles.ordered(machine, effect)
-        datastore.order(effect)
-        return
-      case 'manifests':
-        oracles.manifests.ordered(machine, effect.spec)
-        return
-      case 'address':
-        address.order(effect.spec)
-        return
-      case 'failover':
-        oracles.failover.ordered(machine, effect.spec)
-        return
-      case 'probe':
-        probeKubelets(world, machine, effect)
-        return
-      case 'ask-apps':
-        world.at(world.now, () =>
-          handle({ kind: 'apps', at: effect.at, degraded: lackingApps(world, machine) }),
-        )
-        return
-      case 'serving':
-        os?.orderServing(effect.spec)
-        return
-      case 'os':
-        os?.order(effect.spec)
-        return
-      case 'publish':
-        world.dht.publish(effect.record)
-        return
-      case 'lookup':
-        world.dht.lookup(machine, effect.era)
-        return
-      case 'errand-order':
-        guarded?.runner.order(effect.spec)
-        return
-      case 'errand':
-        guarded?.watch(effect.process)
-        return
-      case 'answer':
-        counters.add(effect.ok ? 'commands accepted' : 'commands refused')
-        answers.answered(effect.request, effect.message)
-        guarded?.answered(effect)
-        guarded?.runner.answered(effect)
-        return
-      case 'surveyed':
-        world.operator.surveyed(machine, effect.request, effect.survey)
-        return
-      case 'block-peers':
-        counters.add('shunned')
-        // The daemon waits about 500 ms before it redials a peer that rejected it (dialling/redial.ts).
-        for (const other of world.machines)
-          if (effect.peers.includes(other.keys.id)) world.network.breakLink(index, other.index, [500])
-        return
-      case 'bug':
-        // The real daemon would report the exception and continue. The simulator must fail the run.
-        throw effect.error
-      case 'log':
-        counters.logged(effect.event)
-        oracles.logged(machine, effect.event, effect.fields)
-        return
-      default:
-        assertNever(effect)
-    }
-  }
+export interface OsPart {
+  started(): void
+  stopped(power: boolean): void
+  wiped(): void
+  order(order: OsSpec): void
+  orderServing(order: ServingSpec | null): void
+  readonly booted: string
+  readonly kept: ReadonlySet<string>
+  readonly isOnTrial: boolean
+  /** The attempt that is being retried after a power cut during its trial boot. */
+  readonly again: number | null
+  readonly isUnhealthy: boolean
+  readonly isCutOff: boolean
+  /**
+   * The machines that the running image cuts off for good. That needs an image which this machine confirmed as the only
+   * server, when it could not notice the fault.
+   */
+  readonly stranded: readonly number[]
+  /** How long after the end of the maintenance window the last reboot into a new image was requested. */
+  readonly lateMs: number
+  errorOf(os: OsRollout): string | null
+}
 
-  /** Schedules the next wake-up. Only one is queued, so after a postponed deadline it fires early and reschedules. */
-  const rearm = (): void => {
-    if (state === null || busy || paused) return
-    const now = clock()
-    const due = core.nextDeadline(state, now).at
-    const at = world.now + Math.max(0, Math.min(due - now, 60_000))
-    if (at >= timerAt) return
-    timerAt = at
-    const thisRun = run
-    world.at(at, () => {
-      if (run !== thisRun || timerAt !== at) return
-      timerAt = Number.POSITIVE_INFINITY
-      if (state === null || paused || busy) return
-      const { at: dueNow, why } = core.nextDeadline(state, clock())
-      if (dueNow > clock()) rearm()
-      else {
-        world.woke(index, why)
-        handle({ kind: 'timer' })
-      }
-    })
-  }
+export interface AddressPart {
+  order(order: AddressSpec): void
+  stopped(power: boolean): void
+  held(): string | null
+}
 
-  const handle = (event: Event): void => {
-    if (state === null) return
-    inbox.push(event)
-    if (busy || paused || isPerforming) return
-    drain()
-    rearm()
-  }
+export interface ShutdownPart {
+  /** Returns how long the machine stays off after a shutdown. */
+  offMs(): number
+  /** Called when the daemon starts. */
+  start(): ShutdownHold
+  stopped(power: boolean): void
+  wiped(): void
+  begin(timeoutMs: number): void
+}
 
-  const wipeMusterState = (): void => {
-    life += 1
-    formerIds.push(keys.id)
-    keys = identityAt(identities, life)
-    world.moved()
-    disk = createDisk(random, plan.diskMs, world.encoded)
-    copy = null
-    downtime = null
-    reachedMembers = null
-    shutdown.wiped()
-    hasFingerprint = true
-    mesh.wiped()
-  }
+export interface GuardedCommandRunnerPart {
+  order(order: GuardedCommandSpec | null): void
+  answered(effect: Extract<Effect, { kind: 'answer' }>): void
+  stopped(power: boolean): void
+  runs(process: string): boolean
+  /** Whether the command ended while the daemon was stopped, and no order has made the daemon read its result. */
+  isUnreported(attempt: number): boolean
+}
 
-  const machine: Machine = {
-    index,
-    name,
-    get keys() {
-      return keys
-    },
-    get disk() {
-      return disk
-    },
-    get state() {
-      return state
-    },
-    get paused() {
-      return paused
-    },
-    get isStalled() {
-      return paused || busy
-    },
-    get leftAt() {
-      return leftAt
-    },
-    get awakeSince() {
-      return awakeSince
-    },
-    get mesh() {
-      return mesh
-    },
-    get datastore() {
-      return datastore
-    },
-    get os() {
-      return os
-    },
-    get guardedCommand() {
-      return guarded
-    },
-    get shutdown() {
-      return shutdown
-    },
-    get address() {
-      return address
-    },
-    settings,
-    get core() {
-      return core
-    },
-    install: (other) => {
-      const isOn = state !== null || isTooOld
-      crash(false)
-      core = other
-      if (isOn) boot()
-    },
-    id: () => (state === null ? null : keys.id),
-    clock,
-    boot,
-    crash,
-    trap: (trap) => {
-      armed = trap
-    },
-    pause: () => {
-      if (state === null || paused) return
-      paused = true
-      leftAt = world.now
-    },
-    resume: () => {
-      if (!paused) return
-      paused = false
-      awakeSince = world.now
-      drain()
-      rearm()
-    },
-    get isDead() {
-      return isDead
-    },
-    die: () => {
-      crash(true)
-      isDead = true
-      world.moved()
-    },
-    formerIds,
-    expectAnswer: (request, withinMs) => {
-      const thisRun = run
-      const from = world.now
-      answers.expect(request, withinMs, () => run === thisRun && !paused && !busy && awakeSince <= from)
-    },
-    wipe: () => {
-      wipeMusterState()
-      datastore.wiped()
-      os?.wiped()
-    },
-    wipeMusterState,
-    get lanAddress() {
-      return lanAddress()
-    },
-    get endpoint() {
-      return endpoint
-    },
-    move: () => {
-      moves += 1
-      endpoint = `${lanAddress()}:51820`
-      world.moved()
-      reportAddresses()
-    },
-    jump: (byMs) => {
-      wallJumpMs += byMs
-    },
-    keep: () => {
-      copy = { durable: disk.durable, datastore: datastore.copy() }
-    },
-    restore: () => {
-      if (copy === null) return false
-      disk.restore(copy.durable)
-      datastore.restore(copy.datastore)
-      oracles.copied(keys.id, 'restored', copy.durable)
-      return true
-    },
-    cloneFrom: (original, fingerprinted) => {
-      formerIds.push(keys.id)
-      keys = original.keys
-      world.moved()
-      hasFingerprint = fingerprinted
-      disk = createDisk(random, plan.diskMs, world.encoded)
-      disk.restore(original.disk.durable)
-      mesh.wiped()
-      datastore.wiped()
-      oracles.copied(keys.id, 'cloned', disk.durable)
-    },
-    handle,
-    connected: (peer) => distances.opened(peer),
-    disconnected: (peer) => distances.closed(peer),
-    receive: (from, message) => {
-      if (!oracles.levels.reads(machine, message)) return
-      oracles.commands.received(machine, from)
-      oracles.failover.received(machine, from)
-      handle({ kind: 'message', from, message })
-    },
-  }
-  const distances = createDistances(world, index, handle)
-  const mesh = createMeshPart(world, machine)
-  const datastore = createDatastorePart(world, machine)
-  const os = createOsPart(world, machine)
-  const address = createAddressPart(world, machine)
-  const shutdown = new ShutdownPart(world, machine)
-  const guarded = createGuardedCommandPart(world, machine)
-  return machine
+export interface GuardedCommandPart {
+  /** The kernel's boot ID, new with each boot. */
+  bootId(): string
+  started(): void
+  stopped(power: boolean): void
+  run(fault: GuardedCommandFault, calmAt: number): void
+  answered(effect: Extract<Effect, { kind: 'answer' }>): void
+  watch(process: string): void
+  readonly isRunning: boolean
+  readonly runner: GuardedCommandRunnerPart
+  readonly boots: number
 }

@@ -1,40 +1,9 @@
 /** The interface of simulated host components, and the simulated mesh with its paths to peers. */
 
 import type { HostProblem } from '../../src/core/base/problem.ts'
-import type { Effect } from '../../src/core/events.ts'
 import type { MeshSpec, ObservedMeshState } from '../../src/core/plan/specs.ts'
 import type { World } from '../engine/world.ts'
-import type { Machine } from './machine.ts'
-
-export interface Part {
-  started(): void
-  /** Called when the daemon stops. If `power` is set, the whole machine has stopped. */
-  stopped(power: boolean): void
-  wiped(): void
-  hang(hangs: boolean): void
-  /** Makes commands fail, which the component reports. */
-  fail(fails: boolean): void
-  /** Keeps the component working, but suppresses its reports. */
-  mute(isMute: boolean): void
-  muted(): boolean
-  readonly reportedProblems: readonly HostProblem[]
-}
-
-export interface MeshPart extends Part {
-  /** Removes the mesh interface, and prevents it from being re-created. */
-  lose(isLost: boolean): void
-  order(effect: Extract<Effect, { kind: 'mesh' }>): void
-  address(): string | null
-  isUp(): boolean
-  isReportedUp(): boolean
-  knows(machine: number): Known
-}
-
-/** What this machine knows about a peer. A peer with an outdated endpoint can still initiate the connection. */
-type Known = typeof UNKNOWN | typeof PEER | typeof FOUND
-const UNKNOWN = 0
-const PEER = 1
-const FOUND = 2
+import { FOUND, type Known, type Machine, type MeshPart, PEER, UNKNOWN } from './machine.ts'
 
 const INTERFACE_MS = [20, 60, 60, 400] as const
 const POLL_INTERVAL_MS = 1_000

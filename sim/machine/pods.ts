@@ -11,32 +11,8 @@ import { CORDONED_ANNOTATION } from '../../src/host/distribution/kubernetes/node
 import { podSchema } from '../../src/host/distribution/kubernetes/schemas.ts'
 import { appNodeSchema, toAppPod, workloadSchema } from '../../src/host/observe/health/workload-schemas.ts'
 import { type Random, randomFrom } from '../engine/random.ts'
-import type { World } from '../engine/world.ts'
+import type { AppPlan, Pods, SimulatedPod, World } from '../engine/world.ts'
 import type { Machine } from './machine.ts'
-
-export interface AppPlan {
-  readonly name: string
-  readonly replicas: number
-  /** How long a replacement or a restarted pod takes to become ready. The first pods are ready at once. */
-  readonly startMs: number
-  /** The machines of the first pods. The default is random. */
-  readonly on?: readonly number[]
-  /** Whether the leader may evict a replica to spread the app. */
-  readonly isRebalanced?: true
-}
-
-export interface SimulatedPod {
-  readonly uid: string
-  readonly app: AppPlan
-  readonly createdAt: number
-  readonly origin: 'deployment' | 'eviction' | 'failover'
-  machine: Machine | null
-  readyAt: number
-  /** When the pod last had no machine, or a machine without power. */
-  placelessAt: number
-  /** Until when Kubernetes reports the pod as ready, although its machine has lost power. */
-  seemsReadyUntil: number
-}
 
 const NEVER = Number.POSITIVE_INFINITY
 const TICK_MS = 1_000
@@ -46,10 +22,9 @@ const FAILOVER_MS = 60_000
 const NODE_GRACE_MS = 50_000
 const deploymentSchema = workloadSchema('Deployment')
 
-export class Pods {
+export class SimulatedPods implements Pods {
   all: readonly SimulatedPod[] = []
   readonly cordoned = new Set<Machine>()
-  /** The servers whose API does not answer, although they appear healthy. */
   readonly stalled = new Set<Machine>()
   readonly #world: World
   readonly #apps: readonly AppPlan[]

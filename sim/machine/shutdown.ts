@@ -34,15 +34,14 @@ import {
 } from '../../src/features/shutdown/core/stages.ts'
 import { type Random, randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
-import type { Machine } from './machine.ts'
+import type { Machine, ShutdownPart } from './machine.ts'
 
 const POLL_INTERVAL_MS = { going: 250, returning: 2_000 } as const
 const LATENCY_MS = [5, 5, 5, 50, 1_200] as const
 const WORK_MS = [100, 3_000, 3_600_000] as const
 const POWER_OFF_MS = [10, 500, 3_000] as const
 
-export class ShutdownPart {
-  /** Returns how long the machine stays off after a shutdown. */
+export class SimulatedShutdown implements ShutdownPart {
   offMs = (): number => 0
   readonly #world: World
   readonly #machine: Machine
@@ -59,7 +58,6 @@ export class ShutdownPart {
     this.#random = randomFrom(world.seed, `shutdown ${machine.index}`)
   }
 
-  /** Called when the daemon starts. */
   start(): ShutdownHold {
     this.#poweredAt ??= this.#world.now
     this.#keep(this.#record && advanceShutdownRecord(this.#record, this.#uptime()))

@@ -6,7 +6,7 @@
  * `alone` blocks both directions, `deaf` incoming traffic, and `mute` outgoing traffic. `router` isolates all agents
  * and a minority of the servers, and `shut` blocks everything except the mesh.
  */
-import type { ObservedOsState, OsRollout, OsSpec } from '../../src/core/plan/os.ts'
+import type { ObservedOsState, OsSpec } from '../../src/core/plan/os.ts'
 import { majorityOf } from '../../src/core/plan/quorum.ts'
 import type { ServingSpec } from '../../src/core/serving/types.ts'
 import { recordedImageOf } from '../../src/host/os/rollout-step/observed-state.ts'
@@ -16,30 +16,7 @@ import { CURRENT_CORE } from '../engine/releases.ts'
 import { isOnlyVoter } from '../engine/voters.ts'
 import type { World } from '../engine/world.ts'
 import { createDrain } from './drain.ts'
-import type { Machine } from './machine.ts'
-
-export interface OsPart {
-  started(): void
-  stopped(power: boolean): void
-  wiped(): void
-  order(order: OsSpec): void
-  orderServing(order: ServingSpec | null): void
-  readonly booted: string
-  readonly kept: ReadonlySet<string>
-  readonly isOnTrial: boolean
-  /** The attempt that is being retried after a power cut during its trial boot. */
-  readonly again: number | null
-  readonly isUnhealthy: boolean
-  readonly isCutOff: boolean
-  /**
-   * The machines that the running image cuts off for good. That needs an image which this machine confirmed as the only
-   * server, when it could not notice the fault.
-   */
-  readonly stranded: readonly number[]
-  /** How long after the end of the maintenance window the last reboot into a new image was requested. */
-  readonly lateMs: number
-  errorOf(os: OsRollout): string | null
-}
+import type { Machine, OsPart } from './machine.ts'
 
 const POLL_INTERVAL_MS = 500
 const STAGE_MS = [500, 2_000, 10_000] as const

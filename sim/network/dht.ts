@@ -2,13 +2,7 @@
 
 import type { Digest } from '../../src/core/base/ids.ts'
 import type { LeaderRecord } from '../../src/core/consensus/leader-record.ts'
-import type { World } from '../engine/world.ts'
-import type { Machine } from '../machine/machine.ts'
-
-export interface Dht {
-  publish(record: LeaderRecord): void
-  lookup(machine: Machine, era: Digest): void
-}
+import type { Dht, World } from '../engine/world.ts'
 
 const LOOKUP_MS = [100, 400, 2_000] as const
 

@@ -14,7 +14,8 @@ import { NON_MEMBER_CONNECTIONS_MAX } from '../../src/host/net/p2p/connections/c
 import { SEND_QUEUE_FRAMES_MAX, SEND_QUEUE_TTL_MS } from '../../src/host/net/p2p/streams/send-queue.ts'
 import { memoize } from '../engine/memoize.ts'
 import { type Random, randomFrom } from '../engine/random.ts'
-import type { World } from '../engine/world.ts'
+import type { Network, World } from '../engine/world.ts'
+import type { Endpoint } from '../machine/machine.ts'
 import { createRelays } from './relays.ts'
 
 export const addressesOf = (lanAddress: string, endpoint: string): Event => ({
@@ -46,35 +47,6 @@ export interface NetworkPlan {
   readonly redialMs: readonly number[]
   /** The delay until one side notices that the other is gone. */
   readonly noticeMs: readonly number[]
-}
-
-export interface Endpoint {
-  readonly index: number
-  /** Returns null while the endpoint is off. */
-  id(): NodeId | null
-  connected(peer: NodeId): void
-  disconnected(peer: NodeId): void
-  receive(from: NodeId, message: Message): void
-}
-
-export interface Network {
-  plug(endpoint: Endpoint): void
-  joined(index: number): void
-  /** Takes an endpoint offline. If `silent` is set, peers notice only after a timeout, as after a power cut. */
-  left(index: number, silent: boolean): void
-  send(from: number, to: NodeId, message: Message): void
-  dial(from: number, to: NodeId): void
-  breakLink(a: number, b: number, redialMs?: readonly number[]): void
-  /** Creates a partition, and returns a function that heals it. With `isMeshSpared`, mesh packets still pass. */
-  cut(from: readonly number[], to: readonly number[], oneWay: boolean, isMeshSpared?: boolean): () => void
-  slow(index: number, byMs: number): void
-  /** Null if all machines are at one site. */
-  roundTripMs(a: number, b: number): number | null
-  /** Whether mesh packets pass in both directions. */
-  canExchangePackets(a: number, b: number): boolean
-  connects(a: number, b: number, sinceMs?: number): boolean
-  /** Returns the endpoints that this endpoint believes to be connected. */
-  peersOf(index: number, sinceMs?: number): number[]
 }
 
 export const LARGE_FROM = 66

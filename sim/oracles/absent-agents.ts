@@ -6,7 +6,7 @@ import { type CommandRollout, UNFINISHED_COMMANDS_MAX } from '../../src/core/pla
 import type { CommittedPlan, Plan } from '../../src/core/plan/plan.ts'
 import type { World } from '../engine/world.ts'
 import { minorsBetween } from '../machine/k3s.ts'
-import type { Copies } from './copies.ts'
+import type { Copies } from './types.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 /** How many minor versions a kubelet may be behind the API server. */

@@ -2,13 +2,8 @@
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
-import type { Copies } from './copies.ts'
+import type { AddressOracle, Copies } from './types.ts'
 import type { Violate } from './watch.ts'
-
-export interface AddressOracle {
-  taken(machine: Machine, address: string): void
-  missing(): string | null
-}
 
 export function createAddressOracle(
   violate: Violate,

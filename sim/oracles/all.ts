@@ -3,56 +3,33 @@
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { World } from '../engine/world.ts'
-import type { Machine } from '../machine/machine.ts'
 import { createAbsentAgentOracle } from './absent-agents.ts'
-import { type AddressOracle, createAddressOracle } from './addresses.ts'
+import { createAddressOracle } from './addresses.ts'
 import { createBootstrapOracle } from './bootstrap.ts'
-import { type BoundsOracle, createBounds } from './bounds.ts'
-import { type Copies, createCopies } from './copies.ts'
+import { createBounds } from './bounds.ts'
+import { createCopies } from './copies.ts'
 import { createDatastoreOracle } from './datastores.ts'
 import { createDepartureOracle } from './departures.ts'
-import { createFailoverOracle, type FailoverOracle } from './failover.ts'
-import { createGenerationOracle, type GenerationOracle } from './generations.ts'
-import { createInitialLevelOracle, type InitialLevelOracle } from './initial-level.ts'
-import { createLevelOracle, type LevelOracle } from './levels.ts'
-import { createManifestOracle, type ManifestOracle } from './manifests.ts'
-import { type CommandLog, createCommandLog } from './operator-commands.ts'
+import { createFailoverOracle } from './failover.ts'
+import { createGenerationOracle } from './generations.ts'
+import { createInitialLevelOracle } from './initial-level.ts'
+import { createLevelOracle } from './levels.ts'
+import { createManifestOracle } from './manifests.ts'
+import { createCommandLog } from './operator-commands.ts'
 import { createOsOracle } from './os.ts'
-import { createPlanOracle, type PlanOracle } from './plans.ts'
+import { createPlanOracle } from './plans.ts'
 import { createQuorums } from './quorums.ts'
 import { createRecordOracle } from './records.ts'
-import { createReplicationOracle, type ReplicationOracle } from './replication.ts'
+import { createReplicationOracle } from './replication.ts'
 import { createRestoreOracle } from './restores.ts'
 import { createRevokedKeyOracle } from './revoked-keys.ts'
 import { createStepOracle } from './rollout-steps.ts'
 import { createRolloutOracle } from './rollouts.ts'
 import { createSealedSettingOracle } from './sealed-settings.ts'
-import { createShutdownOracle, type ShutdownOracle } from './shutdowns.ts'
+import { createShutdownOracle } from './shutdowns.ts'
 import { createStatusOracle } from './status.ts'
+import type { Oracles } from './types.ts'
 import type { Oracle, Violate } from './watch.ts'
-
-export interface Oracles extends Required<Omit<Oracle, 'persisted'>> {
-  persisted(id: NodeId, durable: Durable): void
-  copied(id: NodeId, how: 'restored' | 'cloned', durable: Durable | null): void
-  readonly violate: Violate
-  readonly copies: Copies
-  readonly bounds: BoundsOracle
-  readonly byzantineIds: ReadonlySet<NodeId>
-  readonly plans: PlanOracle
-  readonly commands: CommandLog
-  readonly replication: ReplicationOracle
-  /** Called after a machine has run a batch of steps and all of their effects. */
-  settled(machine: Machine): void
-  watch(): void
-  readonly bootstrap: ReturnType<typeof createBootstrapOracle>
-  readonly generations: GenerationOracle
-  readonly levels: LevelOracle
-  readonly initialLevel: InitialLevelOracle
-  readonly addresses: AddressOracle
-  readonly manifests: ManifestOracle
-  readonly shutdowns: ShutdownOracle
-  readonly failover: FailoverOracle
-}
 
 export function createOracles(
   report: Violate,

@@ -8,8 +8,8 @@ import type { Durable } from '../../src/core/state.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
 import { contentOf, short } from './contents.ts'
-import type { Copies } from './copies.ts'
-import type { Oracle, Violate } from './watch.ts'
+import type { BootstrapOracle, Copies } from './types.ts'
+import type { Violate } from './watch.ts'
 
 interface Statements {
   readonly promises: Map<number, NodeId>
@@ -18,11 +18,6 @@ interface Statements {
   readonly acceptances: Map<number, string>
   readonly proposals: Map<number, string>
   highestPromise: number
-}
-
-export interface BootstrapOracle extends Oracle {
-  geneses(): number
-  exemption(): string | null
 }
 
 /** The time within which gossip must spread the existence of a genesis. */

@@ -5,14 +5,8 @@
 import { encode } from '@ipld/dag-cbor'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
+import type { BoundsOracle } from './types.ts'
 import type { Violate } from './watch.ts'
-
-export interface BoundsOracle {
-  sent(machine: Machine): void
-  recordTraffic(machine: Machine, bytes: number): void
-  /** Checks the size of the disks. This is expensive, because it encodes their state. */
-  checkDiskSizes(): void
-}
 
 const WINDOW_MS = 10_000
 /** The limits per peer and time window. */

@@ -5,29 +5,13 @@
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { type CommittedPlan, computePlanHash, type Plan } from '../../src/core/plan/plan.ts'
-import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'
-import type { Counters } from '../engine/counters.ts'
 import { isOnlyVoter } from '../engine/voters.ts'
-import type { World } from '../engine/world.ts'
+import type { Counters, World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
 import { contentOf } from './contents.ts'
+import type { Copies } from './types.ts'
 import { isBefore, type LogPosition, type Violate } from './watch.ts'
-
-export interface Copies {
-  /** Reports a violation, unless a copied disk exempts it. */
-  readonly violate: Violate
-  /** Registers a copied disk. `before` is the state that the copy replaced, or null for a clone. */
-  copied(id: NodeId, how: 'restored' | 'cloned', durable: Durable | null, before: Durable | null): void
-  has(id: NodeId): boolean
-  /** Whether two machines have this key, and so have independent disks. */
-  isCloned(id: NodeId): boolean
-  sent(machine: Machine, to: NodeId, message: Message): void
-  persisted(id: NodeId, durable: Durable): void
-  /** Counts the copies made before the genesis. Each can make one additional promise (rule 1). */
-  surplus(promisers: ReadonlySet<NodeId>): number
-  exemption(): string | null
-}
 
 /** The time that a stale node needs to query its peers, even over the slowest links. */
 const KNOWN_AFTER_MS = 20_000

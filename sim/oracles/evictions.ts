@@ -1,6 +1,5 @@
 /** Rule 28. muster evicts no app's last ready replica while the replacement for an evicted one is starting. */
-import type { World } from '../engine/world.ts'
-import type { Pods, SimulatedPod } from '../machine/pods.ts'
+import type { Pods, SimulatedPod, World } from '../engine/world.ts'
 
 /** The limits that the rule states. They are not imported, so that a change in the product cannot move them. */
 const WAIT_MS = 5 * 60_000

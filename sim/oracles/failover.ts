@@ -6,27 +6,14 @@
  * needs no allowance for slow networks or disks.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
-import type { Effect, Event } from '../../src/core/events.ts'
 import { settingsOf } from '../../src/core/old-formats/plan.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { FailoverSpec } from '../../src/core/plan/specs.ts'
-import type { Message } from '../../src/core/protocol.ts'
 import { CURRENT_CORE } from '../engine/releases.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
-import type { Copies } from './copies.ts'
+import type { Copies, FailoverOracle } from './types.ts'
 import type { Violate } from './watch.ts'
-
-export interface FailoverOracle {
-  sent(machine: Machine, to: NodeId, message: Message): void
-  /** Called when the network delivers a message, which a stalled daemon reads only later. */
-  received(machine: Machine, from: NodeId): void
-  /** Called when the daemon has read an event, before its effects run. */
-  stepped(machine: Machine, event: Event, effects: readonly Effect[]): void
-  /** Called at the end of a probe in which `machine` did not reach the kubelet of `id`. */
-  missed(machine: Machine, id: NodeId, startedAt: number): void
-  ordered(machine: Machine, order: FailoverSpec): void
-}
 
 /** The maximum age of a failed probe. */
 const RECENT_MS = 8_000

@@ -5,15 +5,8 @@
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Durable } from '../../src/core/state.ts'
 import { contentOf } from './contents.ts'
-import type { Oracle, Violate } from './watch.ts'
-
-export interface GenerationOracle extends Oracle {
-  /** Records a recovery confirmation on a node. `on` is null if an operator key signed it. */
-  agreed(era: string, on: NodeId | null): void
-  originOf(era: string): { readonly before: string; readonly index: number; readonly base: string } | null
-  count(): number
-  hasCompetingGenerations(): boolean
-}
+import type { GenerationOracle } from './types.ts'
+import type { Violate } from './watch.ts'
 
 export function createGenerationOracle(violate: Violate): GenerationOracle {
   const agreements = new Map<string, Set<NodeId | null>>()

@@ -8,13 +8,7 @@ import { BASE_FORMAT_LEVEL, levelOf } from '../../src/core/base/levels.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import { CURRENT_CORE } from '../engine/releases.ts'
 import type { World } from '../engine/world.ts'
-import type { Copies } from './copies.ts'
-import type { Oracle } from './watch.ts'
-
-export interface InitialLevelOracle extends Oracle {
-  /** Describes what the cluster still lacks, or returns null. */
-  missing(): string | null
-}
+import type { Copies, InitialLevelOracle } from './types.ts'
 
 export function createInitialLevelOracle(
   world: () => World,

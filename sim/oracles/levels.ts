@@ -8,13 +8,8 @@ import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import { CURRENT_CORE } from '../engine/releases.ts'
 import type { World } from '../engine/world.ts'
-import type { Machine } from '../machine/machine.ts'
-import type { Oracle, Violate } from './watch.ts'
-
-export interface LevelOracle extends Oracle {
-  started(machine: Machine): void
-  reads(machine: Machine, message: Message): boolean
-}
+import type { LevelOracle } from './types.ts'
+import type { Violate } from './watch.ts'
 
 /** Every release must be able to read these messages, or it could form a second cluster. */
 const OF_ALL_LEVELS: ReadonlySet<Message['kind']> = new Set(['digest', 'records', 'genesis.share'])

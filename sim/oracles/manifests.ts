@@ -5,21 +5,12 @@
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { MANIFEST_LEASE_DURATION_MS } from '../../src/core/base/timing.ts'
-import type { Effect, Event } from '../../src/core/events.ts'
-import type { ManifestsSpec } from '../../src/core/plan/specs.ts'
 import type { Message } from '../../src/core/protocol.ts'
-import type { Durable, NodeState } from '../../src/core/state.ts'
+import type { NodeState } from '../../src/core/state.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
-import type { Copies } from './copies.ts'
+import type { Copies, ManifestOracle } from './types.ts'
 import type { Violate } from './watch.ts'
-
-export interface ManifestOracle {
-  persisted(id: NodeId, durable: Durable): void
-  /** Called when the daemon has read an event, before its effects run. */
-  stepped(machine: Machine, event: Event, effects: readonly Effect[]): void
-  ordered(machine: Machine, order: ManifestsSpec): void
-}
 
 /** The rule assumes that a server reads another server's heartbeat within this time. */
 const HEARTBEAT_DELAY_MS = 1_000

@@ -3,34 +3,11 @@
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { SELF_RESTART_REQUEST } from '../../src/core/guarded-commands/phase.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
-import type { DisruptionLock, Plan } from '../../src/core/plan/plan.ts'
 import type { SealedChange } from '../../src/core/plan/sealed-settings.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
-import type { Oracle, Violate } from './watch.ts'
-
-type How = 'unsigned' | 'signed'
-type RemovalLock = Extract<DisruptionLock, { kind: 'remove' }>
-
-export interface CommandLog extends Oracle {
-  readonly approved: Set<NodeId>
-  readonly approvedAsServers: Set<NodeId>
-  /** The servers whose Node was deleted. Their daemons may request the disruption lock themselves. */
-  readonly deletedNodes: Set<NodeId>
-  /** The attacker's unsigned commands. They become valid if their machine is promoted before they arrive. */
-  readonly attempts: { readonly from: NodeId; readonly verb: Command['verb']; allow(): void }[]
-  /** The operator's changes of the bucket and the webhook. */
-  readonly sealedChanges: readonly SealedChange[]
-  counts(name: string): void
-  /** Called when a server's removal starts, either automatically or by a command. */
-  removalBegan(before: Plan, lock: RemovalLock, by: NodeId): void
-  /** Records an operator's command, which may be carried out once. */
-  recordCommand(command: Command, how: How): void
-  /** Whether an operator has agreed to lose the writes since a snapshot. */
-  readonly isSnapshotWanted: boolean
-  checkHistory(history: Plan['history'], planBefore: (index: number) => Plan | undefined): void
-  received(machine: Machine, from: NodeId): void
-}
+import type { CommandLog, RemovalLock } from './types.ts'
+import type { Violate } from './watch.ts'
 
 /** Commands under any other name come from the attacker. */
 export const OPERATOR = 'operator'

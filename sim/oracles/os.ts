@@ -6,9 +6,9 @@ import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
-import type { Copies } from './copies.ts'
 import type { Quorums } from './quorums.ts'
 import { awaitsOwnRestore, awaitsRejoin, RECENT_MS, type StepOracle } from './rollout-steps.ts'
+import type { Copies } from './types.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 const FAILS: ReadonlySet<string> = new Set(['fell-back', 'os-failed'])

@@ -8,12 +8,9 @@ import type { Genesis } from '../../src/core/plan/genesis.ts'
 import type { CommittedPlan, Plan } from '../../src/core/plan/plan.ts'
 import { isOnlyVoter } from '../engine/voters.ts'
 import { contentOf, short } from './contents.ts'
-import type { Copies } from './copies.ts'
-import type { GenerationOracle } from './generations.ts'
-import type { CommandLog } from './operator-commands.ts'
-import type { ReplicationOracle } from './replication.ts'
 import { unexplained } from './steps.ts'
-import type { Oracle, Violate } from './watch.ts'
+import type { CommandLog, Copies, GenerationOracle, PlanOracle, ReplicationOracle } from './types.ts'
+import type { Violate } from './watch.ts'
 
 interface ClusterGeneration {
   readonly genesis: Genesis
@@ -24,20 +21,6 @@ interface ClusterGeneration {
   /** The first plan index at which each node was revoked. */
   readonly revoked: Map<NodeId, number>
   readonly names: Map<string, NodeId>
-}
-
-export interface PlanOracle extends Oracle {
-  /** Returns all datastores that a plan has ever recorded as initialised. */
-  done(): ReadonlySet<string>
-  highestIndex(): number
-  wereServers(): ReadonlySet<NodeId>
-  /** Counts how often a machine has become a member again after it had left. */
-  returns(): number
-  newest(): CommittedPlan | null
-  /** Returns the term of the plan on which this cluster generation builds. */
-  beganInTerm(era: string): number | null
-  ownerOf(era: string, address: string): NodeId | undefined
-  hadMember(era: string, id: NodeId, from: number, to: number): boolean
 }
 
 /** The kinds of history entry that change the voters. */

@@ -5,8 +5,8 @@
 
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
-import type { PlanOracle } from './plans.ts'
 import { RECENT_MS } from './rollout-steps.ts'
+import type { PlanOracle } from './types.ts'
 
 export interface Quorums {
   watch(): void

@@ -9,23 +9,14 @@ import type { Durable, NodeState } from '../../src/core/state.ts'
 import { isOnlyVoter } from '../engine/voters.ts'
 import type { Machine } from '../machine/machine.ts'
 import { contentOf, short } from './contents.ts'
-import { isBefore, type LogPosition, type Oracle, type Violate } from './watch.ts'
+import type { ReplicationOracle } from './types.ts'
+import { isBefore, type LogPosition, type Violate } from './watch.ts'
 
 interface Voter {
   readonly votes: Map<string, NodeId>
   readonly signed: Map<string, string>
   highestVote: number
   lastSigned: LogPosition
-}
-
-export interface ReplicationOracle extends Oracle {
-  settled(machine: Machine): void
-  /** Returns the nodes that have persisted their signature on this entry. */
-  signersOf(position: LogPosition, plan: string): ReadonlySet<NodeId>
-  /** Whether the node has led this term, or has enough persisted votes to do so. */
-  isElected(era: string, inTerm: number, id: string, voters: readonly NodeId[]): boolean
-  hadLeader(era: string, inTerm: number, voters: readonly NodeId[]): boolean
-  newest(era: string): { readonly term: number; readonly leader: NodeId } | null
 }
 
 const NOWHERE: LogPosition = { term: -1, index: -1 }

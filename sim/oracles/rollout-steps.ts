@@ -7,7 +7,7 @@ import type { DisruptionLock, Plan } from '../../src/core/plan/plan.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
-import type { Copies } from './copies.ts'
+import type { Copies } from './types.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 /** A voter may still consider a server healthy for this long after it has failed. */

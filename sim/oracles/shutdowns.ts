@@ -6,20 +6,8 @@ import type { NodeId } from '../../src/core/base/ids.ts'
 import type { ShutdownRecord } from '../../src/core/shutdown/request.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
-import type { Copies } from './copies.ts'
+import type { Copies, ShutdownOracle } from './types.ts'
 import type { Violate } from './watch.ts'
-
-export interface ShutdownOracle {
-  /** Records a shutdown order, and returns its ID. */
-  requested(machine: Machine, timeoutMs: number): string
-  taken(machine: Machine, from: NodeId, ids: readonly string[]): void
-  /** The network lost a call to this member. */
-  unreachable(id: NodeId): void
-  persisted(machine: Machine, record: ShutdownRecord | null): void
-  /** Called when the machine asks its OS to power off. */
-  poweredOff(machine: Machine, ids: readonly string[]): void
-  logged(machine: Machine, event: string): void
-}
 
 const HOLD_MAX_MS = 10 * 60_000
 /** The maximum delay until a machine notices an order, or until a decision takes effect. */

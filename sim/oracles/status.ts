@@ -9,8 +9,7 @@ import type { StatusDocument } from '../../src/core/status/status.ts'
 import { isOnlyVoter } from '../engine/voters.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
-import type { PlanOracle } from './plans.ts'
-import type { ReplicationOracle } from './replication.ts'
+import type { PlanOracle, ReplicationOracle } from './types.ts'
 import type { Violate } from './watch.ts'
 
 export interface StatusOracle {

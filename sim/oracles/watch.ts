@@ -4,9 +4,7 @@ import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Effect, LogFields } from '../../src/core/events.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'
-import type { Datastore } from '../machine/datastore.ts'
-import type { K3sOrder } from '../machine/k3s.ts'
-import type { Machine } from '../machine/machine.ts'
+import type { Datastore, K3sOrder, Machine } from '../machine/machine.ts'
 
 export type ObservedOrder = Extract<Effect, { kind: 'mesh' | 'distribution' }>
 

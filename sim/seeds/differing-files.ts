@@ -6,11 +6,8 @@ import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../src/core/base/s
 import { defaultKubernetesSettings, type KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { CLUSTER } from '../engine/defaults.ts'
 import type { Random } from '../engine/random.ts'
-import type { ScheduleExtension } from '../engine/schedule.ts'
+import type { OwnFile, ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
-
-/** The settings that may differ. All files agree on the immutable settings and on the operator key. */
-export type OwnFile = Omit<ClusterSettings, 'distribution' | 'vpnMode' | 'vpnCidr' | 'operators'>
 
 /** Requires values for every key, including optional ones, so that a new key causes a compile error here. */
 type Choices<T> = { readonly [Key in keyof T]-?: readonly Exclude<T[Key], undefined>[] }

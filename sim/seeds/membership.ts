@@ -1,8 +1,8 @@
 /** Adds membership settings, operator commands and permanent machine failures to a schedule. */
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import type { ScheduleExtension } from '../engine/schedule.ts'
-import { COMMAND_VERBS } from '../faults/command.ts'
 import type { Fault } from '../faults/list.ts'
+import { COMMAND_VERBS } from '../faults/operator-requests.ts'
 
 export const withMembership: ScheduleExtension = (schedule, random) => {
   if (random.perMille(650)) return schedule

@@ -4,9 +4,10 @@
  * bootstrap.
  */
 
+import { drawSchedule } from '../engine/draw-schedule.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { Release } from '../engine/releases.ts'
-import { drawSchedule, type Schedule } from '../engine/schedule.ts'
+import type { Schedule } from '../engine/schedule.ts'
 import type { Install } from '../faults/install.ts'
 import type { Fault } from '../faults/list.ts'
 

@@ -1,6 +1,7 @@
 /** Runs a few seeds and prints their digests. versions.ts runs this on every Node.js version. */
-import { drawSchedule, type Schedule } from '../engine/schedule.ts'
-import { runSchedule } from '../engine/world.ts'
+import { drawSchedule } from '../engine/draw-schedule.ts'
+import { runSchedule } from '../engine/run-schedule.ts'
+import type { Schedule } from '../engine/schedule.ts'
 
 const PLAIN_SEEDS = 16
 

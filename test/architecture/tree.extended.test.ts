@@ -33,8 +33,8 @@ describe('the source tree', () => {
     expect(sources.flatMap(importErrors)).toEqual([])
   })
 
-  it('has no import cycles in src, not even between types', () => {
-    expect(importCycles(sources.filter(({ path }) => path.startsWith('src/')))).toEqual([])
+  it('has no import cycles in src, sim or lab, not even between types', () => {
+    expect(importCycles(sources.filter(({ path }) => /^(src|sim|lab)\//.test(path)))).toEqual([])
   })
 
   it('has no file in src/core that imports from a higher layer of src/core', () => {

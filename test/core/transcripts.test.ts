@@ -1,8 +1,8 @@
 /** A changed transcript means a changed protocol. Review it, update it with `-u`, and give the reason in the commit. */
 import { describe, expect, test } from 'vitest'
+import { runSchedule } from '../../sim/engine/run-schedule.ts'
 import { type Scenario, scheduleOf } from '../../sim/engine/scenario.ts'
 import { createTrace } from '../../sim/engine/trace.ts'
-import { runSchedule } from '../../sim/engine/world.ts'
 import { scenarios } from './scenarios.ts'
 
 async function transcriptOf(scenario: Scenario): Promise<string[]> {

@@ -1,8 +1,8 @@
 /** Drives clusters to the bounds of the plan's lists and counters, with all oracles watching. */
 import { expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
-import type { OperatorCommand } from '../../sim/faults/command.ts'
 import type { Fault } from '../../sim/faults/list.ts'
+import type { OperatorCommand } from '../../sim/faults/operator-requests.ts'
 import { VOTER_CHANGES_MAX } from '../../src/core/base/timing.ts'
 import { GENERATIONS_MAX } from '../../src/core/generations/generation.ts'
 import { DEPARTED_MAX } from '../../src/core/plan/plan.ts'

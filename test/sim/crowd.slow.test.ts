@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
+import { runSchedule } from '../../sim/engine/run-schedule.ts'
 import { scheduleOf } from '../../sim/engine/scenario.ts'
-import { runSchedule } from '../../sim/engine/world.ts'
 
 const COUNT = 100
 

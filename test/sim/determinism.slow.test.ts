@@ -1,8 +1,8 @@
 import { spawnSync } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, test } from 'vitest'
-import { drawSchedule } from '../../sim/engine/schedule.ts'
-import { runSchedule } from '../../sim/engine/world.ts'
+import { drawSchedule } from '../../sim/engine/draw-schedule.ts'
+import { runSchedule } from '../../sim/engine/run-schedule.ts'
 
 const fileOf = (path: string): string => fileURLToPath(new URL(`../../${path}`, import.meta.url))
 

@@ -1,7 +1,7 @@
 /** Fixed failure scenarios. The simulator's oracles check them in the same way as random seeds. */
 import { describe, expect, test } from 'vitest'
+import { type FinalWorld, runSchedule } from '../../sim/engine/run-schedule.ts'
 import { machines, type Scenario, scheduleOf } from '../../sim/engine/scenario.ts'
-import { type FinalWorld, runSchedule } from '../../sim/engine/world.ts'
 import type { Fault } from '../../sim/faults/list.ts'
 import type { Machine } from '../../sim/machine/machine.ts'
 import { statusOf } from '../../src/core/status/report.ts'

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
+import { runSchedule } from '../../sim/engine/run-schedule.ts'
 import type { Scenario } from '../../sim/engine/scenario.ts'
-import { runSchedule } from '../../sim/engine/world.ts'
 import type { Fault } from '../../sim/faults/list.ts'
 import { drawMixed } from '../../sim/seeds/mixed-releases.ts'
 import { levelOf, MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'

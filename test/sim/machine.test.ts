@@ -1,7 +1,8 @@
 import { expect, test, vi } from 'vitest'
+import { runSchedule } from '../../sim/engine/run-schedule.ts'
 import { scheduleOf } from '../../sim/engine/scenario.ts'
-import { createTrace, type Trace } from '../../sim/engine/trace.ts'
-import { runSchedule } from '../../sim/engine/world.ts'
+import { createTrace } from '../../sim/engine/trace.ts'
+import type { Trace } from '../../sim/engine/world.ts'
 
 const POLICY = {
   canary: 0,

@@ -1,12 +1,11 @@
 import { beforeEach, describe, expect, test } from 'vitest'
-import type { Datastore } from '../../sim/machine/datastore.ts'
+import type { Datastore } from '../../sim/machine/machine.ts'
 import { millis, term } from '../../src/core/base/ids.ts'
 import { MANIFEST_LEASE_DURATION_MS } from '../../src/core/base/timing.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { DistributionSpec } from '../../src/core/plan/specs.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import { type Actor, createWorld, formed, genesisIn, planIn, sent } from '../core/harness.ts'
-
 import {
   certify,
   clearViolations,

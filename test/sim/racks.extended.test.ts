@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { runSchedule } from '../../sim/engine/world.ts'
+import { runSchedule } from '../../sim/engine/run-schedule.ts'
 import { drawRack } from '../../sim/seeds/racks.ts'
 
 const SEEDS = Array.from({ length: 30 }, (_, i) => i + 1)

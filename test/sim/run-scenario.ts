@@ -1,8 +1,8 @@
 /** Runs a scenario in the simulator and returns the result. TEST_TRACE=1 also prints the trace. */
 import { expect } from 'vitest'
+import { type FinalWorld, runSchedule } from '../../sim/engine/run-schedule.ts'
 import { type Scenario, scheduleOf } from '../../sim/engine/scenario.ts'
 import { createTrace } from '../../sim/engine/trace.ts'
-import { type FinalWorld, runSchedule } from '../../sim/engine/world.ts'
 import type { Fault } from '../../sim/faults/list.ts'
 import type { Machine } from '../../sim/machine/machine.ts'
 import { statusOf } from '../../src/core/status/report.ts'

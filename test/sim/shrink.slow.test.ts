@@ -5,7 +5,8 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { shrink } from '../../sim/campaign/shrink.ts'
-import { drawSchedule, type Schedule } from '../../sim/engine/schedule.ts'
+import { drawSchedule } from '../../sim/engine/draw-schedule.ts'
+import type { Schedule } from '../../sim/engine/schedule.ts'
 
 const MUTANT = 'bootstrap: a second candidate is promised the same term'
 const directory = mkdtempSync(join(tmpdir(), 'muster-shrink-'))

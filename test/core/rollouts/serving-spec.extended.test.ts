@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
+import { runSchedule } from '../../../sim/engine/run-schedule.ts'
 import { machines, scheduleOf } from '../../../sim/engine/scenario.ts'
-import { runSchedule } from '../../../sim/engine/world.ts'
 import { DEFAULT_ROLLOUT_POLICY } from '../../../src/core/plan/os.ts'
 import { publicStatus } from '../../../src/features/dashboard/core/public-view.ts'
 import { type Actor, leaderOf, planIn, sendCommand, statusIn, type TestWorld } from '../harness.ts'
