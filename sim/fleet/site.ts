@@ -32,7 +32,7 @@ export interface SiteTraits {
   readonly name: string
   readonly wave: number
   readonly model: number
-  /** False for a site with muster 0.5.0. */
+  /** False for a site that cannot store a release record. */
   readonly keepsRecord: boolean
   readonly hasWindow: boolean
 }
