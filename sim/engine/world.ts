@@ -7,6 +7,7 @@ import type { RecoveryScan } from '../../src/core/generations/recovery-scan.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'
+import type { Observation, WorkloadIndex } from '../../src/core/status/apps/workloads.ts'
 import type { CommandFault } from '../faults/operator-requests.ts'
 import type { Datastore, Endpoint, Machine } from '../machine/machine.ts'
 import type { Oracles } from '../oracles/types.ts'
@@ -89,6 +90,8 @@ export interface Pods {
   isReady(pod: SimulatedPod): boolean
   setPower(machine: Machine, isOn: boolean): void
   replace(pod: SimulatedPod, origin: SimulatedPod['origin']): void
+  /** Applies one of muster's policies to what the API of these servers reports. */
+  observe<T>(servers: readonly Machine[], policy: (index: WorkloadIndex) => T): Observation<T>
 }
 
 export interface Network {

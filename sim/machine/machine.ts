@@ -9,8 +9,9 @@ import type { OsRollout, OsSpec } from '../../src/core/plan/os.ts'
 import type { AddressSpec, KubernetesSpec, ObservedDistributionState } from '../../src/core/plan/specs.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { ServingSpec } from '../../src/core/serving/types.ts'
-import type { ShutdownHold } from '../../src/core/shutdown/request.ts'
+import type { ShutdownHold, ShutdownRequestMessage } from '../../src/core/shutdown/request.ts'
 import type { NodeState } from '../../src/core/state.ts'
+import type { ShutdownReport } from '../../src/features/shutdown/core/stages.ts'
 import type { Keys } from '../engine/crypto.ts'
 import type { Core } from '../engine/releases.ts'
 import type { GuardedCommandFault } from '../faults/operator-requests.ts'
@@ -224,6 +225,9 @@ export interface ShutdownPart {
   stopped(power: boolean): void
   wiped(): void
   begin(timeoutMs: number): void
+  hold(): ShutdownHold
+  uptime(): number
+  answer(order: ShutdownRequestMessage | null, from: NodeId): ShutdownReport
 }
 
 export interface GuardedCommandRunnerPart {

@@ -66,7 +66,6 @@ export class SimulatedPods implements Pods {
     this.#create(pod.app, origin)
   }
 
-  /** Applies one of muster's policies to what the API of these servers reports. */
   observe<T>(servers: readonly Machine[], policy: (index: WorkloadIndex) => T): Observation<T> {
     if (!servers.some((server) => server.datastore.isReady() && !this.stalled.has(server)))
       return { state: 'unknown', reason: 'the API does not answer' }

@@ -60,8 +60,12 @@ export class SimulatedShutdown implements ShutdownPart {
 
   start(): ShutdownHold {
     this.#poweredAt ??= this.#world.now
-    this.#keep(this.#record && advanceShutdownRecord(this.#record, this.#uptime()))
+    this.#keep(this.#record && advanceShutdownRecord(this.#record, this.uptime()))
     this.#beginPhase()
+    return this.hold()
+  }
+
+  hold(): ShutdownHold {
     return shutdownHoldOf(this.#record)
   }
 
@@ -83,10 +87,10 @@ export class SimulatedShutdown implements ShutdownPart {
     const isAttacker = !this.#isServer(this.#machine.keys.id)
     if (isAttacker) counters.add('unauthorized shutdowns')
     for (const { shutdown, state, paused } of isAttacker ? machines : [this.#machine])
-      if (state !== null && !paused) shutdown.#answer(orderAt(shutdown.#uptime()), this.#machine.keys.id)
+      if (state !== null && !paused) shutdown.answer(orderAt(shutdown.uptime()), this.#machine.keys.id)
   }
 
-  #uptime(): Uptime {
+  uptime(): Uptime {
     return { boot: `${this.#machine.name} ${this.#poweredAt}`, now: this.#world.now - (this.#poweredAt ?? 0) }
   }
 
@@ -110,18 +114,18 @@ export class SimulatedShutdown implements ShutdownPart {
     )
   }
 
-  #answer(order: ShutdownRequestMessage | null, from: NodeId): ShutdownReport {
+  answer(order: ShutdownRequestMessage | null, from: NodeId): ShutdownReport {
     const isFromServer = this.#isServer(from)
     if (order !== null && isFromServer) {
-      this.#change(this.#record && advanceShutdownRecord(this.#record, this.#uptime()))
+      this.#change(this.#record && advanceShutdownRecord(this.#record, this.uptime()))
       const alive = this.#members().flatMap(({ id, alive }) => (alive ? id : []))
-      const record = mergeShutdownRequest(this.#record, order, this.#uptime(), alive)
+      const record = mergeShutdownRequest(this.#record, order, this.uptime(), alive)
       if (record !== this.#record) this.#world.oracles.shutdowns.taken(this.#machine, from, order.ids)
       this.#change(record)
       this.#work.callees.set(from, afterRequestFrom(this.#callee(from), order))
     }
     return {
-      ...this.#uptime(),
+      ...this.uptime(),
       ...answerToCall(this.#record, order, isFromServer),
       isServing: this.#isServing(),
     }
@@ -151,7 +155,7 @@ export class SimulatedShutdown implements ShutdownPart {
     if (hold === null) return
     const poll = (record: ShutdownRecord, state: NodeState): void => {
       this.#after(POLL_INTERVAL_MS[hold], poll)
-      const aged = advanceShutdownRecord(record, this.#uptime())
+      const aged = advanceShutdownRecord(record, this.uptime())
       if (aged.phase !== hold) this.#change(aged)
       else if (hold === 'going') this.#goDown(aged, state)
       else this.#change(this.#isOver(aged, state) ? { ...aged, phase: 'over' } : aged)
@@ -160,8 +164,7 @@ export class SimulatedShutdown implements ShutdownPart {
   }
 
   #isOver(record: ShutdownRecord, state: NodeState): boolean {
-    const isGoing = (other: Machine): boolean =>
-      other.state !== null && shutdownHoldOf(other.shutdown.#record) === 'going'
+    const isGoing = (other: Machine): boolean => other.state !== null && other.shutdown.hold() === 'going'
     return (
       !this.#world.machines.some(isGoing) &&
       areAllBack(record, this.#machine.core.statusOf(state, this.#machine.clock()))
@@ -197,7 +200,7 @@ export class SimulatedShutdown implements ShutdownPart {
       hasApps: settings?.k3s != null,
       hasDatastore: settings?.distribution !== 'none',
     }
-    const { now } = this.#uptime()
+    const { now } = this.uptime()
     const record = advanceShutdown(before, view, now)
     this.#change(record)
     const { stage } = record
@@ -233,7 +236,7 @@ export class SimulatedShutdown implements ShutdownPart {
     const end = (report: ShutdownReport | null): void => {
       if (isOver || work !== this.#work) return
       isOver = true
-      const { callee, againMs } = afterCall(this.#callee(id), report, this.#uptime().now)
+      const { callee, againMs } = afterCall(this.#callee(id), report, this.uptime().now)
       work.callees.set(id, callee)
       this.#after(againMs, (then) => this.#call(id, then))
     }
@@ -248,7 +251,7 @@ export class SimulatedShutdown implements ShutdownPart {
       if (other.state !== state) return
       if (other.paused) world.at(world.now + POLL_INTERVAL_MS.going, arrive)
       else {
-        const report = other.shutdown.#answer(order, from)
+        const report = other.shutdown.answer(order, from)
         this.#after(this.#random.pick(LATENCY_MS), () => end(report))
       }
     }

@@ -62,7 +62,7 @@ export const shutdownMutants: readonly Mutant[] = [
     seedKind: 'shutdowns',
     name: 'shutdown: machines that are off are marked as failed',
     file: 'failover/lost-machines.ts',
-    from: ' || state.shutdown !== null',
+    from: ' && state.shutdown === null',
     to: '',
   },
   {

@@ -85,6 +85,8 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
         if (line.by === null) continue
         const { who, where } = line.by
         if (who === SELF_RESTART_REQUEST.who && line.cause === 'run' && deletedNodes.has(where)) continue
+        // The oracle of rule 16 checks the leader's own raise of the format level.
+        if (who === 'muster' && line.cause === 'raised') continue
         const how = who === OPERATOR ? 'unsigned' : who.startsWith('operator …') ? 'signed' : 'attacker'
         const key = `${how} ${line.cause}`
         const known = lines.get(key) ?? new Set()

@@ -270,14 +270,11 @@ describe('a cluster of format level 15', () => {
       const world = await createWorld({
         count: 3,
         cluster: { ...LEVEL_16_SETTINGS, servers: 3, distribution, k3s },
-        core: () => AT_LEVEL_15,
+        core: (i) => (i === 0 ? AT_LEVEL_15 : CURRENT_CORE),
       })
-      world.until(() => isFormed(world))
-      for (const actor of world.actors.slice(1)) {
-        world.switchOff(actor)
-        actor.core = CURRENT_CORE
-        world.switchOn(actor)
-      }
+      // The first leader chooses the cluster's level.
+      world.drop = (from, _to, { kind }) =>
+        kind === 'poll' && from !== world.actor(0) && planIn(from).index === 0
       for (const actor of world.actors)
         world.dispatch(actor, {
           kind: 'latencies',

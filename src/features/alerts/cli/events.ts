@@ -123,7 +123,7 @@ function streamClusterEvents(
 ): AsyncGenerator<ClusterEvent> {
   return client
     .routes(EVENT_ROUTES)
-    .clusterEvents({ node, follow: follow ? '1' : undefined, apps: '1' }, interruptSignal)
+    .clusterEvents({ node, follow: follow ? '1' : undefined }, interruptSignal)
 }
 
 /** Collects the events of all machines, and reports unreachable machines on stderr. */

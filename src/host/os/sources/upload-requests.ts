@@ -28,7 +28,7 @@ export type UploadChunk = z.infer<typeof uploadChunkSchema>
 /** The response to an upload request. `bytes` is the number of bytes of the file received so far. */
 export const uploadAnswerSchema = z.discriminatedUnion('ok', [
   z.object({ ok: z.literal(true), bytes: z.number().int().min(0) }),
-  z.object({ ok: z.literal(false), code: z.string(), message: z.string(), hint: z.string() }),
+  z.object({ ok: z.literal(false), code: z.string().optional(), message: z.string(), hint: z.string() }),
 ])
 
 /**
