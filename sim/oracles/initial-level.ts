@@ -32,6 +32,7 @@ export function createInitialLevelOracle(
 
   /** Whether all members are up, run this release, have no A/B slots that could hold an older one, and have a leader. */
   const mustBeRaised = ({ members }: Plan): boolean =>
+    world().hasEarlierReleases &&
     byzantineIds.size === 0 &&
     members.every(({ id }) => {
       const { core, os, state } = world().machines.find(({ keys }) => keys.id === id) ?? {}
