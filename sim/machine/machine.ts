@@ -9,7 +9,7 @@ import type { OsRollout, OsSpec } from '../../src/core/plan/os.ts'
 import type { AddressSpec, KubernetesSpec, ObservedDistributionState } from '../../src/core/plan/specs.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { ServingSpec } from '../../src/core/serving/types.ts'
-import type { ShutdownHold, ShutdownRequestMessage } from '../../src/core/shutdown/request.ts'
+import type { ShutdownHold, ShutdownRequestMessage, Uptime } from '../../src/core/shutdown/request.ts'
 import type { NodeState } from '../../src/core/state.ts'
 import type { ShutdownReport } from '../../src/features/shutdown/core/stages.ts'
 import type { Keys } from '../engine/crypto.ts'
@@ -226,7 +226,7 @@ export interface ShutdownPart {
   wiped(): void
   begin(timeoutMs: number): void
   hold(): ShutdownHold
-  uptime(): number
+  uptime(): Uptime
   answer(order: ShutdownRequestMessage | null, from: NodeId): ShutdownReport
 }
 
