@@ -13,7 +13,7 @@ export interface ConfigLocation {
 export interface ConfigIssue extends ConfigLocation {
   readonly message: string
   readonly hint: string
-  /** Identifies the errors that code acts on. Releases up to 0.5.0 omit it. */
+  /** Identifies the errors that code acts on. */
   readonly kind?: 'missing-file' | 'unknown-key' | 'other-provider'
   /** For an unknown key, the key that was probably meant. */
   readonly meant?: string

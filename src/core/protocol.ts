@@ -122,7 +122,7 @@ const nodeViewSchema = z.object({
   os: osSummarySchema.nullable(),
   serving: servingReportSchema.optional(),
   slotless: z.boolean(),
-  /** The version of k3s or k0s that the node runs. Releases up to 0.8.0 omit it. */
+  /** The version of k3s or k0s that the node runs. */
   distributionVersion: z.string().max(64).optional(),
 })
 export type NodeView = z.infer<typeof nodeViewSchema>
@@ -139,7 +139,7 @@ const nodeReportSchema = z.object({
   stage: stageSchema,
   unready: unreadySchema,
   mesh: z.boolean(),
-  /** The node's CPU architecture, such as amd64. Releases up to 0.8.0 omit it. */
+  /** The node's CPU architecture, such as amd64. */
   architecture: z.string().max(32).optional(),
   /** The state of the node's datastore member. `damaged` means that it crashes at every start. */
   datastore: datastoreViewSchema.extend({ damaged: z.literal(true).optional() }).nullable(),

@@ -35,7 +35,7 @@ export interface ReportedProblem {
   readonly hint: string
   /** The commands of a hint that consists only of commands to run as root. `muster doctor` prints one per line. */
   readonly commands?: readonly string[] | undefined
-  /** The other machines that a firewall or mesh problem concerns. Releases up to 0.5.0 omit it. */
+  /** The other machines that a firewall or mesh problem concerns. */
   readonly machines?: readonly string[] | undefined
   /** Set if the problem is etcd's NOSPACE alarm. A full disk has the same code. */
   readonly isSpaceAlarm?: boolean | undefined

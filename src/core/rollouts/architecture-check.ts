@@ -11,8 +11,8 @@ import { revisionsInUse } from '../plan/revisions.ts'
 import type { NodeState } from '../state.ts'
 
 /**
- * Returns a member's architecture, or null if it is unknown. The Kubernetes Node covers a machine that runs 0.8.0, or
- * that has been off since this node became the leader.
+ * Returns a member's architecture, or null if it is unknown. The Kubernetes Node covers a machine that has been
+ * off since this node became the leader.
  */
 function architectureOf(state: NodeState, plan: Plan, id: NodeId): string | null {
   const name = nameOf(plan, id)

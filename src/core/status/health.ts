@@ -66,7 +66,7 @@ const machineSchema = z.object({
   load: z.number(),
   memory: z.number(),
   disks: z.array(diskSchema),
-  /** The usage of the file system with the container images. Absent without one, and in releases up to 0.8.0. */
+  /** The usage of the file system with the container images. Absent without one. */
   imageDiskUsed: z.number().optional(),
   heavyPods: heavyPodsSchema.optional(),
   problems: reportedProblemsSchema,
@@ -108,7 +108,7 @@ export const appSchema = z.object({
   downMs: z.number().optional(),
   /** The app's single point of failure. Null if the app runs on several machines, and absent if not evaluated. */
   risk: riskSchema.nullable().optional(),
-  /** The URLs and ports at which clients reach the app, as untrusted text. Daemons up to 0.3.0 report none. */
+  /** The URLs and ports at which clients reach the app, as untrusted text. */
   endpoints: endpointsSchema.optional(),
 })
 export type AppHealth = Inferred<typeof appSchema>
@@ -161,7 +161,7 @@ export type AppWarnings = Inferred<typeof appWarningsSchema>
 /** The response of `GET /v1/health`. */
 export const healthSchema = z.object({
   apiVersion: z.literal('muster/v1'),
-  /** The machines that reported their health. Machines with an older muster release do not report it. */
+  /** The machines that reported their health. */
   machines: z.array(machineSchema),
   /** The health of each app, or null if no server responds or the cluster does not run Kubernetes. */
   apps: z.array(appSchema).nullable(),

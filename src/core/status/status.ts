@@ -18,7 +18,7 @@ const problemSchema = z.object({
   since: z.string(),
   message: z.string(),
   hint: z.string(),
-  /** The other machines that a firewall or mesh problem concerns. Releases up to 0.5.0 omit it. */
+  /** The other machines that a firewall or mesh problem concerns. */
   machines: z.array(z.string()).optional(),
   /** Set if the problem is etcd's NOSPACE alarm. A full disk has the same code. */
   isSpaceAlarm: z.boolean().optional(),
@@ -43,11 +43,11 @@ const nodeSchema = z.object({
   id: z.string(),
   name: z.string(),
   address: z.string().nullable(),
-  /** The member's address outside the mesh. Absent if it is unknown, and in releases up to 0.7.0. */
+  /** The member's address outside the mesh. Absent if it is unknown. */
   lanAddress: z.string().optional(),
   role: roleSchema,
   stage: stageSchema.nullable(),
-  /** What fails if k3s or k0s had been ready, but is not now. Absent during startup, and in releases up to 0.5.0. */
+  /** What fails if k3s or k0s had been ready, but is not now. Absent during startup. */
   unready: unreadySchema,
   alive: z.boolean(),
   /** Set if the machine has booted its recovery system. The machine then does not count as alive. */
@@ -60,11 +60,11 @@ const nodeSchema = z.object({
   /** The round-trip time to the machine, at least 1 ms. Absent until it has been measured. */
   rttMs: z.number().optional(),
   relay: relaySchema.optional(),
-  /** The machine's muster version, such as 0.2.0+1a2b3c4d. Absent until it has been received by gossip. */
+  /** The machine's muster version, such as 0.9.0+1a2b3c4d. Absent until it has been received by gossip. */
   version: z.string().optional(),
   /** The highest data format level that the machine supports. Absent until its muster version is known. */
   level: z.number().optional(),
-  /** The version of k3s or k0s that the machine runs. Absent if unknown, and in releases up to 0.8.0. */
+  /** The version of k3s or k0s that the machine runs. Absent if unknown. */
   distributionVersion: z.string().optional(),
   os: z.object({
     slot: z.string().nullable(),
@@ -84,7 +84,7 @@ const rolloutSchema = z.object({
   target: z.string().nullable(),
   /** The command line, if this is a rollout of `muster run --all`. For compatibility, `kind` is then `os`. */
   command: z.string().optional(),
-  /** The digests of the OS images being installed. Absent for a rollback, and in releases up to 0.4.0. */
+  /** The digests of the OS images being installed. Absent for a rollback. */
   digests: z.array(z.string()).optional(),
   /** True for a rollback. */
   isBack: z.boolean(),
@@ -97,7 +97,7 @@ const rolloutSchema = z.object({
       /** `skipped` means that the machine has no A/B slots, so the rollout does not wait for it. */
       state: z.enum(['waiting', 'changing', 'done', 'failed', 'skipped']),
       detail: z.string().nullable(),
-      /** Set if the machine waits for its maintenance window. Releases up to 0.5.0 omit it. */
+      /** Set if the machine waits for its maintenance window. */
       isScheduled: z.boolean().optional(),
     }),
   ),
@@ -163,7 +163,7 @@ export const statusSchema = z.object({
   cluster: z.object({
     id: z.string().nullable(),
     network: z.string(),
-    /** A public ID of the network, which stays the same when the token is rotated. Releases up to 0.3.0 omit it. */
+    /** A public ID of the network, which stays the same when the token is rotated. */
     networkId: z.string().optional(),
     state: z.enum(['discovering', 'founding', 'formed', 'degraded', 'conflict']),
     /** The number of machines that form the cluster. */
@@ -201,7 +201,7 @@ export const statusSchema = z.object({
   restore: z.object({ waitsFor: z.array(z.string()) }).optional(),
   /**
    * What must happen before another server's daemon can restart without interrupting the shared address, or null if
-   * nothing must. Absent if the cluster has no shared address, and in releases up to 0.8.0.
+   * nothing must. Absent if the cluster has no shared address.
    */
   addressWaitsFor: z.string().nullable().optional(),
   waitingFor: z.array(z.string()),
@@ -217,7 +217,7 @@ export const historyEntrySchema = z.object({
   /** A stable identifier of the change, such as `founded`, `admitted`, `initialised` or `joined`. */
   cause: z.string(),
   node: z.string().nullable(),
-  /** The name of that node. Releases up to 0.5.0 omit it. */
+  /** The name of that node. */
   name: z.string().optional(),
   text: z.string(),
   by: z.object({ who: z.string(), where: z.string(), why: z.string().nullable() }).nullable(),

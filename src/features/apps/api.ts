@@ -59,7 +59,7 @@ export const APP_ROUTES = {
   hasLeftovers: get('/v1/leftovers', 'read', {
     request: z.object({ app: z.string().default('') }),
     answer: leftoversSchema.extend({
-      /** False if no server can tell, in which case `hasLeftovers` is true. Releases up to 0.5.0 omit it. */
+      /** False if no server can tell, in which case `hasLeftovers` is true. */
       isChecked: z.boolean().optional(),
     }),
     timeoutMs: COMMAND_TIMEOUT_MS,
@@ -83,7 +83,7 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
     .array(
       z.object({
         reason: z.string().max(REASON_LENGTH_MAX),
-        /** The object that is not ready. Releases up to 0.5.0 omit it. */
+        /** The object that is not ready. */
         object: appObjectSchema
           .pick({ kind: true, name: true })
           .extend({ namespace: z.string().max(253) })
@@ -97,7 +97,7 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
     .max(READINESS_LIST_LENGTH_MAX),
   /**
    * The app's CronJobs whose latest Job has failed (`isFinal`), or has pods that cannot run. They are separate from
-   * `blockers`, because they can be older than the version. Releases up to 0.5.0 omit the list.
+   * `blockers`, because they can be older than the version.
    */
   failingCronJobs: z
     .array(
@@ -116,13 +116,13 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
   isUnknown: z.boolean(),
   /** True if the app's Helm release could not be read. This also sets `isUnknown`, but a retry may succeed. */
   isUnreadable: z.boolean().optional(),
-  /** The time since a pod of the app became ready or restarted, or the plan changed. Releases up to 0.4.0 omit it. */
+  /** The time since a pod of the app became ready or restarted, or the plan changed. */
   steadyMs: z.number().optional(),
-  /** The shortest time for which a pod with restarts has been ready. Absent without such a pod, and up to 0.6.0. */
+  /** The shortest time for which a pod with restarts has been ready. Absent without such a pod. */
   sinceRestartMs: z.number().optional(),
   /**
    * Says whose pods are crashing: those of a workload's `only` revision, or those of the `previous` revision while the
-   * updated pods have not started. Absent if none crash or the revision is unclear, and up to 0.6.0.
+   * updated pods have not started. Absent if none crash or the revision is unclear.
    */
   crashingRevision: z.enum(['only', 'previous']).optional(),
 })
@@ -161,13 +161,13 @@ export const WORKLOAD_ROUTES = {
       ports: z.array(z.object({ port: z.string(), user: z.string(), key: z.string().optional() })),
     }),
   }),
-  /** Lists those of the comma-separated namespaces that are being deleted. Releases up to 0.8.0 lack the route. */
+  /** Lists those of the comma-separated namespaces that are being deleted. */
   terminatingNamespaces: get('/v1/apps/terminating-namespaces', 'read', {
     request: z.object({ names: boundedText(4_096) }),
     answer: terminatingSchema,
     timeoutMs: COMMAND_TIMEOUT_MS,
   }),
-  /** Lists the workloads that read ConfigMaps or Secrets, without any values. Releases up to 0.9.0 lack the route. */
+  /** Lists the workloads that read ConfigMaps or Secrets, without any values. */
   configReaders: get('/v1/apps/config-readers', 'read', {
     answer: z.object({ readers: z.array(readerSchema) }),
     timeoutMs: COMMAND_TIMEOUT_MS,

@@ -44,9 +44,9 @@ export const appStateSchema = z.object({
   reason: z.string().max(REASON_LENGTH_MAX).nullable(),
   /** The app counts as refused only because it has been pending for too long. */
   isStalled: z.boolean().optional(),
-  /** Helm has failed. Its error may quote secrets, so `reason` omits it. Releases up to 0.5.0 omit this field. */
+  /** Helm has failed. Its error may quote secrets, so `reason` omits it. */
   isHelmFailed: z.boolean().optional(),
-  /** What an object of the manifest lacks, if that is why the app is refused. Releases up to 0.5.0 omit this field. */
+  /** What an object of the manifest lacks, if that is why the app is refused. */
   omission: z.enum(['name', 'namespace']).optional().catch(undefined),
 })
 export type AppState = z.infer<typeof appStateSchema>
@@ -102,7 +102,7 @@ export const releaseReportSchema = z.object({
   rendered: z.string().nullable(),
   /** The values files that were applied last. */
   values: z.array(z.string()),
-  /** The deployed chart's name, and whether Helm has stored any values for it. 0.4.0 reports neither. */
+  /** The deployed chart's name, and whether Helm has stored any values for it. */
   chartName: z.string().optional(),
   hasValues: z.boolean().optional(),
 })

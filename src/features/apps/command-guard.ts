@@ -1,4 +1,4 @@
-/** Protects an app's history, images and volumes from the commands of any client, including older releases. */
+/** Protects an app's history, images and volumes from the commands of any client. */
 import { readFile } from 'node:fs/promises'
 import { manifestObjects } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'

@@ -1,5 +1,5 @@
 /**
- * Declares the API routes that only `muster sites apply` uses. Releases up to 0.5.0 lack them.
+ * Declares the API routes that only `muster sites apply` uses.
  *
  * A release here is a change that is rolled out to the sites of a fleet in waves, not a Helm release. A soak is the
  * time for which a wave must run it before the next wave changes (rule 26 of docs/protocol.md).

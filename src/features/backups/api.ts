@@ -64,7 +64,7 @@ export const backupListSchema = apiDocumentSchema({
       isForbidden: z.boolean().optional(),
     }),
   ),
-  /** The backup files whose header cannot be read. muster 0.3.0 does not send this field. */
+  /** The backup files whose header cannot be read. */
   unreadable: z.array(z.object({ name: z.string(), place: z.string() })).optional(),
 })
 
@@ -81,7 +81,7 @@ export type TakeoverDocument = Inferred<typeof takeoverSchema>
 export const backupAnswerSchema = buildOutcomeSchema(
   z.object({
     backup: backupSchema,
-    /** The servers and destinations that did not get a copy. Older releases omit this field. */
+    /** The servers and destinations that did not get a copy. */
     missing: z.array(z.object({ name: z.string(), why: z.string(), hint: z.string() })).default([]),
     /** The manifests that the restore would apply. Present only if a Kubernetes backup was unpacked for a restore. */
     takeover: takeoverSchema.optional(),

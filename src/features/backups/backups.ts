@@ -71,10 +71,7 @@ export interface Backups {
   beforeRotation(): Promise<() => Promise<string>>
   /** Saves a backup before a cluster shutdown. It counts toward the retention limit for scheduled backups. */
   beforeShutdown(): Promise<SavedBackup>
-  /**
-   * Saves a backup after an app has changed. Retention counts these backups separately. Their names must begin with
-   * `new-volume-`, because muster 0.3.0 recognizes them by that prefix.
-   */
+  /** Saves a backup after an app has changed. Retention counts these backups separately. */
   afterAppChange(): Promise<SavedBackup>
   /** Names the locations that have a verified copy of a backup that this server saved, or null if it no longer exists. */
   completeCopies(id: string): Promise<string[] | null>

@@ -29,7 +29,7 @@ const previewSchema = z.object({
   wanted: clusterSettingsSchema,
   /** The image archives to add to the plan. This server already has their files. */
   archives: appArchivesSchema,
-  /** The commands that restore the webhook and the key labels. Releases up to 0.5.0 do not send this field. */
+  /** The commands that restore the webhook and the key labels. */
   commands: z.array(commandSchema).optional(),
   /** The backup that each volume is restored from. Absent if that is unknown until the datastore is restored. */
   volumes: z.array(volumePreviewSchema).optional(),

@@ -162,7 +162,7 @@ const CALLS = {
     }),
     gives: previousDataPathSchema,
   },
-  /** The RPC that starts an rsync daemon on the target machine of a volume move. muster 0.3.0 lacks rsync moves. */
+  /** The RPC that starts an rsync daemon on the target machine of a volume move. */
   receive: { asks: pathRequestSchema.extend({ order: z.uuid(), host: hostSchema }), gives: listenerSchema },
   /** Makes the source machine of a volume move copy the data to the target's rsync daemon. */
   send: {

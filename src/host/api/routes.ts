@@ -127,9 +127,7 @@ export const ROUTES = {
     answer: z.object({
       operators: z.array(z.string()).readonly(),
       readers: z.array(z.string()).readonly(),
-      /** Absent in releases up to 0.5.0. */
       labels: keyLabelsSchema.optional(),
-      /** Absent in releases up to 0.6.0. */
       revoked: revokedKeysSchema.optional(),
       text: z.string(),
     }),
@@ -142,7 +140,7 @@ export const ROUTES = {
       source: boundedText(1_024),
       architectures: z.array(boundedText(32)).max(8).default([]),
       signature: z.string().max(1_024).nullable().default(null),
-      // Converts a container image that has failed before. Send it only after `needsRetry`, because 0.6.0 rejects it.
+      // Converts a container image that has failed before. A client sends it after `needsRetry`.
       retry: z.literal(true).optional(),
     }),
     answer: z.discriminatedUnion('ok', [

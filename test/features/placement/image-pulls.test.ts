@@ -116,7 +116,7 @@ it('container images are pre-pulled until their own disk is 80 % full, however f
   ])
 })
 
-it('container images are pre-pulled onto a machine of 0.8.0 only if none of its disks is 80 % full', () => {
+it('container images are pre-pulled onto a machine that names no image disk only if none of its disks is 80 % full', () => {
   expect([0.79, 0.8].map((used) => hasSpaceForImages({ disks: [{ path: '/', used }] }))).toEqual([
     true,
     false,

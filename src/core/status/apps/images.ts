@@ -53,7 +53,7 @@ export function listMissingImages(app: Workload, index: WorkloadIndex): MissingI
   })
 }
 
-/** Releases up to 0.8.0 do not report which disk has the images, so all their disks must have free space. */
+/** If a machine cannot tell which disk has the images, all its disks must have free space. */
 export const hasSpaceForImages = ({
   imageDiskUsed,
   disks,

@@ -25,10 +25,7 @@ const UPDATE_ATTEMPTS_MAX = 5
 
 const storedSchema = z.object({ metadata: metadataSchema, data: section({ history: text, progress: text }) })
 type StoredHistory = z.infer<typeof storedSchema>
-/**
- * The outcomes and the open rollback of each app. They have their own key in the ConfigMap, because a server with 0.5.0
- * drops unknown fields when it rewrites the key `history`.
- */
+/** The outcomes and the open rollback of each app, which are stored under their own key in the ConfigMap. */
 const progressSchema = z.array(
   z.object({
     name: z.string(),

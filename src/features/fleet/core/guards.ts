@@ -10,7 +10,7 @@ import {
 
 const shortDigest = ({ images }: Pick<OsRelease, 'images'>): string => images[0]?.digest.slice(0, 12) ?? ''
 
-/** Puts the digest into a release's name, because 0.4.0 reports only the name of a rollout's image. */
+/** Puts the digest into a release's name, so that the status tells apart two builds with the same name. */
 export const namedOsRelease = (name: string, images: OsRelease['images']): OsRelease => ({
   version: `${name.slice(0, 64)}@${shortDigest({ images })}`,
   images,

@@ -44,7 +44,7 @@ const CUSTOM_POLL_INTERVAL_MS = 5 * 60_000
 const REPEAT_AFTER_MS = 60 * 60_000
 /**
  * The leader normally backs up the datastore after an app changes. The other servers do so after this delay, in case
- * the leader runs an older muster version.
+ * the leader fails to.
  */
 const FOLLOWER_DELAY_MS = 5 * 60_000
 

@@ -315,8 +315,8 @@ const baselineAfter = (size: Pick<Snapshot, 'bytes' | 'baseline'>) =>
  */
 async function reserveNextSerial(server: BackupServer, volume: LocalVolume, signal: AbortSignal) {
   const { record, claim } = volume
-  // Decide whether to trust the cached sequence number and size of the volume's last backup. muster 0.3.0 drops both
-  // values, and a datastore restore can make them stale, so they are also reread from restic once a day.
+  // Decide whether to trust the cached sequence number and size of the volume's last backup. A datastore restore can
+  // make them stale, so they are also reread from restic once a day.
   const isCacheTrusted =
     record?.serial !== undefined &&
     record.baseline !== undefined &&

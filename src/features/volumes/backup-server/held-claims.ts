@@ -101,7 +101,7 @@ async function requestFinalBackup(
   signal: AbortSignal,
 ): Promise<void> {
   const view = server.view()
-  // Retry on this server, because 0.4.0 ignores `isFinal` and would run a dump command without a pod.
+  // Retry on this server, in case the failure lies with the volume's backup server.
   const executorId =
     (findFinalBackupFailure(volume, id) === null && selectBackupServer(volume, view)?.id) || view.self
   for (const peer of view.machines.filter((candidate) => candidate.id === executorId)) {

@@ -116,7 +116,7 @@ export function selectBackupServer(
   const hasFreeSpace = ({ id }: Machine): boolean => {
     const fullAt = record?.full?.[id]
     // Avoid servers that ran out of disk space during a backup. A server does retry its own disk after RETRY_DELAY_MS,
-    // because servers with an older muster release may never take over the volume's backups.
+    // because no other server may ever take over the volume's backups.
     return fullAt === undefined || (id === self && Math.abs(now - fullAt) >= RETRY_DELAY_MS)
   }
 

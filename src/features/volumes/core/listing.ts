@@ -38,7 +38,7 @@ const listedSchema = z.object({
   backup: recordSchema.shape.backup,
   /** The names of the locations that have the newest backup: the servers, the backup directory and the S3 bucket. */
   places: z.array(z.string()),
-  /** Set if only damaged repositories have the newest backup. Absent up to muster 0.6.0. */
+  /** Set if only damaged repositories have the newest backup. */
   damage: z.string().nullish(),
   /** The server that stores the volume's newest backup. Null unless that backup is usable and on another machine. */
   otherServer: z.string().nullish(),
@@ -64,7 +64,7 @@ export const listingSchema = z.object({
   volumes: z.array(listedSchema),
   /** The volumes that muster does not back up, each with the reason. */
   unsaved: z.array(namedReasonSchema),
-  /** The deleted claims whose last backup is missing from an off-site location. Absent up to muster 0.5.0. */
+  /** The deleted claims whose last backup is missing from an off-site location. */
   notCopied: z.array(z.object({ claim: z.string(), message: z.string(), hint: z.string() })).optional(),
 })
 export type VolumeListing = Inferred<typeof listingSchema>
