@@ -1,4 +1,5 @@
 /** Reports problems with the datastore and Kubernetes, and describes what their startup is waiting for. */
+
 import type { Millis, NodeId } from '../base/ids.ts'
 import { olderMusterHint } from '../base/older-muster-hint.ts'
 import type { HostProblem } from '../base/problem.ts'
@@ -12,6 +13,7 @@ import { backupToRestore } from '../plan/backup.ts'
 import { type DisruptionLock, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
 import { isMajorityOf, majorityOf } from '../plan/quorum.ts'
 import { findRevision, rolloutDowntimeError } from '../plan/revisions.ts'
+import { rolloutOf } from '../plan/rollout.ts'
 import type { ObservedDistributionState } from '../plan/specs.ts'
 import type { NodeState } from '../state.ts'
 import { awaitedName, isDistributionInDesiredState } from './distribution.ts'
@@ -155,8 +157,10 @@ function nodeProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
 /**
  * Whether the node is in its step of a settings rollout: a server holds the lock, and an agent is listed in `under`.
  */
-const isChanging = ({ act: lock, rollout }: Plan, id: NodeId): boolean =>
-  (lock?.kind === 'upgrade' && lock.node === id) || (rollout?.under.includes(id) ?? false)
+function isChanging(plan: Plan, id: NodeId): boolean {
+  if (plan.act?.kind === 'upgrade' && plan.act.node === id) return true
+  return rolloutOf(plan, 'settings')?.under.some(({ node }) => node === id) === true
+}
 
 const LOCK_TEXTS = {
   initialise: 'initialise the datastore',

@@ -39,6 +39,7 @@ import {
   settingsUnderWay,
 } from '../plan/revisions.ts'
 import { isDistributionHeldBack, snapshotBeingRestored } from '../plan/rollback-restore.ts'
+import { rolloutOf } from '../plan/rollout.ts'
 import type { Revision } from '../plan/settings-rollout.ts'
 import { buildJoinSettings, type JoinSettings } from '../plan/settings-to-join.ts'
 import type { DatastoreMember, DistributionSpec } from '../plan/specs.ts'
@@ -99,7 +100,7 @@ export function buildDistributionSpec(step: Step, mayRestart = false): Distribut
   const isServerRole = hasServerRole(plan, state.id)
   const manifests = member?.role === 'server' ? manifestsOf(newestRevision.settings) : []
   const buildHostSettings = ({ settings }: Revision) => withManifests(fromOldKubernetes(settings), manifests)
-  const revisionToPrepare = settingsUnderWay(plan)?.state === 'halted' ? revision : newestRevision
+  const revisionToPrepare = rolloutOf(plan, 'settings')?.state === 'halted' ? revision : newestRevision
   // The current attempt is later than the one that created the datastore only after a rebuild or a restore.
   const checksNodes = isLeader(state) && action === 'run' && commonSpec.epoch > commonSpec.made
 
@@ -123,7 +124,7 @@ export function buildDistributionSpec(step: Step, mayRestart = false): Distribut
     renews: !prefersOldSecret,
     ...(prefersOldSecret && isServerRole && isRotationPending(plan, state.id) && { isRotationPending: true }),
     ...(mayRestart && { mayRestart }),
-    ...(isServerRole && settingsUnderWay(plan) !== null && { isRolloutUnfinished: true }),
+    ...(isServerRole && rolloutOf(plan, 'settings') !== null && { isRolloutUnfinished: true }),
     settings: buildHostSettings(revision),
     revision: revision.revision,
     version: revision.settings.version,

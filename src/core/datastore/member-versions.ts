@@ -1,4 +1,5 @@
 /** Reads and compares the k3s or k0s versions of the members. */
+
 import type { NodeId } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
 import type { HostProblem } from '../base/problem.ts'
@@ -9,10 +10,11 @@ import { minorsAhead } from '../kubernetes/data-version.ts'
 import { parseK3sVersion } from '../kubernetes/settings.ts'
 import { DOWNGRADE_FLAG, sortedVersions } from '../kubernetes/version-change.ts'
 import type { SkewContext } from '../kubernetes/version-skew.ts'
-import { isImageOf, osRolloutRemainingNodes, osRolloutStepOf } from '../plan/os.ts'
+import { isImageOf, osRolloutStepOf } from '../plan/os.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
-import { restartError, settingsUnderWay } from '../plan/revisions.ts'
+import { restartError } from '../plan/revisions.ts'
 import { snapshotBeingRestored } from '../plan/rollback-restore.ts'
+import { rolloutOf } from '../plan/rollout.ts'
 import type { NodeState } from '../state.ts'
 
 /** Returns the k3s or k0s version that a member runs, or null if it is unknown. */
@@ -119,9 +121,9 @@ export function mixedVersionProblems(view: StateAt, plan: Plan): HostProblem[] {
 }
 
 function isUpgrading({ state, now }: StateAt, plan: Plan): boolean {
-  if (settingsUnderWay(plan) !== null || plan.act?.kind === 'run') return true
-  if (plan.os === null || plan.os.state === 'aborted') return false
-  return osRolloutRemainingNodes(plan, plan.os).some(
-    (id) => isAlive(state, id, now) && !isSlotless(state, id),
-  )
+  if (rolloutOf(plan, 'settings') !== null || plan.act?.kind === 'run') return true
+
+  const imageRollout = rolloutOf(plan, 'image')
+  if (imageRollout === null || imageRollout.state === 'aborted') return false
+  return imageRollout.left.some((id) => isAlive(state, id, now) && !isSlotless(state, id))
 }

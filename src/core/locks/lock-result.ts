@@ -18,6 +18,7 @@ import { propose } from '../consensus/replication.ts'
 import { isValidLockResult, type LockResult } from '../plan/change-schema.ts'
 import type { RebootResult } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
+import { rolloutOf } from '../plan/rollout.ts'
 import type { NodeStatusReport } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
@@ -42,7 +43,7 @@ export function lockResultReport({ locks: { result } }: NodeState): Pick<
  */
 export function proposeLockRelease(step: Step, plan: Plan): boolean {
   const { state, crypto } = step
-  const holders = [...(plan.act === null ? [] : [plan.act]), ...(plan.os?.under ?? [])]
+  const holders = [...(plan.act === null ? [] : [plan.act]), ...(rolloutOf(plan, 'image')?.under ?? [])]
   // Skip invalid completion reports from the holder of the disruption lock. Otherwise the leader would try to commit
   // the same invalid report on every tick, and would never reach the code that times out the lock.
   const result = holders

@@ -18,6 +18,7 @@ import { restartsHolder } from '../plan/lock-kinds.ts'
 import { isDatastoreInternal, isServer, nameOf, type Plan, type SelfExecutedLock } from '../plan/plan.ts'
 import { quorumShortfallWithout } from '../plan/quorum.ts'
 import { needsHealthyDatastore } from '../plan/rollback-restore.ts'
+import { rolloutOf } from '../plan/rollout.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import type { LockState, LockStep } from './state.ts'
@@ -163,19 +164,20 @@ export function canDatastoreSpare({ distribution }: NodeState, plan: Plan, node:
 /**
  * Whether the operator has accepted downtime for the operation that holds the lock, or else for the settings rollout.
  */
-export function isDowntimeAccepted({ act: lock, os, rollout }: Plan): boolean {
+export function isDowntimeAccepted(plan: Plan): boolean {
+  const { act: lock } = plan
   switch (lock?.kind) {
     case 'run':
       return lock.acceptDowntime
     case 'reboot':
-      return os?.policy.acceptDowntime === true
+      return rolloutOf(plan, 'image')?.acceptDowntime === true
     case undefined:
     case 'upgrade':
     case 'initialise':
     case 'join':
     case 'reset':
     case 'remove':
-      return rollout?.acceptDowntime === true
+      return plan.rollout?.acceptDowntime === true
     default:
       return assertNever(lock)
   }

@@ -15,6 +15,7 @@ import {
   type Plan,
   revokedWithSecrets,
 } from '../plan/plan.ts'
+import { rolloutOf } from '../plan/rollout.ts'
 import { targetServerCount } from '../plan/server-choice.ts'
 import { lockLabel } from '../plan/vocabulary.ts'
 import type { NodeState } from '../state.ts'
@@ -176,7 +177,7 @@ function longLockProblems(state: NodeState, plan: Plan, now: Millis): HostProble
 
 /** Reports agents that became unreachable during their OS upgrade. {@link longLockProblems} covers servers. */
 function unreachableInRolloutProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
-  return (plan.os?.under ?? []).flatMap(({ node, attempt: lockId }) => {
+  return (rolloutOf(plan, 'image')?.under ?? []).flatMap(({ node, attempt: lockId }) => {
     const ageMs = rolloutStepAgeMs(state, plan, node, now)
     if (ageMs < UNREACHABLE_LOCK_HOLDER_GRACE_MS || isAlive(state, node, now)) return []
 

@@ -1,4 +1,5 @@
 /** Reports the problems of OS upgrades and rollbacks for the status. */
+
 import type { Millis } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { ISOLATED_AFTER_MS } from '../base/timing.ts'
@@ -8,8 +9,8 @@ import { quorumShortfallIfDown } from '../locks/reboot-preview.ts'
 import type { RolloutControlCommand } from '../plan/changes/rollout-control.ts'
 import { bootsDesiredImage, isOsUnderWay, type OsRollout, osBreakText, osRolloutStepOf } from '../plan/os.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
-import { settingsUnderWay } from '../plan/revisions.ts'
 import { mustRollBackBeforeJoin, snapshotBeingRestored } from '../plan/rollback-restore.ts'
+import { rolloutOf } from '../plan/rollout.ts'
 import type { NodeState } from '../state.ts'
 import { osPhase, osStepNeedingPermit } from './os-phase.ts'
 import { osReadiness } from './os-report.ts'
@@ -29,7 +30,7 @@ export function osProblems(state: NodeState, now: Millis): HostProblem[] {
 
 /** Formats a `muster rollout` command for the OS rollout, adding `--os` if another rollout is also unfinished. */
 export const imageRolloutCommandText = (plan: Plan, command: RolloutControlCommand, flags = ''): string =>
-  `\`muster rollout ${command}${flags}${settingsUnderWay(plan) === null && plan.errand === undefined ? '' : ' --os'}\``
+  `\`muster rollout ${command}${flags}${rolloutOf(plan, 'settings') === null && rolloutOf(plan, 'command') === null ? '' : ' --os'}\``
 
 /** Returns a hint on how to cancel a lost machine's OS upgrade, which would otherwise block the rollout forever. */
 export const lostMachineHint = (plan: Plan): string =>

@@ -12,6 +12,7 @@ import type { Millis } from '../base/ids.ts'
 import type { Step } from '../base/step.ts'
 import { mayConfigureHost, planOf } from '../consensus/voters.ts'
 import { DEFAULT_ROLLOUT_POLICY, type ObservedOsState, type OsSpec } from '../plan/os.ts'
+import { rolloutOf } from '../plan/rollout.ts'
 import type { Blocked, NodeState } from '../state.ts'
 import { osPhase } from './os-phase.ts'
 
@@ -23,7 +24,7 @@ export function buildOsSpecWithoutRollout({ state, now }: Step, observed: Observ
   const { blocked } = state
 
   const buildSpec = (step: OsSpec['step']): OsSpec => ({
-    number: plan?.os?.number ?? 0,
+    number: (plan && rolloutOf(plan, 'image')?.number) ?? 0,
     target: null,
     window: null,
     step,

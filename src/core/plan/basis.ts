@@ -4,6 +4,7 @@
  * changed since, like a request with HTTP's If-Match. The basis is neither signed nor stored, so it works at every
  * format level.
  */
+
 import * as z from 'zod'
 import { countSchema } from '../base/record.ts'
 import type { ClusterSettings } from '../base/settings.ts'
@@ -19,6 +20,7 @@ import {
   settingsChangeSchema,
 } from './commands.ts'
 import type { Plan } from './plan.ts'
+import { rolloutOf } from './rollout.ts'
 
 export const basisSchema = z.strictObject({
   /** Settings as `GET /v1/settings` returned them. Null means that the setting was absent. */
@@ -53,7 +55,7 @@ export function basisError(plan: Plan, basis: Basis | undefined): CommandAnswer 
   if (member && plan.members.some(({ name, id }) => name === member.name && id !== member.id)) {
     return outdatedAnswer(`replaced the machine ${member.name}`)
   }
-  if (osRollout !== undefined && osRollout !== (plan.os?.number ?? 0)) {
+  if (osRollout !== undefined && osRollout !== (rolloutOf(plan, 'image')?.number ?? 0)) {
     return outdatedAnswer('started an OS rollout')
   }
 

@@ -11,6 +11,7 @@ import { type CommandRollout, unfinishedCommands } from './command-rollout.ts'
 import { isOsUnderWay, osBreakText } from './os.ts'
 import { isServer, nameOf, type Plan } from './plan.ts'
 import { agentsToUpdate, hasOnlyAgentsLeft, isSettingsDeferred, settingsUnderWay } from './revisions.ts'
+import { rolloutOf } from './rollout.ts'
 
 export const DEFERRABLE_KINDS = ['command', 'settings'] as const
 export type DeferrableKind = (typeof DEFERRABLE_KINDS)[number]
@@ -37,7 +38,7 @@ export const isSettingsBlocking = (plan: Plan): boolean =>
 
 /** Whether OS upgrades must wait for a settings rollout. They do not wait for one that is paused or halted. */
 export const isSettingsRunning = (plan: Plan): boolean =>
-  isSettingsBlocking(plan) && plan.rollout?.state === 'running'
+  isSettingsBlocking(plan) && rolloutOf(plan, 'settings')?.state === 'running'
 
 export const isDeferred = (plan: Plan, kind: DeferrableKind): boolean =>
   kind === 'settings'
@@ -58,7 +59,7 @@ export function formatAgentNames(plan: Plan, agents: readonly NodeId[]): string 
 
 /** Returns the hint for work that is refused because a rollout of this kind is unfinished. */
 export function blockingHint(plan: Plan, kind: DeferrableKind): string {
-  const state = kind === 'settings' ? plan.rollout?.state : plan.errand?.state
+  const state = rolloutOf(plan, kind)?.state
   const abortHint = kind === 'command' ? '; `muster rollout abort` cancels the command' : ''
 
   if (state === 'paused') return `continue the paused rollout with \`muster rollout resume\`${abortHint}`

@@ -106,8 +106,10 @@ export const needsOsRollback = (
   report: Pick<OsReport, 'slot' | 'digest' | 'problem' | 'trial'>,
 ): boolean => report.problem === null && (report.trial !== null || !bootsDesiredImage(os, report))
 
-export const osRolloutRemainingNodes = (plan: Pick<Plan, 'members'>, os: OsRollout): NodeId[] =>
-  plan.members.filter(({ id }) => !os.moved.includes(id)).map(({ id }) => id)
+export function osRolloutRemainingNodes(plan: Pick<Plan, 'members'>, os: OsRollout): NodeId[] {
+  const completed = new Set(os.moved)
+  return plan.members.map(({ id }) => id).filter((id) => !completed.has(id))
+}
 
 /** Returns the node's OS rollout step that is in progress, or null if there is none. `attempt` is the step's ID. */
 export function osRolloutStepOf(plan: Plan, node: NodeId): { readonly attempt: number } | null {

@@ -17,6 +17,7 @@ import { signDecline } from '../plan/change-schema.ts'
 import { osRolloutStepOf } from '../plan/os.ts'
 import type { Plan, SelfExecutedLock } from '../plan/plan.ts'
 import { findRevision } from '../plan/revisions.ts'
+import { rolloutOf } from '../plan/rollout.ts'
 import type { NodeState } from '../state.ts'
 
 export function tickDecline(step: Step): void {
@@ -105,7 +106,9 @@ function isStillHealthy(state: NodeState, { kind }: RestartLock): boolean {
 function isKeptWaiting(state: NodeState, plan: Plan, lock: RestartLock): boolean {
   const { permitRound: permitRequest, permittedLockId } = state.locks
   if (permittedLockId === lock.attempt) return false
-  return permitRequest !== null || (lock.kind === 'upgrade' && plan.rollout?.state !== 'running')
+  return (
+    permitRequest !== null || (lock.kind === 'upgrade' && rolloutOf(plan, 'settings')?.state !== 'running')
+  )
 }
 
 export function declineDeadlines({ locks: { waitsSince } }: NodeState, now: Millis): Deadline[] {

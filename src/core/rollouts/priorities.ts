@@ -17,7 +17,7 @@ import {
 import { proposeLockRelease } from '../locks/lock-result.ts'
 import { describeNextServerChange } from '../membership/server-replacement.ts'
 import type { Plan } from '../plan/plan.ts'
-import { ROLLOUT_KINDS } from '../plan/rollout.ts'
+import { ROLLOUT_KINDS, rolloutOf } from '../plan/rollout.ts'
 import type { NodeState } from '../state.ts'
 import { advanceCommandRollout } from './command-rollout.ts'
 import { deferRollouts } from './deferral.ts'
@@ -84,7 +84,8 @@ function startNextOperation(step: Step, plan: Plan): void {
   if (deferRollouts(step, plan)) return
 
   const pendingWork = plan.act === null ? runMostUrgent(step, plan) : null
-  const isOfInterest = plan.os?.state === 'running' || step.state.heartbeats.view.idle !== undefined
+  const isOfInterest =
+    rolloutOf(plan, 'image')?.state === 'running' || step.state.heartbeats.view.idle !== undefined
   setRolloutWaitReason(step.state, isOfInterest ? pendingWork : null)
 }
 

@@ -1,4 +1,5 @@
 /** Decides when to check that this machine can run and expose pods: before and after each change (serving/state.ts). */
+
 import type { Step } from '../base/step.ts'
 import { planOf } from '../consensus/voters.ts'
 import {
@@ -11,6 +12,7 @@ import { localLock } from '../locks/permits.ts'
 import { bootsDesiredImage, osRolloutStepOf } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import { laggingLayers, revisionOf, revisionsInUse, runsNewestSettings } from '../plan/revisions.ts'
+import { rolloutOf } from '../plan/rollout.ts'
 import { isSameServingSpec } from '../serving/state.ts'
 import type { ServingSpec } from '../serving/types.ts'
 import type { NodeState } from '../state.ts'
@@ -92,7 +94,8 @@ function specForCommand(state: NodeState, plan: Plan): ServingSpec | null {
 function specForSettings(state: NodeState, plan: Plan): ServingSpec | null {
   const lock = localLock(state)
   const hasLock = lock?.kind === 'upgrade'
-  if (!hasLock && plan.rollout?.under.includes(state.id) !== true) return null
+  const agentSteps = rolloutOf(plan, 'settings')?.under ?? []
+  if (!hasLock && !agentSteps.some(({ node }) => node === state.id)) return null
 
   // Skip the checks while the flannel backend is changing, because pods cannot reach machines with a different backend.
   // Other agents that missed an earlier rollout do not count, because they can stay off for months.

@@ -23,6 +23,7 @@ import { isSpaceAlarm } from '../plan/datastore-alarms.ts'
 import type { Member } from '../plan/genesis.ts'
 import { departedOf, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
 import { isDistributionHeldBack, mustRollBackBeforeJoin } from '../plan/rollback-restore.ts'
+import { rolloutOf } from '../plan/rollout.ts'
 import { RENDEZVOUS } from '../plan/specs.ts'
 import { computeStage } from '../rollouts/node-stage.ts'
 import { servingReportOf } from '../serving/state.ts'
@@ -393,7 +394,7 @@ function buildLockStatus(state: NodeState, plan: Plan | null, now: Millis): Stat
 }
 
 function buildAgentStepStatuses(state: NodeState, plan: Plan, now: Millis): StatusDocument['turns'] {
-  return (plan.os?.under ?? []).map(({ node, attempt: stepId }) => {
+  return (rolloutOf(plan, 'image')?.under ?? []).map(({ node, attempt: stepId }) => {
     const ageMs = rolloutStepAgeMs(state, plan, node, now)
     return { kind: 'reboot', node: nameOf(plan, node), attempt: stepId, ageMs, by: null }
   })

@@ -2,13 +2,14 @@
  * Lets the leader measure the progress of each running rollout (rollouts/stall.ts), and announce the result in its
  * heartbeats. Every member reports a stalled rollout from that announcement.
  */
+
 import { type Millis, millis, type NodeId } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
 import type { StateAt, Step } from '../base/step.ts'
 import { isAlive, reportedStatusOf, setIdleRollouts } from '../consensus/heartbeats.ts'
 import { isLeader, planOf } from '../consensus/voters.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
-import { ROLLOUT_KINDS, type Rollout, type RolloutKind } from '../plan/rollout.ts'
+import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
 import { nextRolloutNode, type RolloutStrategy } from '../rollouts/rollout-steps.ts'
 import {
   advanceProgressClock,
@@ -181,7 +182,7 @@ function describeWait(view: StateAt, plan: Plan, strategy: RolloutStrategy): str
 /** Names the other work that keeps a machine from starting although nothing in its own rollout does. */
 function describeOtherWork(view: StateAt, plan: Plan, strategy: RolloutStrategy): string | null {
   if (nextRolloutNode(view, plan, strategy) === undefined) return null
-  const upgradingNames = (plan.os?.under ?? []).map(({ node }) => nameOf(plan, node))
+  const upgradingNames = (rolloutOf(plan, 'image')?.under ?? []).map(({ node }) => nameOf(plan, node))
   return upgradingNames.length > 0
     ? `the OS upgrade of ${joinNames(upgradingNames)}`
     : view.state.heartbeats.view.ahead

@@ -8,7 +8,7 @@ import type { Explanation } from '../../base/problem.ts'
 import { isOsUnderWay, osBreakText } from '../os.ts'
 import { isServer, memberOf, type NextPlanBuilder, nameOf, type Plan } from '../plan.ts'
 import { tooFewServers } from '../quorum.ts'
-import { settingsUnderWay } from '../revisions.ts'
+import { rolloutOf } from '../rollout.ts'
 import { lockLabel } from '../vocabulary.ts'
 
 export interface GuardedCommandError extends Explanation {
@@ -71,10 +71,9 @@ export function guardedCommandError(
     return temporaryCommandError('there is no datastore yet')
   }
 
-  const nodesInRolloutStep = [
-    ...(plan.os?.under ?? []).map((rolloutStep) => rolloutStep.node),
-    ...(settingsUnderWay(plan)?.under ?? []),
-  ]
+  const nodesInRolloutStep = (['image', 'settings'] as const)
+    .flatMap((kind) => rolloutOf(plan, kind)?.under ?? [])
+    .map(({ node }) => node)
   if (nodesInRolloutStep.length > 0) {
     const error = temporaryCommandError(
       `a rollout is changing ${nodesInRolloutStep.map((id) => nameOf(plan, id)).join(', ')}`,
