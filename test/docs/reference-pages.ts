@@ -5,13 +5,48 @@ import { allHelp } from '../../scripts/manual.ts'
 import { musterKeys } from '../../src/config/merging/schema.ts'
 import { keysWhere } from '../../src/core/base/setting-keys.ts'
 
+/** An option in a help text, with the lines onto which its description wraps. */
+const OPTION_ENTRY = /^ {2}(-\S.*?) {2,}(\S.*(?:\n {4,}\S.*)*)\n/gm
+/** An option counts as shared if this many commands describe it in the same words. */
+const SHARED_OPTION_USES_MIN = 4
+
+const optionRow = (flags = '', description = ''): string =>
+  `| \`${flags}\` | ${description.replaceAll(/\s+/g, ' ').replaceAll('*', '\\*')} |`
+
+/** Returns the table rows of the shared options, with the most common one first. */
+function sharedOptionRows(helps: readonly string[]): string[] {
+  const rows = helps.flatMap((help) =>
+    [...help.matchAll(OPTION_ENTRY)].map(([, flags, description]) => optionRow(flags, description)),
+  )
+  return [...Map.groupBy(rows, (row) => row)]
+    .filter(([, uses]) => uses.length >= SHARED_OPTION_USES_MIN)
+    .sort(([, a], [, b]) => b.length - a.length)
+    .map(([row]) => row)
+}
+
+/** Moves the shared options out of a help text, into a line that only names them. */
+function commandText(help: string, sharedRows: readonly string[]): string {
+  const names: string[] = []
+  const ownHelp = help
+    .replaceAll(OPTION_ENTRY, (entry, flags: string, description: string) => {
+      if (!sharedRows.includes(optionRow(flags, description))) return entry
+      if (!flags.endsWith('--help')) names.push(`\`${flags.replace(/ <.*/, '')}\``)
+      return ''
+    })
+    .replace(/^Options:\n(\n|$(?!\n))/m, '')
+
+  const block = `\`\`\`text\n${ownHelp.trim()}\n\`\`\`\n`
+  return names.length === 0 ? block : `${block}\n[Shared options](#shared-options): ${names.join(', ')}\n`
+}
+
 export function commandsPage(): string {
   const commands = allHelp().map((command) => ({ ...command, depth: command.path.split(' ').length }))
   const rows = commands
     .filter(({ depth }) => depth === 2)
     .map(({ path, about }) => `| [${path}](#${path.replaceAll(' ', '-')}) | ${about} |`)
+  const sharedRows = sharedOptionRows(commands.map(({ help }) => help))
   const sections = commands.map(
-    ({ path, depth, help }) => `${depth > 2 ? '###' : '##'} ${path}\n\n\`\`\`text\n${help.trim()}\n\`\`\`\n`,
+    ({ path, depth, help }) => `${depth > 2 ? '###' : '##'} ${path}\n\n${commandText(help, sharedRows)}`,
   )
   return `<!-- Generated from src/cli/command.ts. -->
 # Commands
@@ -22,6 +57,14 @@ muster-COMMAND\`.
 | Command | Purpose |
 |---|---|
 ${rows.join('\n')}
+
+## Shared options
+
+Every command accepts \`--help\`. Below its help, each command lists the other shared options that it accepts.
+
+| Option | Effect |
+|---|---|
+${sharedRows.join('\n')}
 
 ${sections.join('\n')}`
 }
