@@ -204,6 +204,8 @@ export class FakeSite {
             readiness: WORKLOAD_ROUTES.readiness,
             finishRollback: WORKLOAD_ROUTES.finishRollback,
             configReaders: WORKLOAD_ROUTES.configReaders,
+            createNamespace: WORKLOAD_ROUTES.createNamespace,
+            servedKinds: WORKLOAD_ROUTES.servedKinds,
           },
           {
             apps: () => {
@@ -237,6 +239,8 @@ export class FakeSite {
               return {}
             },
             configReaders: () => ({ readers: this.readers }),
+            createNamespace: () => ({ isNew: false }),
+            servedKinds: () => ({ kinds: [] }),
             appImages: () => ({ archives: [], machines: [] }),
             hasLeftovers: () => ({
               apiVersion,

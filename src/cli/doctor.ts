@@ -14,7 +14,6 @@ import {
   refuseWeakToken,
 } from '../config.ts'
 import { type HostProblem, isError, type ReportedProblem, withSeverity } from '../core/base/problem.ts'
-import { namesInOldProblem } from '../core/old-formats/legacy-text.ts'
 import { fillingDiskProblems } from '../core/status/filling-disks.ts'
 import { placeholderNameProblems } from '../core/status/name-problems.ts'
 import type { StatusDocument } from '../core/status/status.ts'
@@ -234,8 +233,8 @@ async function clusterChecks(status: StatusDocument): Promise<CheckResult[]> {
   const pathChecks = peers.map((node): CheckResult => {
     const { name, path, alive } = node
 
-    const concernsNode = ({ code, message, machines }: ReportedProblem): boolean =>
-      code.endsWith(`.${name}`) || (machines ?? namesInOldProblem(code, message)).includes(name)
+    const concernsNode = ({ code, machines = [] }: ReportedProblem): boolean =>
+      code.endsWith(`.${name}`) || machines.includes(name)
 
     const route = node.relay === undefined ? PATH_DESCRIPTIONS[path] : pathText(node)
     const about = alive ? route : stageText(node) || 'unreachable'

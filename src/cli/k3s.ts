@@ -203,16 +203,11 @@ function unfinishedRollout(status: StatusDocument): StatusRollout | null {
   return rollout?.state === 'done' ? null : rollout
 }
 
-/** Whether the status has the members' versions, which a daemon with 0.8.0 or earlier does not report. */
-const hasMemberVersions = ({ nodes }: StatusDocument): boolean =>
-  nodes.some(({ distributionVersion }) => distributionVersion !== undefined)
-
 /** Returns the Kubernetes version that the whole cluster runs, or null if some member may run another version. */
 function clusterWideVersion({ k3s }: ClusterSettings, status: StatusDocument): string | null {
   const { version } = status.distribution
   if (unfinishedRollout(status) !== null) return null
   if (k3s?.version != null) return k3s.version === version ? version : null
-  if (!hasMemberVersions(status)) return version
 
   const members = status.nodes.filter(({ role }) => role !== 'pending')
   return members.every(({ distributionVersion }) => distributionVersion === version) ? version : null
@@ -229,9 +224,7 @@ function unchangedText(kind: KubernetesKind, settings: ClusterSettings, status: 
   if (runningVersion === null) {
     return `the settings specify ${kind} ${configuredVersion} already: nothing to change`
   }
-  const subject =
-    configuredVersion === null && !hasMemberVersions(status) ? 'this machine runs' : 'the machines run'
-  return `${subject} ${kind} ${runningVersion} already: nothing to change`
+  return `the machines run ${kind} ${runningVersion} already: nothing to change`
 }
 
 const stoppedError = (

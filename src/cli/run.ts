@@ -24,7 +24,7 @@ import {
 import type { Context } from './framework/context.ts'
 import { CliError, EXIT, UsageError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
-import { pollDaemon, queryDaemon, tooOldError } from './framework/query-daemon.ts'
+import { KEEP_WAITING, queryDaemon, waitFor } from './framework/query-daemon.ts'
 import { isDaemonUnavailable } from './status/daemon-unavailable.ts'
 import { parseDuration } from './terminal/duration.ts'
 
@@ -252,18 +252,23 @@ async function waitForPermission(
   reboots: boolean,
 ): Promise<number> {
   const stopSignal = AbortSignal.any([request.context.io.timeout(request.timeoutMs), request.stop])
-  const tryOnce = (): Promise<StartOutcome> => tryToStart(request, gatedProcess, reboots, stopSignal)
-  for await (const reply of pollDaemon(tryOnce, { intervalMs: LOCK_RETRY_INTERVAL_MS, stopSignal })) {
-    if (reply.kind === 'too-old') throw tooOldError('run this command')
-    if (reply.kind === 'cannot-tell') {
-      ignoreDaemonAway(reply.error)
+  const lockId = await waitFor({
+    request: () => tryToStart(request, gatedProcess, reboots, stopSignal),
+    intervalMs: LOCK_RETRY_INTERVAL_MS,
+    async check(outcome) {
+      if (outcome.kind === 'permitted') return outcome.attempt
+      if (outcome.kind === 'blocked') await explainWait(request, outcome.answer)
+      return KEEP_WAITING
+    },
+    async onFailure(error) {
+      ignoreDaemonAway(error)
       await explainWait(request, null)
-    } else if (reply.value.kind === 'permitted') {
-      return reply.value.attempt
-    } else if (reply.value.kind === 'blocked') {
-      await explainWait(request, reply.value.answer)
-    }
-  }
+      return KEEP_WAITING
+    },
+    stopSignal,
+    onStop: (): number | null => null,
+  })
+  if (lockId !== null) return lockId
 
   gatedProcess.cancel()
   await releaseLock(request, gatedProcess)
@@ -320,21 +325,19 @@ async function drainNode({ client, self }: LockRequest, lockId: number): Promise
 }
 
 /** Waits until this node holds the disruption lock. Returns the lock's ID, or null on timeout. */
-async function waitForLocalLock(
-  { client, self }: LockRequest,
-  deadline: AbortSignal,
-): Promise<number | null> {
-  const stopSignal = AbortSignal.any([deadline, AbortSignal.timeout(LOCK_VISIBLE_TIMEOUT_MS)])
-  for await (const reply of pollDaemon(() => client.status(), {
+function waitForLocalLock({ client, self }: LockRequest, deadline: AbortSignal): Promise<number | null> {
+  return waitFor({
+    request: () => client.status(),
     intervalMs: STATUS_POLL_INTERVAL_MS,
-    stopSignal,
-  })) {
-    if (reply.kind !== 'answered') continue
-    const { act: lock } = reply.value
-    if (lock?.kind === 'run' && lock.node === self.name) return lock.attempt
-  }
-  return null
+    check: (status) => runLockOf(status, self) ?? KEEP_WAITING,
+    stopSignal: AbortSignal.any([deadline, AbortSignal.timeout(LOCK_VISIBLE_TIMEOUT_MS)]),
+    onStop: (): number | null => null,
+  })
 }
+
+/** Returns the ID of the disruption lock if this node holds the lock for a guarded command, and otherwise null. */
+const runLockOf = ({ act }: StatusDocument, self: LockRequest['self']): number | null =>
+  act?.kind === 'run' && act.node === self.name ? act.attempt : null
 
 /** Releases the disruption lock if it was granted, although the command never started. */
 async function releaseLock(
@@ -343,16 +346,13 @@ async function releaseLock(
 ): Promise<void> {
   await gatedProcess.ended
   const status = await queryDaemon(() => client.status())
-  if (status.kind === 'cannot-tell') ignoreDaemonAway(status.error)
-  if (status.kind !== 'answered') return
+  if (status.kind === 'cannot-tell') return ignoreDaemonAway(status.error)
 
-  const { act: lock } = status.value
-  const isHeldByThisRun =
-    lock?.kind === 'run' && lock.node === self.name && (heldLockId === null || lock.attempt === heldLockId)
-  if (!isHeldByThisRun) return
+  const lockId = runLockOf(status.value, self)
+  if (lockId === null || (heldLockId !== null && lockId !== heldLockId)) return
 
   await client.endGuardedCommand({ process: gatedProcess.process, code: EXIT.notRun }).catch(ignoreDaemonAway)
-  await client.cancelGuardedCommand({ attempt: lock.attempt }).catch(ignoreDaemonAway)
+  await client.cancelGuardedCommand({ attempt: lockId }).catch(ignoreDaemonAway)
 }
 
 function timeoutError({ timeoutMs, lastReason }: LockRequest): CliError {
@@ -384,7 +384,7 @@ interface LockEnd {
   readonly failedCheck?: string | undefined
 }
 
-async function waitUntilReleased(
+function waitUntilReleased(
   { client, self, stop }: LockRequest,
   lockId: number,
   settleMs: number,
@@ -396,19 +396,19 @@ async function waitUntilReleased(
     `waiting until ${self.name} is healthy again; until then the machine holds disruption lock ${lockId}`,
   )
 
-  const stopSignal = AbortSignal.any([deadline, stop])
-  for await (const reply of pollDaemon(() => client.status(), {
+  return waitFor({
+    request: () => client.status(),
     intervalMs: STATUS_POLL_INTERVAL_MS,
-    stopSignal,
-  })) {
-    if (reply.kind !== 'answered') continue
-    const { nodes, act: lock } = reply.value
-    failedCheck = nodes.find(({ id }) => id === self.id)?.serving?.failed
-    if (lock?.attempt !== lockId) return { returned: true, failedCheck }
-  }
-
-  context.printNote(`${self.name} still holds lock ${lockId}, and releases the lock once it is healthy`)
-  return { returned: false, failedCheck }
+    check(status) {
+      failedCheck = status.nodes.find(({ id }) => id === self.id)?.serving?.failed
+      return status.act?.attempt === lockId ? KEEP_WAITING : { returned: true, failedCheck }
+    },
+    stopSignal: AbortSignal.any([deadline, stop]),
+    onStop(): LockEnd {
+      context.printNote(`${self.name} still holds lock ${lockId}, and releases the lock once it is healthy`)
+      return { returned: false, failedCheck }
+    },
+  })
 }
 
 function ignoreDaemonAway(error: unknown): void {

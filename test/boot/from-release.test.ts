@@ -88,7 +88,7 @@ it.each(RELEASES)(
     })
     await rack.powerOn()
     const write = `cat /proc/sys/kernel/hostname | tee ${FILES.join(' ')}`
-    const installed = await rolledOut('act', 'run', '--all', '--accept-downtime', '--', 'sh', '-c', write)
+    const installed = await rolledOut('run', '--all', '--accept-downtime', '--', 'sh', '-c', write)
     const oldVersion = installed.nodes[0]?.os?.version
     expect(oldVersion).toMatch(osVersion)
 

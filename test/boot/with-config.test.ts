@@ -71,7 +71,7 @@ async function done(...command: readonly string[]): Promise<void> {
   await rack.ready()
   expect(await operator.rollOut(...command)).toMatchObject({ state: 'done', reason: null })
 }
-const ON_ALL = ['act', 'run', '--all', '--accept-downtime', '--', 'sh', '-xc']
+const ON_ALL = ['run', '--all', '--accept-downtime', '--', 'sh', '-xc']
 const holdsOnAll = (script: string) => done(...ON_ALL, script)
 
 beforeAll(async () => {

@@ -92,8 +92,8 @@ describe('the CLI, when given a misplaced or missing option,', () => {
     },
   )
 
-  it('suggests the -- separator if the user runs `muster act run --all sh -c true`, where -c is meant for sh', async () => {
-    const { code, stderr } = await run(['act', 'run', '--all', 'sh', '-c', 'true'])
+  it('suggests the -- separator if the user runs `muster run --all sh -c true`, where -c is meant for sh', async () => {
+    const { code, stderr } = await run(['run', '--all', 'sh', '-c', 'true'])
     expect([code, stderr]).toEqual([2, expect.stringContaining("unknown option '-c'")])
     expect(stderr).toContain('write -- before the command: `muster run [options] -- <command...>`')
   })

@@ -286,7 +286,7 @@ describe('selecting a remote cluster with a CLI context', () => {
 
   it('local-only commands such as `muster reset` exit with 2 and send nothing to the remote cluster', async () => {
     const { type, member } = await withContext()
-    for (const words of [['reset', '--yes'], ['adopt'], ['act', 'run', '--', 'true'], ['doctor'], ['up']]) {
+    for (const words of [['reset', '--yes'], ['adopt'], ['run', '--', 'true'], ['doctor'], ['up']]) {
       const ran = await type(['--cluster', 'shop', ...words])
       expect([words, ran.code]).toEqual([words, 2])
       expect(ran.stderr).toContain('only works on the machine where you type it')

@@ -14,7 +14,7 @@ export async function serveDashboard(
 ): Promise<ServedDashboard> {
   const end = new AbortController()
   const [stdout, stderr] = [new Screen(), new Screen()]
-  const running = type(['page', ...argv], { stdout, stderr, leaving: end.signal })
+  const running = type(['dashboard', ...argv], { stdout, stderr, leaving: end.signal })
   const address = (): string => {
     const found = `${stdout.text}${stderr.text}`.match(/http:\S+/g)?.at(-1)
     if (found === undefined) throw new Error(`no address in ${stdout.text}${stderr.text}`)

@@ -135,6 +135,7 @@ describe('muster doctor', () => {
       severity: 'warning' as const,
       message: 'packets from this machine to 51871/udp do not reach rack-2, rack-4: a firewall drops them',
       hint: 'allow them on rack-2, rack-4',
+      machines: ['rack-2', 'rack-4'],
     }
     lab().daemon.current = { ...readyStatus(), problems: [problem, firewall] }
     const { code, stdout } = await doctor([])

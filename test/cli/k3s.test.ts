@@ -75,11 +75,12 @@ describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s up
     const status = readyStatus()
     lab().daemon.status = () => ({
       ...status,
+      nodes: status.nodes.map((node) => ({ ...node, distributionVersion: version })),
       distribution: { ...status.distribution, kind: 'k3s', version },
     })
     for (const word of [version, file('k3s', program(version))]) {
       const { code, stdout } = await muster('k3s', 'upgrade', word, '--yes')
-      expect([code, stdout]).toEqual([0, expect.stringContaining(`this machine runs k3s ${version} already`)])
+      expect([code, stdout]).toEqual([0, expect.stringContaining(`the machines run k3s ${version} already`)])
     }
     lab().daemon.planSettings = {
       index: 4,

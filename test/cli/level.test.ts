@@ -69,18 +69,18 @@ it('`level status --json` prints the current and highest format levels, and list
 })
 
 it.each([
-  [
-    'stores the default of 6 s in a k3s environment variable',
-    15,
-    0,
-    { k3s: { server: { env: { MUSTER_FAILOVER_AFTER_MS: '6000' } } } },
-  ],
   ['replaces a configured 20 s with the default of 6 s', 16, 20_000, { failoverAfterMs: 6_000 }],
   ['adds the default of 6 s to a plan without the setting', 16, undefined, { failoverAfterMs: 6_000 }],
 ])('`config unset failover_after` %s if the format level is %i', async (_, level, ms, settings) => {
   atLevel(level, ms)
   await muster('config unset failover_after --yes')
   expect(carriedOut()).toMatchObject([{ settings }])
+})
+
+it('`config set` changes nothing at format level 15, whose plan stores the settings differently', async () => {
+  atLevel(15, 0)
+  expect((await muster('config set servers 3 --yes')).stderr).toContain('run `muster level raise`')
+  expect(carriedOut()).toEqual([])
 })
 
 it('`config set` refuses to set the k3s environment variable MUSTER_FAILOVER_AFTER_MS, and suggests the setting failover_after', async () => {

@@ -119,6 +119,7 @@ describe('the muster CLI', () => {
     const left = {
       ...historyOfThree()[0],
       node: '12D3KooWGone',
+      name: 'nuc-x',
       text: 'nuc-x has left the cluster',
     } as HistoryEntry
     lab().daemon.history = () => [left]
@@ -176,26 +177,26 @@ describe('managing disruption locks', () => {
 
   it('`muster lock list` shows the held lock, and `muster lock break` asks the daemon to release the lock', async () => {
     lab().daemon.setStatus({ ...readyStatus(), act })
-    expect((await run(at('act', 'list'))).stdout).toMatch(/^5: join on rack-2, for /)
-    expect((await run(at('act', 'break', '--yes'))).code).toBe(0)
+    expect((await run(at('lock', 'list'))).stdout).toMatch(/^5: join on rack-2, for /)
+    expect((await run(at('lock', 'break', '--yes'))).code).toBe(0)
     expect(lab().daemon.orders[0]?.command).toEqual({ verb: 'act-break', attempt: 5 })
-    expect((await run(at('act', 'break', 'five', '--yes'))).code).toBe(2)
+    expect((await run(at('lock', 'break', 'five', '--yes'))).code).toBe(2)
   })
 
   it('`muster lock list` shows the purpose of a lock for a settings change as "reconfigure" in text output and as "upgrade" in JSON', async () => {
     lab().daemon.setStatus({ ...readyStatus(), act: { ...act, kind: 'upgrade' } })
-    expect((await run(at('act', 'list'))).stdout).toMatch(/^5: reconfigure on rack-2, for /)
-    expect(JSON.parse((await run(at('act', 'list', '--json'))).stdout).acts[0].kind).toBe('upgrade')
+    expect((await run(at('lock', 'list'))).stdout).toMatch(/^5: reconfigure on rack-2, for /)
+    expect(JSON.parse((await run(at('lock', 'list', '--json'))).stdout).acts[0].kind).toBe('upgrade')
   })
 
   it('`muster lock break` requires a lock number if two rebooting agents each hold a lock', async () => {
     const turns = [6, 7].map((attempt) => ({ ...act, kind: 'reboot', node: `rack-${attempt}`, attempt }))
     lab().daemon.setStatus({ ...readyStatus(), turns })
-    expect((await run(at('act', 'list'))).stdout).toMatch(/^6: reboot on rack-6, .*\n7: reboot on rack-7,/)
-    const { code, stderr } = await run(at('act', 'break', '--yes'))
+    expect((await run(at('lock', 'list'))).stdout).toMatch(/^6: reboot on rack-6, .*\n7: reboot on rack-7,/)
+    const { code, stderr } = await run(at('lock', 'break', '--yes'))
     expect(code).toBe(2)
     expect(stderr).toContain('give the number of the lock')
-    expect((await run(at('act', 'break', '7', '--yes'))).code).toBe(0)
+    expect((await run(at('lock', 'break', '7', '--yes'))).code).toBe(0)
     expect(lab().daemon.orders[0]?.command).toEqual({ verb: 'act-break', attempt: 7 })
   })
 
@@ -207,8 +208,8 @@ describe('managing disruption locks', () => {
   })
 
   it('`muster lock break` exits with 1 if no machine holds a lock', async () => {
-    expect((await run(at('act', 'list'))).stdout).toMatch(/^no disruption lock is held.*\n$/)
-    expect((await run(at('act', 'break', '--yes'))).code).toBe(1)
+    expect((await run(at('lock', 'list'))).stdout).toMatch(/^no disruption lock is held.*\n$/)
+    expect((await run(at('lock', 'break', '--yes'))).code).toBe(1)
   })
 })
 
@@ -266,8 +267,8 @@ describe('muster config apply', () => {
     lab().daemon.planSettings = { index: 4, settings: { ...settings, operators: keys } }
     const changes = async (more: string) =>
       documentOf(await run(at('config', 'apply', '--dry-run', '--json', file(more))))
-    expect(await changes('')).toEqual({ changed: false, changes: [], settings: [] })
-    expect(await changes('  operators: []\n')).toMatchObject({ changes: [{ key: 'operators', to: [] }] })
+    expect(await changes('')).toEqual({ changed: false, settings: [] })
+    expect(await changes('  operators: []\n')).toMatchObject({ settings: [{ key: 'operators', to: [] }] })
   })
 
   it('previews a change if --dry-run is given, and applies the change if --yes is given', async () => {

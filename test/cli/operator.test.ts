@@ -65,7 +65,7 @@ describe('signing CLI commands with an operator key (--key)', () => {
   it.each<readonly [string[], Command]>([
     [['node', 'revoke', 'rack-3', '--yes'], { verb: 'revoke', node: 'rack-3' }],
     [['node', 'approve', 'rack-3', '--server'], { verb: 'approve', node: 'rack-3', as: 'server' }],
-    [['act', 'break', '7', '--yes'], { verb: 'act-break', attempt: 7 }],
+    [['lock', 'break', '7', '--yes'], { verb: 'act-break', attempt: 7 }],
   ])(
     'the signature of the command %j covers both the command and the plan’s current index',
     async (words, command) => {

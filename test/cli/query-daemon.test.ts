@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { pollDaemon, queryDaemon } from '../../src/cli/framework/query-daemon.ts'
+import { ifTooOld, KEEP_WAITING, queryDaemon, waitFor } from '../../src/cli/framework/query-daemon.ts'
 import { connectToDaemon } from '../../src/host/api/client.ts'
 import { DaemonApiError } from '../../src/host/api/errors.ts'
 import { get } from '../../src/host/api/route.ts'
@@ -14,16 +14,23 @@ const failWith =
     Promise.reject(new DaemonApiError(code, message, ''))
 
 describe('queryDaemon', () => {
-  it('reports a route that the daemon lacks as too old', async () => {
-    const routes = connectToDaemon(lab().socket).routes({
-      next: get('/v1/next', 'read', { answer: ROUTES.history.answer }),
-    })
-    expect(await queryDaemon(() => routes.next())).toEqual({ kind: 'too-old' })
+  const unknownRoute = () =>
+    connectToDaemon(lab().socket)
+      .routes({ next: get('/v1/next', 'read', { answer: ROUTES.history.answer }) })
+      .next()
+
+  it('throws if the daemon lacks the route', async () => {
+    await expect(queryDaemon(unknownRoute)).rejects.toMatchObject({ code: 'MUSTER_E_OLDER' })
   })
 
-  it('reports the remote refusal with which 0.5.0 answers an unknown route as too old', async () => {
-    const refusal = failWith('MUSTER_E_API_RIGHT', 'this concerns only one machine, and is not available')
-    expect(await queryDaemon(refusal)).toEqual({ kind: 'too-old' })
+  it('lets `ifTooOld` replace the answer of an unknown route, but no other failure', async () => {
+    const fallback = ifTooOld(() => 'none')
+    expect(await queryDaemon(() => unknownRoute().catch(fallback))).toEqual({
+      kind: 'answered',
+      value: 'none',
+    })
+    const timedOut = failWith('MUSTER_E_API_TIMEOUT')
+    expect(await queryDaemon(() => timedOut().catch(fallback))).toMatchObject({ kind: 'cannot-tell' })
   })
 
   it.each(['MUSTER_E_API_TIMEOUT', 'MUSTER_E_API_INTERNAL', 'MUSTER_E_API_RIGHT', 'MUSTER_E_NO_KUBERNETES'])(
@@ -38,32 +45,53 @@ describe('queryDaemon', () => {
   })
 })
 
-describe('pollDaemon', () => {
+describe('waitFor', () => {
   it('continues after a restart of the daemon', async () => {
-    const kinds: string[] = []
-    for await (const { kind } of pollDaemon(status, { intervalMs: 1 })) {
-      kinds.push(kind)
-      if (kinds.length === 3) break
-      await (kind === 'answered' ? lab().stop() : lab().start())
-    }
-    expect(kinds).toEqual(['answered', 'cannot-tell', 'answered'])
+    let hasRestarted = false
+    const name = await waitFor({
+      request: status,
+      intervalMs: 1,
+      async check({ self }) {
+        if (hasRestarted) return self.name
+        await lab().stop()
+        return KEEP_WAITING
+      },
+      async onFailure() {
+        await lab().start()
+        hasRestarted = true
+        return KEEP_WAITING
+      },
+    })
+    expect(name).toBe('rack-1')
   })
 
   it('asks once even if the time is already over', async () => {
-    const replies = await Array.fromAsync(
-      pollDaemon(status, { intervalMs: 1, stopSignal: AbortSignal.abort() }),
-    )
-    expect(replies).toMatchObject([{ kind: 'answered' }])
+    const stopSignal = AbortSignal.abort()
+    expect(await waitFor({ request: status, intervalMs: 1, check: () => 'done', stopSignal })).toBe('done')
   })
 
-  it('ends without an error if the time runs out during a request', async () => {
-    const until = AbortSignal.abort()
-    const request = () => connectToDaemon(lab().socket).status(until)
-    expect(await Array.fromAsync(pollDaemon(request, { intervalMs: 1, stopSignal: until }))).toEqual([])
+  it('passes the last error to `onStop` if the time runs out during a later request', async () => {
+    const timeout = new AbortController()
+    let requests = 0
+    const request = () => {
+      requests += 1
+      if (requests === 1) return failWith('MUSTER_E_API_TIMEOUT')()
+      timeout.abort()
+      return connectToDaemon(lab().socket).status(timeout.signal)
+    }
+
+    const code = await waitFor({
+      request,
+      intervalMs: 1,
+      check: (): string | undefined => 'answered',
+      stopSignal: timeout.signal,
+      onStop: (lastError) => lastError?.code,
+    })
+    expect([code, requests]).toEqual(['MUSTER_E_API_TIMEOUT', 2])
   })
 
   it('throws at once if the user has no permission', async () => {
-    const replies = pollDaemon(failWith('MUSTER_E_API_DENIED'), { intervalMs: 1 })
-    await expect(replies.next()).rejects.toMatchObject({ code: 'MUSTER_E_API_DENIED' })
+    const wait = waitFor({ request: failWith('MUSTER_E_API_DENIED'), intervalMs: 1, check: () => 'done' })
+    await expect(wait).rejects.toMatchObject({ code: 'MUSTER_E_API_DENIED' })
   })
 })

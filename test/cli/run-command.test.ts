@@ -33,7 +33,7 @@ async function startGrantingDaemon(): Promise<void> {
 }
 
 const lockRun = (words: readonly string[], runOptions: CliRunOptions = {}, ...options: string[]) =>
-  run(['act', 'run', '--socket', lab().socket, ...options, '--', ...words], runOptions)
+  run(['run', '--socket', lab().socket, ...options, '--', ...words], runOptions)
 const script = (text: string): string[] => ['/bin/sh', '-c', text]
 const noted = (): string => readFileSync(join(directory, 'note'), 'utf8')
 
@@ -250,7 +250,7 @@ describe('muster run', () => {
   })
 
   it('exits with 2 if no command is given or --timeout is invalid, and with 3 if no daemon is running', async () => {
-    expect((await run(['act', 'run', '--socket', lab().socket])).code).toBe(2)
+    expect((await run(['run', '--socket', lab().socket])).code).toBe(2)
     expect((await lockRun(['true'])).code).toBe(3)
     writeFileSync(join(directory, 'key'), 'no key')
     await lab().start()
@@ -298,7 +298,7 @@ describe('muster lock list', () => {
       node.name === 'rack-2' ? { ...node, alive: false, lastSeenMs: 61_000 } : node,
     )
     daemon.current = { ...held, nodes }
-    expect((await run(['act', 'list', '--socket', lab().socket])).stdout).toBe(
+    expect((await run(['lock', 'list', '--socket', lab().socket])).stdout).toBe(
       '7: run on rack-2 (unreachable for 61 s), for 65 s, requested by root@rack-2: kernel\n',
     )
   })
@@ -308,5 +308,5 @@ it('`muster run --help` shows the same `muster run --all` example as docs/upgrad
   const manual = readFileSync(join(import.meta.dirname, '../../docs/upgrades.md'), 'utf8')
   const [, example = ''] = /```sh\n(muster run --all [^`]+)\n```/.exec(manual) ?? []
   expect(example).toMatch(/--with-new-pkgs.*--force-confold/)
-  expect((await run(['act', 'run', '--help'])).stdout).toContain(example.replace(/^/gm, '  '))
+  expect((await run(['run', '--help'])).stdout).toContain(example.replace(/^/gm, '  '))
 })

@@ -7,7 +7,7 @@ import { laptop, startMember } from './remote-member.ts'
 import { documentOf, run } from './run.ts'
 
 const lab = useDaemon()
-const output = (...words: string[]) => run(['act', 'output', ...words, '--socket', lab().socket])
+const output = (...words: string[]) => run(['rollout', 'output', ...words, '--socket', lab().socket])
 
 function ranOn(machine: string, files: Readonly<Record<string, string>>): void {
   const directory = join(lab().directory, machine)
@@ -54,7 +54,7 @@ describe('muster rollout output', () => {
     const unasked = await type(['context', 'add', 'shop', member.address, '--key', key.file])
     expect(unasked).toMatchObject({ code: 2, stderr: expect.stringContaining(`--member ${member.id}`) })
     await type(['context', 'add', 'shop', member.address, '--key', key.file, '--member', member.id])
-    expect((await type(['--cluster', 'shop', 'act', 'output'])).stderr).toContain('with a read-only key')
+    expect((await type(['--cluster', 'shop', 'rollout', 'output'])).stderr).toContain('with a read-only key')
     expect(member.daemon.peerRequests).toEqual([])
   })
 })

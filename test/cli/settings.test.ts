@@ -1,13 +1,13 @@
 import { readdirSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
-import { describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { listenOnLoopback } from '../../lab/machines/free-port.ts'
 import { CLUSTER } from '../../sim/engine/defaults.ts'
+import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { encodeToken, makeToken } from '../../src/core/base/token.ts'
 import { defaultKubernetesSettings } from '../../src/core/kubernetes/settings.ts'
-import { fromOldSettings, toOldSettings } from '../../src/core/old-formats/settings.ts'
 import { putFile } from '../directories.ts'
 import { useDaemon } from './daemon.ts'
 import { type CliRunOptions, type CommandResult, documentOf, run, Screen } from './run.ts'
@@ -195,16 +195,17 @@ describe('`muster config set` or `unset`', () => {
     expect([code, stderr]).toEqual([2, expect.stringContaining("unknown option '--dryrun'")])
   })
 
-  it('tells the user if another operator changed the cluster settings while the confirmation prompt was open', async () => {
+  it('sends the settings that the user has reviewed as the basis, even if they change while the prompt is open', async () => {
     class Slow extends Screen {
       override write(text: string): boolean {
         lab().daemon.planSettings = { index: 5, settings: { ...settings, maxNodes: 9 } }
         return super.write(text)
       }
     }
-    const asked = { isInteractive: true, stdin: 'y\n', stderr: new Slow() }
-    const { stderr } = await config(['set', 'servers', '3'], asked)
-    expect(stderr).toContain('somebody else changed the settings in the meantime')
+    await config(['set', 'servers', '3'], { isInteractive: true, stdin: 'y\n', stderr: new Slow() })
+    expect(lab().daemon.orders.at(-1)?.by).toMatchObject({
+      basis: { settings: { maxNodes: settings.maxNodes } },
+    })
   })
 })
 
@@ -418,23 +419,21 @@ describe('muster config apply', () => {
     expect(ordered()).not.toHaveProperty('settings.vpnCidr')
   })
 
-  it('lists a changed setting in --json output under both its stored name (k3s.registry) and its configuration key (distribution.registry)', async () => {
-    const { changes, settings: named } = documentOf(
-      await config(['apply', '--dry-run', '--json', file(', registry: true')]),
-    ) as { changes: object[]; settings: object[] }
-    expect(changes).toContainEqual({ key: 'k3s.registry', from: false, to: true, isDefault: false })
-    expect(named).toContainEqual({ key: 'distribution.registry', from: false, to: true })
+  it('lists a changed setting in --json output under its configuration key', async () => {
+    const preview = documentOf(await config(['apply', '--dry-run', '--json', file(', registry: true')]))
+    expect(preview).toMatchObject({
+      settings: expect.arrayContaining([{ key: 'distribution.registry', from: false, to: true }]),
+    })
+    expect(preview).not.toHaveProperty('changes')
   })
 })
 
 describe('the cluster setting failover_after', () => {
   const planned = (ms: number | null) => ({ ...settings, k3s, ...(ms !== null && { failoverAfterMs: ms }) })
-  const orderedMs = () => {
-    const command = lab().daemon.orders.at(-1)?.command
-    return command?.verb === 'config'
-      ? (fromOldSettings(command.settings).failoverAfterMs ?? null)
-      : undefined
-  }
+  beforeEach(() => {
+    const { current } = lab().daemon
+    lab().daemon.current = { ...current, cluster: { ...current.cluster, level: MAX_FORMAT_LEVEL } }
+  })
   const fileWith = (more: string): string => {
     const path = join(lab().directory, 'failover.yaml')
     const token = encodeToken(makeToken(new Uint8Array(32).fill(7), 3, 'shop-12', null))
@@ -446,7 +445,7 @@ describe('the cluster setting failover_after', () => {
     const { stderr } = await config(words, { isInteractive: true, stdin: 'y\n' })
     expect(stderr).toContain('failover_after: not set → 30s')
     expect(stderr).not.toMatch(/restart|rollout|MUSTER_/)
-    expect(orderedMs()).toBe(30_000)
+    expect(ordered()).toMatchObject({ settings: { failoverAfterMs: 30_000 } })
   })
 
   it.each([
@@ -457,10 +456,10 @@ describe('the cluster setting failover_after', () => {
     'stays %s if `config set` or `config apply` changes only the k3s environment variables',
     async (_, ms) => {
       await config(['set', '--yes', 'distribution.env', '{A: b}'], undefined, planned(ms))
-      expect(orderedMs()).toBe(ms)
+      expect(ordered()).not.toHaveProperty('settings.failoverAfterMs')
       await config(['apply', '--yes', fileWith('  distribution: {env: {C: d}}\n')], undefined, planned(ms))
       expect(ordered()).toMatchObject({ settings: { k3s: { server: { env: { C: 'd' } } } } })
-      expect(orderedMs()).toBe(ms)
+      expect(ordered()).not.toHaveProperty('settings.failoverAfterMs')
     },
   )
 
@@ -470,7 +469,7 @@ describe('the cluster setting failover_after', () => {
       undefined,
       planned(6_000),
     )
-    expect(ordered()).toMatchObject({ settings: { k3s: toOldSettings(planned(0)).k3s } })
+    expect(ordered()).toHaveProperty('settings', { failoverAfterMs: 0 })
   })
 
   it.each([

@@ -31,13 +31,13 @@ describe('muster status', () => {
     const shown = async (first: string): Promise<string> => {
       const nodes = readyStatus().nodes.map((each, i) => ({
         ...each,
-        version: i === 0 ? first : '0.2.0+1a2b3c4d',
+        version: i === 0 ? first : '0.10.0+1a2b3c4d',
       }))
       lab().daemon.current = { ...readyStatus(), nodes }
       return (await run(status())).stdout
     }
-    expect(await shown('0.2.0+1a2b3c4d')).not.toContain('0.2.0')
-    expect(await shown('0.1.0')).toMatch(/^rack-1 .* 0\.1\.0 .*\nrack-2 .* 0\.2\.0\+1a2b3c4d /m)
+    expect(await shown('0.10.0+1a2b3c4d')).not.toContain('0.10.0')
+    expect(await shown('0.9.0')).toMatch(/^rack-1 .* 0\.9\.0 .*\nrack-2 .* 0\.10\.0\+1a2b3c4d /m)
   })
 
   it('shows the machines’ OS versions only if they differ', async () => {

@@ -321,17 +321,12 @@ describe('upgrading a remote cluster from a local file', () => {
     expect(offsets).toEqual([])
   })
 
-  it.each(['this release', '0.6.0'])(
-    'names the user’s file if a daemon of %s rejects its copy',
-    async (release) => {
-      if (release === '0.6.0')
-        member.daemon.image = (wanted) => withRefusal(slots.offer(wanted, new AbortController().signal))
-      const archive = written('root.tar', tarOf(at('root')))
-      expect((await upgrade(archive, '--yes')).stderr).toContain(
-        `the archive ${archive} contains no container image`,
-      )
-    },
-  )
+  it('names the user’s file if the daemon rejects its copy', async () => {
+    const archive = written('root.tar', tarOf(at('root')))
+    expect((await upgrade(archive, '--yes')).stderr).toContain(
+      `the archive ${archive} contains no container image`,
+    )
+  })
 
   it('rejects an OS image without a kernel, even in a dry run', async () => {
     execFileSync('mke2fs', ['-q', '-F', join(work, 'bare.img'), '1M'])

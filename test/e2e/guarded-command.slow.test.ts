@@ -36,9 +36,9 @@ describe('in a three-server cluster,', () => {
       [...view.values()].every(({ act, self }) => act === null && self.stage === 'ready'),
     )
   const act = (host: LabHost, words: readonly string[], ...options: string[]) =>
-    host.muster(['act', 'run', ...options, '--', ...words])
+    host.muster(['run', ...options, '--', ...words])
 
-  it('`muster act run` passes on the exit code of the guarded command', async () => {
+  it('`muster run` passes on the exit code of the guarded command', async () => {
     const a = cluster.host(1)
     const ran = await act(a, ['/bin/sh', '-c', 'exit 5'], '--json')
     expect(ran.exitCode, ran.stderr).toBe(5)

@@ -70,10 +70,10 @@ afterAll(async () => {
 
 it('a remote operator reads a guarded command’s output from each machine, with the network token redacted', async () => {
   await outputOf(
-    type('act', 'run', '--all', '--yes', '--', 'sh', '-c', 'echo I am $(hostname); cat /oem/90_custom.yaml'),
+    type('run', '--all', '--yes', '--', 'sh', '-c', 'echo I am $(hostname); cat /oem/90_custom.yaml'),
   )
   await cluster.host(1).untilStatus('all have run it', ({ rollout }) => rollout?.state === 'done', TIMEOUT_MS)
-  const output = await outputOf(type('act', 'output'))
+  const output = await outputOf(type('rollout', 'output'))
   for (const { name } of members)
     expect(output).toMatch(new RegExp(`${name}: .*exit code 0.*\n  I am ${name}\n`))
   expect(output).toContain('token')
@@ -124,8 +124,8 @@ it('a remote `muster node reset` of a server is refused while another server is 
   expect(readFileSync(onDisk(target, 'oem/90_custom.yaml'), 'utf8')).toContain(cluster.token)
 })
 
-it('`muster act output` and `muster node reset` are refused if they are run on an agent and target another machine', async () => {
+it('`muster rollout output` and `muster node reset` are refused if they are run on an agent and target another machine', async () => {
   const agent = cluster.host(3)
-  expect((await agent.muster(['act', 'output', 'node-1'])).stdout).toContain('only a server may ask')
+  expect((await agent.muster(['rollout', 'output', 'node-1'])).stdout).toContain('only a server may ask')
   expect((await agent.muster(['node', 'reset', 'node-1', '--yes'])).stderr).toContain('only a server may ask')
 })

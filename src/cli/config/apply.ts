@@ -1,14 +1,8 @@
 /** Implements `muster config apply`, which sets the cluster settings from files. */
 
-import { isDeepStrictEqual } from 'node:util'
 import { type Command as CliCommand, Option } from 'commander'
-import { redactedCopy } from '../../config/manifest/ciphertext.ts'
 import { withDecryption } from '../../config/reading/decrypting.ts'
-import { withoutSecrets } from '../../config/reading/secrecy.ts'
 import { type ClusterFiles, readClusterFiles } from '../../config.ts'
-import { type ClusterSettings, formatAuthorizedKeys } from '../../core/base/settings.ts'
-import type { K3sArguments } from '../../core/kubernetes/settings.ts'
-import { isRecord } from '../../host/base/files/json.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
@@ -37,8 +31,7 @@ distribution.version and distribution.download. If the files set distribution.ma
 The command refuses files that would restore a removed key, make a read-only key an operator, or relax admission or
 promote. Use \`muster operator add\` or \`muster config set\` for those changes.
 
-JSON output with --dry-run: {"changes": [{"key", "from", "to", "isDefault"}], "settings": [{"key", "from", "to"}]}.
-"changes" uses internal names, and "settings" uses configuration keys. Secrets are redacted.
+JSON output with --dry-run: {"settings": [{"key", "from", "to"}]}. Secrets are redacted.
 
 Examples:
   muster config apply --dry-run /etc/muster/muster.yaml
@@ -69,7 +62,7 @@ export function addConfigApply(config: CliCommand, context: Context): void {
 type ApplyOptions = ChangeOptions & WaitOptions & PruneOption
 
 async function applyFiles(files: ClusterFiles, options: ApplyOptions, context: Context): Promise<void> {
-  const { token, omittedKeys, manifests, advice } = files
+  const { token, manifests, advice } = files
   if (token !== null) await refuseForeignToken(token, options, context)
 
   const client = context.connect(options)
@@ -96,7 +89,6 @@ async function applyFiles(files: ClusterFiles, options: ApplyOptions, context: C
 
   await changeSettings(current, desired, options, context, {
     annotateChange: ({ key }) => (resetKeys.includes(key) ? RESET_NOTE : ''),
-    extraJson: { changes: plannedChanges(current, desired, omittedKeys, options.secrets) },
     manifests,
   })
 }
@@ -115,52 +107,4 @@ export async function refuseForeignToken(
       'check the file name and --cluster; to apply the same settings to several clusters, use a file without a token',
     )
   }
-  if (cluster.networkId === undefined && token.token.pin === null) {
-    context.printNote(
-      'The daemon is too old to verify that the token belongs to this cluster, so only the token’s network name was checked.',
-    )
-  }
 }
-
-/** Lists the changed settings for the JSON output. Keys are ClusterSettings paths, not configuration file keys. */
-function plannedChanges(
-  from: ClusterSettings,
-  to: ClusterSettings,
-  omittedKeys: readonly string[],
-  secrets: readonly string[] = [],
-): object[] {
-  const diffObjects = (before: object, after: object, prefix: string): object[] =>
-    Object.entries(after).flatMap(([name, newValue]: [string, unknown]) => {
-      const oldValue: unknown = Reflect.get(before, name)
-      const key = `${prefix}${name}`
-      if (isDeepStrictEqual(oldValue, newValue)) return []
-      if (prefix === '' && isRecord(oldValue) && isRecord(newValue)) {
-        return diffObjects(oldValue, newValue, `${key}.`)
-      }
-      return [
-        {
-          key,
-          from: redactValue(oldValue, secrets),
-          to: redactValue(newValue, secrets),
-          isDefault: omittedKeys.includes(key),
-        },
-      ]
-    })
-
-  // Convert the settings to the JSON layout of earlier releases, which scripts may rely on: read-only keys are listed
-  // in `operators`, and `failoverAfterMs` is nested under `k3s`.
-  const toLegacyLayout = ({ k3s, failoverAfterMs, readers, ...otherSettings }: ClusterSettings): object => ({
-    ...otherSettings,
-    operators: formatAuthorizedKeys({ ...otherSettings, readers }),
-    k3s: k3s && { ...k3s, failoverAfterMs: failoverAfterMs ?? null },
-  })
-
-  return diffObjects(toLegacyLayout(from), toLegacyLayout(to), '')
-}
-
-/** Redacts decrypted values, and secrets in k3s arguments and environment variables. */
-const redactValue = (value: unknown, secrets: readonly string[]): unknown =>
-  redactedCopy(isK3sArguments(value) ? withoutSecrets(value) : value, secrets)
-
-const isK3sArguments = (value: unknown): value is K3sArguments =>
-  isRecord(value) && Array.isArray(value.args) && isRecord(value.env)

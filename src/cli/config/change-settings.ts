@@ -3,12 +3,11 @@
 import type { Command as CliCommand } from 'commander'
 import { FIXED_KEYS } from '../../config/cluster/cluster-edits.ts'
 import type { LocalManifest } from '../../config/cluster/manifests.ts'
-import { FIRST_LEVEL, levelOf } from '../../core/base/levels.ts'
+import { FIRST_LEVEL } from '../../core/base/levels.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { needsRollout } from '../../core/kubernetes/settings.ts'
 import { DOWNGRADE_FLAG } from '../../core/kubernetes/version-change.ts'
-import { toOldSettings } from '../../core/old-formats/settings.ts'
 import { POLICY_NAMES, removedKeys } from '../../core/plan/access.ts'
 import { buildSettingsChange, type Command } from '../../core/plan/commands.ts'
 import { isMinorDowngrade } from '../../core/plan/revisions.ts'
@@ -62,8 +61,6 @@ export const withDowngradeOption = (command: CliCommand): CliCommand =>
 
 interface ChangeTexts {
   readonly annotateChange?: (change: SettingChange) => string
-  /** Extra fields for the JSON output of a dry run. */
-  readonly extraJson?: object
   /** A note that is shown before the confirmation prompt. */
   readonly note?: string
   readonly unchangedMessage?: string
@@ -85,7 +82,6 @@ export async function changeSettings(
   context: Context,
   {
     annotateChange = () => '',
-    extraJson = {},
     note,
     unchangedMessage = UNCHANGED_MESSAGE,
     manifests = [],
@@ -93,7 +89,7 @@ export async function changeSettings(
   }: ChangeTexts = {},
 ): Promise<void> {
   const changes = diffSettings(current, desired, options.secrets)
-  const preview = { ...extraJson, changed: changes.length > 0, settings: changes }
+  const preview = { changed: changes.length > 0, settings: changes }
 
   if (changes.length === 0) {
     await requireCurrent({ settings: current }, options, context)
@@ -321,10 +317,7 @@ export function refuseFixedKeys(changes: readonly SettingChange[]): void {
   )
 }
 
-/**
- * Builds the command that changes the cluster settings, in the format that the cluster's format level requires. The CLI
- * must choose the format, because the daemon cannot modify a signed command.
- */
+/** Builds the command that changes the cluster settings. */
 export async function buildSettingsCommand(
   current: ClusterSettings,
   desired: ClusterSettings,
@@ -333,10 +326,14 @@ export async function buildSettingsCommand(
 ): Promise<Extract<Command, { verb: 'config' }>> {
   const client = context.connect(options)
   const status = await client.status()
-  const isFirstFormatLevel = levelOf(status.cluster) === FIRST_LEVEL
-  const settings = isFirstFormatLevel
-    ? buildSettingsChange(toOldSettings(current), toOldSettings(desired))
-    : buildSettingsChange(current, desired)
+  // A plan of the first level stores some settings among k3s' variables, which this command would overwrite.
+  if (status.cluster.level === FIRST_LEVEL) {
+    throw new CliError(
+      'MUSTER_E_REFUSED',
+      `the settings cannot be changed while the cluster has format level ${FIRST_LEVEL}`,
+      'run `muster level raise`',
+    )
+  }
 
   const { revoke: otherKeys = [], labels } = options.keyChanges ?? {}
   const invalidKeys = [...removedKeys(current, desired), ...otherKeys]
@@ -344,7 +341,7 @@ export async function buildSettingsCommand(
     invalidKeys.length === 0 ? [] : keysToRevoke(invalidKeys, await fetchKeyRecords(client, status))
   return {
     verb: 'config',
-    settings,
+    settings: buildSettingsChange(current, desired),
     ...(labels && { labels }),
     ...(revoke.length > 0 && { revoke }),
     acceptDowntime: options.acceptDowntime === true,

@@ -3,21 +3,16 @@
 import { printablePlan } from '../../config.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
-import { queryDaemon } from '../framework/query-daemon.ts'
 
 type ReadableSettings = Awaited<ReturnType<DaemonClient['redactedSettings']>>
 
-/** Prefers the full settings, because redaction can alter the text, and daemons up to 0.4.0 offer nothing else. */
+/** Prefers the full settings, because redaction can alter the text. */
 export async function fetchReadableSettings(client: DaemonClient): Promise<ReadableSettings> {
   try {
     const { settings } = await client.settings()
     return { operators: settings.operators, readers: settings.readers ?? [], text: printablePlan(settings) }
   } catch (denial) {
     if (!(denial instanceof DaemonApiError && denial.code === 'MUSTER_E_API_RIGHT')) throw denial
-
-    const reply = await queryDaemon(() => client.redactedSettings())
-    if (reply.kind === 'too-old') throw denial
-    if (reply.kind === 'cannot-tell') throw reply.error
-    return reply.value
+    return await client.redactedSettings()
   }
 }

@@ -11,8 +11,7 @@ import type { Command as CliCommand } from 'commander'
 import { digest } from '../../core/base/ids.ts'
 import { FIRST_LEVEL, levelOf } from '../../core/base/levels.ts'
 import type { DrainMode } from '../../core/membership/drain-mode.ts'
-import { isOldHistoryTextOf } from '../../core/old-formats/legacy-text.ts'
-import { type Basis, settingsBasisError } from '../../core/plan/basis.ts'
+import type { Basis } from '../../core/plan/basis.ts'
 import { type Command, type CommandAnswer, drainsFirst, levelOfCommand } from '../../core/plan/commands.ts'
 import type { HistoryEntry, StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
@@ -142,11 +141,6 @@ async function sendOnce(
   const { basis, listsSettings, acceptDataLoss } = options
   const allowUnchecked = options.allowUnchecked ?? options.skipVolumeBackup
 
-  // A leader that runs 0.4.0 or older ignores the basis, so check it here too. @until 16
-  const outdatedAnswer =
-    (basis?.settings || basis?.app) && settingsBasisError((await client.settings()).settings, basis)
-  if (outdatedAnswer) return outdatedAnswer
-
   const metadata = {
     who: currentUserAtHost(),
     why,
@@ -222,15 +216,6 @@ export async function checkLevelRaise(
   context: Context,
 ): Promise<string[]> {
   const status = await context.connect(options).status()
-  // A daemon that reports no format level is too old to raise the format level. @until 15
-  if (status.cluster.era !== null && status.cluster.level === undefined) {
-    throw new CliError(
-      'MUSTER_E_OLDER',
-      `muster on ${status.self.name} is too old for format level ${level}`,
-      'update muster on that machine first',
-    )
-  }
-
   await requireAccepted({ verb: 'raise', level }, options, context)
   return describeLevelRaise(status, level)
 }
@@ -283,10 +268,9 @@ export async function requireKnownMachine(
 ): Promise<void> {
   if (findMachines(machineArg, nodes).length > 0) return
 
-  const isInHistory = (await readHistory()).some(({ node, name, text }) => {
-    if (node?.includes(machineArg.replace(/^…/, ''))) return true
-    return name === undefined ? isOldHistoryTextOf(text, machineArg) : name === machineArg
-  })
+  const isInHistory = (await readHistory()).some(
+    ({ node, name }) => name === machineArg || node?.includes(machineArg.replace(/^…/, '')),
+  )
   if (isInHistory) return
 
   const names = nodes.map(({ name }) => name)

@@ -67,7 +67,7 @@ export async function departureEffects(
   const client = context.connect(options)
   const reply = await queryDaemon(() => client.status())
   // The user sees a lasting connection error later, when the command is sent.
-  if (reply.kind === 'too-old' || reply.kind === 'cannot-tell') return [VOLUMES_UNKNOWN]
+  if (reply.kind === 'cannot-tell') return [VOLUMES_UNKNOWN]
 
   const status = reply.value
   const members = status.nodes.filter(({ role }) => role !== 'pending')

@@ -84,13 +84,21 @@ export function createContext(
 ): Context {
   let remoteCluster: RemoteCluster | null = null
   let localDaemonOptions: SocketOption | null = null
+  // A client is reused, so that it checks the daemon's release only once.
+  const localClients = new Map<string, DaemonClient>()
   const cluster = (): string | null => remoteCluster?.name ?? null
 
   const resolveSocketPath = ({ socket }: SocketOption): string =>
     socket ?? (readMachineEnvironment(io.env).service.MUSTER_SOCKET || DEFAULT_SOCKET)
 
-  const connect: Context['connect'] = (options) =>
-    remoteCluster?.client ?? connectTo(resolveSocketPath(options))
+  const connect: Context['connect'] = (options) => {
+    if (remoteCluster !== null) return remoteCluster.client
+
+    const socket = resolveSocketPath(options)
+    const client = localClients.get(socket) ?? connectTo(socket)
+    localClients.set(socket, client)
+    return client
+  }
 
   const printData = (text: string): void => void io.stdout.write(`${text}\n`)
 

@@ -12,6 +12,7 @@ import type { StatusDocument } from '../../core/status/status.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
 import { sanitizeText } from '../terminal/sanitize.ts'
 import type { Context } from './context.ts'
+import { KEEP_WAITING, waitFor } from './query-daemon.ts'
 
 export const SKIP_DRAIN_HELP = 'do not wait for the machine’s pods to move; requests to them may fail'
 
@@ -68,22 +69,27 @@ export function repeatIfDisconnected(
 ): (drain: DrainMode) => Promise<CommandAnswer> {
   let isRepeat = false
 
-  return async (drain) => {
+  const send = async (drain: DrainMode): Promise<CommandAnswer> => {
+    const answer = await request(drain, isRepeat)
+    return isRepeat && !answer.ok && !answer.draining ? ((await findCompleted()) ?? answer) : answer
+  }
+
+  return (drain) => {
     let deadline: AbortSignal | null = null
-    for (;;) {
-      try {
-        const answer = await request(drain, isRepeat)
-        return isRepeat && !answer.ok && !answer.draining ? ((await findCompleted()) ?? answer) : answer
-      } catch (error) {
+    return waitFor({
+      request: () => send(drain),
+      intervalMs: BUSY_RETRY_INTERVAL_MS,
+      check: (answer) => answer,
+      onFailure(error) {
         if (!(error instanceof NoDaemonError)) throw error
         if (deadline === null) context.printNote(sanitizeText(`Reconnecting: ${error.message}`))
         deadline ??= context.io.timeout(RECONNECT_TIMEOUT_MS)
         if (deadline.aborted) throw error
-      }
 
-      isRepeat = true
-      await sleep(BUSY_RETRY_INTERVAL_MS)
-    }
+        isRepeat = true
+        return KEEP_WAITING
+      },
+    })
   }
 }
 

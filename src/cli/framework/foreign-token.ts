@@ -8,7 +8,7 @@ export type FileToken = Pick<NodeConfig, 'token' | 'truncatedTokens'>
 
 /**
  * Detects a token that belongs to a different cluster, by comparing the network name, the network ID and the pinned
- * cluster ID. Daemons up to 0.3.0 do not report the network ID.
+ * cluster ID.
  * @returns a description of the token's cluster, or null if no mismatch was found
  */
 export function describeForeignCluster(

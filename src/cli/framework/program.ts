@@ -5,7 +5,7 @@ import { chooseCluster } from '../sites/choose-cluster.ts'
 import type { Io, Output } from '../terminal/io.ts'
 import { reflowText } from '../terminal/terminal.ts'
 import { versionText } from '../version.ts'
-import { resolveAlias, stripLeadingClusterOptions } from './argv.ts'
+import { protectKubectlArguments, stripLeadingClusterOptions } from './argv.ts'
 import {
   type CliFeature,
   type CommandLoaders,
@@ -26,13 +26,6 @@ const FIRST_STEPS = `To form a cluster:
 const HELP = `
 To manage a remote cluster, register it with \`muster context add\`, then run \`muster --cluster NAME COMMAND\`. These
 commands only work locally: up, doctor, boot, disk, adopt, reset, image, bundle, and run without --all.
-
-These former command names still work as aliases:
-  act run       muster run
-  act list      muster lock list
-  act break     muster lock break
-  act output    muster rollout output
-  page          muster dashboard
 
 Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 daemon unreachable. With --json, stdout contains
 exactly one JSON document. Errors have the form {"error": {"code", "message", "hint"}}, and are also printed as text on
@@ -76,7 +69,7 @@ export async function runCli(
   access: DaemonAccess,
   features: readonly CliFeature[],
 ): Promise<number> {
-  const argv = resolveAlias(rawArgv)
+  const argv = protectKubectlArguments(rawArgv)
   let exitCode: number = EXIT.fine
   const context = createContext(
     io,

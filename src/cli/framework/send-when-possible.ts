@@ -4,7 +4,7 @@ import { type Command, type CommandAnswer, isTemporaryRefusal } from '../../core
 import { type CommandOptions, pinToNodeIds, sendCommand } from './cluster-command.ts'
 import type { Context } from './context.ts'
 import { BUSY_RETRY_INTERVAL_MS, BUSY_TIMEOUT_MINUTES } from './drain.ts'
-import { pollDaemon, tooOldError } from './query-daemon.ts'
+import { KEEP_WAITING, waitFor } from './query-daemon.ts'
 
 export async function sendWhenPossible(
   command: Command,
@@ -19,20 +19,28 @@ export async function sendWhenPossible(
   if (!isTemporaryRefusal(answer) || deadline.aborted) return answer
 
   let lastMessage: string | null = null
-  // Poll the status instead of the command. A command whose answer is lost may have taken effect, and is not repeated.
-  for await (const reply of pollDaemon(() => client.status(), {
-    intervalMs: BUSY_RETRY_INTERVAL_MS,
-    stopSignal: deadline,
-  })) {
+
+  const printRefusal = (): void => {
     if (answer.message !== lastMessage) {
       context.printNote(`Waiting (at most ${BUSY_TIMEOUT_MINUTES} min): ${answer.message}`)
     }
     lastMessage = answer.message
-
-    if (reply.kind === 'too-old') throw tooOldError('report its status')
-    if (reply.kind === 'cannot-tell') continue
-    answer = await sendCommand(pinToNodeIds(command, nodes), options, context)
-    if (!isTemporaryRefusal(answer)) break
   }
-  return answer
+
+  // Poll the status instead of the command. A command whose answer is lost may have taken effect, and is not repeated.
+  return await waitFor({
+    request: () => client.status(),
+    intervalMs: BUSY_RETRY_INTERVAL_MS,
+    async check() {
+      printRefusal()
+      answer = await sendCommand(pinToNodeIds(command, nodes), options, context)
+      return isTemporaryRefusal(answer) ? KEEP_WAITING : answer
+    },
+    onFailure() {
+      printRefusal()
+      return KEEP_WAITING
+    },
+    stopSignal: deadline,
+    onStop: () => answer,
+  })
 }

@@ -3,7 +3,6 @@
 import type { Command as CliCommand } from 'commander'
 import { distance } from 'fastest-levenshtein'
 import { type NodeId, nodeId } from '../../core/base/ids.ts'
-import { supportsField } from '../../core/base/levels.ts'
 import { redactedText } from '../../core/base/redact.ts'
 import {
   AUTHORIZED_KEYS_MAX,
@@ -11,7 +10,6 @@ import {
   formatAuthorizedKeys,
   KEY_LABEL_LENGTH_MAX,
 } from '../../core/base/settings.ts'
-import { labelsInHistory } from '../../core/old-formats/key-labels.ts'
 import type { Basis } from '../../core/plan/basis.ts'
 import { type KeyLabels, labelsOfKeys } from '../../core/plan/key-labels.ts'
 import { fetchReadableSettings } from '../config/readable-settings.ts'
@@ -66,8 +64,7 @@ Examples:
   muster operator remove 12D3KooW… --why "it was stolen"`
 
 const LIST_HELP = `
-Each key is shown with its label, which is the --why of \`muster operator add\`. Below format level 17, a label lasts
-only as long as \`muster history\` has that entry.
+Each key is shown with its label, which is the --why of \`muster operator add\`.
 JSON output: {"apiVersion", "operators": […], "readers": […], "labels": [{"key", "label"}], "revoked": […]}.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
@@ -149,20 +146,11 @@ async function addKey(key: NodeId, options: AddOptions, context: Context): Promi
   if (keyToReinstate) context.printNote('warning: this key was revoked, and adding it lifts the revocation')
   const summary = `${readOnly ? 'read-only key ' : ''}${abbreviateKey(key)} added`
   await sendKeyChange({ before, after, labels, keyToReinstate }, question, summary, options, context)
-
-  if (options.why !== undefined && labels === undefined && !(await planStoresLabels(options, context))) {
-    context.printNote(
-      'The key loses its label after 64 changes to the cluster, unless you run `muster level raise`.',
-    )
-  }
 }
-
-const planStoresLabels = async (options: SocketOption, context: Context): Promise<boolean> =>
-  supportsField((await context.connect(options).status()).cluster, 'plan.labels')
 
 /** Returns the label that --why gives to a key, or undefined if there is no new label for the plan. */
 async function newLabels(key: NodeId, options: AddOptions, context: Context): Promise<KeyLabels | undefined> {
-  if (options.why === undefined || !(await planStoresLabels(options, context))) return undefined
+  if (options.why === undefined) return undefined
 
   validateReason(options.why, KEY_LABEL_LENGTH_MAX)
   const label = redactedText(options.why).slice(0, KEY_LABEL_LENGTH_MAX)
@@ -293,9 +281,8 @@ async function listKeys(options: JsonOption & SocketOption, context: Context): P
   const keys = { operators: settings.operators.map(nodeId), readers: settings.readers.map(nodeId) }
   const { operators, readers } = keys
 
-  const historyLabels = labelsInHistory([...operators, ...readers], await client.history())
   const { labels: planLabels, revoked } = await fetchKeyRecords(client)
-  const labels = labelsOfKeys(keys, [...historyLabels, ...planLabels])
+  const labels = labelsOfKeys(keys, planLabels)
 
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', operators, readers, labels, revoked })
   if (operators.length + readers.length + revoked.length === 0) {

@@ -16,9 +16,7 @@ export interface KeyRecords {
 
 export async function fetchKeyRecords(client: DaemonClient, status?: StatusDocument): Promise<KeyRecords> {
   const { cluster } = status ?? (await client.status())
-  const { labels = [], revoked = [] } = supportsField(cluster, 'plan.labels')
-    ? await client.redactedSettings()
-    : {}
+  const { labels = [], revoked = [] } = await client.redactedSettings()
   return { labels, revoked, canRevoke: supportsField(cluster, 'plan.revokedKeys') }
 }
 

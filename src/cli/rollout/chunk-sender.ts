@@ -5,7 +5,6 @@ import { zstdCompress } from 'node:zlib'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { computeBlockIds, selectMissingBlocks } from '../../host/downloads/blocks/blocks.ts'
 import type { UploadRequest } from '../../host/os/sources/upload-requests.ts'
-import { queryDaemon } from '../framework/query-daemon.ts'
 
 export type UploadAnswer = Awaited<ReturnType<DaemonClient['upload']>>
 
@@ -37,15 +36,11 @@ export class ChunkSender {
 
     if (this.#isDeltaUpload) {
       const blockIdsRequest = await buildRequest(await computeBlockIds(chunk))
-      const reply = await queryDaemon(() => this.#member.compareBlocks(blockIdsRequest))
-      if (reply.kind === 'cannot-tell') throw reply.error
-
-      // An older daemon has no delta uploads. @until 15
-      const comparison = reply.kind === 'too-old' ? null : reply.value
+      const comparison = await this.#member.compareBlocks(blockIdsRequest)
       // `bytes` is how much of the image the receiver has. If that is not this chunk's offset, the caller must seek.
-      if (comparison !== null && (!comparison.ok || comparison.bytes !== offset)) return comparison
+      if (!comparison.ok || comparison.bytes !== offset) return comparison
       // `lacks` marks the blocks that the receiver is missing. If it is null, the upload continues with whole chunks.
-      if (comparison !== null && comparison.lacks !== null) {
+      if (comparison.lacks !== null) {
         const missingBlocks = selectMissingBlocks(chunk, Buffer.from(comparison.lacks, 'base64'))
         return await this.#member.uploadPiece({ ...(await buildRequest(missingBlocks)), only: 'lacking' })
       }

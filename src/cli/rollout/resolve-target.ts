@@ -2,13 +2,12 @@
 
 import { basename } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { uploadPathInOldMessage } from '../../core/old-formats/legacy-text.ts'
 import type { OsRelease } from '../../core/plan/os.ts'
 import { OS_VERSION_LENGTH_MAX } from '../../core/plan/os-schema.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
-import { pollDaemon, queryDaemon } from '../framework/query-daemon.ts'
+import { KEEP_WAITING, waitFor } from '../framework/query-daemon.ts'
 import { sanitizeText } from '../terminal/sanitize.ts'
 import type { FileToSend } from './image-arguments.ts'
 import type { PlannedUpgrade } from './plan-upgrade.ts'
@@ -33,10 +32,8 @@ export async function imageWarningLines(
   options: StartOptions,
   context: Context,
 ): Promise<string[]> {
-  const reply = await queryDaemon(() => context.connect(options).imageWarnings(target))
-  if (reply.kind === 'cannot-tell') throw reply.error
-  if (reply.kind === 'too-old') return ['The daemon is too old to compare this image with the running one.']
-  return reply.value.warnings.map((warning) => sanitizeText(`warning: ${warning}`))
+  const { warnings } = await context.connect(options).imageWarnings(target)
+  return warnings.map((warning) => sanitizeText(`warning: ${warning}`))
 }
 
 /** Uploads the local files, or has the daemon resolve the reference. Images that have a URL need no preparation. */
@@ -87,9 +84,9 @@ async function uploadImage(
   }
 
   // The daemon's error names its own copy of the uploaded image. Show the user's file name instead.
-  const daemonCopyPath = answer.uploadPath ?? uploadPathInOldMessage(answer.message)
+  const { uploadPath } = answer
   const message =
-    daemonCopyPath === undefined ? answer.message : answer.message.replaceAll(daemonCopyPath, () => file.name)
+    uploadPath === undefined ? answer.message : answer.message.replaceAll(uploadPath, () => file.name)
   throw new CliError('MUSTER_E_REFUSED', message, answer.hint)
 }
 
@@ -118,13 +115,14 @@ async function printProgress(
 ): Promise<void> {
   await sleep(PROGRESS_INTERVAL_MS, undefined, { signal: until })
   let lastStep: string | null = null
-  for await (const reply of pollDaemon(() => client.imageProgress({ source }, until), {
+  await waitFor({
+    request: () => client.imageProgress({ source }, until),
     intervalMs: PROGRESS_INTERVAL_MS,
+    check({ step }) {
+      if (step !== null && step !== lastStep && !until.aborted) context.printNote(sanitizeText(step))
+      lastStep = step
+      return KEEP_WAITING
+    },
     stopSignal: until,
-  })) {
-    if (reply.kind === 'too-old' || until.aborted) return
-    const step: string | null = reply.kind === 'answered' ? reply.value.step : lastStep
-    if (step !== null && step !== lastStep) context.printNote(sanitizeText(step))
-    lastStep = step
-  }
+  })
 }

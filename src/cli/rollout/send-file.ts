@@ -2,7 +2,6 @@
 
 import { errorText } from '../../core/base/error-text.ts'
 import { shellQuotedIfNeeded } from '../../core/base/shell-quoted.ts'
-import { isOldSignatureHint } from '../../core/old-formats/legacy-text.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
 import { formatMebibytes } from '../../host/base/files/free-space.ts'
@@ -10,7 +9,7 @@ import { UPLOAD_CHUNK_BYTES } from '../../host/os/sources/upload-requests.ts'
 import { type ImageFile, measureImage, rechunk } from '../../tools/disk-images/image-file.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
-import { pollDaemon, queryDaemon, tooOldError } from '../framework/query-daemon.ts'
+import { KEEP_WAITING, queryDaemon, waitFor } from '../framework/query-daemon.ts'
 import { isDaemonUnavailable } from '../status/daemon-unavailable.ts'
 import { sanitizeText } from '../terminal/sanitize.ts'
 import { ChunkSender, type UploadAnswer } from './chunk-sender.ts'
@@ -85,39 +84,37 @@ function acknowledgedBytes(answer: UploadAnswer, file: ImageFile): number {
   const { name, isInDisk } = file
   if (answer.ok) return answer.bytes
 
-  const isUnsigned =
-    answer.code === undefined ? isOldSignatureHint(answer.hint) : answer.code === 'MUSTER_E_SLOT_SIGNATURE'
-  const needsExtraction = isInDisk && isUnsigned
+  const needsExtraction = isInDisk && answer.code === 'MUSTER_E_SLOT_SIGNATURE'
   const extractHint = needsExtraction
     ? `extract the OS image with \`muster image extract ${shellQuotedIfNeeded(name)} FILE${'config' in file ? ' --with-config' : ''}\`, then `
     : ''
   throw new CliError('MUSTER_E_REFUSED', `${name}: ${answer.message}`, `${extractHint}${answer.hint}`)
 }
 
-async function withRetries<T>(
+function withRetries<T>(
   request: () => Promise<T>,
   printNote: Context['printNote'],
   { io }: Context,
 ): Promise<T> {
   let retryDeadline: AbortSignal | null = null
-  let failure: unknown
-  for await (const reply of pollDaemon(request, { intervalMs: RETRY_INTERVAL_MS })) {
-    if (reply.kind === 'answered') return reply.value
-    if (reply.kind === 'too-old') throw tooOldError('accept uploads')
-    if (!isDaemonUnavailable(reply.error)) throw reply.error
+  return waitFor<T, T>({
+    request,
+    intervalMs: RETRY_INTERVAL_MS,
+    check: (answer) => answer,
+    onFailure(error) {
+      if (!isDaemonUnavailable(error)) throw error
+      if (retryDeadline === null) printNote(`${errorText(error)}; trying again`)
+      retryDeadline ??= io.timeout(RETRY_TIMEOUT_MS)
+      if (!retryDeadline.aborted) return KEEP_WAITING
 
-    failure = reply.error
-    if (retryDeadline === null) printNote(`${errorText(failure)}; trying again`)
-    retryDeadline ??= io.timeout(RETRY_TIMEOUT_MS)
-    if (retryDeadline.aborted) break
-  }
-
-  throw new DaemonApiError(
-    'MUSTER_E_NOT_REACHED',
-    `the upload was interrupted: ${errorText(failure)}`,
-    'run the command again within a day to resume the upload',
-    { cause: failure },
-  )
+      throw new DaemonApiError(
+        'MUSTER_E_NOT_REACHED',
+        `the upload was interrupted: ${errorText(error)}`,
+        'run the command again within a day to resume the upload',
+        { cause: error },
+      )
+    },
+  })
 }
 
 /** Reports upload progress: as one updating line on a terminal, and otherwise as a line for every 10 %. */

@@ -7,7 +7,6 @@ import { countDone, osRolloutOf } from '../../core/status/status.ts'
 import { confirmAndSend, sendCommand } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { isOutdated, refusedError } from '../framework/outdated.ts'
-import { queryDaemon } from '../framework/query-daemon.ts'
 import type { PlannedUpgrade } from './plan-upgrade.ts'
 import type { StartOptions } from './upgrade-options.ts'
 import { type WaitOptions, waitUntilDone } from './wait.ts'
@@ -69,16 +68,8 @@ async function checkRepeatedUpgrade(
     return { message: 'the machines run this image already: nothing to change', changed: false }
   }
 
-  const historyReply = await queryDaemon(() => context.connect(options).pastUpgrades())
-  if (historyReply.kind === 'cannot-tell') throw historyReply.error
-  if (historyReply.kind === 'too-old') {
-    if (planned.latestRollout !== null) {
-      context.printNote('The daemon is too old to tell whether this image has failed before.')
-    }
-    return null
-  }
-
-  const answer = answerRepeatedUpgrade(historyReply.value, planned, options.retry === true)
+  const pastUpgrades = await context.connect(options).pastUpgrades()
+  const answer = answerRepeatedUpgrade(pastUpgrades, planned, options.retry === true)
   const { order, target } = planned
   if (answer?.ok === false) throw refusedError(answer, { order, target, needsRetry: answer.needsRetry })
   return answer && { message: answer.message, changed: false }

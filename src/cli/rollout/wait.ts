@@ -6,7 +6,7 @@ import type { StatusDocument, StatusRollout } from '../../core/status/status.ts'
 import { durationText } from '../../host/api/status-text.ts'
 import type { Context, SocketOption } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
-import { pollDaemon, tooOldError } from '../framework/query-daemon.ts'
+import { KEEP_WAITING, waitFor } from '../framework/query-daemon.ts'
 import { parseDuration } from '../terminal/duration.ts'
 
 export interface WaitOptions extends SocketOption {
@@ -32,7 +32,7 @@ export const withWaitOptions = (command: Command): Command =>
 /**
  * Polls the status until `outcomeOf` reports `done`. A closed maintenance window does not count as missing progress.
  */
-export async function waitUntilDone(
+export function waitUntilDone(
   outcomeOf: (status: StatusDocument) => RolloutOutcome,
   options: WaitOptions,
   context: Context,
@@ -44,16 +44,10 @@ export async function waitUntilDone(
   let lastProgressAt = performance.now()
   let leaderSeenAt = performance.now()
 
-  for await (const reply of pollDaemon(() => client.status(), { intervalMs: 1_000, stopSignal: signal })) {
-    const now = performance.now()
-    if (reply.kind === 'too-old') throw tooOldError('report its status')
-    if (reply.kind === 'cannot-tell' && now - lastProgressAt > timeout) throw reply.error
-
-    const outcome: RolloutOutcome =
-      reply.kind === 'answered' ? outcomeOf(reply.value) : { state: 'running', text: reply.error.message }
+  /** Prints the progress of an unfinished rollout, and throws if there has been none for too long. */
+  const track = (outcome: RolloutOutcome, hasLeader: boolean): void => {
     const { state, text } = outcome
-    if (reply.kind === 'answered' && state === 'done') return reply.value
-    if (state === 'stopped') throw notDoneError(text)
+    const now = performance.now()
 
     // Only a new text counts as progress, so a rollout that alternates between known states still times out.
     if (!seenTexts.has(text) || state === 'scheduled') lastProgressAt = now
@@ -63,13 +57,29 @@ export async function waitUntilDone(
     }
 
     // Every rollout transfers the leadership and interrupts connections, so a short gap is not reported.
-    const hasLeader = reply.kind === 'answered' && reply.value.cluster.leader !== null
     if (hasLeader) leaderSeenAt = now
-    else if (now - leaderSeenAt < LEADERLESS_GRACE_MS) continue
+    else if (now - leaderSeenAt < LEADERLESS_GRACE_MS) return
     if (isWorthPrinting(outcome, lastPrinted)) context.printNote(`waiting: ${text}`)
     lastPrinted = outcome
   }
-  throw signal?.reason
+
+  return waitFor({
+    request: () => client.status(),
+    intervalMs: 1_000,
+    check(status) {
+      const outcome = outcomeOf(status)
+      if (outcome.state === 'done') return status
+      if (outcome.state === 'stopped') throw notDoneError(outcome.text)
+      track(outcome, status.cluster.leader !== null)
+      return KEEP_WAITING
+    },
+    onFailure(error) {
+      if (performance.now() - lastProgressAt > timeout) throw error
+      track({ state: 'running', text: error.message }, false)
+      return KEEP_WAITING
+    },
+    stopSignal: signal,
+  })
 }
 
 /** The text of a scheduled rollout contains the machine's local time, so a change of that text is not printed. */

@@ -9,6 +9,7 @@ import { mapTexts } from '../../core/base/redact.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { createDaemonClient, type DaemonClient } from '../../host/api/client.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
+import { withReleaseCheck } from '../../host/api/release-check.ts'
 import {
   createHttpsTransport,
   formatMemberAddress,
@@ -95,7 +96,7 @@ class ClusterConnection {
     this.#configuredAddresses = site.addresses.map(parseMemberAddress)
     this.#rendezvous = (site.rendezvous ?? []).map(parseRendezvous)
 
-    this.#transport = createHttpsTransport({
+    const transport = createHttpsTransport({
       name,
       credentials: key.credentials(),
       outbound,
@@ -107,6 +108,7 @@ class ClusterConnection {
         this.#currentContext = { ...this.#currentContext, reached: formatMemberAddress(address) }
       },
     })
+    this.#transport = withReleaseCheck(transport)
 
     this.#baseClient = createDaemonClient({
       open: async (request, signal) => {

@@ -1,12 +1,11 @@
 /** Implements `muster status --wait`, which also waits for the daemon to start. */
 
-import { ADDRESS_PROMISE_DURATION_MS } from '../../core/base/timing.ts'
 import { stageSchema } from '../../core/plan/vocabulary.ts'
 import type { NodeStage, StatusDocument } from '../../core/status/status.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
 import { durationText, waitingText } from '../../host/api/status-text.ts'
 import { CliError } from '../framework/errors.ts'
-import { pollDaemon, type RequestError, tooOldError } from '../framework/query-daemon.ts'
+import { KEEP_WAITING, type RequestError, waitFor } from '../framework/query-daemon.ts'
 import type { Io } from '../terminal/io.ts'
 import { sanitizeText } from '../terminal/sanitize.ts'
 
@@ -16,7 +15,7 @@ const READY_INDEX = STAGES.indexOf('ready')
 /** The status polling interval. It can be short, because the daemon answers in less than a millisecond. */
 const POLL_INTERVAL_MS = 250
 
-export async function waitForStage(
+export function waitForStage(
   client: { status(signal: AbortSignal): Promise<StatusDocument> },
   stage: NodeStage,
   timeoutMs: number,
@@ -24,54 +23,25 @@ export async function waitForStage(
 ): Promise<StatusDocument> {
   const deadline = io.timeout(timeoutMs)
   let lastStatus: StatusDocument | null = null
-  let failure: RequestError | null = null
-  let reachedPolls = 0
 
-  for await (const reply of pollDaemon(() => client.status(deadline), {
+  return waitFor({
+    request: () => client.status(deadline),
     intervalMs: POLL_INTERVAL_MS,
+    check(status) {
+      lastStatus = status
+      const isDone = isReached(status.self.stage, stage) && (stage !== 'ready' || isSettled(status))
+      return isDone ? status : KEEP_WAITING
+    },
     stopSignal: deadline,
-  })) {
-    if (reply.kind === 'too-old') throw tooOldError('report its status')
-    if (reply.kind === 'cannot-tell') {
-      failure = reply.error
-      reachedPolls = 0
-      continue
-    }
-
-    lastStatus = reply.value
-    failure = null
-    if (!isReached(lastStatus.self.stage, stage)) {
-      reachedPolls = 0
-      continue
-    }
-
-    if (stage !== 'ready') return lastStatus
-    if (
-      lastStatus.restore === undefined &&
-      pendingAddressCondition(lastStatus, reachedPolls * POLL_INTERVAL_MS) === null
-    ) {
-      return lastStatus
-    }
-    reachedPolls += 1
-  }
-  throw notReachedError(stage, timeoutMs, lastStatus, failure, io.now())
+    onStop(lastError) {
+      throw notReachedError(stage, timeoutMs, lastStatus, lastError, io.now())
+    },
+  })
 }
 
-/** Returns what must happen before the next daemon may restart without interrupting the shared address, or null. */
-function pendingAddressCondition(
-  { addressWaitsFor, cluster, self, nodes }: StatusDocument,
-  readyMs: number,
-): string | null {
-  if (addressWaitsFor !== undefined) return addressWaitsFor
-  const hasOtherServers = nodes.some(({ id, role }) => role === 'server' && id !== self.id)
-  if (cluster.address === undefined || self.role !== 'server' || !hasOtherServers) return null
-
-  // A daemon of 0.8.0 or earlier does not report the wait. It may have just started, or a package update may be about
-  // to stop it, so it must stay ready for as long as a new daemon cannot vote.
-  return readyMs >= ADDRESS_PROMISE_DURATION_MS
-    ? null
-    : `the daemon to stay ready for ${durationText(ADDRESS_PROMISE_DURATION_MS)}`
-}
+/** Whether no restore is under way, and the next daemon may restart without interrupting the shared address. */
+const isSettled = ({ restore, addressWaitsFor }: StatusDocument): boolean =>
+  restore === undefined && addressWaitsFor == null
 
 /** A stage up to `ready` is also reached by a later stage up to `ready`. The stages after it must match exactly. */
 function isReached(currentStage: NodeStage, targetStage: NodeStage): boolean {
@@ -100,30 +70,28 @@ function notReachedError(
   }
 
   const { waitingFor, problems } = lastStatus
-  const reasons = [
-    ...(failure === null ? [] : [`the daemon no longer answers: ${failure.message}`]),
-    ...waitingFor.map((item) => `waiting for ${waitingText(item, now)}`),
-    ...problems
-      .filter(({ severity }) => severity !== 'info')
-      .map(({ severity, message, hint }) => `${severity}: ${message} (${hint})`),
-  ]
+  const lines = [unreachedText(lastStatus, stage, timeoutText)]
+  if (failure !== null) lines.push(`the daemon no longer answers: ${failure.message}`)
+  for (const item of waitingFor) lines.push(`waiting for ${waitingText(item, now)}`)
+  for (const { severity, message, hint } of problems) {
+    if (severity !== 'info') lines.push(`${severity}: ${message} (${hint})`)
+  }
+
   return new CliError(
     'MUSTER_E_NOT_REACHED',
-    [unreachedText(lastStatus, stage, timeoutText), ...reasons].map(sanitizeText).join('\n'),
+    lines.map(sanitizeText).join('\n'),
     'see `muster status`; allow more time with --timeout',
     { status: lastStatus },
   )
 }
 
 function unreachedText(status: StatusDocument, stage: NodeStage, timeoutText: string): string {
-  const { self, restore } = status
+  const { self, restore, addressWaitsFor } = status
   if (stage === 'ready' && restore !== undefined) {
     return `the restore is still under way after ${timeoutText}: ${restore.waitsFor.join(', ')} must still load the restored datastore`
   }
-  const pendingCondition =
-    stage === 'ready' && self.stage === 'ready' ? pendingAddressCondition(status, 0) : null
-  if (pendingCondition !== null) {
-    return `${self.name} is ready, but still waits for ${pendingCondition} after ${timeoutText}: restarting another server’s daemon could interrupt the shared address`
+  if (stage === 'ready' && self.stage === 'ready' && addressWaitsFor != null) {
+    return `${self.name} is ready, but still waits for ${addressWaitsFor} after ${timeoutText}: restarting another server’s daemon could interrupt the shared address`
   }
   return `${self.name} is ${self.stage}, not ${stage}, after ${timeoutText}`
 }

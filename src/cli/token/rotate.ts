@@ -11,7 +11,7 @@ import {
 } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
-import { pollDaemon, type RequestError, tooOldError } from '../framework/query-daemon.ts'
+import { KEEP_WAITING, waitFor } from '../framework/query-daemon.ts'
 import { sendWhenPossible } from '../framework/send-when-possible.ts'
 import { sanitizeText } from '../terminal/sanitize.ts'
 
@@ -75,24 +75,20 @@ const POLL_INTERVAL_MS = 200
 /** How long to wait for the new token to reach this node. An agent has to fetch it from a server. */
 const NEW_TOKEN_TIMEOUT_MS = 20_000
 
-async function waitForNewToken(generation: number, client: DaemonClient, { io }: Context): Promise<string> {
-  const pollOptions = { intervalMs: POLL_INTERVAL_MS, stopSignal: io.timeout(NEW_TOKEN_TIMEOUT_MS) }
-  let failure: RequestError | undefined
-  for await (const reply of pollDaemon(() => client.networkToken(), pollOptions)) {
-    if (reply.kind === 'too-old') throw tooOldError('print the new token')
-    if (reply.kind === 'cannot-tell') {
-      failure = reply.error
-      continue
-    }
-    failure = undefined
-    if (reply.value.generation > generation && reply.value.token !== null) return reply.value.token
-  }
-
-  throw new CliError(
-    'MUSTER_E_REFUSED',
-    `the tokens were rotated, but ${failure?.message ?? 'this node does not know the new token yet'}`,
-    'to print the new token, wait a moment and run `muster token pin`, preferably on a server',
-    {},
-    failure,
-  )
+function waitForNewToken(oldGeneration: number, client: DaemonClient, { io }: Context): Promise<string> {
+  return waitFor({
+    request: () => client.networkToken(),
+    intervalMs: POLL_INTERVAL_MS,
+    check: ({ generation, token }) => (generation > oldGeneration && token !== null ? token : KEEP_WAITING),
+    stopSignal: io.timeout(NEW_TOKEN_TIMEOUT_MS),
+    onStop(lastError) {
+      throw new CliError(
+        'MUSTER_E_REFUSED',
+        `the tokens were rotated, but ${lastError?.message ?? 'this node does not know the new token yet'}`,
+        'to print the new token, wait a moment and run `muster token pin`, preferably on a server',
+        {},
+        lastError ?? undefined,
+      )
+    },
+  })
 }

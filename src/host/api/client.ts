@@ -6,9 +6,9 @@
 import type { Digest } from '../../core/base/ids.ts'
 import { MAX_FORMAT_LEVEL } from '../../core/base/levels.ts'
 import type { ClusterGeneration } from '../../core/generations/generation.ts'
-import { fromOldKubernetes, fromOldSettings } from '../../core/old-formats/settings.ts'
 import type { Command } from '../../core/plan/commands.ts'
 import { DaemonApiError } from './errors.ts'
+import { withReleaseCheck } from './release-check.ts'
 import type { ApiIssuer, DepartureOptions } from './request-schemas.ts'
 import type { RouteTable } from './route.ts'
 import { commandRoute, ROUTES } from './routes.ts'
@@ -26,7 +26,7 @@ import {
 export type DaemonClient = ReturnType<typeof createDaemonClient>
 
 export const connectToDaemon = (socketPath: string): DaemonClient =>
-  createDaemonClient(createSocketTransport(socketPath))
+  createDaemonClient(withReleaseCheck(createSocketTransport(socketPath)))
 
 export function createDaemonClient(transport: DaemonTransport) {
   const routes = <Table extends RouteTable>(table: Table): RouteMethods<Table> =>
@@ -38,15 +38,7 @@ export function createDaemonClient(transport: DaemonTransport) {
     ...createStatusClient(transport),
     /** Returns the client methods for a feature's routes. */
     routes,
-    async settings() {
-      const { settings, before, ...otherFields } = await methods.settings({ level: MAX_FORMAT_LEVEL })
-      // A 0.2.0 daemon returns the settings in its old format, so convert them. @until 15
-      return {
-        ...otherFields,
-        settings: fromOldSettings(settings),
-        before: before && fromOldKubernetes(before),
-      }
-    },
+    settings: () => methods.settings({ level: MAX_FORMAT_LEVEL }),
     recover: (generationId: Digest, operator: ClusterGeneration['operator']) =>
       methods.recover({ era: generationId, operator: withBase64Signature(operator) }),
     /** Submits a cluster command. `verb` is the command's name. */
@@ -55,31 +47,40 @@ export function createDaemonClient(transport: DaemonTransport) {
       { who, why, operator, once, basis, listsSettings, allowUnchecked, acceptDataLoss, drain }: ApiIssuer,
     ) {
       const route = commandRoute(verb)
-      const body = { ...commandFields, who, why, operator: withBase64Signature(operator), once: once ?? null }
-      return withNewerFields({ acceptDataLoss, drain, listsSettings, basis, allowUnchecked }, (fields) =>
-        sendApiRequest(transport, buildApiRequest(route, { ...body, ...fields }), route.answer),
+      const body = {
+        ...commandFields,
+        who,
+        why,
+        operator: withBase64Signature(operator),
+        once: once ?? null,
+        basis,
+        listsSettings,
+        allowUnchecked,
+        drain,
+      }
+      return withDataLossOverride(acceptDataLoss, (override) =>
+        sendApiRequest(transport, buildApiRequest(route, { ...body, ...override }), route.answer),
       )
     },
     reset: ({ acceptDataLoss, drain, allowUnchecked }: DepartureOptions = {}) =>
-      withNewerFields({ acceptDataLoss, drain, allowUnchecked }, methods.reset),
+      withDataLossOverride(acceptDataLoss, (override) =>
+        methods.reset({ drain, allowUnchecked, ...override }),
+      ),
   }
 }
 
-/**
- * Sends a request with optional fields, listed newest first. While an older daemon rejects the request, it is sent
- * again with one field less. Releases up to 0.9.0 reject `acceptDataLoss`, up to 0.8.0 also `drain`, up to 0.6.0 also
- * `listsSettings`, up to 0.4.0 also `basis`, and up to 0.3.0 also `allowUnchecked`.
- */
-async function withNewerFields<T>(fields: object, send: (fields: object) => Promise<T>): Promise<T> {
-  const setFields = Object.entries(fields).filter(([, value]) => value)
+/** Sends a request with `acceptDataLoss`, and again without it if the daemon rejects it. 0.9.0 has no such check. */
+async function withDataLossOverride<T>(
+  acceptDataLoss: boolean | undefined,
+  send: (override: Pick<DepartureOptions, 'acceptDataLoss'>) => Promise<T>,
+): Promise<T> {
+  if (!acceptDataLoss) return await send({})
 
   try {
-    return await send(Object.fromEntries(setFields))
+    return await send({ acceptDataLoss })
   } catch (error) {
-    if (setFields.length === 0 || !(error instanceof DaemonApiError) || error.code !== 'MUSTER_E_API_BODY') {
-      throw error
-    }
-    return await withNewerFields(Object.fromEntries(setFields.slice(1)), send)
+    if (error instanceof DaemonApiError && error.code === 'MUSTER_E_API_BODY') return await send({})
+    throw error
   }
 }
 

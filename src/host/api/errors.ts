@@ -13,6 +13,11 @@ export class NoDaemonError extends HintedError {
   }
 }
 
+/** The daemon's release is too old for this CLI. It is no `DaemonApiError`, because no command may work around it. */
+export class OldDaemonError extends HintedError {
+  override readonly name = 'OldDaemonError'
+}
+
 /** An API request failed. If the daemon sent an error response, `code` is taken from that response. */
 export class DaemonApiError extends HintedError {
   override readonly name = 'DaemonApiError'

@@ -3,6 +3,7 @@
  * key permits. `openRoutes` serves the unauthenticated subset, which has no secrets and no commands.
  */
 
+import { BASE_FORMAT_LEVEL, FIRST_LEVEL, OLDEST_RELEASE } from '../../core/base/levels.ts'
 import { mapTexts, plainText } from '../../core/base/redact.ts'
 import { settingsAtLevel } from '../../core/old-formats/settings.ts'
 import { acceptedAnswer } from '../../core/plan/commands.ts'
@@ -109,6 +110,9 @@ const createBuiltinHandlers = (view: DaemonParts) =>
       volumes: await queryVolumes({ status: () => view.status(), ask: (...args) => view.askPeer(...args) }),
     }),
     settings({ level }) {
+      // A command asks for its own highest level. Scripts name none, and get the first level.
+      if (level > FIRST_LEVEL && level < BASE_FORMAT_LEVEL) return errorResponse(400, OLD_COMMAND_ERROR)
+
       const planSettings = view.settings()
       if (planSettings === null) return errorResponse(404, NO_PLAN_ERROR)
 
@@ -135,6 +139,12 @@ const createBuiltinHandlers = (view: DaemonParts) =>
       return acceptedAnswer('heard')
     },
   }) satisfies Partial<Handlers<typeof ROUTES>>
+
+const OLD_COMMAND_ERROR = {
+  code: 'MUSTER_E_OLDER',
+  message: `this \`muster\` command is older than ${OLDEST_RELEASE}, and cannot manage the cluster`,
+  hint: 'update muster on the computer that runs the command',
+}
 
 const NO_PLAN_ERROR: ErrorDocument['error'] = {
   code: 'MUSTER_E_API_NO_PLAN',

@@ -4,7 +4,7 @@ import { connect, type Socket } from 'node:net'
 import type * as z from 'zod'
 import { textLines } from '../base/files/text-lines.ts'
 import { readLimited } from '../base/read-limited.ts'
-import { DaemonApiError, NoDaemonError } from './errors.ts'
+import { DaemonApiError, NoDaemonError, OldDaemonError } from './errors.ts'
 import { errorSchema, type Route, type RouteSchemaType, type RouteTable } from './route.ts'
 import { TUNNEL_HEADERS } from './tunnel.ts'
 
@@ -118,7 +118,7 @@ async function* streamLines<T>(
 }
 
 const isClientError = (error: unknown): boolean =>
-  error instanceof DaemonApiError || error instanceof NoDaemonError
+  error instanceof DaemonApiError || error instanceof NoDaemonError || error instanceof OldDaemonError
 
 const connectionLostError = (cause?: unknown): NoDaemonError =>
   new NoDaemonError('the connection broke while the daemon was responding', 'try again', { cause })

@@ -323,7 +323,6 @@ it.for([
 it('`app apply --image --dry-run` sends the request to add the container image to the daemon, marked as a dry run', async () => {
   await apply('shop:2', await saved(['shop:2']), { flags: ['--dry-run'] })
   expect(lab().daemon.orders.at(-1)?.command).toMatchObject({ verb: 'archives', dryRun: true })
-  expect((await apply('shop:2', await saved(['shop:2']))).stderr).toContain('earlier uploads of shop stay')
 })
 
 it('`app apply --image` keeps waiting for the images if the daemon is briefly unavailable', async () => {
@@ -402,8 +401,8 @@ describe('for an app that has only uploaded images, `app remove`', () => {
       return { versions: [{ ...VERSION, archives: [FORMER] }], names: ['shop'] }
     }
     const routes = [
-      ...daemon.featureRoutes(),
       ...bindRoutes({ appHistory: HISTORY_ROUTES.appHistory }, { appHistory }),
+      ...daemon.featureRoutes(),
     ]
     daemon.featureRoutes = () => routes
     await lab().stop()

@@ -103,7 +103,7 @@ describe('muster app apply', () => {
 
   it('refuses even with --yes if no server can tell which volumes need a backup', async () => {
     const { daemon } = lab()
-    daemon.localVolumes = () => ({ ok: false, message: 'Kubernetes is down', hint: '' })
+    daemon.claims = () => ({ ok: false, message: 'Kubernetes is down', hint: '' })
     daemon.hasLeftovers = async () => null
     const words = ['apply', fileWith('shop.yaml', HOURS), '--yes']
     expect(await app(words)).toMatchObject({ code: 1, stderr: expect.stringContaining('cannot back up') })

@@ -99,7 +99,6 @@ beforeEach(async () => {
         }),
       },
     ),
-    ...daemon.featureRoutes(),
     ...bindRoutes(
       {
         ...HISTORY_ROUTES,
@@ -122,6 +121,7 @@ beforeEach(async () => {
         createNamespace: ({ name }) => ({ isNew: namespaces.push(name) > 0 }),
       },
     ),
+    ...daemon.featureRoutes(),
   ]
   daemon.featureRoutes = () => routes
   // The command compares the app's checksum with the settings before it sends a change.

@@ -460,7 +460,7 @@ describe('muster dashboard rejects', () => {
 })
 
 it('`muster dashboard` exits with code 3 and prints no URL if no daemon responds', async () => {
-  expect(await run(['page', '--socket', lab().socket])).toMatchObject({ code: 3, stdout: '' })
+  expect(await run(['dashboard', '--socket', lab().socket])).toMatchObject({ code: 3, stdout: '' })
 })
 
 it('the dashboard asks again before removing a machine if another machine has taken over the name since the form was opened', async () => {

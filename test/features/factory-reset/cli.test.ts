@@ -38,15 +38,8 @@ describe('muster node reset', () => {
   it('requests the machine’s removal from the cluster, and records "factory reset" and the reset’s ID as the reason', async () => {
     expect((await reset(['rack-2', '--why', 'full'], 'y\n')).code).toBe(0)
     expect(lab().daemon.orders).toMatchObject([
-      { command: { verb: 'remove', node: id }, by: { why: `factory reset ${marks[0]}: full` } },
+      { command: { verb: 'remove', node: id, reset: marks[0] }, by: { why: 'factory reset: full' } },
     ])
-  })
-
-  it('sends the factory reset’s ID in the `reset` field of the removal request, not in the reason text, at format level 16', async () => {
-    const { daemon } = lab()
-    daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, level: 16 } }
-    await reset(['rack-2', '--yes'])
-    expect(daemon.orders).toMatchObject([{ command: { reset: marks[0] }, by: { why: 'factory reset' } }])
   })
 
   it('fails, suggests `node remove` and leaves the machine in the cluster if the machine refuses the factory reset', async () => {

@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { documentOf, Screen } from '../../cli/run.ts'
+import { documentOf } from '../../cli/run.ts'
 import {
   commandsOf,
   exits,
@@ -14,8 +14,6 @@ import {
   prints,
   setUp,
   THREE_WAVES,
-  V1,
-  V2,
 } from './fake-fleet.ts'
 
 const TWO_OTHERS = FLEET.replace('[b]', '[b, c]')
@@ -95,18 +93,14 @@ it.for(['a', 'b'] as const)(
   },
 )
 
-it('a site whose format level is too low for the bucket and a setting still gets its other settings, image and app', async () => {
+it('a site of format level 15 gets no settings, and the run fails', async () => {
   const { b, write, apply } = await setUp()
   b.level = 15
-  const entry = '{bucket: {url: "https://s3.example.org/b"}, settings: {volume_backups: 2h, max_nodes: 9}}'
-  write('fleet.yaml', `${FLEET.replace(V1, V2)}sites: {b: ${entry}}`)
-  write('till.yaml', NEW_APP)
-  const { code, stdout } = await apply('--yes', new Screen(), {
-    AWS_ACCESS_KEY_ID: 'id',
-    AWS_SECRET_ACCESS_KEY: 'x',
-  })
-  expect(stdout).toMatch(/^b: `bucket` is left out.* 17; `volume_backups` is left out.*sites raise-level/m)
-  expect([code, commandsOf(b)]).toEqual([8, 'config,upgrade,manifest'])
+  write('fleet.yaml', `${FLEET}sites: {b: {settings: {max_nodes: 9}}}`)
+  const { code, stdout, stderr } = await apply()
+  expect(stdout + stderr).toContain('format level 15')
+  expect(code).not.toBe(0)
+  expect(commandsOf(b)).toBe('')
 })
 
 it('`sites raise-level` raises each site as far as its machines allow, and `sites` shows the levels', async () => {

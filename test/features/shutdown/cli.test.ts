@@ -52,7 +52,7 @@ describe('muster shutdown', () => {
   })
 
   it('exits with code 1 if a machine cannot be powered off, or is unreachable and may stay on', async () => {
-    lab().daemon.shutdownProgress = [progress('off', 'older')]
+    lab().daemon.shutdownProgress = [progress('off', 'on')]
     expect(await type(['--yes'])).toMatchObject({
       code: 1,
       stdout: expect.stringContaining('rack-4 stays on'),

@@ -48,18 +48,15 @@ const context = {
   io: { timeout: () => timeout.signal },
 } as never
 
-/** Starts a daemon with these claim routes. Without them, it behaves like muster 0.4.0. */
-async function serve(handlers?: Partial<Handlers>): Promise<void> {
+/** Starts a daemon with these claim routes. */
+async function serve(handlers: Partial<Handlers>): Promise<void> {
   const { daemon } = lab()
   const defaults: Handlers = {
     claims: () => ({ ok: true, claims: [STATE] }),
     holdClaims: () => ({ ok: true }),
     reserveVolume: () => REFUSAL,
   }
-  const routes = [
-    ...daemon.featureRoutes(),
-    ...(handlers === undefined ? [] : bindRoutes(CLAIM_ROUTES, { ...defaults, ...handlers })),
-  ]
+  const routes = [...bindRoutes(CLAIM_ROUTES, { ...defaults, ...handlers }), ...daemon.featureRoutes()]
   daemon.featureRoutes = () => routes
   await lab().start()
 }
@@ -120,14 +117,6 @@ describe('before a command deletes a claim, it', () => {
     expect(send).not.toHaveBeenCalled()
   })
 
-  it('assumes that a StatefulSet owns all claims in its namespace if the server is too old to tell', async () => {
-    await serve()
-    const claimsOfSetIn = (namespace: string) =>
-      claimsToBackUp([{ kind: 'StatefulSet', namespace, name: 'db' }], {}, context)
-    expect([await claimsOfSetIn('shop'), await claimsOfSetIn('cafe')]).toEqual([[CLAIM], []])
-    expect(notes[0]).toContain('too old to find claims outside the namespaces')
-  })
-
   it.for([
     ['refuses', () => REFUSAL],
     ['fails', failing],
@@ -136,15 +125,6 @@ describe('before a command deletes a claim, it', () => {
     const send = vi.fn()
     await expect(withClaimBackups([CLAIM], {}, context, send)).rejects.toThrow('cannot back up shop/till')
     expect(send).not.toHaveBeenCalled()
-  })
-
-  it('warns, and waits for no final backup, if the server is too old to make one', async () => {
-    await serve()
-    const send = vi.fn()
-    await withClaimBackups([CLAIM], {}, context, send)
-    await untilClaimsDeleted([CLAIM], 1, {}, context)
-    expect(send).toHaveBeenCalledOnce()
-    expect(notes).toContainEqual(expect.stringContaining('too old to back up what the pods write'))
   })
 })
 

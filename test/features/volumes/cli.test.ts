@@ -60,7 +60,7 @@ beforeEach(async () => {
 
 it('`volume list` flags backups that were taken without pausing the app, and names volumes that are not backed up', async () => {
   expect((await muster('volume list')).stdout).toMatch(
-    /shop\/till +rack-2 +41 MB +\d+ days ago +live, may be corrupt +rack-3\nnot saved: shop\/logs: it is a hostPath/,
+    /shop\/till +rack-2 +41 MB +\d+ days ago +no +live, may be corrupt +rack-3\nnot saved: shop\/logs: it is a hostPath/,
   )
 })
 
@@ -75,7 +75,7 @@ it('`volume list` shows a volume’s standby and risk, and `node remove` leaves 
 
 it('`volume list` shows the backup of a volume that awaits disaster recovery as unknown', async () => {
   till = { ...till, backup: null, places: [], isAwaitingRestore: true }
-  expect((await muster('volume list')).stdout).toMatch(/shop\/till +rack-2 +unknown\n/)
+  expect((await muster('volume list')).stdout).toMatch(/shop\/till +rack-2 +unknown +no\n/)
 })
 
 it('`volume restore` shows a backup’s age in the confirmation prompt, and restores exactly that backup if the user confirms', async () => {

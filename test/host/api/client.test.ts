@@ -16,7 +16,7 @@ import { PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { testDirectory } from '../../directories.ts'
 import { failureOf, startFrozenListener, startHungServer, useFakeClock } from '../base/faults.ts'
-import { FakeDaemon, logEvent } from './fixtures.ts'
+import { FakeDaemon, logEvent, readyStatus } from './fixtures.ts'
 
 async function startDaemon(respond: (response: ServerResponse, request: IncomingMessage) => unknown) {
   const socketPath = join(testDirectory(), 'muster.sock')
@@ -127,55 +127,38 @@ describe('a log that the daemon fetches from another machine', () => {
   })
 })
 
-describe('a command for an older daemon', () => {
-  const NEWER_FIELDS = ['drain', 'listsSettings', 'basis', 'allowUnchecked']
-  const issuer = {
-    who: 'root',
-    why: null,
-    operator: null,
-    drain: 'poll',
-    listsSettings: true,
-    basis: { index: 1 },
-    allowUnchecked: true,
-  } as unknown as ApiIssuer
+describe('a command with --accept-data-loss for a daemon of 0.9.0', () => {
+  const options = { drain: 'poll', allowUnchecked: true, acceptDataLoss: true } as const
+  const issuer = { who: 'root', why: null, operator: null, ...options } as ApiIssuer
 
-  /** Starts a daemon that rejects the given fields, and records the newer fields of each request. */
-  async function startOlderDaemon(unknownFields: readonly string[], code = 'MUSTER_E_API_BODY') {
+  /** Starts a daemon that rejects one field, and records which of the options each command has. */
+  async function startOlderDaemon(unknownField: string, code = 'MUSTER_E_API_BODY') {
     const requests: string[][] = []
     const { client } = await startDaemon(async (response, request) => {
+      if (request.method === 'GET') return response.end(JSON.stringify(readyStatus()))
+
       const fields = Object.keys((await json(request)) as object)
-      requests.push(NEWER_FIELDS.filter((field) => fields.includes(field)))
-      if (fields.some((field) => unknownFields.includes(field))) {
-        response.writeHead(400).end(JSON.stringify({ error: { code, message: 'rejected', hint: '' } }))
-      } else {
-        response.end(JSON.stringify(acceptedAnswer('done')))
-      }
+      requests.push(Object.keys(options).filter((field) => fields.includes(field)))
+      if (!fields.includes(unknownField)) return response.end(JSON.stringify(acceptedAnswer('done')))
+      return response.writeHead(400).end(JSON.stringify({ error: { code, message: 'rejected', hint: '' } }))
     })
     return { client, requests }
   }
 
   it.each([
-    ['0.8.0', 1],
-    ['0.6.0', 2],
-    ['0.4.0', 3],
-    ['0.3.0', 4],
-  ])('is sent again with all the fields that %s knows', async (_, unknownCount) => {
-    const { client, requests } = await startOlderDaemon(NEWER_FIELDS.slice(0, unknownCount))
-    expect(await client.order({ verb: 'remove', node: 'rack-2' }, issuer)).toEqual(acceptedAnswer('done'))
-    expect(requests.at(-1)).toEqual(NEWER_FIELDS.slice(unknownCount))
-  })
-
-  it('keeps --allow-unchecked for a reset if the daemon cannot drain', async () => {
-    const { client, requests } = await startOlderDaemon(['drain'])
-    expect(await client.reset({ allowUnchecked: true, drain: 'poll' })).toEqual(acceptedAnswer('done'))
-    expect(requests).toEqual([['drain', 'allowUnchecked'], ['allowUnchecked']])
+    ['a removal', (client: DaemonClient) => client.order({ verb: 'remove', node: 'rack-2' }, issuer)],
+    ['a reset', (client: DaemonClient) => client.reset(options)],
+  ])('repeats %s with only the other options', async (_, send) => {
+    const { client, requests } = await startOlderDaemon('acceptDataLoss')
+    expect(await send(client)).toEqual(acceptedAnswer('done'))
+    expect(requests).toEqual([Object.keys(options), ['drain', 'allowUnchecked']])
   })
 
   it.each([
-    ['MUSTER_E_API_BODY', 5],
+    ['MUSTER_E_API_BODY', 2],
     ['MUSTER_E_API_INTERNAL', 1],
   ])('fails with %s after %i attempts if the daemon rejects the command itself', async (code, attempts) => {
-    const { client, requests } = await startOlderDaemon(['node'], code)
+    const { client, requests } = await startOlderDaemon('node', code)
     await expect(client.order({ verb: 'remove', node: 'rack-2' }, issuer)).rejects.toMatchObject({ code })
     expect(requests).toHaveLength(attempts)
   })

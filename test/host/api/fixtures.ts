@@ -9,7 +9,7 @@ import type { ClusterHealth } from '../../../src/core/status/health.ts'
 import type { ClusterMember } from '../../../src/core/status/report.ts'
 import type { HistoryEntry, StatusDocument, StatusNode } from '../../../src/core/status/status.ts'
 import { eventRoutes } from '../../../src/features/alerts/feature.ts'
-import type { APP_ROUTES } from '../../../src/features/apps/api.ts'
+import { type APP_ROUTES, HISTORY_ROUTES, WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
 import type { AppReport } from '../../../src/features/apps/app-report.ts'
 import { appRoutes } from '../../../src/features/apps/feature.ts'
 import { BackupError } from '../../../src/features/backups/backup-errors.ts'
@@ -22,11 +22,11 @@ import { factoryResetRoutes } from '../../../src/features/factory-reset/feature.
 import type { ShutdownProgress } from '../../../src/features/shutdown/core/stages.ts'
 import { shutdownRoutes } from '../../../src/features/shutdown/feature.ts'
 import type { Shutdown } from '../../../src/features/shutdown/shutdown.ts'
-import { VOLUME_ROUTES } from '../../../src/features/volumes/api.ts'
+import { CLAIM_ROUTES, VOLUME_ROUTES } from '../../../src/features/volumes/api.ts'
 import type { DaemonView } from '../../../src/host/api/handlers.ts'
 import type { ApiIssuer } from '../../../src/host/api/request-schemas.ts'
 import type { AnswerOf, RequestOf } from '../../../src/host/api/routes.ts'
-import { type BoundRoute, bindRoutes, errorResponse, type Handlers } from '../../../src/host/api/routing.ts'
+import { type BoundRoute, bindRoutes, type Handlers } from '../../../src/host/api/routing.ts'
 import type { ImageAnswer, ImageRequest, PlanSettings, StoredFileAnswer } from '../../../src/host/api/view.ts'
 import type { LogEvent } from '../../../src/host/base/log/log.ts'
 import type { PeerTraffic } from '../../../src/host/net/mesh/wg.ts'
@@ -239,6 +239,8 @@ export class FakeDaemon implements DaemonView {
       (...request) => this.prepareResetOf(...request),
     ),
     ...shutdownRoutes((request) => this.beginShutdown(request)),
+    ...bindRoutes({ claims: CLAIM_ROUTES.claims }, { claims: (...request) => this.claims(...request) }),
+    ...EMPTY_APP_ROUTES,
   ]
 
   get listeners(): number {
@@ -262,6 +264,7 @@ export class FakeDaemon implements DaemonView {
   receiver: CommandAnswer = { ok: true, message: 'ntfy.sh answers with 200', hint: null, later: false }
 
   localVolumes: FeatureHandlers['localVolumes'] = () => ({ ok: true, volumes: [], unsaved: [] })
+  claims: Handlers<typeof CLAIM_ROUTES>['claims'] = () => ({ ok: true, claims: [] })
   volumeBackups: FeatureHandlers['volumeBackups'] = () => NO_VOLUMES
   deletedClaims: FeatureHandlers['deletedClaims'] = () => NO_VOLUMES
   setAsideCopies: FeatureHandlers['setAsideCopies'] = () => NO_VOLUMES
@@ -379,9 +382,7 @@ export class FakeDaemon implements DaemonView {
 
   departureWarnings: DaemonView['departureWarnings'] = () => ({ warnings: [] })
 
-  /** Responds with HTTP 404 by default, like a muster 0.3.0 daemon, which lacks this route. */
-  checkDeparture: DaemonView['checkDeparture'] = () =>
-    errorResponse(404, { code: 'MUSTER_E_API_NOT_FOUND', message: 'no such endpoint', hint: '' })
+  checkDeparture: DaemonView['checkDeparture'] = () => ({ ok: true, message: '', hint: null, later: false })
 
   prepareResetOf: Parameters<typeof factoryResetRoutes>[1] = async () => ({ ok: true, way: 'muster' })
 
@@ -443,6 +444,18 @@ export class FakeDaemon implements DaemonView {
     return Promise.resolve(this.answer)
   }
 }
+
+/** Empty answers of the routes that the app commands always call. A test's own routes must precede them. */
+const EMPTY_APP_ROUTES = bindRoutes(
+  {
+    servedKinds: WORKLOAD_ROUTES.servedKinds,
+    appHistory: HISTORY_ROUTES.appHistory,
+  },
+  {
+    servedKinds: () => ({ kinds: [] }),
+    appHistory: () => ({ names: [], versions: [] }),
+  },
+)
 
 const NO_VOLUMES = {
   ok: false,

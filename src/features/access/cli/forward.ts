@@ -9,7 +9,7 @@ import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { errorCode, errorText } from '../../../core/base/error-text.ts'
 import { joinSockets } from '../../../host/api/tunnel.ts'
 import { ACCESS_ROUTES, type ForwardTarget, forwardTargetSchema } from '../api.ts'
-import { remoteClusterName, requestAccess, withRemoteCluster } from './remote.ts'
+import { remoteClusterName, withRemoteCluster } from './remote.ts'
 
 interface ForwardOptions {
   readonly port?: string
@@ -65,12 +65,10 @@ async function runForward(
   const cluster = remoteClusterName(context)
 
   const openTunnel = (signal?: AbortSignal): Promise<Socket> =>
-    requestAccess(() =>
-      context
-        .connect({})
-        .routes(ACCESS_ROUTES)
-        .forward({ ...target, by: currentUserAtHost() }, signal),
-    )
+    context
+      .connect({})
+      .routes(ACCESS_ROUTES)
+      .forward({ ...target, by: currentUserAtHost() }, signal)
 
   // Try the target once, so that a wrong name or a missing permission fails the command.
   const trialSocket = await openTunnel()

@@ -10,7 +10,7 @@ import { chooseCluster } from '../../../cli/sites/choose-cluster.ts'
 import { contextsPath } from '../../../cli/sites/contexts-path.ts'
 import { ACCESS_ROUTES, CERTIFICATE_LIFETIME_MS, CLOCK_SKEW_MS } from '../api.ts'
 import { ensureProxy, PROXY_PORT, proxyHost, runProxy } from './proxy.ts'
-import { remoteClusterName, requestAccess, withRemoteCluster } from './remote.ts'
+import { remoteClusterName, withRemoteCluster } from './remote.ts'
 
 const apiVersion = 'client.authentication.k8s.io/v1'
 
@@ -25,12 +25,10 @@ export async function buildExecKubeconfig(
   [command, ...args]: readonly string[] = ['muster'],
 ): Promise<string> {
   const clusterName = remoteClusterName(context)
-  const { server, ca } = await requestAccess(() =>
-    context
-      .connect({})
-      .routes(ACCESS_ROUTES)
-      .endpoint({ address: address ?? 'mesh' }),
-  )
+  const { server, ca } = await context
+    .connect({})
+    .routes(ACCESS_ROUTES)
+    .endpoint({ address: address ?? 'mesh' })
 
   const contextsFile = resolve(contextsPath(context.io))
   const host = proxyHost(contextsFile, clusterName)
@@ -75,9 +73,7 @@ export function addCredentialCommand(program: Command, context: Context): void {
     .action(async (host: string | undefined) => {
       const clusterName = remoteClusterName(context)
       const [{ cert, key, warning }] = await Promise.all([
-        requestAccess(() =>
-          context.connect({}).routes(ACCESS_ROUTES).credential({ by: currentUserAtHost() }),
-        ),
+        context.connect({}).routes(ACCESS_ROUTES).credential({ by: currentUserAtHost() }),
         host && ensureProxy(host, clusterName),
       ])
       if (warning !== null) context.printNote(`muster: warning: ${warning}`)

@@ -8,13 +8,7 @@ import {
 } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import {
-  cannotTellError,
-  pollDaemon,
-  queryDaemon,
-  type RequestError,
-  tooOldError,
-} from '../../../cli/framework/query-daemon.ts'
+import { cannotTellError, KEEP_WAITING, queryDaemon, waitFor } from '../../../cli/framework/query-daemon.ts'
 import { sendFile } from '../../../cli/rollout/send-file.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
@@ -57,15 +51,9 @@ export async function openImageArchives(
   if (paths.length === 0) return []
 
   const manifestImages = findImageNames(manifest ?? '')
-  const reply = await queryDaemon(() =>
-    context.connect(options).routes(APP_ROUTES).appImages({ machines: '1' }),
-  )
-  if (reply.kind === 'cannot-tell') throw reply.error
-
-  // A daemon that is too old refuses the upload later, with the format level that it needs.
-  const clusterImages = reply.kind === 'too-old' ? null : reply.value
+  const clusterImages = await context.connect(options).routes(APP_ROUTES).appImages({ machines: '1' })
   const architectures = [
-    ...new Set(clusterImages?.machines.flatMap(({ report }) => report?.architecture ?? [])),
+    ...new Set(clusterImages.machines.flatMap(({ report }) => report?.architecture ?? [])),
   ]
 
   const openedArchives = await Promise.all(paths.map(openArchive))
@@ -80,7 +68,7 @@ export async function openImageArchives(
     const isConflictingArchive = ({ sha256, images }: Archive) =>
       sha256 !== archive.sha256 && images.some((image) => usedImages.includes(image))
 
-    if (clusterImages?.archives.some(isConflictingArchive)) {
+    if (clusterImages.archives.some(isConflictingArchive)) {
       context.printNote(
         `The cluster already has ${joinNames(usedImages)} from a different archive. Running pods keep the old image until they restart.`,
       )
@@ -117,13 +105,6 @@ export async function distributeImages(
   }
 
   const client = context.connect(options)
-  const history = await queryDaemon(() => client.routes(HISTORY_ROUTES).appHistory({ app }))
-  if (history.kind === 'too-old') {
-    context.printNote(
-      `warning: earlier uploads of ${app} stay on the machines’ disks until you update muster on the servers`,
-    )
-  }
-
   for (const { file, archive } of uploads) {
     // Do a dry run first, so that a rejection comes before an upload of several gigabytes.
     await confirmAndSend({ ...archivesCommand(app, archive), dryRun: true }, null, options, context)
@@ -149,41 +130,37 @@ async function waitForImagesOnMachines(
   context: Context,
 ): Promise<void> {
   const routes = context.connect(options).routes(APP_ROUTES)
-  const polling = {
-    intervalMs: POLL_INTERVAL_MS,
-    stopSignal: context.io.timeout(parseDuration(options.timeout)),
-  }
   let lastLine = ''
-  let lastError: RequestError | null = null
 
-  for await (const reply of pollDaemon(() => routes.appImages({ machines: '1' }), polling)) {
-    if (reply.kind === 'too-old') throw tooOldError('distribute images')
-    if (reply.kind === 'cannot-tell') {
-      lastError = reply.error
-      continue
-    }
+  await waitFor({
+    request: () => routes.appImages({ machines: '1' }),
+    intervalMs: POLL_INTERVAL_MS,
+    check({ machines }) {
+      const pendingMachines = machines.filter(
+        ({ report }) => !checksums.every((checksum) => report?.ready.includes(checksum)),
+      )
+      if (pendingMachines.length === 0) return
 
-    lastError = null
-    const { machines } = reply.value
-    const pendingMachines = machines.filter(
-      ({ report }) => !checksums.every((checksum) => report?.ready.includes(checksum)),
-    )
-    if (pendingMachines.length === 0) return
-
-    const [failure] = pendingMachines.flatMap(({ report }) =>
-      checksums.flatMap((checksum) => report?.faults[checksum] ?? []),
-    )
-    const line = `${joinNames(pendingMachines.map(({ name }) => name))}${failure === undefined ? '' : `: ${failure}`}`
-    if (line !== lastLine) context.printNote(`Waiting for the images on ${line}`)
-    lastLine = line
-  }
-
-  if (lastError !== null) throw cannotTellError('the container images have reached the machines', lastError)
-  throw new CliError(
-    'MUSTER_E_NOT_REACHED',
-    `timed out waiting for the container images to reach ${lastLine}`,
-    'the manifest was not applied. The machines keep trying to import the images: run the command again to wait longer, or omit --image to apply the manifest now',
-  )
+      const [failure] = pendingMachines.flatMap(({ report }) =>
+        checksums.flatMap((checksum) => report?.faults[checksum] ?? []),
+      )
+      const names = joinNames(pendingMachines.map(({ name }) => name))
+      const line = failure === undefined ? names : `${names}: ${failure}`
+      if (line !== lastLine) context.printNote(`Waiting for the images on ${line}`)
+      lastLine = line
+      return KEEP_WAITING
+    },
+    stopSignal: context.io.timeout(parseDuration(options.timeout)),
+    onStop(lastError) {
+      if (lastError !== null)
+        throw cannotTellError('the container images have reached the machines', lastError)
+      throw new CliError(
+        'MUSTER_E_NOT_REACHED',
+        `timed out waiting for the container images to reach ${lastLine}`,
+        'the manifest was not applied. The machines keep trying to import the images: run the command again to wait longer, or omit --image to apply the manifest now',
+      )
+    },
+  })
 }
 
 /** Throws if another command made the leader delete an upload before the manifest that needs it had arrived. */
@@ -215,7 +192,7 @@ export async function dropAbandonedImages(
     throw cannotTellError(`a kept version needs the images of ${app}`, history.error)
   }
 
-  const versions = history.kind === 'too-old' ? [] : history.value.versions
+  const { versions } = history.value
   const neededChecksums = versions.flatMap(({ archives }) => archives.map(({ sha256 }) => sha256))
   const unneededChecksums = appArchives
     .map(({ sha256 }) => sha256)

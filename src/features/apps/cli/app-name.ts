@@ -5,7 +5,6 @@
 
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { normalizeManifestName } from '../../../config/cluster/manifests.ts'
-import { omissionInOldReason } from '../../../core/old-formats/legacy-text.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { type AppObject, type AppReport, formatAppObject } from '../app-report.ts'
 import { commonObjects, withoutObjects } from '../object-identity.ts'
@@ -121,12 +120,7 @@ function mayBeRenamedWorkload(changes: ObjectChanges): boolean {
 const MISNAMED_OBJECT_ERROR = /namespaces "[^"]*" not found|metadata\.name|no matches for kind|could not find/
 
 /** Whether none of an app's objects has ever existed, so that correcting their names replaces nothing. */
-function wasNeverCreated({
-  objects,
-  state,
-  reason,
-  omission = omissionInOldReason(reason),
-}: AppReport): boolean {
+function wasNeverCreated({ objects, state, reason, omission }: AppReport): boolean {
   if (state !== 'refused' || objects === null || reason === null) return false
   if (omission === undefined && !MISNAMED_OBJECT_ERROR.test(reason)) return false
   if (objects.length === 1) return true

@@ -193,10 +193,7 @@ async function deployedObjects(
   return deployedRelease.objects
 }
 
-/**
- * Throws unless the app is applied and its Helm release is deployed. The app's state alone is not enough, because
- * muster 0.3.0 reports a chart as applied before Helm has run.
- */
+/** Throws unless the app is applied and its Helm release is deployed. */
 function requireDeployed({ name, state, reason }: AppReport, { isDeployed, error }: ReleaseReport): void {
   if (state === 'applied' && isDeployed) return
   const failure = error ?? reason
@@ -236,8 +233,7 @@ async function createNamespace(name: string, options: AppOptions, context: Conte
     return
   }
 
-  const failure = reply.kind === 'too-old' ? 'the daemon is too old' : reply.error.message
-  context.printNote(`warning: cannot ensure that the namespace ${name} exists: ${failure}`)
+  context.printNote(`warning: cannot ensure that the namespace ${name} exists: ${reply.error.message}`)
 }
 
 async function applyAgain(app: AppReport, options: AppOptions, context: Context): Promise<void> {

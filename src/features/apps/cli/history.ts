@@ -10,7 +10,7 @@ import {
 } from '../../../cli/framework/context.ts'
 import { didYouMeanHint } from '../../../cli/framework/did-you-mean.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
-import { queryDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
+import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { formatTable } from '../../../cli/terminal/table.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
@@ -85,11 +85,7 @@ export async function fetchAppHistory(
   apps: readonly AppReport[],
   client: DaemonClient,
 ): Promise<KeptVersions> {
-  const reply = await queryDaemon(() => client.routes(HISTORY_ROUTES).appHistory({ app: name }))
-  if (reply.kind === 'too-old') throw tooOldError('keep app versions')
-  if (reply.kind === 'cannot-tell') throw reply.error
-
-  const { versions, names, rollback } = reply.value
+  const { versions, names, rollback } = await client.routes(HISTORY_ROUTES).appHistory({ app: name })
   const app = apps.find((report) => report.name === name && report.sha256 !== EMPTY_MANIFEST_SHA256)
   if (app !== undefined && app.sha256 !== versions.at(-1)?.sha256) {
     throw new CliError(

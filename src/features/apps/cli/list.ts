@@ -11,7 +11,6 @@ import {
 import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { formatTable } from '../../../cli/terminal/table.ts'
-import { isOldHelmFailure } from '../../../core/old-formats/legacy-text.ts'
 import { APP_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
 import { ALL_APPS, type AppReport } from '../app-report.ts'
 import { judgeApp } from '../core/verdict.ts'
@@ -57,9 +56,7 @@ export function addAppList(app: CliCommand, context: Context): void {
         }
       })
 
-      const helmFailures = reports.filter(
-        ({ isHelmFailed, reason }) => isHelmFailed ?? isOldHelmFailure(reason),
-      )
+      const helmFailures = reports.filter(({ isHelmFailed }) => isHelmFailed)
       for (const app of apps.filter(({ name }) => helmFailures.some((failure) => failure.name === name))) {
         // Fetch Helm's own error message for the failed chart. If that is not permitted (with a read-only key, or on an
         // agent), keep the generic message.

@@ -2,14 +2,15 @@
  * Compares manifests and Helm values field by field. A value that mentions a secret, in its path or in its old or new
  * text, is hidden as a whole, and only the numbers of its changed lines are shown.
  */
+
 import { diffArrays } from 'diff'
 import microdiff from 'microdiff'
-import { parseManifestValues } from '../../../config/manifest/read-manifest.ts'
 import { REDACTED, redactSecrets } from '../../../core/base/redact.ts'
 import { isRecord } from '../../../host/base/files/json.ts'
 import { formatAppObject } from '../app-report.ts'
 import { objectKey } from '../object-identity.ts'
 import { parseDefinitions } from './manifest-source.ts'
+import { cachedManifestValues } from './parse-cache.ts'
 
 /** Which values a diff hides. */
 export type HiddenValues = 'all' | 'secrets' | 'none'
@@ -40,7 +41,10 @@ export function discardedValuesLines(
   hidden: HiddenValues,
   showsValues: boolean,
 ): string[] {
-  const changes = changedFields(deployed.flatMap(parseManifestValues), desired.flatMap(parseManifestValues))
+  const changes = changedFields(
+    deployed.flatMap((text) => cachedManifestValues(text)),
+    desired.flatMap((text) => cachedManifestValues(text)),
+  )
   // Helm merges maps, so an empty one sets no value.
   const lostValues = changes.filter(({ from }) => from !== undefined && !isRecord(from))
   if (lostValues.length === 0) return []

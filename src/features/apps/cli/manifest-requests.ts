@@ -2,7 +2,6 @@
 import { confirmAndSend, readReasonAndKey, requireAccepted } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { isKubernetes } from '../../../core/base/settings.ts'
 import type { AppArchive } from '../../../core/kubernetes/app-archives.ts'
@@ -39,24 +38,13 @@ export async function withStrays(app: AppReport, options: AppOptions, context: C
 
 /** Returns whether Kubernetes has objects of an app that is not in the plan, or null if no server can tell. */
 export async function readLeftovers(app: string, client: DaemonClient): Promise<boolean | null> {
-  const reply = await queryDaemon(() => client.routes(APP_ROUTES).hasLeftovers({ app }))
-  if (reply.kind === 'too-old') return null
-  if (reply.kind === 'cannot-tell') throw reply.error
-
-  const { hasLeftovers, isChecked } = reply.value
-  if (isChecked !== undefined) return isChecked ? hasLeftovers : null
-  // Releases up to 0.5.0 also answer false if no server reaches Kubernetes. @until 16
-  if (hasLeftovers) return true
-  const { distribution } = await client.status()
-  return distribution.healthy ? false : null
+  const { hasLeftovers, isChecked } = await client.routes(APP_ROUTES).hasLeftovers({ app })
+  return isChecked ? hasLeftovers : null
 }
 
-/** Returns the uploaded image archives of all apps. A daemon that is too old for uploads has none. */
+/** Returns the uploaded image archives of all apps. */
 export async function readArchives(client: DaemonClient): Promise<readonly AppArchive[]> {
-  const reply = await queryDaemon(() => client.routes(APP_ROUTES).appImages({}))
-  if (reply.kind === 'too-old') return []
-  if (reply.kind === 'cannot-tell') throw reply.error
-  return reply.value.archives
+  return (await client.routes(APP_ROUTES).appImages({})).archives
 }
 
 /**

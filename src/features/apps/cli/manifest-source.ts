@@ -9,7 +9,6 @@ import {
   identifyManifestObject,
   MANIFEST_BYTES_MAX,
   MANIFEST_TOO_LARGE,
-  parseManifestValues,
   readManifest,
   secretExposureWarnings,
 } from '../../../config/manifest/read-manifest.ts'
@@ -19,6 +18,7 @@ import type { DefinedObject } from '../needed-objects.ts'
 import { type ManifestSource, optionName, type SourceOptions } from './app-source.ts'
 import { expandManifestSource, type ManifestPart } from './folders.ts'
 import { renderKustomization } from './kustomize.ts'
+import { cachedManifestValues } from './parse-cache.ts'
 import { readUserFile, sourceFileName, type UserFile } from './user-file.ts'
 
 export interface LoadedManifest {
@@ -113,7 +113,7 @@ export const toAppObject = ({
 })
 
 export const parseDefinitions = (text: string): DefinedObject[] =>
-  parseManifestValues(text).flatMap((value) => {
+  cachedManifestValues(text).flatMap((value) => {
     const object = identifyManifestObject(value)
     return object === null ? [] : { ...toAppObject(object), value }
   })

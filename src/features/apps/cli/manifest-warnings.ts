@@ -1,7 +1,6 @@
 /** Warns about Kubernetes objects that a settings change through `muster config` would delete. */
 
 import type { CliFeature } from '../../../cli/framework/context.ts'
-import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import type { LocalManifest } from '../../../config/cluster/manifests.ts'
 import { chartOfManifest } from '../../../config/manifest/chart-manifest.ts'
 import { hasValues } from '../../../config/manifest/helm-values.ts'
@@ -208,12 +207,7 @@ function removalEffect(
   }
 }
 
-/** Returns no apps for a daemon that cannot list them. The objects of every manifest then count as unknown. */
-async function fetchAppsWithStrays(client: DaemonClient): Promise<readonly AppReport[]> {
-  const reply = await queryDaemon(() => client.routes(APP_ROUTES).apps({ objects: '1', check: ALL_APPS }))
-  if (reply.kind === 'too-old') return []
-  if (reply.kind === 'cannot-tell') throw reply.error
-  return reply.value
-}
+const fetchAppsWithStrays = (client: DaemonClient): Promise<readonly AppReport[]> =>
+  client.routes(APP_ROUTES).apps({ objects: '1', check: ALL_APPS })
 
 const withoutVersionSuffix = (name: string): string => name.replace(/(-v?\d+)+$/, '')

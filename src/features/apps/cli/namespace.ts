@@ -1,14 +1,9 @@
 /** Implements `--namespace` for manifests, with the rules of `kubectl apply --namespace`. */
 
 import { UsageError } from '../../../cli/framework/errors.ts'
-import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import { insertNamespace } from '../../../config/manifest/kubernetes-yaml.ts'
 import { valueAtPath } from '../../../config/manifest/object-checks.ts'
-import {
-  identifyManifestObject,
-  type ManifestObject,
-  parseManifestValues,
-} from '../../../config/manifest/read-manifest.ts'
+import { identifyManifestObject, type ManifestObject } from '../../../config/manifest/read-manifest.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { WORKLOAD_ROUTES } from '../api.ts'
 import {
@@ -19,13 +14,11 @@ import {
   type ServedKind,
 } from '../app-report.ts'
 import { isKnownClusterScoped } from '../object-identity.ts'
+import { cacheByManifest, cachedManifestValues } from './parse-cache.ts'
 
 /** Returns the kinds that the cluster serves, or none if it cannot tell. */
 export async function fetchServedKinds(client: DaemonClient): Promise<readonly ServedKind[]> {
-  const reply = await queryDaemon(() => client.routes(WORKLOAD_ROUTES).servedKinds())
-  if (reply.kind === 'too-old') return []
-  if (reply.kind === 'cannot-tell') throw reply.error
-  return reply.value.kinds
+  return (await client.routes(WORKLOAD_ROUTES).servedKinds()).kinds
 }
 
 const hasNamespace = (group: string, kind: string, kinds: readonly ServedKind[]): boolean =>
@@ -50,13 +43,19 @@ export function parseNamespaceName(name: string): string {
   )
 }
 
+interface NamespacedManifest {
+  readonly text: string
+  readonly objects: readonly ManifestObject[]
+}
+
 /** Sets the namespace of each object that has none. Throws if an object specifies a different namespace. */
 export function setManifestNamespace(
   text: string,
   namespace: string,
   kinds: readonly ServedKind[] = [],
-): { text: string; objects: ManifestObject[] } {
-  const clusterScopedKinds = parseManifestValues(text)
+): NamespacedManifest {
+  const values = cachedManifestValues(text)
+  const definedKinds = values
     .filter(
       (value) =>
         valueAtPath(value, 'kind') === 'CustomResourceDefinition' &&
@@ -64,14 +63,33 @@ export function setManifestNamespace(
     )
     .map((value) => `${valueAtPath(value, 'spec', 'group')}/${valueAtPath(value, 'spec', 'names', 'kind')}`)
 
-  const isNamespaced = (value: unknown): boolean => {
-    const group = apiGroupOf(String(valueAtPath(value, 'apiVersion')))
-    const kind = String(valueAtPath(value, 'kind'))
-    return hasNamespace(group, kind, kinds) && !clusterScopedKinds.includes(`${group}/${kind}`)
+  // Only the kinds that the manifest uses count, so that clusters which serve different kinds share the cached result.
+  const clusterScopedKinds = new Set<string>()
+  for (const value of values) {
+    const [group, kind] = groupAndKindOf(value)
+    const id = `${group}/${kind}`
+    if (!hasNamespace(group, kind, kinds) || definedKinds.includes(id)) clusterScopedKinds.add(id)
   }
+  return cachedWithNamespace(text, namespace, [...clusterScopedKinds])
+}
+
+const groupAndKindOf = (value: unknown): [group: string, kind: string] => [
+  apiGroupOf(String(valueAtPath(value, 'apiVersion'))),
+  String(valueAtPath(value, 'kind')),
+]
+
+const cachedWithNamespace = cacheByManifest(withNamespace)
+
+function withNamespace(
+  text: string,
+  namespace: string,
+  clusterScopedKinds: readonly string[],
+): NamespacedManifest {
+  const isNamespaced = (value: unknown): boolean =>
+    !clusterScopedKinds.includes(groupAndKindOf(value).join('/'))
 
   const namespacedText = insertNamespace(text, namespace, isNamespaced)
-  const objects = parseManifestValues(namespacedText).flatMap((value) => identifyManifestObject(value) ?? [])
+  const objects = cachedManifestValues(namespacedText).flatMap((value) => identifyManifestObject(value) ?? [])
   const mismatch = objects.find((object) => isNamespaced(object) && object.namespace !== namespace)
   if (mismatch === undefined) return { text: namespacedText, objects }
   throw new UsageError(

@@ -1,6 +1,7 @@
 /** Names the ports that an app would take from muster or Kubernetes, before the app is applied. */
+
 import type { Context } from '../../../cli/framework/context.ts'
-import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
+import { ifTooOld } from '../../../cli/framework/query-daemon.ts'
 import { appPortConflicts, appPorts, mayTakePorts } from '../../../config/manifest/app-ports.ts'
 import {
   distributionPorts,
@@ -10,17 +11,21 @@ import {
 } from '../../../core/kubernetes/host-ports.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { WORKLOAD_ROUTES } from '../api.ts'
+import { cacheByManifest } from './parse-cache.ts'
+
+const cachedAppPorts = cacheByManifest(appPorts)
 
 /** Returns the warnings that the user must confirm. A conflict with k3s' ingress is only printed, because it is uncertain. */
 export async function portWarnings(text: string, client: DaemonClient, context: Context): Promise<string[]> {
   if (!mayTakePorts(text)) return []
 
   const { settings } = await client.settings()
-  const reply = await queryDaemon(() => client.routes(WORKLOAD_ROUTES).musterPorts())
-  if (reply.kind === 'cannot-tell') throw reply.error
-  const ownPorts = reply.kind === 'answered' ? reply.value.ports : []
+  const { ports: ownPorts } = await client
+    .routes(WORKLOAD_ROUTES)
+    .musterPorts()
+    .catch(ifTooOld(() => ({ ports: [] })))
 
-  const wantedPorts = appPorts(text, hasServiceLb(settings))
+  const wantedPorts = cachedAppPorts(text, hasServiceLb(settings))
   const describe = (takenPorts: readonly PortUse[]): string[] =>
     appPortConflicts(wantedPorts, takenPorts).map(({ message, hint }) => `${message}: ${hint}`)
 

@@ -201,8 +201,8 @@ async function requireUninstalled(
   const client = context.connect(options)
   const release = await fetchRelease({ name }, client).catch(async (error: unknown) => {
     if (isChart || !(error instanceof CliError)) throw error
-    // Agents and older daemons cannot read releases, but must still be able to remove a plain manifest.
-    if (error.code !== 'MUSTER_E_OLDER' && (await client.status()).self.role === 'server') throw error
+    // Agents cannot read releases, but must still be able to remove a plain manifest.
+    if ((await client.status()).self.role === 'server') throw error
     context.printNote(
       `warning: if ${name} was a Helm chart, check with \`helm list -A\` that its release is gone`,
     )

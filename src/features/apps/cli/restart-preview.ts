@@ -1,5 +1,5 @@
 /** Names the workloads that a change restarts, because their pods read a ConfigMap or Secret that it changes. */
-import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
+import { ifTooOld, queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { WORKLOAD_ROUTES } from '../api.ts'
 import type { AppReport } from '../app-report.ts'
@@ -42,9 +42,14 @@ export async function restartLines(
   const changes = changedConfigs(oldTexts.flatMap(configsOf), configsOf(newText))
   if (changes.length === 0) return []
 
-  const reply = await queryDaemon(() => client.routes(WORKLOAD_ROUTES).configReaders())
   // A daemon without the route restarts nothing.
-  if (reply.kind !== 'answered') return reply.kind === 'too-old' ? [] : unknownLines
+  const reply = await queryDaemon(() =>
+    client
+      .routes(WORKLOAD_ROUTES)
+      .configReaders()
+      .catch(ifTooOld(() => ({ readers: [] }))),
+  )
+  if (reply.kind === 'cannot-tell') return unknownLines
   return reply.value.readers.flatMap((reader) => {
     const ids = changesReadBy(reader, changes).map(({ id }) => id)
     return ids.length === 0

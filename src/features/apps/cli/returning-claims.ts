@@ -1,12 +1,14 @@
 /** Finds the PersistentVolumeClaims that a change may create, directly or through a StatefulSet. */
+
 import * as z from 'zod'
-import { identifyManifestObject, parseManifestValues } from '../../../config/manifest/read-manifest.ts'
+import { identifyManifestObject } from '../../../config/manifest/read-manifest.ts'
 import type { ReturningClaim, ReturningClaims } from '../../volumes/cli/claim-restore.ts'
 import { parseBackupPolicy } from '../../volumes/core/policy.ts'
 import { claimSpecSchema } from '../../volumes/core/reservation.ts'
 import type { AppObject } from '../app-report.ts'
 import type { AppChange } from './compute-change.ts'
 import { toAppObject } from './manifest-source.ts'
+import { cachedManifestValues } from './parse-cache.ts'
 
 /** Bounds the number of claims that a mistyped `replicas` makes muster look up. */
 const REPLICAS_MAX = 1_000
@@ -38,7 +40,7 @@ export function findReturningClaims({ name: appName, target, added }: AppChange)
     return { claims: [], definedVolumes: [], unknownOwners: chart.release.rendered === null ? [owner] : [] }
   }
 
-  const objects = parseManifestValues(chart?.rendered ?? target.text).flatMap((value) => {
+  const objects = cachedManifestValues(chart?.rendered ?? target.text).flatMap((value) => {
     const identified = identifyManifestObject(value)
     if (identified === null) return []
 

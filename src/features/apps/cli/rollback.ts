@@ -92,7 +92,7 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
 
   const beforeChange = async ({ sha256 }: AppChange): Promise<void> => {
     const reply = await markRollback({ from: history.versions.at(-1)?.number ?? 0, to: number, sha256 })
-    // With --to, a repeated command is safe without the mark. An older daemon leaves only the hint to pass --to.
+    // With --to, a repeated command is safe without the mark.
     if (reply.kind === 'cannot-tell' && options.to === undefined) {
       throw new CliError(
         'MUSTER_E_NOT_REACHED',

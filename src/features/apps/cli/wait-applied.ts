@@ -2,12 +2,7 @@
 
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import {
-  cannotTellError,
-  pollDaemon,
-  type RequestError,
-  tooOldError,
-} from '../../../cli/framework/query-daemon.ts'
+import { cannotTellError, KEEP_WAITING, waitFor } from '../../../cli/framework/query-daemon.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { durationText } from '../../../host/api/status-text.ts'
 import { APP_ROUTES } from '../api.ts'
@@ -22,7 +17,7 @@ const POLL_INTERVAL_MS = 750
  * Waits until Kubernetes applies or rejects the manifest. `seen` is the app's checksum before the change, or null for a
  * new app. `operation` describes the work in the timeout error.
  */
-export async function waitUntilAppliedOrRefused(
+export function waitUntilAppliedOrRefused(
   {
     name,
     sha256,
@@ -37,22 +32,13 @@ export async function waitUntilAppliedOrRefused(
   const timeoutMs = parseDuration(options.timeout) + extraMs
   const deadline = context.io.timeout(timeoutMs)
   let lastReport: AppReport | null = null
-  let lastError: RequestError | null = null
-  const listApps = () => client.routes(APP_ROUTES).apps({}, deadline)
 
-  for await (const reply of pollDaemon(listApps, { intervalMs: POLL_INTERVAL_MS, stopSignal: deadline })) {
-    if (reply.kind === 'too-old') throw tooOldError('report the state of apps')
-    if (reply.kind === 'cannot-tell') {
-      lastError = reply.error
-      continue
-    }
-    lastError = null
-
-    const app = reply.value.find((report) => report.name === name)
+  const check = (apps: readonly AppReport[]): AppReport | typeof KEEP_WAITING => {
+    const app = apps.find((report) => report.name === name)
     if (app?.sha256 !== sha256) {
       // A member that lags behind lists the version from before the command, but never a third version.
       const isBehind = lastReport === null && (app?.sha256 ?? null) === reviewedSha256
-      if (isBehind) continue
+      if (isBehind) return KEEP_WAITING
       throw concurrentChangeError(name)
     }
 
@@ -70,12 +56,23 @@ export async function waitUntilAppliedOrRefused(
     if (app.state !== 'pending') return app
     if (app.reason !== null && app.reason !== lastReport?.reason) context.printNote(`not yet: ${app.reason}`)
     lastReport = app
+    return KEEP_WAITING
   }
 
-  if (lastError !== null) throw cannotTellError(`Kubernetes has ${operation}`, lastError)
-  throw new CliError(
-    'MUSTER_E_NOT_REACHED',
-    `Kubernetes has not ${operation} within ${durationText(timeoutMs)}${lastReport?.reason == null ? '' : `: ${lastReport.reason}`}`,
-    'Kubernetes keeps trying: see `muster app list` and `muster status`, or run the command again to wait longer',
-  )
+  return waitFor({
+    request: () => client.routes(APP_ROUTES).apps({}, deadline),
+    intervalMs: POLL_INTERVAL_MS,
+    check,
+    stopSignal: deadline,
+    onStop(lastError) {
+      if (lastError !== null) throw cannotTellError(`Kubernetes has ${operation}`, lastError)
+
+      const message = `Kubernetes has not ${operation} within ${durationText(timeoutMs)}`
+      throw new CliError(
+        'MUSTER_E_NOT_REACHED',
+        lastReport?.reason == null ? message : `${message}: ${lastReport.reason}`,
+        'Kubernetes keeps trying: see `muster app list` and `muster status`, or run the command again to wait longer',
+      )
+    },
+  })
 }

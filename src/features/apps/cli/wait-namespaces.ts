@@ -1,7 +1,7 @@
 /** Waits for the deletion of a removed app's namespaces, because nothing can be applied to them until they are gone. */
 
 import type { Context } from '../../../cli/framework/context.ts'
-import { pollDaemon } from '../../../cli/framework/query-daemon.ts'
+import { KEEP_WAITING, waitFor } from '../../../cli/framework/query-daemon.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { type TerminatingNamespace, WORKLOAD_ROUTES } from '../api.ts'
@@ -29,14 +29,17 @@ export async function waitForNamespaces(
 
   const routes = context.connect(options).routes(WORKLOAD_ROUTES)
   const deadline = context.io.timeout(parseDuration(options.timeout))
-  const request = () => routes.terminatingNamespaces({ names: names.join() }, deadline)
-  let remaining: TerminatingNamespace[] | null = null
-  for await (const reply of pollDaemon(request, { intervalMs: POLL_INTERVAL_MS, stopSignal: deadline })) {
-    if (reply.kind === 'too-old') break
-    if (reply.kind === 'cannot-tell') continue
-    remaining = reply.value.namespaces
-    if (remaining.every(isBlocked)) break
-  }
+  let lastSeen: TerminatingNamespace[] | null = null
+  const remaining = await waitFor({
+    request: () => routes.terminatingNamespaces({ names: names.join() }, deadline),
+    intervalMs: POLL_INTERVAL_MS,
+    check({ namespaces }) {
+      lastSeen = namespaces
+      return namespaces.every(isBlocked) ? namespaces : KEEP_WAITING
+    },
+    stopSignal: deadline,
+    onStop: () => lastSeen,
+  })
 
   if (remaining === null) {
     context.printNote(

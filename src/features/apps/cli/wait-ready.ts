@@ -2,12 +2,7 @@
 
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import {
-  cannotTellError,
-  pollDaemon,
-  queryDaemon,
-  type RequestError,
-} from '../../../cli/framework/query-daemon.ts'
+import { cannotTellError, KEEP_WAITING, queryDaemon, waitFor } from '../../../cli/framework/query-daemon.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { durationText } from '../../../host/api/status-text.ts'
@@ -37,33 +32,13 @@ export async function waitUntilAppReady(
   const deadline = context.io.timeout(timeoutMs)
   const printedReasons = new Set<string>()
   let lastReadiness: Readiness | undefined
-  let lastError: RequestError | null = null
   let stablePolls = 0
 
-  context.printNote(`Waiting for ${name} to become ready.`)
-  const readReadiness = () => routes.readiness({ app: name }, deadline)
-  for await (const reply of pollDaemon(readReadiness, {
-    intervalMs: POLL_INTERVAL_MS,
-    stopSignal: deadline,
-  })) {
-    if (reply.kind === 'too-old') {
-      throw new CliError(
-        'MUSTER_E_OLDER',
-        `${name} is applied, but the daemon is too old for --wait`,
-        'update muster on the machines',
-      )
-    }
-    if (reply.kind === 'cannot-tell') {
-      lastError = reply.error
-      continue
-    }
-    lastError = null
-
-    const [app] = reply.value.apps
+  const check = async (app: Readiness | undefined): Promise<readonly string[] | typeof KEEP_WAITING> => {
     if (app !== undefined && app.sha256 !== sha256 && lastReadiness !== undefined) {
       throw concurrentChangeError(name)
     }
-    if (app?.sha256 !== sha256) continue
+    if (app?.sha256 !== sha256) return KEEP_WAITING
 
     // A CronJob's failure can be older than this version, and its next run can be days away, so it is only reported.
     const { verdict, reasons } = judgeApp({ state: 'applied' }, app)
@@ -92,12 +67,26 @@ export async function waitUntilAppReady(
         { name, reasons: [jobFailure] },
       )
     }
+    return KEEP_WAITING
   }
 
-  if (lastError !== null) throw cannotTellError(`${name} is ready`, lastError)
+  context.printNote(`Waiting for ${name} to become ready.`)
+  return await waitFor({
+    request: () => routes.readiness({ app: name }, deadline),
+    intervalMs: POLL_INTERVAL_MS,
+    check: ({ apps }) => check(apps[0]),
+    stopSignal: deadline,
+    onStop(lastError) {
+      if (lastError !== null) throw cannotTellError(`${name} is ready`, lastError)
+      throw notReadyError(name, lastReadiness, timeoutMs)
+    },
+  })
+}
+
+function notReadyError(name: string, lastReadiness: Readiness | undefined, timeoutMs: number): CliError {
   const { verdict, reasons: knownReasons } = judgeApp({ state: 'applied' }, lastReadiness)
   const reasons = verdict === 'unknown' ? ['no server reports its readiness'] : knownReasons
-  throw new CliError(
+  return new CliError(
     'MUSTER_E_NOT_REACHED',
     `${name} is applied, but not ready after ${durationText(timeoutMs)}: ${reasons.join('; ') || 'it has not stayed ready for long enough'}`,
     'the version stays applied. Fix the cause and apply the app again, or watch it with `muster app list`',

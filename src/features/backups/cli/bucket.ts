@@ -119,9 +119,8 @@ export function desiredBucketSetting(bucket: SourcedBucket | null, options: Temp
     value,
     origin: `the key ${formatKeyIdSuffix(value.keys)} comes from ${source}`,
     guard(previous) {
-      // 0.6.0 does not say whether its credentials are temporary, so they count as permanent.
-      const mayBePermanent = previous !== null && previous.credentials !== 'temporary'
-      if (mayBePermanent && isTemporaryKey(value.keys) && !options.allowTemporaryCredentials) {
+      const isPermanent = previous !== null && previous.credentials !== 'temporary'
+      if (isPermanent && isTemporaryKey(value.keys) && !options.allowTemporaryCredentials) {
         throw new CliError(
           'MUSTER_E_REFUSED',
           `the temporary credentials in ${source} would replace the bucket’s key`,

@@ -12,7 +12,6 @@ import { EXIT } from '../../../cli/framework/errors.ts'
 import { sanitizeDeep, sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { tableText } from '../../../cli/terminal/table.ts'
-import { isOldOnlyServersReason } from '../../../core/old-formats/legacy-text.ts'
 import { agoText } from '../../../host/api/status-text.ts'
 import type { BackupDocument } from '../api.ts'
 import { BACKUP_ROUTES } from '../api.ts'
@@ -36,9 +35,7 @@ export function addSnapshotList(snapshot: Command, context: Context): void {
 
 async function printBackupList(options: JsonOption & SocketOption, context: Context): Promise<void> {
   const listing = await context.connect(options).routes(BACKUP_ROUTES).backups()
-  const forbidden = listing.silent.filter(
-    ({ isForbidden, why: reason }) => isForbidden ?? isOldOnlyServersReason(reason),
-  )
+  const forbidden = listing.silent.filter(({ isForbidden }) => isForbidden)
   if (forbidden.length > 0) context.setExitCode(EXIT.failed)
   if (options.json) return context.printJson(listing)
 

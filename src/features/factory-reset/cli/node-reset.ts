@@ -25,8 +25,6 @@ import { CliError } from '../../../cli/framework/errors.ts'
 import { beforeDeparture } from '../../../cli/framework/feature.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
-import { supportsField } from '../../../core/base/levels.ts'
-import { oldResetReason } from '../../../core/old-formats/plan.ts'
 import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { FACTORY_RESET_ROUTES } from '../api.ts'
@@ -101,12 +99,9 @@ async function reset(nodeArg: string, options: CommandOptions, context: Context)
 
   const resetId = randomBytes(4).toString('hex')
   await prepare(machine, resetId, client)
-  const supportsResetField = supportsField(status.cluster, 'command.remove.reset')
-  const reason = [supportsResetField ? 'factory reset' : oldResetReason(resetId), userReason ?? []]
-    .flat()
-    .join(': ')
-    .slice(0, REASON_LENGTH_MAX)
-  const command = { verb: 'remove', node: id, ...(supportsResetField && { reset: resetId }) } as const
+  const reason =
+    userReason == null ? 'factory reset' : `factory reset: ${userReason}`.slice(0, REASON_LENGTH_MAX)
+  const command = { verb: 'remove', node: id, reset: resetId } as const
   const removal = await confirmAndSend(command, null, { ...options, why: reason }, context)
   context.printNote(sanitizeText(removal))
 

@@ -20,13 +20,11 @@ import { findRestoredAccess } from '../../../cli/operator/restored-access.ts'
 import type { PlannedUpgrade } from '../../../cli/rollout/plan-upgrade.ts'
 import { resolveTarget } from '../../../cli/rollout/resolve-target.ts'
 import { dryRunUpgrade, startUpgrade } from '../../../cli/rollout/start-upgrade.ts'
-import { levelOf, requiredFormatLevel } from '../../../core/base/levels.ts'
-import { PLAIN_SETTINGS, SETTINGS } from '../../../core/base/setting-keys.ts'
 import { type ClusterSettings, formatAuthorizedKeys } from '../../../core/base/settings.ts'
 import { applySettingsChange } from '../../../core/plan/commands.ts'
 import { DEFAULT_ROLLOUT_POLICY } from '../../../core/plan/os.ts'
 import { withoutKeys } from '../../../core/plan/revoked-keys.ts'
-import { levelOfSealed, type SealedName } from '../../../core/plan/sealed-settings.ts'
+import type { SealedName } from '../../../core/plan/sealed-settings.ts'
 import { rolloutOutcome } from '../../../core/status/rollout-outcome.ts'
 import { osRolloutOf, type StatusDocument } from '../../../core/status/status.ts'
 import { desiredBucketSetting, type TemporaryOption } from '../../backups/cli/bucket.ts'
@@ -86,19 +84,12 @@ export const optionsForSite = (
   ...(acceptDowntime && needsDowntime(status) && { acceptDowntime }),
 })
 
-export const formatLevelProblem = (key: string, level: number): SiteProblem => ({
-  reason: `\`${key}\` is left out, because it needs format level ${level}`,
-  hint: 'update muster at the site, and run `muster sites raise-level`',
-})
-
 /**
- * Returns the settings that stay as they are, although the folder sets them: those above the site's format level, and
- * those that would restore access. One such key holds back all keys, because the folder would also remove its
- * replacement.
+ * Returns the settings that stay as they are, because the folder would restore access. One such key holds back all keys,
+ * because the folder would also remove its replacement.
  */
 async function omittedSettings(
   site: Site,
-  status: StatusDocument,
   current: ClusterSettings,
   desired: ClusterSettings,
 ): Promise<(keyof ClusterSettings)[]> {
@@ -106,14 +97,6 @@ async function omittedSettings(
 
   const { options, context } = site
   const omitted: (keyof ClusterSettings)[] = []
-  const { settings: change } = await buildSettingsCommand(current, desired, options, context)
-  for (const name of PLAIN_SETTINGS.filter((setting) => setting in change)) {
-    const level = requiredFormatLevel('settings', { [name]: change[name] })
-    if (level <= levelOf(status.cluster)) continue
-    site.omit('settings', formatLevelProblem(SETTINGS[name].keys[0], level))
-    omitted.push(name)
-  }
-
   for (const { setting, message, hint } of await findRestoredAccess(
     current,
     desired,
@@ -145,7 +128,7 @@ export const compareSettings: ComparePart = async (site, status) => {
 
   const currentWithoutRevoked = withoutKeys(current, revoked)
   const listedWithoutRevoked = withoutKeys(fromFiles.desired, revoked)
-  const omitted = await omittedSettings(site, status, currentWithoutRevoked, listedWithoutRevoked)
+  const omitted = await omittedSettings(site, currentWithoutRevoked, listedWithoutRevoked)
   const desired = applySettingsChange(
     listedWithoutRevoked,
     Object.fromEntries(omitted.map((name) => [name, currentWithoutRevoked[name] ?? null])),
@@ -184,15 +167,10 @@ export const compareSettings: ComparePart = async (site, status) => {
 
 export const compareSealed =
   (name: SealedName): ComparePart =>
-  async (site, { cluster }) => {
+  async (site) => {
     const { bucket = null, options, context } = site
     const value = site[name]
     if (value === undefined) return null
-
-    if (levelOf(cluster) < levelOfSealed(name)) {
-      if (value !== null) site.omit(name, formatLevelProblem(name, levelOfSealed(name)))
-      return null
-    }
 
     const desired = name === 'bucket' ? desiredBucketSetting(bucket, options) : { name, value }
     const difference = await compareSetting(desired, options, context)

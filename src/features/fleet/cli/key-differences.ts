@@ -7,10 +7,9 @@ import { settingsFromFiles } from '../../../cli/config/from-files.ts'
 import { refuseLockout } from '../../../cli/operator/allowed-keys.ts'
 import { fetchKeyRecords, keysToRevoke } from '../../../cli/operator/key-records.ts'
 import { findRestoredAccess } from '../../../cli/operator/restored-access.ts'
-import { FIELD_LEVELS, supportsField } from '../../../core/base/levels.ts'
 import { labelsOfKeys } from '../../../core/plan/key-labels.ts'
 import { authorizedAmong, REVOKED_KEYS_MAX, withoutKeys } from '../../../core/plan/revoked-keys.ts'
-import { type ComparePart, formatLevelProblem, optionsForSite } from './differences.ts'
+import { type ComparePart, optionsForSite } from './differences.ts'
 
 /** A site also records the keys that it has never authorized, because an older folder may list them. */
 export const compareRevoked: ComparePart = async (
@@ -49,11 +48,6 @@ export const compareLabels: ComparePart = async (site, status) => {
   const { settings: files, context } = site
   if (site.labels.length === 0) return null
   const options = optionsForSite(site.options, status)
-  if (!supportsField(status.cluster, 'plan.labels')) {
-    site.omit('labels', formatLevelProblem('labels', FIELD_LEVELS['plan.labels']))
-    return null
-  }
-
   const client = context.connect(options)
   const { settings: current } = await client.settings()
   const records = await fetchKeyRecords(client, status)

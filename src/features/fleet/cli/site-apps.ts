@@ -1,6 +1,5 @@
 /** Reads the readiness and the drift of a site's apps. */
-import { queryDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
-import { statefulSetInOldReason } from '../../../core/old-formats/legacy-text.ts'
+import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import { hasKubernetes, type StatusDocument } from '../../../core/status/status.ts'
 import { APP_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../apps/api.ts'
 import { ALL_APPS, formatAppObject } from '../../apps/app-report.ts'
@@ -19,7 +18,6 @@ export async function readAppHealth(
   if (apps.length === 0) return { apps: [], faults: [] }
 
   const reply = await queryDaemon(() => client.routes(WORKLOAD_ROUTES).readiness({ app: ALL_APPS }))
-  if (reply.kind === 'too-old') throw tooOldError('report the readiness of apps')
   if (reply.kind === 'cannot-tell' && isSiteUnreachable(reply.error)) throw reply.error
   const readiness = reply.kind === 'answered' ? reply.value.apps : []
 
@@ -35,21 +33,16 @@ export async function readAppHealth(
  * A StatefulSet never replaces an unready pod of an abandoned version, which would defeat a revert. Pods of the last
  * complete version stay, because during a release they would return with the new version, which may be broken.
  */
-async function replaceStuckPods(
-  { context }: Site,
-  { object, reason }: Readiness['blockers'][number],
-): Promise<void> {
-  if (object !== undefined && object.kind !== 'StatefulSet') return
-  const statefulSet = object ?? statefulSetInOldReason(reason)
-  if (statefulSet === null) return
+async function replaceStuckPods({ context }: Site, { object }: Readiness['blockers'][number]): Promise<void> {
+  if (object?.kind !== 'StatefulSet') return
 
-  const { namespace, name } = statefulSet
+  const { namespace, name } = object
   const routes = context.connect({}).routes(WORKLOAD_ROUTES)
   const reply = await queryDaemon(() =>
     routes.finishRollback({ kind: 'StatefulSet', namespace, name, images: [], keepCurrent: true }),
   )
-  // 0.4.0 lacks the route. After any failure the app stays unready, which the soak reports.
-  if (reply.kind === 'too-old' || reply.kind === 'cannot-tell') return
+  // After any failure the app stays unready, which the soak reports.
+  if (reply.kind === 'cannot-tell') return
   for (const pod of reply.value.pods) {
     context.printNote(`replacing the outdated pod ${pod}, which is not ready`)
   }
@@ -60,9 +53,6 @@ export async function readDrift({ apps, context }: Site): Promise<{ drift: strin
   if (apps.length === 0) return { drift: [], unknown: [] }
   const reply = await queryDaemon(() => context.connect({}).routes(RELEASE_ROUTES).drift())
   const uncheckedNote = 'changes made with kubectl were not checked'
-  if (reply.kind === 'too-old') {
-    return { drift: [], unknown: [`${uncheckedNote}: the site’s muster is too old`] }
-  }
   if (reply.kind === 'cannot-tell') {
     return { drift: [], unknown: [`${uncheckedNote}: ${reply.error.message}`] }
   }

@@ -2,7 +2,7 @@
 
 import { CliError } from '../../../cli/framework/errors.ts'
 import { isOutdated } from '../../../cli/framework/outdated.ts'
-import { pollDaemon, queryDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
+import { KEEP_WAITING, queryDaemon, type RequestError, waitFor } from '../../../cli/framework/query-daemon.ts'
 import { ConfigError, type ConfigIssue } from '../../../config/config-error.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { hasKubernetes, type StatusDocument } from '../../../core/status/status.ts'
@@ -120,7 +120,7 @@ export class RemoteSite implements SiteAccess {
   }
 
   /** A site that has answered once counts as offline only while a rollout reboots it. */
-  async #scanWithRetries(): Promise<Comparison | Unreachable> {
+  #scanWithRetries(): Promise<Comparison | Unreachable> {
     let status: StatusDocument | null = null
     let attempts = 0
 
@@ -131,11 +131,7 @@ export class RemoteSite implements SiteAccess {
       return status.cluster.leader === null ? NO_LEADER : await this.#compareAll(status)
     }
 
-    for await (const reply of pollDaemon(compare, { intervalMs: RETRY_INTERVAL_MS })) {
-      if (reply.kind === 'answered') return reply.value
-      if (reply.kind === 'too-old') break
-
-      const { error } = reply
+    const onFailure = (error: RequestError): Unreachable | typeof KEEP_WAITING => {
       if (!isSiteUnreachable(error)) throw error
       const reason = errorText(error)
       if (status === null && findRelayAnswer(error)?.kind !== 'limit') {
@@ -147,8 +143,10 @@ export class RemoteSite implements SiteAccess {
       }
       if (status !== null && clusterHealth(status).rollout !== null) return { ...NO_LEADER, why: reason }
       if (attempts === SCAN_ATTEMPTS_MAX) throw error
+      return KEEP_WAITING
     }
-    throw tooOldError('be compared with a folder')
+
+    return waitFor({ request: compare, intervalMs: RETRY_INTERVAL_MS, check: (scan) => scan, onFailure })
   }
 
   async #compareAll(status: StatusDocument): Promise<Comparison> {
@@ -277,7 +275,7 @@ export class RemoteSite implements SiteAccess {
     const reply = await queryDaemon(() =>
       this.site.context.connect({}).routes(RELEASE_ROUTES).releaseRecord(),
     )
-    if (reply.kind === 'too-old' || reply.kind === 'cannot-tell') return null
+    if (reply.kind === 'cannot-tell') return null
     return new Map(Object.entries(reply.value.record) as [RecordKey, RecordEntry][])
   }
 

@@ -1,5 +1,5 @@
 /** Makes the changes that do not wait for a site's wave: revocations, and a new key for the same bucket. */
-import { pollDaemon } from '../../../cli/framework/query-daemon.ts'
+import { KEEP_WAITING, waitFor } from '../../../cli/framework/query-daemon.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import type { Part } from '../core/parts.ts'
 import type { ChangeResult } from '../core/site-state.ts'
@@ -86,21 +86,21 @@ export class UrgentChanges {
 }
 
 /** Sends a change that does not wait for the site's wave, and repeats it while the site is busy. */
-async function changeIfUrgent(
+function changeIfUrgent(
   site: RemoteSite,
   part: Part,
   isConfirmed: boolean,
   attempts: number,
 ): Promise<ChangeResult> {
-  const change = (): Promise<ChangeResult> =>
-    site.change(part, async ({ isUrgent = false }) => isConfirmed && isUrgent)
-
-  let result: ChangeResult = { kind: 'later', why: 'the cluster does not answer' }
   let attemptCount = 0
-  for await (const reply of pollDaemon(change, { intervalMs: URGENT_RETRY_INTERVAL_MS })) {
-    attemptCount += 1
-    if (reply.kind === 'answered') result = reply.value
-    if (result.kind !== 'later' || attemptCount === attempts) break
-  }
-  return result
+
+  // `site.change` reports a failed request as its result.
+  return waitFor({
+    request: () => site.change(part, async ({ isUrgent = false }) => isConfirmed && isUrgent),
+    intervalMs: URGENT_RETRY_INTERVAL_MS,
+    check(result) {
+      attemptCount += 1
+      return result.kind === 'later' && attemptCount < attempts ? KEEP_WAITING : result
+    },
+  })
 }

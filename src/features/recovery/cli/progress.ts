@@ -3,7 +3,7 @@
 import { randomUUID } from 'node:crypto'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { pollDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
+import { KEEP_WAITING, waitFor } from '../../../cli/framework/query-daemon.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
@@ -210,21 +210,14 @@ export class RecoveryProgress {
    * Polls `listPending` until it returns an empty list `rounds` times in a row. If there is no progress within the
    * timeout, returns the machines, volumes or apps that are still pending.
    */
-  async #pollUntilDone(
-    rounds: number,
-    listPending: () => Promise<readonly Pending[]>,
-  ): Promise<UnrestoredItem[]> {
+  #pollUntilDone(rounds: number, listPending: () => Promise<readonly Pending[]>): Promise<UnrestoredItem[]> {
     const { io } = this.#context
     const finished = new Set<string>()
     let deadline = io.timeout(this.#timeoutMs)
     let previous: readonly Pending[] = []
     let cleanPolls = 0
 
-    for await (const reply of pollDaemon(listPending, { intervalMs: POLL_INTERVAL_MS })) {
-      if (reply.kind === 'too-old') throw tooOldError('report the progress of a recovery')
-      const waiting: readonly Pending[] =
-        reply.kind === 'answered' ? reply.value : [{ what: 'the daemon', why: reply.error.message }]
-
+    const check = (waiting: readonly Pending[]): UnrestoredItem[] | typeof KEEP_WAITING => {
       cleanPolls = waiting.length === 0 ? cleanPolls + 1 : 0
       if (cleanPolls === rounds) return []
       for (const item of waiting) this.#print(item)
@@ -239,7 +232,14 @@ export class RecoveryProgress {
 
       if (deadline.aborted && cleanPolls === 0 && !waiting.some(({ isBusy }) => isBusy)) return [...waiting]
       previous = waiting
+      return KEEP_WAITING
     }
-    return [...previous]
+
+    return waitFor({
+      request: listPending,
+      intervalMs: POLL_INTERVAL_MS,
+      check,
+      onFailure: (error) => check([{ what: 'the daemon', why: error.message }]),
+    })
   }
 }

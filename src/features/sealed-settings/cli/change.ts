@@ -10,16 +10,10 @@ import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
-import { isOldRateLimitMessage } from '../../../core/old-formats/legacy-text.ts'
 import { levelOfSealed, type SealedName } from '../../../core/plan/sealed-settings.ts'
-import {
-  DEFAULT_RETRY_DELAY_MS,
-  type PreparedSettingChange,
-  type SettingSummary,
-  sealedRoutes,
-} from '../api.ts'
+import { type PreparedSettingChange, type SettingSummary, sealedRoutes } from '../api.ts'
 import { retryIfBusy } from './busy-receiver.ts'
-import { formatSettingSummary, requestSettingRoute } from './show.ts'
+import { formatSettingSummary } from './show.ts'
 
 export const settingChangeHelp = (name: SealedName): string => `
 Run this command on a server, or with --cluster. It needs format level ${levelOfSealed(name)}.
@@ -102,11 +96,10 @@ async function prepareChange(
   context: Context,
 ): Promise<PreparedSettingChange> {
   const routes = context.connect(options).routes(sealedRoutes(name))
-  const answer = await requestSettingRoute(name, () => routes.prepare({ value, test }))
+  const answer = await routes.prepare({ value, test })
   if (answer.ok) return answer
 
-  const assumedDelayMs = isOldRateLimitMessage(answer.message) ? DEFAULT_RETRY_DELAY_MS : undefined
-  const retryAfterMs = 'retryAfterMs' in answer ? answer.retryAfterMs : assumedDelayMs
+  const retryAfterMs = 'retryAfterMs' in answer ? answer.retryAfterMs : undefined
   throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint, { retryAfterMs })
 }
 

@@ -2,7 +2,6 @@
 
 import type { Context, JsonOption, SocketOption } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { queryDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { tableText } from '../../../cli/terminal/table.ts'
 import type { SealedName } from '../../../core/plan/sealed-settings.ts'
@@ -24,9 +23,7 @@ export async function showSetting(
   options: JsonOption & SocketOption,
   context: Context,
 ): Promise<void> {
-  const answer = await requestSettingRoute(name, () =>
-    context.connect(options).routes(sealedRoutes(name)).show(),
-  )
+  const answer = await context.connect(options).routes(sealedRoutes(name)).show()
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
 
   const { cluster, machines } = answer
@@ -47,12 +44,4 @@ export function formatSettingSummary(summary: SettingSummary | null): string {
   const [mainEntry, ...otherEntries] = Object.entries(summary)
   const details = otherEntries.map((entry) => entry.join(' ')).join(', ')
   return sanitizeText(`${mainEntry?.[1]}${details && ` (${details})`}`)
-}
-
-/** Returns the answer of a setting's route. Older releases lack these routes. */
-export async function requestSettingRoute<T>(name: SealedName, request: () => Promise<T>): Promise<T> {
-  const reply = await queryDaemon(request)
-  if (reply.kind === 'too-old') throw tooOldError(`keep a ${name} for the whole cluster`)
-  if (reply.kind === 'cannot-tell') throw reply.error
-  return reply.value
 }

@@ -2,7 +2,7 @@
 
 import type { Context, VolumeBackupOption as Options } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { pollDaemon, queryDaemon } from '../../../cli/framework/query-daemon.ts'
+import { KEEP_WAITING, queryDaemon, waitFor } from '../../../cli/framework/query-daemon.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { isKubernetes } from '../../../core/base/settings.ts'
@@ -14,7 +14,6 @@ import {
   type DeletedObject,
   heldClaimHint,
   mayOwnClaims,
-  parentKey,
 } from '../core/claims.ts'
 import { hasShrunk, newestFirst, preferring } from '../core/snapshots.ts'
 import { followRequest, requireOk } from './follow.ts'
@@ -34,36 +33,11 @@ const backupFailedError = (subject: string, error: unknown): CliError =>
     error,
   )
 
-async function listClaims(
-  deleted: readonly DeletedObject[],
-  client: DaemonClient,
-  context: Context,
-): Promise<readonly Pick<ClaimState, 'claim' | 'parents'>[]> {
+async function listClaims(client: DaemonClient): Promise<readonly ClaimState[]> {
   const routes = client.routes(CLAIM_ROUTES)
-  const reply = await queryDaemon(() => routes.claims())
-  if (reply.kind === 'cannot-tell') throw reply.error
+  const answer = await routes.claims()
   // A busy Kubernetes API can miss one deadline.
-  if (reply.kind === 'answered') return requireOk(reply.value.ok ? reply.value : await routes.claims()).claims
-
-  // 0.4.0 knows only the names of the claims, so any possible owner in a claim's namespace counts. @until 16
-  const { volumes } = requireOk(await client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }))
-  const owners = deleted.filter(
-    (object) => mayOwnClaims(object) && !/^(PersistentVolumeClaim|Namespace)$/.test(object.kind),
-  )
-  if (owners.length > 0 && volumes.length > 0) {
-    context.printNote(
-      'warning: this server’s muster is too old to find claims outside the namespaces of the deleted objects',
-    )
-  }
-
-  return volumes.map(({ claim }) => ({
-    claim,
-    parents: [
-      `PersistentVolumeClaim ${claim}`,
-      `Namespace ${claim.split('/')[0]}`,
-      ...owners.filter(({ namespace }) => claim.startsWith(`${namespace ?? 'default'}/`)).map(parentKey),
-    ],
-  }))
+  return requireOk(answer.ok ? answer : await routes.claims()).claims
 }
 
 /** Returns the claims that these deletions destroy, and throws if one cannot be backed up. It changes nothing. */
@@ -75,7 +49,7 @@ export async function claimsToBackUp(
   if (!deleted.some(mayOwnClaims)) return []
   const client = context.connect(options)
 
-  const allClaims = await listClaims(deleted, client, context).catch((error: unknown) => {
+  const allClaims = await listClaims(client).catch((error: unknown) => {
     if (options.skipVolumeBackup) return []
     throw backupFailedError('the volumes that this change may delete', error)
   })
@@ -115,7 +89,7 @@ export async function withClaimBackups(
 
   if (options.skipVolumeBackup) {
     await send()
-    // A server holds the claims of every command that it receives. Agents and older servers hold none.
+    // A server holds the claims of every command that it receives. Agents hold none.
     await setHeld(false)
       .catch(() => setHeld(false))
       .catch(() => undefined)
@@ -133,16 +107,9 @@ export async function withClaimBackups(
     }
   }
 
-  const holdReply = await queryDaemon(() =>
-    client.routes(CLAIM_ROUTES).holdClaims({ claims: [...claims], isHeld: true }),
-  )
-  if (holdReply.kind === 'cannot-tell') throw backupFailedError(joinNames(claims), holdReply.error)
-  if (holdReply.kind === 'too-old') {
-    context.printNote('warning: this server’s muster is too old to back up what the pods write from now on')
-  } else if (!holdReply.value.ok) {
-    throw backupFailedError(joinNames(claims), holdReply.value.message)
-  }
-
+  await setHeld(true).catch((error: unknown) => {
+    throw backupFailedError(joinNames(claims), error)
+  })
   await send()
 }
 
@@ -160,16 +127,10 @@ export async function untilClaimsDeleted(
 
   let pod: string | undefined
   let polls = 0
-  for await (const reply of pollDaemon(() => routes.claims(deadline), {
-    intervalMs: POLL_INTERVAL_MS,
-    stopSignal: deadline,
-  })) {
-    // An older server makes no final backup, of which `withClaimBackups` has warned.
-    if (reply.kind === 'too-old') return
-    if (reply.kind === 'cannot-tell' || !reply.value.ok) continue
 
+  const check = (states: readonly ClaimState[]): true | typeof KEEP_WAITING => {
     polls += 1
-    const remaining = reply.value.claims.filter(({ claim }) => claims.includes(claim))
+    const remaining = states.filter(({ claim }) => claims.includes(claim))
     const blockingPod = remaining.find((state) => state.pod !== undefined)?.pod
     if (blockingPod !== undefined && blockingPod !== pod) {
       context.printNote(`Waiting for the pod ${blockingPod} to end.`)
@@ -179,19 +140,30 @@ export async function untilClaimsDeleted(
     const failed = remaining.find(({ error }) => error !== null)
     if (failed?.error) throw new CliError('MUSTER_E_NOT_REACHED', failed.error, heldClaimHint(failed.claim))
     if (remaining.some(({ isDeleted, isInUse }) => polls <= CASCADE_POLLS || (isDeleted && !isInUse))) {
-      continue
+      return KEEP_WAITING
     }
 
     for (const { claim } of remaining.filter(({ isInUse }) => isInUse)) {
       context.printNote(`A pod still uses ${claim}. When that pod ends, the claim is backed up and deleted.`)
     }
-    return await warnIfNotCopied(claims, options, context)
+    return true
   }
-  throw new CliError(
-    'MUSTER_E_NOT_REACHED',
-    `the final backup of ${joinNames(claims)} has not finished${pod === undefined ? '' : `: it waits for the pod ${pod} to end`}`,
-    'the servers delete each claim after its backup: see `muster volume list`',
-  )
+
+  await waitFor({
+    request: () => routes.claims(deadline),
+    intervalMs: POLL_INTERVAL_MS,
+    check: (answer) => (answer.ok ? check(answer.claims) : KEEP_WAITING),
+    stopSignal: deadline,
+    onStop() {
+      const message = `the final backup of ${joinNames(claims)} has not finished`
+      throw new CliError(
+        'MUSTER_E_NOT_REACHED',
+        pod === undefined ? message : `${message}: it waits for the pod ${pod} to end`,
+        'the servers delete each claim after its backup: see `muster volume list`',
+      )
+    },
+  })
+  await warnIfNotCopied(claims, options, context)
 }
 
 async function warnIfNotCopied(claims: readonly string[], options: Options, context: Context): Promise<void> {

@@ -1,7 +1,7 @@
 /** Restores the volumes of deleted claims, before a rollback creates those claims again. */
 import type { Context, SocketOption } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { queryDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
+import { ifTooOld, tooOldError } from '../../../cli/framework/query-daemon.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
@@ -165,11 +165,16 @@ async function reserve(
   machine: string | null,
   client: DaemonClient,
 ): Promise<ReservationState> {
-  const reply = await queryDaemon(() => client.routes(CLAIM_ROUTES).reserveVolume({ claim, spec, machine }))
-  if (reply.kind === 'too-old') throw tooOldError('restore a deleted claim')
-  if (reply.kind === 'cannot-tell') throw reply.error
+  const answer = await client
+    .routes(CLAIM_ROUTES)
+    .reserveVolume({ claim, spec, machine })
+    .catch(
+      ifTooOld(() => {
+        throw tooOldError('restore a deleted claim')
+      }),
+    )
 
-  const { state } = requireOk(reply.value)
+  const { state } = requireOk(answer)
   if (state !== 'terminating') return state
   throw new CliError(
     'MUSTER_E_REFUSED',

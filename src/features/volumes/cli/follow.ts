@@ -2,7 +2,7 @@
 
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { pollDaemon, type RequestError, tooOldError } from '../../../cli/framework/query-daemon.ts'
+import { KEEP_WAITING, type RequestError, waitFor } from '../../../cli/framework/query-daemon.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../api.ts'
@@ -26,7 +26,7 @@ export function requireOk<T extends { ok: true }>(
   throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
 }
 
-export async function followRequest(
+export function followRequest(
   client: DaemonClient,
   claim: string,
   id: string,
@@ -34,43 +34,48 @@ export async function followRequest(
 ): Promise<{ message: string; volume: ListedVolume }> {
   let lastSeenAt = performance.now()
   let displayed = { text: 'beginning', at: 0 }
-  let lastError: RequestError | null = null
-  const listVolumes = () => client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' })
 
-  for await (const reply of pollDaemon(listVolumes, { intervalMs: POLL_INTERVAL_MS })) {
-    if (reply.kind === 'too-old') throw tooOldError('list volumes')
-    lastError = reply.kind === 'cannot-tell' ? reply.error : null
-    const volumes = reply.kind === 'answered' && reply.value.ok ? reply.value.volumes : []
-    const volume = volumes.find((listed) => listed.claim === claim)
-    if (volume === undefined) {
-      if (performance.now() - lastSeenAt >= RESPONSE_TIMEOUT_MS) break
-      continue
-    }
-
-    lastSeenAt = performance.now()
-    const { order: request, outcome } = volume
-    if (outcome?.id === id) {
-      if (!outcome.ok) throw new CliError('MUSTER_E_REFUSED', outcome.message, outcome.hint)
-      return { message: outcome.message, volume }
-    }
-    if (request?.id !== id) break
-
-    const isSameStep = withoutNumbers(request.progress) === withoutNumbers(displayed.text)
-    if (
-      request.progress === displayed.text ||
-      (isSameStep && lastSeenAt - displayed.at < PROGRESS_INTERVAL_MS)
-    ) {
-      continue
-    }
-    displayed = { text: request.progress, at: lastSeenAt }
-    printNote(`${claim}: ${request.progress}`)
+  const printProgress = (text: string): void => {
+    const isSameStep = withoutNumbers(text) === withoutNumbers(displayed.text)
+    if (text === displayed.text || (isSameStep && lastSeenAt - displayed.at < PROGRESS_INTERVAL_MS)) return
+    displayed = { text, at: lastSeenAt }
+    printNote(`${claim}: ${text}`)
   }
 
-  throw new CliError(
+  const onMissing = (error: RequestError | null): typeof KEEP_WAITING => {
+    if (performance.now() - lastSeenAt >= RESPONSE_TIMEOUT_MS) throw unknownResultError(claim, error)
+    return KEEP_WAITING
+  }
+
+  return waitFor({
+    request: () => client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }),
+    intervalMs: POLL_INTERVAL_MS,
+    check(listing) {
+      const volume = listing.ok ? listing.volumes.find((listed) => listed.claim === claim) : undefined
+      if (volume === undefined) return onMissing(null)
+
+      lastSeenAt = performance.now()
+      const { order, outcome } = volume
+      if (outcome?.id === id) {
+        if (!outcome.ok) throw new CliError('MUSTER_E_REFUSED', outcome.message, outcome.hint)
+        return { message: outcome.message, volume }
+      }
+      if (order?.id !== id) throw unknownResultError(claim, null)
+
+      printProgress(order.progress)
+      return KEEP_WAITING
+    },
+    onFailure: onMissing,
+  })
+}
+
+function unknownResultError(claim: string, cause: RequestError | null): CliError {
+  const message = `the result of the backup, restore or move of the volume ${claim} is unknown`
+  return new CliError(
     'MUSTER_E_NOT_REACHED',
-    `the result of the backup, restore or move of the volume ${claim} is unknown${lastError ? `: ${errorText(lastError)}` : ''}`,
+    cause === null ? message : `${message}: ${errorText(cause)}`,
     'the servers finish or undo the job automatically: see `muster volume list`',
     {},
-    lastError,
+    cause,
   )
 }

@@ -136,11 +136,8 @@ function copyLines(
 const backupText = (backup: ListedVolume['backup'], now: number): string =>
   backup === null ? 'none' : agoText(now - backup.at)
 
-/** Formats the age of the off-site backup. The text is empty if an older daemon does not report that backup. */
-function offSiteText(offSite: ListedVolume['offSite'], now: number): string {
-  if (offSite) return agoText(now - offSite.at)
-  return offSite === null ? 'no' : ''
-}
+const offSiteText = (offSite: ListedVolume['offSite'], now: number): string =>
+  offSite ? agoText(now - offSite.at) : 'no'
 
 function volumeLines({ volumes, unsaved, notCopied = [] }: VolumeListing, now: number): string[] {
   const row = ({

@@ -25,8 +25,8 @@ const BEHAVIOUR_BY_IMAGE: Readonly<Record<string, string>> = {
   kured: 'reboots machines that are marked as needing a reboot',
   'flatcar-linux-update-operator': 'reboots machines as soon as a Flatcar update is installed',
 }
-/** Matches `muster run` and its alias. kured is safe with this reboot command, which takes the disruption lock. */
-const MUSTER_RUN_COMMAND = /\bmuster (?:act )?run\b/
+/** kured is safe with this reboot command, which takes the disruption lock. */
+const MUSTER_RUN_COMMAND = /\bmuster run\b/
 
 const groupsSchema = z.object({ groups: z.array(z.object({ name: z.string() })) })
 const daemonSetsSchema = z.object({

@@ -51,11 +51,14 @@ it('muster detects kured and the Flatcar update operator by their container imag
   expect(found).toEqual(['kube-system/reboots', 'kube-system/updates'])
 })
 
-it.each(['muster run', 'muster act run'])(
-  'kured is not reported as a source of uncoordinated reboots if its reboot command uses `%s`',
-  async (run) => {
+it.each([
+  ['is not', 'muster run', []],
+  ['is', 'muster act run', ['kube-system/kured']],
+])(
+  'kured %s reported as a source of uncoordinated reboots if its reboot command uses `%s`',
+  async (_, run, found) => {
     const command = ['/usr/bin/kured', `--reboot-command=${run} -- systemctl reboot`]
-    expect(await foundIn([], daemonSet('kured', { image: 'kured', command }))).toEqual([])
+    expect(await foundIn([], daemonSet('kured', { image: 'kured', command }))).toEqual(found)
   },
 )
 

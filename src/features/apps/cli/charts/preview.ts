@@ -1,12 +1,13 @@
 /** Predicts which objects Helm adds and deletes, from the locally rendered chart. */
 
 import { valueAtPath } from '../../../../config/manifest/object-checks.ts'
-import { identifyManifestObject, parseManifestValues } from '../../../../config/manifest/read-manifest.ts'
+import { identifyManifestObject } from '../../../../config/manifest/read-manifest.ts'
 import type { AppObject, ReleaseReport, ServedKind } from '../../app-report.ts'
 import { objectKey, withoutObjects } from '../../object-identity.ts'
 import { deletionLines, formatAppObjects } from '../deletions.ts'
 import { toAppObject } from '../manifest-source.ts'
 import { withEffectiveNamespace } from '../namespace.ts'
+import { cachedManifestValues } from '../parse-cache.ts'
 
 /** The predicted effect of applying a chart. A null field is unknown, because the chart was not rendered. */
 export interface ChartPreview {
@@ -22,7 +23,7 @@ export interface ChartPreview {
 }
 
 const parseObjects = (rendered: string) =>
-  parseManifestValues(rendered).flatMap((value) => {
+  cachedManifestValues(rendered).flatMap((value) => {
     const object = identifyManifestObject(value)
     return object === null
       ? []

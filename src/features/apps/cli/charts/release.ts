@@ -26,15 +26,13 @@ export async function fetchRelease(request: ReleaseRequest, client: DaemonClient
     return { ...reply.value, error: error && redactDecryptedValues(error, values) }
   }
 
-  const failure = `cannot read the Helm release ${request.name}`
-  const hint =
-    'charts need a ready server with muster 0.4.0 or later: run the command there, or with --cluster and an operator’s key'
-  if (reply.kind === 'too-old') {
-    throw new CliError('MUSTER_E_OLDER', `${failure}: the daemon is too old`, hint)
-  }
   const { message } = reply.error
   if (isDaemonUnavailable(reply.error)) throw reply.error
-  throw new CliError('MUSTER_E_REFUSED', `${failure}: ${message}`, hint)
+  throw new CliError(
+    'MUSTER_E_REFUSED',
+    `cannot read the Helm release ${request.name}: ${message}`,
+    'charts need a ready server: run the command there, or with --cluster and an operator’s key',
+  )
 }
 
 /** Returns the current release, and throws if the cluster cannot safely install a chart with this name. */

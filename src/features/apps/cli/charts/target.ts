@@ -6,12 +6,13 @@ import { parseDuration } from '../../../../cli/terminal/duration.ts'
 import { CHARTS_NEED_K3S, chartManifest } from '../../../../config/manifest/chart-manifest.ts'
 import { ciphertextError } from '../../../../config/manifest/ciphertext.ts'
 import { hasValues, listDecryptedValues } from '../../../../config/manifest/helm-values.ts'
-import { parseManifestValues, secretExposureWarnings } from '../../../../config/manifest/read-manifest.ts'
+import { secretExposureWarnings } from '../../../../config/manifest/read-manifest.ts'
 import { errorText } from '../../../../core/base/error-text.ts'
 import { needsHelmBootstrap } from '../../../../core/kubernetes/helm-bootstrap.ts'
 import { sha256Hex } from '../../../../host/base/files/checksum.ts'
 import type { ReleaseReport, ServedKind } from '../../app-report.ts'
 import { listStrays } from '../deletions.ts'
+import { cacheByManifest, cachedManifestValues } from '../parse-cache.ts'
 import type { AppTarget, DeployOptions, InstalledAppState } from '../types.ts'
 import { neutralValues } from './chart-files.ts'
 import type { LoadedChart } from './chart-source.ts'
@@ -112,13 +113,15 @@ export async function chartTarget(
   }
 }
 
+const cachedExposureWarnings = cacheByManifest(secretExposureWarnings)
+
 /** Refuses a chart that renders an encrypted value, and warns if it shows a decrypted value to read-only keys. */
 function checkRendered(rendered: string, values: readonly string[], context: Context): void {
-  for (const object of parseManifestValues(rendered)) {
+  for (const object of cachedManifestValues(rendered)) {
     const error = ciphertextError(object, rendered, 'the chart’s output')
     if (error !== null) throw new UsageError(error.message, 'move the secrets to an encrypted values file')
   }
-  for (const { message, hint } of secretExposureWarnings(
+  for (const { message, hint } of cachedExposureWarnings(
     rendered,
     listDecryptedValues(values),
     'the chart’s output',

@@ -89,7 +89,7 @@ export class CertificateRenewal {
     log(isRenewed ? 'info' : 'warn', `certificates.${isRenewed ? 'renewed' : 'not-renewed'}`, { service })
   }
 
-  /** Wraps a command in `muster run`, under its older name `act run`, which waits for the disruption lock. */
+  /** Wraps a command in `muster run`, which waits for the disruption lock. */
   #withDisruptionLock(command: readonly string[], isUrgent: boolean): string[] {
     const options = [
       '--socket',
@@ -101,7 +101,6 @@ export class CertificateRenewal {
     ]
     return [
       ...selfCommandLine(),
-      'act',
       'run',
       ...options,
       ...(isUrgent ? ['--accept-downtime'] : []),
