@@ -4,7 +4,7 @@ import { setUp } from './fake-fleet.ts'
 
 /** Updates an app with a ConfigMap and a port at these sites, and counts how often the YAML parser reads the app. */
 async function countParses(sites: string, flags: string, exitCode: number): Promise<number> {
-  const { write, apply } = await setUp()
+  const { a, b, c, write, apply } = await setUp()
   const marker = `marker-${crypto.randomUUID()}`
   write(
     'fleet.yaml',
@@ -18,9 +18,22 @@ apiVersion: v1\nkind: Service\nmetadata: {name: ${marker}}\nspec: {ports: [{port
 
   const lex = vi.spyOn(Lexer.prototype, 'lex').mockClear()
   onTestFinished(() => lex.mockRestore())
+  const parseCount = () => lex.mock.calls.filter(([source]) => source.includes(marker)).length
+
+  // The fake sites run in this process, and parse the app when they receive it.
+  let parsesBySites = 0
+  for (const site of [a, b, c]) {
+    const setApp = site.setApp.bind(site)
+    site.setApp = (name, text) => {
+      const countBefore = parseCount()
+      setApp(name, text)
+      parsesBySites += parseCount() - countBefore
+    }
+  }
+
   const { code, stderr } = await apply(flags)
   expect(code, stderr).toBe(exitCode)
-  return lex.mock.calls.filter(([source]) => source.includes(marker)).length
+  return parseCount() - parsesBySites
 }
 
 it.each([

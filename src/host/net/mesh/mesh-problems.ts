@@ -114,9 +114,10 @@ export const toolFailedError = (command: string, output: string): MeshError =>
     'muster keeps trying; if the problem persists, report it with the output of `ip link` and `wg show`',
   )
 
-export const suboptimalPathsProblem = (paths: readonly string[]): HostProblem => ({
+export const suboptimalPathsProblem = (paths: readonly { machine: string; via: string }[]): HostProblem => ({
   code: 'mesh.lesser-path',
-  message: `the mesh is not using the preferred network, and may be slower: it reaches ${paths.join(', ')}`,
+  machines: paths.map(({ machine }) => machine),
+  message: `the mesh is not using the preferred network, and may be slower: it reaches ${paths.map(({ machine, via }) => `${machine} at ${via}`).join(', ')}`,
   hint: 'check the cables, switch ports and firewalls at both ends; the mesh returns once that network is stable. If you disconnected the network on purpose, restart muster on that machine',
 })
 

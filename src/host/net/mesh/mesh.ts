@@ -560,7 +560,8 @@ class MeshReconciler implements Mesh {
     const paths = peers.flatMap(({ id, name }) => {
       const endpoint = this.#paths.pathTo(id)?.preferred.degradedEndpoint ?? null
       if (endpoint === null) return []
-      return `${name} at ${hostOfEndpoint(endpoint)} via ${findLan(endpoint, this.#lans)?.name ?? 'a router or VPN'}`
+      const network = findLan(endpoint, this.#lans)?.name ?? 'a router or VPN'
+      return { machine: name, via: `${hostOfEndpoint(endpoint)} via ${network}` }
     })
     return paths.length === 0 ? [] : [suboptimalPathsProblem(paths)]
   }
