@@ -2,6 +2,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import { type AuthorizedKeys, parseAuthorizedKeys } from '../../src/core/base/settings.ts'
+import { settingsBasisError } from '../../src/core/plan/basis.ts'
 import { eventually } from '../eventually.ts'
 import { useDaemon } from './daemon.ts'
 import { laptop, startMember } from './remote-member.ts'
@@ -136,6 +137,10 @@ describe('managing a cluster with operator keys', () => {
     planned.push(member.daemon.planSettings)
     await lab().start()
     lab().daemon.settings = () => planned.shift() ?? member.daemon.planSettings
+    const { daemon } = lab()
+    const order = daemon.order.bind(daemon)
+    const { settings } = member.daemon.planSettings ?? expect.fail()
+    daemon.order = async (command, by) => settingsBasisError(settings, by.basis ?? {}) ?? order(command, by)
     const words = ['operator', 'add', guest.id, '--socket', lab().socket]
     const ran = await type(words, { stdin: 'y\n', isInteractive: true })
     expect([ran.code, ran.stderr]).toEqual([

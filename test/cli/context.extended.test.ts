@@ -146,7 +146,8 @@ describe('the CLI, when managing a remote cluster,', () => {
     const other = await startMember()
     other.authorize({ operators: [key.id] })
     for (const { daemon } of [member, other]) daemon.surveyAnswer = recoverySurvey
-    const backends = [member, other, other, member]
+    // The first request of a command only reads the daemon's version.
+    const backends = [other, member, other, other, member]
     const balancer = createServer((socket) => {
       const { address } = backends.shift() ?? other
       const behind = connect(Number(address.split(':')[1]), '127.0.0.1')
@@ -158,7 +159,7 @@ describe('the CLI, when managing a remote cluster,', () => {
     const recover = ['--cluster', 'shop', 'recover', '--yes']
     expect((await type(recover)).stderr).toBe('')
     expect([member.daemon.recoveries.length, other.daemon.recoveries.length]).toEqual([1, 0])
-    backends.push(member)
+    backends.push(other, member)
     const ran = await type(recover)
     expect([ran.code, ran.stderr]).toEqual([3, expect.stringMatching(/address of a\s+single\s+server/)])
     expect([member.daemon.recoveries.length, other.daemon.recoveries.length]).toEqual([1, 0])

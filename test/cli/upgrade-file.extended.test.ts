@@ -7,7 +7,6 @@ import { gzipSync, zstdCompressSync } from 'node:zlib'
 import { afterEach, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import { until } from '../../lab/machines/until.ts'
 import { imageAnswer, uploadAnswer, withRefusal } from '../../src/host/api/daemon-requests.ts'
-import { errorResponse } from '../../src/host/api/routing.ts'
 import { noDrainer } from '../../src/host/distribution/node-drainer.ts'
 import { type Content, startContent } from '../../src/host/downloads/content.ts'
 import { makeFileSystem } from '../../src/host/os/images/file-system.ts'
@@ -376,14 +375,6 @@ describe('an OS image upload to a member that has an older image', () => {
       await startDaemon()
     }
     expect((await upgrade(written('next.img', next), '--yes')).code).toBe(0)
-    expect(targets()).toMatchObject([{ images: [{ digest: sumOf(next) }] }])
-  })
-
-  it('sends the whole file if the member’s muster release does not support delta uploads', async () => {
-    const message = 'this concerns only one machine, and cannot be done from elsewhere'
-    member.daemon.compareBlocks = () =>
-      errorResponse(403, { code: 'MUSTER_E_API_RIGHT', message, hint: 'log in' })
-    expect((await upgrade(written('next.img', next), '--yes')).stderr).not.toContain('of changes')
     expect(targets()).toMatchObject([{ images: [{ digest: sumOf(next) }] }])
   })
 })

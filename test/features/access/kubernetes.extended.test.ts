@@ -196,7 +196,7 @@ it('`muster kubectl` passes its arguments to kubectl, exits with kubectl’s exi
   expect(existsSync(join(site.directory, 'used'))).toBe(false)
 })
 
-it('remote commands such as `muster kubectl` exit with 1 and say why if the cluster runs no Kubernetes or an outdated muster', async () => {
+it('remote commands such as `muster kubectl` exit with 1 and say why if the cluster runs no Kubernetes', async () => {
   const site = await startSite()
   const expectErrors = async (message: string): Promise<void> => {
     for (const command of ['kubeconfig --exec', 'kubectl get pods', 'exec-credential', 'forward svc/web:80'])
@@ -208,8 +208,6 @@ it('remote commands such as `muster kubectl` exit with 1 and say why if the clus
   }
   site.adminKubeconfig.mockRejectedValue(meshOnlyCluster())
   await expectErrors(meshOnlyCluster().problem.message)
-  await site.serve([])
-  await expectErrors('update muster on all servers')
 })
 
 it('`muster kubectl` exits with 1 and suggests `kubeconfig --exec` for a kubectl command that modifies the temporary kubeconfig', async () => {

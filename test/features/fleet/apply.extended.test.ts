@@ -79,8 +79,9 @@ it.for<[string, object, number, string]>([
 
 it('`sites apply` replaces an outdated pod that keeps a StatefulSet unready, even if the site’s manifest is already up to date', async () => {
   const { a, apply } = await setUp()
+  const object = { group: 'apps', kind: 'StatefulSet', namespace: 'shop', name: 'db' }
   a.readiness = () => ({
-    blockers: a.unblocked.length > 0 ? [] : [{ reason: 'StatefulSet shop/db: it crashes' }],
+    blockers: a.unblocked.length > 0 ? [] : [{ reason: 'StatefulSet shop/db: it crashes', object }],
   })
   expect(await apply()).toEqual(exits(0, 'replacing the outdated pod db-0'))
   expect(a.unblocked).toEqual([{ name: 'db', keepCurrent: true }])

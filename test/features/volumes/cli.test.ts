@@ -60,7 +60,7 @@ beforeEach(async () => {
 
 it('`volume list` flags backups that were taken without pausing the app, and names volumes that are not backed up', async () => {
   expect((await muster('volume list')).stdout).toMatch(
-    /shop\/till +rack-2 +41 MB +\d+ days ago +no +live, may be corrupt +rack-3\nnot saved: shop\/logs: it is a hostPath/,
+    /shop\/till +rack-2 +41 MB +\d+ days ago +live, may be corrupt +rack-3 +no\nnot saved: shop\/logs: it is a hostPath/,
   )
 })
 
