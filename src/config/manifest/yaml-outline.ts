@@ -43,7 +43,7 @@ export interface LongList {
 }
 
 /** A batch's syntax tree is small enough to be collected while it is still in the young generation. */
-const BATCH_CHARACTERS = 4_096
+const BATCH_CHARACTERS = 1_024
 
 interface OpenList {
   readonly kind: 'list'
