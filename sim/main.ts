@@ -5,6 +5,8 @@ const COMMANDS = new Map<string | undefined, () => Promise<unknown>>([
   ['disks', () => import('./disks/run.ts')],
   ['volumes', () => import('./volumes/run.ts')],
   ['volume-mutants', () => import('./volumes/planted.ts')],
+  ['standby', () => import('./standby/run.ts')],
+  ['standby-mutants', () => import('./standby/planted.ts')],
   ['fleet', () => import('./fleet/run.ts')],
   ['fleet-mutants', () => import('./fleet/planted.ts')],
   ['crowd', () => import('./crowd.ts')],

@@ -23,7 +23,7 @@ const USAGE = `usage: npm run sim -- [--fresh [--seeds N]] [--json]
        npm run sim -- --seed N [--everything | --shrink]
        npm run sim -- --schedule FILE [--everything | --shrink]
        npm run sim -- --corpus [--json]
-       npm run sim -- explore|mutants|disks|volumes|volume-mutants|crowd|versions [FLAG…]
+       npm run sim -- explore|mutants|disks|volumes|volume-mutants|standby|standby-mutants|crowd|versions [FLAG…]
 
   The default is --fresh.
 

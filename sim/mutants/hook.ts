@@ -5,9 +5,10 @@ import { fleetMutants } from './fleet.ts'
 import { mutants } from './list.ts'
 import { modelMutants } from './models.ts'
 import { patchesOf } from './mutant.ts'
+import { standbyMutants } from './standby.ts'
 import { volumeMutants } from './volumes.ts'
 
-const mutant = [...mutants, ...modelMutants, ...volumeMutants, ...fleetMutants].find(
+const mutant = [...mutants, ...modelMutants, ...volumeMutants, ...standbyMutants, ...fleetMutants].find(
   ({ name }) => name === process.env.MUSTER_MUTANT,
 )
 if (mutant === undefined) throw new Error('MUSTER_MUTANT names no mutant')

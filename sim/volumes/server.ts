@@ -23,7 +23,7 @@ import { simulatedReplicas } from './placement-peers.ts'
 import { BUCKET, CLAIM, type Data, type Host, hasData, type StoredSnapshot, type World } from './world.ts'
 
 const EPOCH = Date.UTC(2026, 11, 20)
-const NODE = {
+export const NODE = {
   isServer: false,
   version: null,
   resourceVersion: null,
@@ -412,13 +412,13 @@ export function clockOf(world: World, host: Host): Clock {
   }
   return {
     now: () => EPOCH + world.now + host.clockOffset,
-    monotonic: () => world.now - bootedAt,
+    monotonic: () => (world.now - bootedAt) * host.clockSpeed,
     sleep(ms, signal) {
       const { promise, resolve, reject } = Promise.withResolvers<void>()
       const abort = (): void => deliver(() => reject(signal?.reason))
       if (signal?.aborted) abort()
       signal?.addEventListener('abort', abort)
-      world.after(ms, () => deliver(resolve))
+      world.after(ms / host.clockSpeed, () => deliver(resolve))
       return promise.finally(() => signal?.removeEventListener('abort', abort))
     },
   }

@@ -46,6 +46,8 @@ export class Host {
   boot = 0
   frozenUntil = 0
   clockOffset = 0
+  /** How many milliseconds pass on this machine's monotonic clock in one virtual millisecond. */
+  clockSpeed = 1
   isFull = false
   /** The datastore's epoch, as far as this machine knows. */
   epoch = 1
