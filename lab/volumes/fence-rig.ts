@@ -28,7 +28,7 @@ export function freezerHierarchies(): { version: string; hierarchy: string }[] {
   ]
 }
 
-const pidsIn = (cgroup: string): number[] =>
+export const pidsIn = (cgroup: string): number[] =>
   readTextOrNull(join(cgroup, 'cgroup.procs'))?.match(/\d+/g)?.map(Number) ?? []
 
 /** Kills a pod's processes and removes its cgroups, as the kubelet does. */

@@ -50,6 +50,13 @@ it('the smoke test passes on cgroup v2 without skipping a test', () => {
   })
 })
 
+it('a volume’s fence stops its pods on cgroup v2', () => {
+  expect(JSON.parse(printed('fence test report')), output).toMatchObject({
+    success: true,
+    numPendingTests: 0,
+  })
+})
+
 it('the lab leaves no cgroups behind on cgroup v2', () => {
   expect(printed('cgroups left')).toBe('0')
 })

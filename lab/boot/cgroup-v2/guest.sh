@@ -35,4 +35,7 @@ MUSTER_SUITE=quick MUSTER_TEST_REPORT=/run/smoke.json vitest run --project machi
 echo "smoke test exit code: $?"
 echo "smoke test report: $(cat /run/smoke.json)"
 
+MUSTER_TEST_REPORT=/run/fence.json vitest run --project machine test/features/volumes/fence.machine.test.ts
+echo "fence test report: $(cat /run/fence.json)"
+
 echo "cgroups left: $(find /sys/fs/cgroup -maxdepth 1 -name 'lab-*' | wc -l)"

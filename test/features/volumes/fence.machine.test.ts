@@ -2,14 +2,15 @@
 import { spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
-import { createFenceRig, freezerHierarchies } from '../../../lab/volumes/fence-rig.ts'
+import { createFenceRig, freezerHierarchies, pidsIn } from '../../../lab/volumes/fence-rig.ts'
 import { PACE } from '../../../lab/volumes/rig.ts'
 import { whilePaused } from '../../../src/features/volumes/machine/pause.ts'
 import { Fence, removeFences } from '../../../src/features/volumes/standby/fence.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
-import { isProcessAlive } from '../../../src/host/base/processes.ts'
+import { isProcessAlive, signalIfRunning } from '../../../src/host/base/processes.ts'
+import { putFile } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
 
 const { signal } = PACE
@@ -21,6 +22,7 @@ const DAEMON = `
   const { Fence } = await import('${import.meta.dirname}/../../../src/features/volumes/standby/fence.ts')
   const { SYSTEM_CLOCK } = await import('${import.meta.dirname}/../../../src/host/base/clock.ts')
   const [directory, cgroups, id, path] = process.argv.slice(1)
+  fs.writeFileSync(cgroups + '/muster.service/cgroup.procs', '0')
   const fence = new Fence(directory, cgroups, SYSTEM_CLOCK)
   const deadline = os.uptime() + 3
   await fence.permit(id, [path], performance.now() + 3_000)
@@ -29,15 +31,17 @@ const DAEMON = `
 
 describe.each(freezerHierarchies())('a fence on cgroup $version', ({ hierarchy }) => {
   it.each(['SIGKILL', 'SIGSTOP'] as const)(
-    'stops the writes on time after %s to the daemon, spares other pods, and opens for the next daemon',
+    'stops the writes on time after %s to the daemon’s whole cgroup, spares other pods, and opens for the next daemon',
     async (name) => {
       await using rig = await createFenceRig(hierarchy)
       const [writer, bystander] = [await rig.writer(), await rig.writer({ mounts: `${rig.path}2` })]
       const args = ['--input-type=module', '--eval', DAEMON, rig.directory, rig.cgroups, rig.id, rig.path]
+      const service = `${rig.cgroups}/muster.service`
+      mkdirSync(service)
       const daemon = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
-      using _ = { [Symbol.dispose]: () => void daemon.kill('SIGKILL') }
+      await using _ = { [Symbol.asyncDispose]: async () => void (await rig.removePod(service)) }
       const deadline = Number(await once(daemon.stdout, 'data'))
-      daemon.kill(name)
+      for (const pid of pidsIn(service)) signalIfRunning(pid, name)
 
       await rig.untilClosed(writer)
       expect(writer.lastWrite()).toBeGreaterThan(deadline - 1)
@@ -198,6 +202,19 @@ describe('a fence', () => {
     await rig.fence.permit(rig.id, [rig.path], fromNow(-1))
     expect(await rig.sh('echo disk/menu* disk/till*')).toBe('disk/menu disk/till disk/till.FENCED')
     expect(readFileSync(`${rig.directory}/${rig.id}`, 'utf8')).toBe(rig.path)
+  })
+
+  it('closes the fences that an earlier release stored', async () => {
+    await using rig = await createFenceRig()
+    const stored = readFileSync(`${import.meta.dirname}/../../fixtures/volume-fence/paths`, 'utf8')
+    putFile(
+      `${rig.directory}/${rig.id}`,
+      stored.replaceAll('/var/lib/rancher/k3s/storage', `${rig.scratch}/disk`),
+    )
+    await rig.sh('cd disk; mkdir pvc-1_shop_orders pvc-2_shop_menu')
+
+    rig.restart()
+    await eventually(async () => expect(await rig.sh('ls -d disk/*.FENCED | wc -l')).toBe('2'))
   })
 
   it('refuses what it cannot enforce, and stores nothing then', async () => {

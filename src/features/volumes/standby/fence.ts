@@ -281,7 +281,10 @@ export class Fence {
  * app by now. The directories return to their paths.
  */
 export async function removeFences(stateDirectory: string, cgroups = cgroupRoot('freezer')): Promise<void> {
-  const fences = new Fence(join(stateDirectory, FENCES_DIRECTORY), cgroups, SYSTEM_CLOCK)
+  const directory = join(stateDirectory, FENCES_DIRECTORY)
+  if (!existsSync(directory)) return
+
+  const fences = new Fence(directory, cgroups, SYSTEM_CLOCK)
   for (const id of fences.list()) {
     await fences.evict(id, [], async () => undefined)
     await fences.release(id)
