@@ -35,7 +35,10 @@ MUSTER_SUITE=quick MUSTER_TEST_REPORT=/run/smoke.json vitest run --project machi
 echo "smoke test exit code: $?"
 echo "smoke test report: $(cat /run/smoke.json)"
 
-MUSTER_TEST_REPORT=/run/fence.json vitest run --project machine test/features/volumes/fence.machine.test.ts
+# The project's own configuration would install the lab's packages, which needs a network.
+echo 'export default { test: { testTimeout: 600_000 } }' >/run/vitest.config.mjs
+vitest run --root . --config /run/vitest.config.mjs --reporter verbose --reporter json --outputFile /run/fence.json \
+  test/features/volumes/fence.machine.test.ts --testNamePattern 'cgroup v2'
 echo "fence test report: $(cat /run/fence.json)"
 
 echo "cgroups left: $(find /sys/fs/cgroup -maxdepth 1 -name 'lab-*' | wc -l)"

@@ -10,7 +10,7 @@ import { cached } from '../../compose/cache.ts'
 import { packagesFor } from '../../machines/packages.ts'
 
 const ROOT = join(import.meta.dirname, '../../..')
-const SYSTEM = ['linux-image-cloud-amd64', 'systemd-sysv', 'procps', 'libatomic1']
+const SYSTEM = ['linux-image-cloud-amd64', 'systemd-sysv', 'procps', 'libatomic1', 'restic']
 const START = 'modprobe virtio_blk && mount /dev/vda /mnt && exec sh /mnt/lab/boot/cgroup-v2/guest.sh'
 const KERNEL_ARGUMENTS = [
   // The kernel has NVMe and ext4 built in, so it needs no initramfs.
