@@ -42,13 +42,13 @@ describeNeeds(['containerd', 'images'], 'a fence', () => {
     for (const [index, pod] of pods.entries())
       await expect.poll(() => sizeOf(pod), SOON).toBeGreaterThan(sizes[index] ?? 0)
   }
-  const untilRefused = (pod: string) =>
+  const untilRefused = (pod: string, warning: RegExp) =>
     expect
       .poll(
         async () => JSON.stringify(await get(`events?fieldSelector=involvedObject.name=${pod},type=Warning`)),
         SOON,
       )
-      .toMatch(/FailedMount|too many levels of symbolic links/)
+      .toMatch(warning)
   async function deletePods(...pods: string[]): Promise<void> {
     for (const pod of pods) await callApi(host, 'DELETE', `${NAMESPACE}/pods/${pod}`)
     for (const pod of pods) await expect.poll(async () => (await get(`pods/${pod}`)).code, SOON).toBe(404)
@@ -128,8 +128,8 @@ describeNeeds(['containerd', 'images'], 'a fence', () => {
     await sh('kill -KILL $(pgrep --full "[d]one crashing$")')
     await createPod('new-local', 'local')
     await createPod('new-host', 'host')
-    for (const pod of ['new-local', 'new-host']) await untilRefused(pod)
-    await expect.poll(() => sh('pgrep --full "[r]unc.* create"'), SOON).not.toBe('')
+    for (const pod of ['new-local', 'new-host']) await untilRefused(pod, /too many levels of symbolic links/)
+    await untilRefused('crashing', /OCI runtime create failed/)
     await deletePods('probed')
     await untilWrites('bystander')
     expect(await contents()).toBe(before)
@@ -148,7 +148,8 @@ describeNeeds(['containerd', 'images'], 'a fence', () => {
     await startAll([host])
 
     await untilWrites('bystander')
-    for (const pod of ['crashing', 'sub-path']) await untilRefused(pod)
+    await untilRefused('crashing', /FailedMount/)
+    await untilRefused('sub-path', /failed to prepare subPath/)
     expect(await contents()).toBe(before)
 
     await runFence('await permit(3_600_000)')

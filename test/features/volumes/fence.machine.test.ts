@@ -138,6 +138,21 @@ describe.each(freezerHierarchies())('a fence on cgroup $version', ({ hierarchy }
     expect(writer.lastWrite()).toBe(lastWrite)
   })
 
+  it('makes runc fail instead of hang in a frozen pod, also after an eviction', async () => {
+    await using rig = await createFenceRig(hierarchy)
+    const writer = await rig.writer()
+    putFile(`${rig.scratch}/init`, `echo 0 >${writer.cgroup}/cgroup.procs`)
+    const startContainer = () => once(spawn('sh', ['init'], { argv0: 'runc', cwd: rig.scratch }), 'exit')
+
+    await rig.fence.permit(rig.id, [rig.path], fromNow(-1))
+    expect(await startContainer()).toEqual([null, 'SIGKILL'])
+    expect(writer.pids()).not.toEqual([])
+
+    await rig.fence.evict(rig.id, [], async () => undefined)
+    await rig.fence.release(rig.id)
+    expect(await startContainer()).toEqual([null, 'SIGKILL'])
+  })
+
   it('evicts the pods, sets the data aside, and keeps their containers from restarting on it', async () => {
     await using rig = await createFenceRig(hierarchy)
     const uid = randomUUID()

@@ -2,8 +2,8 @@
  * The guard is the shell process that opens and closes one fence. It needs neither the daemon nor Kubernetes. The daemon
  * only writes the deadline, so a daemon that hangs halfway through a step can never open a fence too late.
  *
- * Closing freezes the cgroups of the pods that mount the volumes. A container that starts in a frozen pod is frozen
- * too. Closing also hides the directories from new pods (machine/fenced-path.ts).
+ * Closing freezes the cgroups of the pods that mount the volumes. No container can start in a frozen pod.
+ * Closing also hides the directories from new pods (machine/fenced-path.ts).
  */
 import { readFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
@@ -80,12 +80,16 @@ thaw_pods() {
   done
 }
 
-# With cgroup v1, SIGKILL does not end a frozen process. Once moved out, it exits without running any of its own code.
 reap() {
   for marker in $(cgroups_named "$1"); do
-    [ -e "$marker/freezer.state" ] || return 0
     for pid in $(find "$(dirname "$marker")" -name cgroup.procs -exec cat {} +); do
-      if grep -qE '^ShdPnd:.*[13579bdf]..$' "/proc/$pid/status"; then echo "$pid" >"$CGROUPS/cgroup.procs"; fi
+      # Make a container's start fail. While runc hangs, the kubelet does not even delete the pod.
+      command=; read -r command <"/proc/$pid/cmdline"
+      case $command in *runcinit | *runc--root*) kill -KILL "$pid" ;; esac
+      # With cgroup v1, SIGKILL does not end a frozen process. Once moved out, it exits without running its own code.
+      if [ -e "$marker/freezer.state" ] && grep -qE '^ShdPnd:.*[13579bdf]..$' "/proc/$pid/status"; then
+        echo "$pid" >"$CGROUPS/cgroup.procs"
+      fi
     done
   done
 }
