@@ -9,7 +9,7 @@ import { PACE } from '../../../lab/volumes/rig.ts'
 import { whilePaused } from '../../../src/features/volumes/machine/pause.ts'
 import { Fence, removeFences } from '../../../src/features/volumes/standby/fence.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
-import { isProcessAlive, signalIfRunning } from '../../../src/host/base/processes.ts'
+import { isProcessAlive, processStat, signalIfRunning } from '../../../src/host/base/processes.ts'
 import { putFile } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
 
@@ -230,6 +230,18 @@ describe('a fence', () => {
 
     rig.restart()
     await eventually(async () => expect(await rig.sh('ls -d disk/*.FENCED | wc -l')).toBe('2'))
+  })
+
+  it('keeps only one of two guards that started at once', async () => {
+    await using rig = await createFenceRig()
+    await rig.fence.permit(rig.id, [rig.path], fromNow(HOUR_MS))
+    const first = rig.guard()
+    rig.restart()
+    rig.restart()
+
+    const guards = () => rig.guardPids().filter((pid) => Number(processStat(pid)[3]) === pid)
+    await eventually(() => expect(isProcessAlive(first)).toBe(false))
+    await eventually(() => expect(guards()).toEqual([Number.parseInt(rig.guard(), 10)]))
   })
 
   it('refuses what it cannot enforce, and stores nothing then', async () => {

@@ -115,11 +115,13 @@ trap 'trap "" HUP INT TERM; close_fence; exit' HUP INT TERM
 for group in . ../systemd ../unified ../openrc; do
   [ ! -e "$CGROUPS/$group/cgroup.procs" ] || echo $$ >"$CGROUPS/$group/cgroup.procs"
 done
-echo "$$ $(cut -d ' ' -f 22 /proc/$$/stat)" >"$RUN/${GUARD_FILES.identity}"
+echo "$$ $(cut -d ' ' -f 22 /proc/$$/stat)" >"$RUN/$$" && mv "$RUN/$$" "$RUN/${GUARD_FILES.identity}" || exit
 [ -z "$PREDECESSOR" ] || kill -KILL "-$PREDECESSOR"
 for_lines reveal "$FORMER_PATHS"
 
 while :; do
+  # If two guards started at once, the one that recorded its identity last remains.
+  if IFS=' ' read -r owner _ <"$RUN/${GUARD_FILES.identity}" && [ "$owner" != $$ ]; then exit; fi
   # Read the time first, so that a deadline that was extended in time never counts as passed.
   IFS='. ' read -r seconds hundredths _ </proc/uptime
   deadline=0; read -r deadline <"$RUN/${GUARD_FILES.deadline}"

@@ -213,8 +213,11 @@ export class Fence {
   }
 
   #runningGuard(id: string): number | null {
-    const identity = readTextOrNull(this.#runPath(id, GUARD_FILES.identity))?.trim() ?? ''
-    return isProcessAlive(identity) ? Number.parseInt(identity, 10) : null
+    const readIdentity = (): string => readTextOrNull(this.#runPath(id, GUARD_FILES.identity))?.trim() ?? ''
+    const identity = readIdentity()
+    if (isProcessAlive(identity)) return Number.parseInt(identity, 10)
+    // A new guard may have replaced that one since the read.
+    return readIdentity() === identity ? null : this.#runningGuard(id)
   }
 
   async #requireEnforceable(newPaths: readonly string[]): Promise<void> {
