@@ -244,6 +244,19 @@ describe('a fence', () => {
     await eventually(() => expect(guards()).toEqual([Number.parseInt(rig.guard(), 10)]))
   })
 
+  it('is not closed after its release by a guard that the daemon has lost track of', async () => {
+    await using rig = await createFenceRig()
+    await rig.fence.permit(rig.id, [rig.path], fromNow(HOUR_MS))
+    const guard = rig.guard()
+    process.kill(Number.parseInt(guard, 10), 'SIGSTOP')
+    await rig.sh(`rm ${rig.runDirectory()}/identity`)
+    await rig.restart().release(rig.id)
+
+    process.kill(Number.parseInt(guard, 10), 'SIGCONT')
+    await eventually(() => expect(isProcessAlive(guard)).toBe(false))
+    expect(await rig.sh('echo disk/till*')).toBe('disk/till')
+  })
+
   it('refuses what it cannot enforce, and stores nothing then', async () => {
     await using rig = await createFenceRig()
     const permit = (path: string, fence = rig.fence) => fence.permit(rig.id, [path], fromNow(HOUR_MS))

@@ -122,6 +122,8 @@ for_lines reveal "$FORMER_PATHS"
 while :; do
   # If two guards started at once, the one that recorded its identity last remains.
   if IFS=' ' read -r owner _ <"$RUN/${GUARD_FILES.identity}" && [ "$owner" != $$ ]; then exit; fi
+  # Only a release deletes both files. A disk error or a cleared /run alone must not open the fence.
+  [ -e "$RUN" ] || [ -e "$STORED" ] || break
   # Read the time first, so that a deadline that was extended in time never counts as passed.
   IFS='. ' read -r seconds hundredths _ </proc/uptime
   deadline=0; read -r deadline <"$RUN/${GUARD_FILES.deadline}"
@@ -149,6 +151,8 @@ export interface GuardOptions {
   readonly formerPaths: readonly string[]
   readonly cgroups: string
   readonly runDirectory: string
+  /** The file on disk that lists the paths. */
+  readonly storedFile: string
   /** The PID of the guard that the new one replaces. The new guard kills it, so that a guard runs at all times. */
   readonly predecessor: number | null
 }
@@ -171,6 +175,7 @@ export function startGuard(options: GuardOptions): StartedProgram {
       PREFIX: FENCE_MARKER_PREFIX,
       MARKER: markerOf(options.id),
       RUN: options.runDirectory,
+      STORED: options.storedFile,
       PREDECESSOR: String(options.predecessor ?? ''),
     },
   })

@@ -6,7 +6,7 @@
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { mkdir, rm, rmdir } from 'node:fs/promises'
 import { uptime } from 'node:os'
-import { dirname, join } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 import { cgroupRoot, podCgroups } from '../../../host/base/cgroups.ts'
 import { type Clock, SYSTEM_CLOCK } from '../../../host/base/clock.ts'
 import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../host/base/files/durable-file.ts'
@@ -192,6 +192,7 @@ export class Fence {
       formerPaths,
       cgroups: this.#cgroups,
       runDirectory,
+      storedFile: resolve(this.#directory, id),
       predecessor,
     })
     fence.guard = guard
