@@ -12,8 +12,8 @@ export const absentAgentMutants: readonly Mutant[] = [
     name: 'absent: an OS upgrade waits for deferred settings',
     schedule: 'absent-a-rollout-is-never-deferred',
     file: 'plan/deferral.ts',
-    from: "  isSettingsBlocking(plan) && plan.rollout?.state === 'running'\n",
-    to: "  plan.rollout?.state === 'running' && (plan.os !== null || isSettingsBlocking(plan))\n",
+    from: "  isSettingsBlocking(plan) && rolloutOf(plan, 'settings')?.state === 'running'\n",
+    to: "  rolloutOf(plan, 'settings')?.state === 'running' && (plan.os !== null || isSettingsBlocking(plan))\n",
   },
   {
     name: 'absent: a new command replaces a missed one',

@@ -9,8 +9,6 @@ import type { Plan } from '../plan/plan.ts'
 import type { Revision } from '../plan/settings-rollout.ts'
 import { fromOldKubernetes, fromOldSettings } from './settings.ts'
 
-export const oldResetReason = (resetId: string): string => `factory reset ${resetId}`
-
 export const resetIdInReason = (reason: string | null | undefined): string | undefined =>
   /^factory reset ([0-9a-f]{8})/.exec(reason ?? '')?.[1]
 

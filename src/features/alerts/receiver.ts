@@ -8,11 +8,12 @@ import {
 } from '../../host/base/outbound/http-request.ts'
 import { formatProxySuffix } from '../../host/base/outbound/proxies.ts'
 import { Redactor } from '../../host/observe/journal/redactor.ts'
-import { DEFAULT_RETRY_DELAY_MS } from '../sealed-settings/api.ts'
 import { TestError } from '../sealed-settings/serve.ts'
 
 const RESPONSE_TIMEOUT_MS = 15_000
 const RESPONSE_TEXT_MAX = 200
+/** How long to wait for a busy receiver that names no time. */
+const DEFAULT_RETRY_DELAY_MS = 5_000
 const BUSY_STATUSES = [429, 502, 503, 504]
 
 export interface ReceiverAnswer {

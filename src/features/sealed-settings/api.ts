@@ -29,9 +29,6 @@ const preparedSchema = z.object({
 })
 export type PreparedSettingChange = z.infer<typeof preparedSchema>
 
-/** How long to wait for a busy receiver that names no time. */
-export const DEFAULT_RETRY_DELAY_MS = 5_000
-
 /** The test has failed only because the receiver is busy. */
 const busySchema = z.object({
   ok: z.literal(false),

@@ -2,7 +2,6 @@
 
 import { Readable } from 'node:stream'
 import { beforeEach, expect, it } from 'vitest'
-import { oldResetReason } from '../../../src/core/old-formats/plan.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
 import { longhornFeature } from '../../../src/features/longhorn/feature.ts'
 import { connectToDaemon } from '../../../src/host/api/client.ts'
@@ -82,7 +81,7 @@ it('if Longhorn replicas cannot be checked through Kubernetes, muster allows rem
   await post(REMOVE)
   answers.longhorn = [false]
   await post(ERASE)
-  await post(REMOVE, { why: oldResetReason('0123abcd') })
+  await post(REMOVE, { why: 'factory reset 0123abcd' })
   expect(sent).toEqual([])
   expect((await post(REMOVE)).ok).toBe(true)
 })

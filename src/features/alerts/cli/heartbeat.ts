@@ -4,7 +4,7 @@ import { withCommandOptions, withYesOption } from '../../../cli/framework/cluste
 import { type Context, withJson, withSocket } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { webhookError } from '../../../config/local/event-keys.ts'
-import { changeSetting, settingChangeHelp } from '../../sealed-settings/cli/change.ts'
+import { changeSetting, SETTING_CHANGE_HELP } from '../../sealed-settings/cli/change.ts'
 import { SETTING_SHOW_HELP, showSetting } from '../../sealed-settings/cli/show.ts'
 import type { HeartbeatSetting } from '../api.ts'
 import { readOrPromptUrl, readSecretUrl, withUrlOption } from './secret-url.ts'
@@ -16,7 +16,7 @@ The leader requests the URL every 50 seconds, so a service such as Healthchecks 
 has lost its power, its uplink or its quorum. A server first sends a test ping. If that fails, the previous URL stays.
 
 The URL is a secret, so it cannot be an argument. Without --url-file and $MUSTER_HEARTBEAT_URL, the command asks for it.
-${settingChangeHelp('heartbeat')}`
+${SETTING_CHANGE_HELP}`
 
 export function addEventsHeartbeat(events: Command, context: Context): void {
   const heartbeat = events
@@ -44,7 +44,7 @@ export function addEventsHeartbeat(events: Command, context: Context): void {
   withYesOption(withCommandOptions(heartbeat.command('remove')))
     .summary('stop the pings')
     .description('Removes the cluster’s heartbeat URL from all servers.')
-    .addHelpText('after', settingChangeHelp('heartbeat'))
+    .addHelpText('after', SETTING_CHANGE_HELP)
     .action((_: unknown, command: Command) =>
       changeSetting({ name: 'heartbeat', value: null }, command.optsWithGlobals(), context),
     )

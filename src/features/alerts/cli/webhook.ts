@@ -16,7 +16,7 @@ import {
   webhookEndpoint,
 } from '../../../config/local/events.ts'
 import { percentDecoded } from '../../../host/base/percent-decoded.ts'
-import { changeSetting, settingChangeHelp } from '../../sealed-settings/cli/change.ts'
+import { changeSetting, SETTING_CHANGE_HELP } from '../../sealed-settings/cli/change.ts'
 import { SETTING_SHOW_HELP, showSetting } from '../../sealed-settings/cli/show.ts'
 import type { WebhookSetting } from '../api.ts'
 import { readOrPromptUrl, readSecretLine, readSecretUrl, withUrlOption } from './secret-url.ts'
@@ -35,7 +35,7 @@ The URL is a secret, so it cannot be an argument. Without --url-file and $MUSTER
 The files may be encrypted with SOPS.
 
 A server first sends a test event. If the receiver does not accept it, the previous setting stays. Nothing restarts.
-${settingChangeHelp('webhook')}
+${SETTING_CHANGE_HELP}
 
 Examples:
   muster events webhook set
@@ -81,7 +81,7 @@ export function addEventsWebhook(events: Command, context: Context): void {
   withYesOption(withCommandOptions(webhook.command('remove')))
     .summary('stop sending alerts')
     .description('Removes the cluster’s webhook from all machines.')
-    .addHelpText('after', settingChangeHelp('webhook'))
+    .addHelpText('after', SETTING_CHANGE_HELP)
     .action((_: unknown, command: Command) =>
       changeSetting({ name: 'webhook', value: null }, command.optsWithGlobals(), context),
     )

@@ -10,7 +10,7 @@ import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { bucketUrlError, defaultBucketRegion } from '../../../config/local/backup-keys.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { formatKeyIdSuffix, isTemporaryKey, parseS3Keys } from '../../../host/base/s3/s3-keys.ts'
-import { changeSetting, type DesiredSetting, settingChangeHelp } from '../../sealed-settings/cli/change.ts'
+import { changeSetting, type DesiredSetting, SETTING_CHANGE_HELP } from '../../sealed-settings/cli/change.ts'
 import { readSecretFile } from '../../sealed-settings/cli/secret-file.ts'
 import { SETTING_SHOW_HELP, showSetting } from '../../sealed-settings/cli/show.ts'
 import type { Bucket } from '../api.ts'
@@ -40,7 +40,7 @@ restarts, and nothing is deleted in a previous bucket. Only servers receive the 
 
 The credentials file has the lines \`aws_access_key_id = …\` and \`aws_secret_access_key = …\`. The files that AWS' tools
 write also work, and so do files encrypted with SOPS. $AWS_PROFILE selects one of the file's profiles.
-${settingChangeHelp('bucket')}
+${SETTING_CHANGE_HELP}
 
 Examples:
   muster snapshot bucket set https://s3.eu-central-1.amazonaws.com/backups/shop-12 --credentials s3-keys
@@ -82,7 +82,7 @@ export function addSnapshotBucket(snapshot: Command, context: Context): void {
     .description(
       'Removes the cluster’s bucket and its credentials from all servers. The backups in the bucket remain.',
     )
-    .addHelpText('after', settingChangeHelp('bucket'))
+    .addHelpText('after', SETTING_CHANGE_HELP)
     .action((options: CommandOptions) => changeSetting({ name: 'bucket', value: null }, options, context))
 }
 

@@ -10,13 +10,13 @@ import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
-import { levelOfSealed, type SealedName } from '../../../core/plan/sealed-settings.ts'
+import type { SealedName } from '../../../core/plan/sealed-settings.ts'
 import { type PreparedSettingChange, type SettingSummary, sealedRoutes } from '../api.ts'
 import { retryIfBusy } from './busy-receiver.ts'
 import { formatSettingSummary } from './show.ts'
 
-export const settingChangeHelp = (name: SealedName): string => `
-Run this command on a server, or with --cluster. It needs format level ${levelOfSealed(name)}.
+export const SETTING_CHANGE_HELP = `
+Run this command on a server, or with --cluster.
 
 Exit codes: 0 success, 1 failed, rejected or cancelled, 2 usage error, 3 daemon unreachable. JSON output: {"ok": true,
 "message", "changed", "notes": […]}.`

@@ -152,7 +152,6 @@ function progressLines({ stage, remarks: notes, machines }: ShutdownProgress): s
 const stayingLines = ({ machines }: ShutdownProgress): string[] =>
   machines.flatMap(({ name, state, why: reason }) => {
     const reasons: Partial<Record<typeof state, string | null>> = {
-      older: 'it runs an older muster',
       on: 'it did not accept the request in time',
       stays: reason,
     }

@@ -64,9 +64,9 @@ export interface ShutdownView {
 
 /**
  * A member's state during a shutdown. `on` has not accepted the request yet, `going` has accepted it, `silent` is
- * unreachable, and `stays` has rejected it or failed to power off. Only earlier releases report `older`. @until 15
+ * unreachable, and `stays` has rejected it or failed to power off.
  */
-export const peerStateSchema = z.enum(['on', 'going', 'off', 'silent', 'older', 'stays'])
+export const peerStateSchema = z.enum(['on', 'going', 'off', 'silent', 'stays'])
 type PeerState = z.infer<typeof peerStateSchema>
 
 /** A member counts as down only if both calls and heartbeats fail, because a busy machine may miss a call. */
