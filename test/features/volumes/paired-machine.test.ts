@@ -1,7 +1,12 @@
 /** Checks a machine's side of the lease, on fake timers. sim/standby checks whole clusters. */
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { grantSchema, type Tenure, tenureSchema } from '../../../src/features/volumes/core/pairing.ts'
+import {
+  type Grant,
+  grantSchema,
+  type Tenure,
+  tenureSchema,
+} from '../../../src/features/volumes/core/pairing.ts'
 import { readPairings, writePairings } from '../../../src/features/volumes/kubernetes/pairings.ts'
 import type { Renewal, SyncAnswer, SyncRequest } from '../../../src/features/volumes/standby/calls.ts'
 import { Grants } from '../../../src/features/volumes/standby/grants.ts'
@@ -75,6 +80,18 @@ describe('on fake timers', () => {
       await pass(60)
       expect(await grants.takeOver(id)).toBe('outdated')
       expect(await grants.renew({ id, isCurrent: false }, 'd')).toBe(true)
+    })
+
+    it('stores that its copy is outdated after a write that failed although it took effect', async () => {
+      const store = inMemory<Grant>([{ pairing: PAIRING, isCurrent: false, isTaken: false }])
+      const write = vi.fn(store.write).mockImplementationOnce(async (items) => {
+        await store.write(items)
+        throw new Error('cannot sync the directory')
+      })
+      const grants = new Grants({ ...store, write }, SYSTEM_CLOCK)
+      await expect(grants.renew({ id, isCurrent: true }, 'd')).rejects.toThrow('cannot sync')
+      await grants.renew({ id, isCurrent: false }, 'd')
+      expect(store.initial).toMatchObject([{ isCurrent: false }])
     })
 
     it('accepts renewals and copies only from the primary', async () => {
@@ -151,6 +168,20 @@ describe('on fake timers', () => {
       expect(world.renewals.at(-1)).toBe(true)
       await pass(5)
       expect(world.renewals.at(-1)).toBe(false)
+    })
+
+    it('reports no protection once the standby may have been told that its copy is outdated', async () => {
+      const { world, machine } = startPrimary()
+      await pass(5)
+      world.canCopy = false
+      await pass(21)
+      world.isStandbyUp = false
+      world.canCopy = true
+      await pass(5)
+
+      const [report] = await machine.handlers.primaryReports(null, new AbortController().signal)
+      expect(report).toMatchObject({ error: null, isProtected: false })
+      expect(report?.copyAgeMs).toBeLessThan(2_000)
     })
 
     it('needs no server while its standby answers', async () => {

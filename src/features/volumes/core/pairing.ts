@@ -49,6 +49,10 @@ export type PairingMove = NonNullable<Pairing['move']>
 
 export const pathsOf = ({ volumes }: Pairing): string[] => volumes.map(({ path }) => path)
 
+/** A handover sends each volume's last writes separately. If it is interrupted, the copies can be of two moments. */
+export const mayHaveMixedCopies = ({ move, volumes }: Pairing): boolean =>
+  move === 'handover' && volumes.length > 1
+
 /** What the standby stores about a pairing. */
 export const grantSchema = z.object({
   pairing: pairingSchema,

@@ -8,7 +8,7 @@ import type { WriteLog } from '../../../host/base/log/log.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import { type BackupServer, requireAliveMachine } from '../backup-server/backup-server.ts'
 import { submitStandbyMove } from '../backup-server/submit-request.ts'
-import { type Pairing, TAKEOVER_AFTER_START_MS } from '../core/pairing.ts'
+import { mayHaveMixedCopies, type Pairing, TAKEOVER_AFTER_START_MS } from '../core/pairing.ts'
 import {
   isLost,
   type LeaderFacts,
@@ -181,12 +181,15 @@ export class Coordinator {
     return actions.filter((_, index) => verdicts[index])
   }
 
-  async #takeOver(server: BackupServer, { id, standby, move }: Pairing): Promise<boolean> {
+  async #takeOver(server: BackupServer, pairing: Pairing): Promise<boolean> {
+    const { id, standby, move } = pairing
     if (move === 'failover') return true
 
-    const takeover = await callBriefly(server, standby.name, (to, signal) =>
-      server.call(to, 'takeOver', { pairing: id }, signal),
-    ).catch(() => null)
+    const takeover = mayHaveMixedCopies(pairing)
+      ? 'outdated'
+      : await callBriefly(server, standby.name, (to, signal) =>
+          server.call(to, 'takeOver', { pairing: id }, signal),
+        ).catch(() => null)
     if (takeover === 'outdated' && !this.#refusals.has(id)) {
       const reason = `the copy on ${standby.name} is outdated or incomplete`
       this.#refusals.set(id, { reason, outdatedSince: server.clock.monotonic() })

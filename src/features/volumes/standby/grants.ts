@@ -14,6 +14,8 @@ export class Grants {
   /** Each decision waits until the previous one is on disk. */
   readonly #decisions = new SerialQueue()
   #grants: readonly Grant[]
+  /** False after a failed write, which may have changed the file nevertheless. */
+  #isStored = true
 
   constructor(store: StoredList<Grant>, clock: Clock) {
     this.#store = store
@@ -51,7 +53,7 @@ export class Grants {
       const grant = this.#find(id)
       if (grant === undefined || grant.isTaken || grant.pairing.primary.id !== from) return false
 
-      if (grant.isCurrent !== isCurrent) await this.#replace({ ...grant, isCurrent })
+      if (grant.isCurrent !== isCurrent || !this.#isStored) await this.#replace({ ...grant, isCurrent })
       this.#grantedAt.set(id, this.#clock.monotonic())
       return true
     })
@@ -84,7 +86,9 @@ export class Grants {
   }
 
   async #save(grants: readonly Grant[]): Promise<void> {
+    this.#isStored = false
     await this.#store.write(grants)
+    this.#isStored = true
     this.#grants = grants
   }
 }

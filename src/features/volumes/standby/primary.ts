@@ -28,7 +28,7 @@ const RETRY_DELAY_MS = 1_000
 export interface PrimaryOptions {
   readonly clock: Clock
   readonly log: WriteLog
-  readonly fence: Pick<Fence, 'permit' | 'release'>
+  readonly fence: Pick<Fence, 'permit' | 'release' | 'list'>
   readonly copies: Pick<StandbyCopies, 'send' | 'sendFinal'>
   /** Asks the standby for a lease, and returns whether it was granted. */
   renew(standby: string, renewal: Renewal): Promise<boolean>
@@ -66,13 +66,16 @@ export class Primary {
     return { pairing: this.pairing, isForced: this.#isForced }
   }
 
-  /** Whether the standby has stopped granting leases, so that only the end of the pairing keeps the pods running. */
+  /**
+   * Whether the standby has stopped granting leases, so that only the end of the pairing keeps the pods running. A
+   * pairing that has never had a fence stops no pod. It stays, so that the status can report why it does not work.
+   */
   get wantsToEnd(): boolean {
-    return this.#sinceLeaseMs() >= END_AFTER_MS
+    return this.#lacksLease() && (this.#isForced || this.#hasFence())
   }
 
   get isFenced(): boolean {
-    return !this.#isForced && this.#sinceLeaseMs() >= LEASE_MS
+    return this.#hasFence() && this.#sinceLeaseMs() >= LEASE_MS
   }
 
   report(): PrimaryReport {
@@ -80,8 +83,8 @@ export class Primary {
       id: this.pairing.id,
       copyAgeMs:
         this.#copiedAt === null ? null : Math.round(this.#options.clock.monotonic() - this.#copiedAt),
-      isProtected: this.#lease?.isCurrent === true && this.#isCurrent() && !this.wantsToEnd,
-      error: (this.wantsToEnd ? this.#leaseError : this.#copyError)?.slice(0, 1_000) ?? null,
+      isProtected: this.#lease?.isCurrent === true && this.#isCurrent() && !this.#lacksLease(),
+      error: (this.#lacksLease() ? this.#leaseError : this.#copyError)?.slice(0, 1_000) ?? null,
     }
   }
 
@@ -102,6 +105,14 @@ export class Primary {
     await this.#renewals.stop()
   }
 
+  #hasFence(): boolean {
+    return this.#options.fence.list().includes(this.pairing.id)
+  }
+
+  #lacksLease(): boolean {
+    return this.#sinceLeaseMs() >= END_AFTER_MS
+  }
+
   #sinceLeaseMs(): number {
     return this.#options.clock.monotonic() - (this.#lease?.sentAt ?? this.#startedAt)
   }
@@ -117,6 +128,8 @@ export class Primary {
     const { id, standby } = this.pairing
     const sentAt = clock.monotonic()
     const isCurrent = this.#isCurrent()
+    // The standby may store this renewal even if its answer is lost.
+    if (!isCurrent && this.#lease !== null) this.#lease = { ...this.#lease, isCurrent }
 
     try {
       if (this.#isForced) await fence.release(id)
@@ -137,7 +150,7 @@ export class Primary {
 
   async #copy(): Promise<number> {
     const { clock, copies, log } = this.#options
-    if (this.#lease === null || this.wantsToEnd) return RETRY_DELAY_MS
+    if (this.#lease === null || this.#lacksLease()) return RETRY_DELAY_MS
 
     const { stopped } = this.#passes
     const startedAt = clock.monotonic()
