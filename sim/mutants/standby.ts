@@ -113,12 +113,12 @@ export const standbyMutants: readonly StandbyMutant[] = [
     to: 'await fence.evict(id, [obsolete.path], async () => { await fence.release(id); await this.#options.copies.keepAsSeed(obsolete.path, false)',
   },
   {
-    name: 'standby: the rest of a handover fails over from older copies',
+    name: 'standby: an interrupted handover of two claims becomes a failover',
     oracle: 'rule 41',
-    faults: ['drain', 'power'],
-    file: `${CORE}/pairing-actions.ts`,
-    from: "if (pairing.move === 'failover') return",
-    to: "if (pairing.move === 'failover' || !isPrimaryAlive) return",
+    faults: ['lost-in-handover'],
+    file: `${CORE}/pairing.ts`,
+    from: "move === 'handover' && volumes.length > 1",
+    to: 'false',
   },
   {
     name: 'standby: a handover does not send the last writes',
@@ -159,6 +159,14 @@ export const standbyMutants: readonly StandbyMutant[] = [
     file: `${STANDBY}/primary.ts`,
     from: 'sentAt + LEASE_MS',
     to: 'sentAt + END_AFTER_MS',
+  },
+  {
+    name: 'standby: a pairing that gets no fence ends before it raises a problem',
+    oracle: 'liveness',
+    faults: ['fence-unsupported'],
+    file: `${STANDBY}/primary.ts`,
+    from: ' && (this.#isForced || this.#hasFence())',
+    to: '',
   },
   {
     name: 'standby: a refused failover raises no problem',

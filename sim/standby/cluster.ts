@@ -25,7 +25,7 @@ export class Cluster {
     this.site = site
     runNodeController(site)
 
-    const till = new App(site, 'till', random.between(1, 2), random.pick(hosts))
+    const till = new App(site, 'till', random.pick([1, 2, 2]), random.pick(hosts))
     this.apps = random.perMille(200) ? [till, new App(site, 'stock', 1, random.pick(hosts))] : [till]
     for (const host of hosts) this.startDaemon(host)
     site.every(500, () => this.#noteAcceptableFailovers())
@@ -53,10 +53,14 @@ export class Cluster {
     return ledger.writer.isUp && this.site.now - ledger.writtenAt <= 1_000
   }
 
-  /** Whether the leader reports one of the app's claims as stranded. */
-  isStranded({ claims }: App): boolean {
+  /** Returns the codes of the leader's problems about the app's claims. */
+  problemsOf({ claims }: App): string[] {
     const problems = (this.site.leader && this.#daemons.get(this.site.leader))?.coordinator.problems ?? []
-    return problems.some(({ code }) => claims.some((claim) => code === `volume.stranded.${claim}`))
+    return problems.map(({ code }) => code).filter((code) => claims.some((claim) => code.endsWith(claim)))
+  }
+
+  isStranded(app: App): boolean {
+    return this.problemsOf(app).some((code) => code.startsWith('volume.stranded.'))
   }
 
   standbyOf({ claims }: App): SiteMachine | undefined {

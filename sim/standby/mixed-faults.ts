@@ -162,7 +162,7 @@ export async function runMixedFaults(seed: number, chosen?: readonly MixedFault[
     site.after(random.between(10_000, FAULT_PHASE_MS), () => inject([random.pick(site.hosts)]))
     site.after(random.below(FAULT_PHASE_MS), takeSnapshot)
   }
-  const criticalPerMille = random.pick([0, 30, 80])
+  const criticalPerMille = random.pick([0, 30, 80, 200])
   site.atCriticalStep = ({ name }) => {
     if (site.now < endsAt && random.perMille(100)) takeSnapshot()
     const suspects = site.hosts.filter((host) => host.name === name)

@@ -81,6 +81,35 @@ const EPISODES = {
     setting.primary.cutFrom.add(setting.standby)
     setting.standby.cutFrom.add(setting.primary)
     await requireNoStop(setting)
+    await requireLastingProblem(setting)
+  },
+
+  /** The claims get the annotation on a machine that cannot enforce a fence. */
+  async 'fence-unsupported'(setting) {
+    const { app, primary } = setting
+    primary.faultUntil.fence = Number.POSITIVE_INFINITY
+    for (const hasFailover of [false, true]) {
+      for (const claim of app.claims) app.annotate(claim, hasFailover)
+      await requireNoStop(setting)
+    }
+    await requireLastingProblem(setting)
+  },
+
+  async 'lost-in-handover'({ cluster, app, primary }) {
+    const { site } = cluster
+    let stepsLeft = site.random.between(1, 2 * app.claims.length)
+    site.atCriticalStep = (host, isUpload) => {
+      if (isUpload && host === primary && --stepsLeft === 0) cluster.cutPower(primary)
+    }
+    void cluster.drain(primary, 'muster')
+
+    const isSettled = () => app.ledger.writer !== primary || cluster.isStranded(app)
+    site.check(
+      'liveness',
+      await cluster.runUntil(90_000, isSettled),
+      `${app.name} is down, and no problem says so`,
+    )
+    site.atCriticalStep = () => undefined
   },
 
   async 'planned-drain'(setting) {
@@ -104,6 +133,12 @@ async function requireMove({ cluster, app, primary }: Setting, withinMs: number)
 async function requireNoStop({ cluster, app }: Setting): Promise<void> {
   const hasStopped = await cluster.runUntil(70_000, () => !cluster.isRunning(app))
   cluster.site.check('liveness', !hasStopped, `${app.name} has stopped`)
+}
+
+/** An alert needs a problem that stays. */
+async function requireLastingProblem({ cluster, app }: Setting): Promise<void> {
+  const hasPassed = await cluster.runUntil(45_000, () => cluster.problemsOf(app).length === 0)
+  cluster.site.check('liveness', !hasPassed, `${app.name} is unprotected, and no problem says so`)
 }
 
 function requireSmallLoss({ cluster, app: { ledger }, primary }: Setting): void {

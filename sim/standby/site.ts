@@ -28,7 +28,7 @@ export class SiteMachine extends Host {
   /** The epoch for which the machine has set its outdated directories aside, which lets its kubelet start pods. */
   withdrawnIn = 1
   /** Each of these faults lasts until a virtual time. */
-  readonly faultUntil = { loss: 0, delay: 0, disk: 0, copies: 0, 'two-leaders': 0 }
+  readonly faultUntil = { loss: 0, delay: 0, disk: 0, copies: 0, fence: 0, 'two-leaders': 0 }
 
   containersUsing(path: string): Container[] {
     const directory = this.disk.directories.get(path)

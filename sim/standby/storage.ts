@@ -57,6 +57,8 @@ export class Storage {
     list: () => [...this.#disk.fences.keys()],
     permit: async (id, paths, until) => {
       const { fences } = this.#disk
+      if (!fences.has(id) && this.#site.has(this.#host, 'fence'))
+        throw new Error('the kernel cannot freeze pods')
       if (!fences.has(id)) await this.#write(() => undefined)
       const leftMs = (until - this.#clock.monotonic()) / this.#host.clockSpeed
       fences.set(id, {
@@ -91,6 +93,8 @@ export class Storage {
     sendFinal: async (job, signal) => {
       for (const path of job.paths) this.#requireUnused(path)
       await this.#send(job, signal)
+      this.#site.atCriticalStep(this.#host, true)
+      await this.#clock.sleep(1)
       for (const path of job.paths) this.#requireUnused(path)
     },
     stage: (pairing, path, order, signal) =>

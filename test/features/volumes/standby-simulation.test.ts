@@ -10,6 +10,8 @@ it.each([
   ['primary-cut-off', 'volume.moved-aside'],
   ['standby-lost', 'volume.unpaired'],
   ['planned-drain', 'handed over'],
+  ['lost-in-handover', 'volume.handover'],
+  ['fence-unsupported', 'volume.paired'],
 ] as const)('a simulated app gets what the manual promises for the fault %s', async (fault, event) => {
   const site = await runSingleFaults(1, [fault])
   expect(site.violation).toBeNull()
