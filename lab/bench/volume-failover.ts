@@ -137,8 +137,8 @@ async function measureFaults(till: Till, { runs }: Bench, size: string): Promise
       30,
     ),
     inSeconds(
-      `${size}, power cut: time until protected again`,
-      failovers.map(({ unprotectedS }) => unprotectedS),
+      `${size}, power cut: time until a new standby`,
+      failovers.map(({ newStandbyS }) => newStandbyS),
     ),
     inSeconds(`${size}, drain: downtime`, [drained.longestGapS]),
   ]

@@ -21,8 +21,8 @@ export interface Failover {
   readonly vanished: readonly Sale[]
   /** The time from the old pod's last row, on its own disk, to the new pod's first. Two writers make it negative. */
   readonly writerGapS: number
-  /** The time from the new pod's first row until the claim was protected again, without the old machine. */
-  readonly unprotectedS: number
+  /** The time from the new pod's first row until the third machine had a copy. */
+  readonly newStandbyS: number
 }
 
 export interface Disturbance {
@@ -36,6 +36,13 @@ const missingFrom = (rows: readonly Row[], sales: readonly Sale[]): Sale[] => {
   const items = new Set(rows.map(({ item }) => item))
   return sales.filter(({ item }) => !items.has(item))
 }
+
+/** The claim stays at risk while one of three servers is absent, but it gets a new standby. */
+const untilCopiedElsewhere = (till: Till): Promise<unknown> =>
+  till.eventually('another machine has a copy', async () => {
+    const { failover } = await till.volume()
+    return failover?.copyAgeMs != null && !till.absent.has(till.shop.serverCalled(failover.standby ?? ''))
+  })
 
 export async function cutPower(till: Till): Promise<Failover> {
   const before = await till.untilWell()
@@ -93,8 +100,8 @@ async function failOver(
   )
   const downtimeS = (first.endedAt - from) / 1_000
   till.say(`  serves again after ${downtimeS} s, at a load of ${loadavg()[0]}`)
-  await till.untilProtected()
-  const unprotectedS = (Date.now() - first.endedAt) / 1_000
+  await untilCopiedElsewhere(till)
+  const newStandbyS = (Date.now() - first.endedAt) / 1_000
 
   await fault.repair()
   const oldRows = await till.takeSetAsideRows(machine)
@@ -108,9 +115,9 @@ async function failOver(
   const writerGapS = ((rows.find(({ pod }) => pod === first.pod)?.at ?? 0) - lastOldAt) / 1_000
 
   till.say(
-    `  lost ${lost.length} rows of ${lostS} s; no writer for ${writerGapS.toFixed(1)} s; protected again after ${unprotectedS} s`,
+    `  lost ${lost.length} rows of ${lostS} s; no writer for ${writerGapS.toFixed(1)} s; a new standby after ${newStandbyS} s`,
   )
-  return { downtimeS, lost, lostS, vanished: missingFrom(oldRows, lost), writerGapS, unprotectedS }
+  return { downtimeS, lost, lostS, vanished: missingFrom(oldRows, lost), writerGapS, newStandbyS }
 }
 
 /** Reports what the customer saw during an operation, and until the cluster was well again. */
@@ -144,7 +151,7 @@ export async function cutStandbyPower(till: Till): Promise<Disturbance> {
     const from = Date.now()
     till.absent.add(standby)
     await till.shop.lab.powerOff(standby)
-    await till.untilProtected()
+    await untilCopiedElsewhere(till)
     await customer.untilAcknowledged(from + PAST_ALL_TIMEOUTS_MS)
     await till.shop.powerOn(standby)
   })

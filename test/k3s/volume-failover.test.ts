@@ -93,7 +93,8 @@ describeNeeds(['fake', 'node'], 'a pod with two annotated claims', () => {
       describe: () => statusText(defined(hosts.find(({ running }) => running))),
     })
 
-  async function untilProtected(server = defined(hosts[0])) {
+  async function untilProtected() {
+    const server = cluster.host(1)
     return await eventually('both claims are protected', async () => {
       const [sales, journal] = [
         await listedOn(server, 'default/sales'),
@@ -143,9 +144,7 @@ describeNeeds(['fake', 'node'], 'a pod with two annotated claims', () => {
   it('gets a standby, which the status and the volume list show', async () => {
     const { standby } = await untilProtected()
 
-    await expect
-      .poll(() => statusText(standby), SOON)
-      .toContain(`standby default/sales: ${standby.name}, copy`)
+    await expect.poll(() => statusText(standby), SOON).toContain(`default/sales: ${standby.name}, copy`)
     expect(await muster(standby, 'volume list')).toContain(`${standby.name}, copy`)
     expect(JSON.parse(await muster(standby, 'status --json')).standbys).toMatchObject([
       { claim: 'default/journal', standby: standby.name },
@@ -161,9 +160,9 @@ describeNeeds(['fake', 'node'], 'a pod with two annotated claims', () => {
     const { sales, journal } = await eventually('the pod starts on the standby', () => startsOn(standby)[0])
     expect([journal, journal + 1]).toContain(sales)
     expect(sales).toBeGreaterThan(0)
-    expect((await untilProtected(standby)).machine).toBe(standby)
 
     await powerOn(machine)
+    expect((await untilProtected()).machine).toBe(standby)
     await expect.poll(() => statusText(standby), SOON).toContain(`${path}.aside-`)
     const keptRows = await succeeds(machine.exec(['sh', '-c', `cat ${path}.aside-*/rows | wc -l`]))
     expect(Number(keptRows)).toBeGreaterThanOrEqual(acknowledged)

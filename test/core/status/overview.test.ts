@@ -54,6 +54,13 @@ describe('the problems of other machines', () => {
     },
   )
 
+  it('include set-aside data, but no other notes', () => {
+    const problems = [problem('volume.set-aside.1', 'info'), problem('volume.unscheduled', 'info')]
+    const health = healthWith({ 1: problemsToReport({ ...readyStatus(), problems }) })
+
+    expect(overviewOf({}, health).problems).toMatchObject([{ code: 'volume.set-aside.1', tone: 'plain' }])
+  })
+
   it('do not repeat a shared problem that this machine sees too', () => {
     const shared = problem('app.refused.shop', 'error')
     const health = healthWith({ 1: { problems: [{ ...shared, message: 'it failed a moment ago' }] } })

@@ -148,6 +148,7 @@ it('the old directory of a moved volume is reported while it is a mount point, a
   expect(await codes()).toEqual(['volume.old-mount'])
   expect(await rig.sh('cat disk/till/books; umount disk/till')).toBe('old')
   await retire()
+  expect(rig.machine.quarantined.problems()[0]?.code, 'before the next scan').toContain('volume.set-aside.')
   expect(await codes()).toEqual([expect.stringContaining('volume.set-aside.')])
 })
 

@@ -19,9 +19,11 @@ export interface OverviewProblem extends Problem {
 export function problemsToReport({
   problems,
 }: StatusDocument): Record<'problems' | 'backupProblems', StatusProblem[]> {
-  const reportable = rankProblems(problems).filter(
-    (problem) => problem.tone !== 'plain' && problemKind(problem).scope !== 'cluster',
-  )
+  const reportable = rankProblems(problems).filter((problem) => {
+    const { scope, alert } = problemKind(problem)
+    // A note that is worth an alert waits for an operator, who may look at any machine.
+    return scope !== 'cluster' && (problem.tone !== 'plain' || alert === 'always')
+  })
   const select = (isAboutData: boolean): StatusProblem[] =>
     reportable
       .filter((problem) => hasTrait(problem, 'data-at-risk') === isAboutData)

@@ -57,7 +57,9 @@ function findRisk(group: FailoverGroup, pairing: Pairing | undefined, facts: Pai
   if (!survivesLossOf(group.machine, view)) {
     return {
       message: `without ${group.machine}, too few servers would be left for a failover`,
-      hint: 'run three servers, or move the volume to an agent',
+      hint: view.machines.some(({ isServer, alive }) => isServer && !alive)
+        ? 'bring the unreachable server back, or replace it'
+        : 'run three servers, or move the volume to an agent',
     }
   }
 

@@ -53,6 +53,7 @@ export class QuarantinedCopies {
       await restoreQuarantinedCopy(asidePath, location, error)
       throw error
     })
+    this.#paths = [...this.#paths, asidePath]
     return asidePath
   }
 

@@ -350,6 +350,7 @@ export class VolumeMachine {
       // The server restarts the app after an error, so the previous data must be back in its place.
       if (isInPlace) await rename(path, join(incoming, restored)).catch(() => undefined)
       if (previousDataPath !== null) await restoreQuarantinedCopy(previousDataPath, path, error)
+      await this.quarantined.scan().catch(() => undefined)
       throw error
     }
     if (previousDataPath === null) return null
