@@ -62,7 +62,7 @@ export class FakeSite {
   settings: ClusterSettings
   digest: string | null = null
   rollout: StatusRollout | null = null
-  /** The state that the next image rollout reaches. Like 0.4.0, the site reports no digests for it. */
+  /** The state that the next image rollout reaches. */
   nextRollout: Partial<StatusRollout> = {}
   readers: Reader[] = []
   /** Returns overrides for the default app readiness, which is a full day without restarts or blockers. */
@@ -140,6 +140,7 @@ export class FakeSite {
       state: 'done',
       reason: null,
       target,
+      digests: images.map(({ digest }) => digest),
       isBack: false,
       nodes: [],
       ...this.nextRollout,
@@ -166,7 +167,14 @@ export class FakeSite {
   /** Returns the handlers that `muster sites` and `muster sites apply` use. */
   view(): DaemonView {
     const { apps, appImages, hasLeftovers } = APP_ROUTES
-    const steady = { blockers: [], urls: [], restarts: 0, isUnknown: false, steadyMs: 86_400_000 }
+    const steady = {
+      blockers: [],
+      failingCronJobs: [],
+      urls: [],
+      restarts: 0,
+      isUnknown: false,
+      steadyMs: 86_400_000,
+    }
     const view: Partial<DaemonView> = {
       status: () => this.#status(),
       settings: () => ({ index: this.commands.length, settings: this.settings }),

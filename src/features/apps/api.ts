@@ -60,7 +60,7 @@ export const APP_ROUTES = {
     request: z.object({ app: z.string().default('') }),
     answer: leftoversSchema.extend({
       /** False if no server can tell, in which case `hasLeftovers` is true. */
-      isChecked: z.boolean().optional(),
+      isChecked: z.boolean(),
     }),
     timeoutMs: COMMAND_TIMEOUT_MS,
   }),
@@ -107,8 +107,7 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
         isFinal: z.boolean(),
       }),
     )
-    .max(READINESS_LIST_LENGTH_MAX)
-    .optional(),
+    .max(READINESS_LIST_LENGTH_MAX),
   urls: z.array(z.string().max(ENDPOINT_LENGTH_MAX)).max(READINESS_LIST_LENGTH_MAX),
   /** The total restart count of the app's containers. */
   restarts: z.number(),
@@ -117,7 +116,7 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
   /** True if the app's Helm release could not be read. This also sets `isUnknown`, but a retry may succeed. */
   isUnreadable: z.boolean().optional(),
   /** The time since a pod of the app became ready or restarted, or the plan changed. */
-  steadyMs: z.number().optional(),
+  steadyMs: z.number(),
   /** The shortest time for which a pod with restarts has been ready. Absent without such a pod. */
   sinceRestartMs: z.number().optional(),
   /**

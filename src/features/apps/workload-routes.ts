@@ -90,12 +90,12 @@ export function workloadRoutes(
     for (const report of reports) {
       const { name, sha256, objects } = report
       if (objects === null || (app !== name && app !== ALL_APPS)) continue
-      const {
-        blockers,
-        failingCronJobs = [],
-        urls,
-        ...details
-      } = computeReadiness(objects, cluster, planAgeMs(), configStateOf(report))
+      const { blockers, failingCronJobs, urls, ...details } = computeReadiness(
+        objects,
+        cluster,
+        planAgeMs(),
+        configStateOf(report),
+      )
       yield {
         name,
         sha256,

@@ -65,7 +65,7 @@ export const backupListSchema = apiDocumentSchema({
     }),
   ),
   /** The backup files whose header cannot be read. */
-  unreadable: z.array(z.object({ name: z.string(), place: z.string() })).optional(),
+  unreadable: z.array(z.object({ name: z.string(), place: z.string() })),
 })
 
 /** The API schema for how a datastore restore changes the cluster's manifests. `Takeover` documents the fields. */

@@ -18,9 +18,7 @@ export function volumeTable(listing: VolumeListing | null, now: Date): Html {
   const renderAge = (timeMs: number): Html => html`${agoText(now.getTime() - timeMs)}`
 
   const renderOffSiteCopy = ({ offSite, places: locations }: ListedVolume): Html => {
-    // Daemons up to 0.3.0 do not report off-site copies.
-    if (offSite === undefined) return UNKNOWN
-    if (offSite !== null) return html`${renderAge(offSite.at)} <small>${offSite.place}</small>`
+    if (offSite != null) return html`${renderAge(offSite.at)} <small>${offSite.place}</small>`
     // Show "incomplete" if an off-site copy exists but cannot be restored, because it is damaged or lacks a datastore
     // backup. `locations` lists the backup server first, so any further entry is an off-site copy.
     return locations.length > 1 ? html`<strong class="bad">incomplete</strong>` : NEVER

@@ -30,7 +30,7 @@ const previewSchema = z.object({
   /** The image archives to add to the plan. This server already has their files. */
   archives: appArchivesSchema,
   /** The commands that restore the webhook and the key labels. */
-  commands: z.array(commandSchema).optional(),
+  commands: z.array(commandSchema),
   /** The backup that each volume is restored from. Absent if that is unknown until the datastore is restored. */
   volumes: z.array(volumePreviewSchema).optional(),
   warnings: z.array(z.string()),

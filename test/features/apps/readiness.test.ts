@@ -149,6 +149,8 @@ describe('muster app apply --wait', () => {
   const READY: Readiness = {
     name: 'till',
     sha256: 'a',
+    failingCronJobs: [],
+    steadyMs: 0,
     blockers: [],
     urls: ['http://till.example/'],
     restarts: 0,

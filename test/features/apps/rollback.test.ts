@@ -88,6 +88,7 @@ beforeEach(async () => {
               name: 'till',
               sha256: versions().at(-1)?.sha256 ?? '',
               blockers: [],
+              failingCronJobs: [],
               urls: [],
               isUnknown: false,
               restarts: 2,

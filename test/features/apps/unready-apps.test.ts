@@ -5,7 +5,16 @@ import { listUnreadyApps, unreadyAppProblems } from '../../../src/features/apps/
 import { readyStatus } from '../../host/api/fixtures.ts'
 import { apiOf, named, pod, waiting } from '../../host/observe/health/kubernetes.ts'
 
-const READY: Readiness = { name: 'till', sha256: 'a', blockers: [], urls: [], restarts: 0, isUnknown: false }
+const READY: Readiness = {
+  name: 'till',
+  sha256: 'a',
+  blockers: [],
+  failingCronJobs: [],
+  urls: [],
+  restarts: 0,
+  isUnknown: false,
+  steadyMs: 0,
+}
 const DELETED = { ...READY, blockers: [{ reason: 'Deployment shop/till: it does not exist' }] }
 
 /** Returns the problems after one check every five minutes. */

@@ -201,7 +201,6 @@ describe('the dashboard', () => {
     expect(text).toContain('shop/stock on rack-1 12 min ago 72 min ago s3://shop-backups/muster')
     expect(text).toContain('shop/till on rack-1 12 min ago never')
     expect(text).toContain('shop/orders on rack-1 12 min ago incomplete')
-    expect(text).toContain('shop/menu on rack-1 12 min ago unknown')
     expect(text).toContain('scheduled backups are off never never')
     expect(text).toContain('not by muster unknown')
     expect(String(await renderDashboard(shown, NOW))).not.toMatch(/stock|shop\.example|s3:|5432/)

@@ -64,8 +64,6 @@ export function shopVolumes(now: Date): VolumeListing {
       { ...volume, claim: 'shop/stock', offSite: { place, at: minutesBefore(now, 72) } },
       { ...volume, claim: 'shop/till', offSite: null },
       { ...volume, claim: 'shop/orders', offSite: null, places: ['rack-2', place] },
-      // A 0.3.0 daemon omits `offSite`.
-      { ...volume, claim: 'shop/menu' },
       { ...volume, claim: 'shop/cache', offSite: null, backup: null, places: [], isScheduled: false },
     ],
     unsaved: [{ name: 'shop/photos', why: 'it is not a local volume' }],

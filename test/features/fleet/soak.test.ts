@@ -11,9 +11,15 @@ import {
 const APP = { name: 'till', sha256: 'a', state: 'applied', reason: null } as const
 const seen = (more: Partial<ObservedReadiness> = {}, unchecked: string[] = []): SoakObservation =>
   computeObservation(
-    appHealth([APP], [{ ...APP, blockers: [], restarts: 0, isUnknown: false, ...more }], unchecked),
+    appHealth(
+      [APP],
+      [{ ...APP, blockers: [], restarts: 0, isUnknown: false, steadyMs: 100, ...more }],
+      unchecked,
+    ),
   )
 const [READY, UNREADY, UNKNOWN] = [seen(), seen({ blockers: [{ reason: 'down' }] }), seen({ sha256: 'old' })]
+const FRESH = seen({ steadyMs: 0 })
+const NO_APPS = computeObservation(appHealth([], [], []))
 const RULES = { soakMs: 3, timeoutMs: 5, hasChanges: true }
 
 it.for<[string, SoakObservation[], string, boolean?]>([
@@ -24,24 +30,8 @@ it.for<[string, SoakObservation[], string, boolean?]>([
     'soaking',
     false,
   ],
-  [
-    'a run with changes waits in full if the site does not report how long the apps have been ready',
-    [READY, READY, READY],
-    'soaking',
-  ],
-  [
-    'a run without changes skips the wait if the apps are ready but the site does not report since when',
-    [READY],
-    'passed',
-    false,
-  ],
-  [
-    'even a run without changes waits if a pod has restarted at an unknown time',
-    [seen({ restarts: 1 })],
-    'soaking',
-    false,
-  ],
-  ['periods of unknown readiness are not counted', [READY, UNKNOWN, UNKNOWN, READY, READY], 'soaking'],
+  ['a run with changes waits in full at a site without apps', [NO_APPS, NO_APPS, NO_APPS], 'soaking'],
+  ['periods of unknown readiness are not counted', [FRESH, UNKNOWN, UNKNOWN, READY, READY], 'soaking'],
   [
     'an unreadable Helm release prolongs the wait instead of failing the site',
     [seen({ isUnknown: true, isUnreadable: true })],
@@ -50,12 +40,12 @@ it.for<[string, SoakObservation[], string, boolean?]>([
   ['the site fails if repeated polls return no readiness data', Array(6).fill(UNKNOWN), 'failed'],
   [
     'the wait starts again if an app is unready once, and the site can still pass',
-    [READY, UNREADY, READY, READY, READY, READY],
+    [FRESH, UNREADY, READY, READY, READY, READY],
     'passed',
   ],
   [
     'the site fails at the second pod restart',
-    [READY, seen({ restarts: 1 }), UNKNOWN, seen({ restarts: 2 })],
+    [FRESH, seen({ restarts: 1 }), UNKNOWN, seen({ restarts: 2 })],
     'failed',
   ],
   ['the site fails if its pods keep being replaced', Array(10).fill(seen({ steadyMs: 1 })), 'failed'],
@@ -78,13 +68,13 @@ it('`sites apply` never passes a site before its apps have stayed ready for the 
     { size: 'medium' },
   )
   fc.assert(
-    fc.property(events, fc.boolean(), (schedule, isOld) => {
+    fc.property(events, (schedule) => {
       let [soak, restarts, steadyMs] = [NEW_SOAK, 0, 0]
       for (const event of schedule) {
         restarts += Number(event.includes('crash'))
         steadyMs = /crash|down/.test(event) ? 0 : steadyMs + 1
         if (event === 'killed' || soak.verdict === 'failed') soak = NEW_SOAK
-        const answer = event === 'down' ? UNREADY : seen({ restarts, ...(!isOld && { steadyMs }) })
+        const answer = event === 'down' ? UNREADY : seen({ restarts, steadyMs })
         soak = soakAfter(soak, /lost|unseen/.test(event) ? UNKNOWN : answer, 1, RULES)
         if (soak.verdict === 'passed') expect(steadyMs).toBeGreaterThanOrEqual(RULES.soakMs)
       }

@@ -44,6 +44,7 @@ const preview = async (): Promise<RecoveryPreview> => ({
   current: CLUSTER,
   wanted: { ...CLUSTER, address: '192.0.2.10' },
   archives: [{ app: 'shop', sha256: 'a'.repeat(64), size: 1, images: ['shop:1'], architectures: ['amd64'] }],
+  commands: [],
   warnings: [],
 })
 

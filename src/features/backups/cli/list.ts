@@ -71,7 +71,7 @@ async function printBackupList(options: JsonOption & SocketOption, context: Cont
   for (const { name, why: reason } of unreachable) {
     context.print(sanitizeText(`${name} does not answer: ${reason}`))
   }
-  for (const file of listing.unreadable ?? []) context.print(sanitizeText(unreadableText(file)))
+  for (const file of listing.unreadable) context.print(sanitizeText(unreadableText(file)))
 }
 
 function backupRow(

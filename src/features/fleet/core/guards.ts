@@ -25,11 +25,7 @@ export function imageState(
   const latestRollout = osRolloutOf(status)
   if (latestRollout === null || latestRollout.isBack || latestRollout.state === 'done') return 'differs'
 
-  const digestInName = /[@ ]([0-9a-f]{12})$/.exec(latestRollout.target ?? '')?.[1]
-  /** Undefined if the site cannot tell. */
-  const isSame =
-    latestRollout.digests?.some((digest) => isImageOf(release, digest)) ??
-    (digestInName === undefined ? undefined : digestInName === shortDigest(release))
+  const isSame = latestRollout.digests?.some((digest) => isImageOf(release, digest))
   if (latestRollout.state === 'halted' || latestRollout.state === 'aborted') {
     return isSame === false ? 'differs' : 'failed'
   }

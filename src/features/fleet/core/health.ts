@@ -34,7 +34,7 @@ export interface ObservedApp extends ApplyState {
 
 export interface ObservedReadiness extends Pick<ObservedApp, 'name' | 'sha256'>, AppFindings {
   readonly restarts: number
-  readonly steadyMs?: number | undefined
+  readonly steadyMs: number
 }
 
 export interface Health {

@@ -307,7 +307,7 @@ function untestedParts(
   rules: SiteRules,
 ): Part[] {
   const recoveringApps = apps
-    .filter(({ steadyMs = rules.soakMs }) => steadyMs < rules.soakMs)
+    .filter(({ steadyMs }) => steadyMs < rules.soakMs)
     .map(({ name }) => appPart(name))
     .filter((part) => site.baseline?.oldFaultIds.includes(part))
   const parts = [...oldFaults.flatMap(({ part }) => part ?? []), ...recoveringApps]

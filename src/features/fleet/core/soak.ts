@@ -105,7 +105,7 @@ function waitForReadiness(
 
 /** Limits the steady time to the site's report, which covers pods that were replaced or unready between observations. */
 function confirmedSteadyMs({ steadyMs }: Soak, apps: readonly ObservedReadiness[]): number {
-  const reportedMs = apps.flatMap((app) => app.steadyMs ?? [])
+  const reportedMs = apps.map((app) => app.steadyMs)
   return Math.min(steadyMs, ...reportedMs)
 }
 
@@ -137,15 +137,10 @@ function findInterruption({ apps }: Soak, observation: SoakObservation): string 
 }
 
 /**
- * Returns the part of the soak that passed before the first observation. A site with 0.4.0 or without apps cannot report
- * it. Such a site is watched for the whole time, unless the run changes nothing and no container has ever restarted.
+ * Returns the part of the soak that passed before the first observation. A site without apps cannot report it, and is
+ * watched for the whole time, unless the run changes nothing.
  */
 function initialSteadyMs(apps: readonly ObservedReadiness[], { soakMs, hasChanges }: SoakRules): number {
-  const unreportedMs = hasChanges ? 0 : soakMs
-  if (apps.length === 0) return unreportedMs
-  const times = apps.map(({ steadyMs, restarts }) => {
-    if (steadyMs !== undefined) return steadyMs
-    return restarts > 0 ? 0 : unreportedMs
-  })
-  return Math.min(...times)
+  if (apps.length === 0) return hasChanges ? 0 : soakMs
+  return Math.min(...apps.map(({ steadyMs }) => steadyMs))
 }

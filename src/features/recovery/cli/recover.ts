@@ -160,7 +160,7 @@ async function previewAndConfirm(
     archives,
     warnings,
     volumes: previews,
-    commands = [],
+    commands,
   }: RecoveryPreview,
   missing: readonly UnrestoredItem[],
   options: Options,
@@ -225,7 +225,7 @@ function volumeLines(volumes: RecoveryPreview['volumes'], lostCluster: string, n
  * first steps can be repeated, and the daemons complete a datastore restore without the CLI.
  */
 async function startRecovery(
-  { backup, takeover, current, wanted: desired, archives, commands = [] }: RecoveryPreview,
+  { backup, takeover, current, wanted: desired, archives, commands }: RecoveryPreview,
   progress: RecoveryProgress,
   options: Options,
   context: Context,
