@@ -2,6 +2,7 @@
  * Parses a respelled document without building the whole syntax tree of a long list, such as the `items` of a `List`.
  * One placeholder item stands for the middle of such a list, which is parsed in batches when its items are read.
  */
+import { setFlagsFromString } from 'node:v8'
 import { Composer, type Document, isNode, isSeq, Parser, YAMLParseError, type YAMLSeq } from 'yaml'
 import type { LongList } from './yaml-outline.ts'
 
@@ -14,12 +15,21 @@ const PARSE_OPTIONS = {
   strict: false,
 } as const
 
+/** From about this many batches, the trees that V8 would otherwise keep amount to tens of megabytes. */
+const MANY_BATCHES = 256
+
 export class BatchedDocument {
   readonly document: Document.Parsed
   readonly #text: string
   readonly #listsByPlaceholderOffset = new Map<number, LongList>()
 
   constructor(text: string, longLists: readonly LongList[]) {
+    // If the first tree survives a collection, V8 allocates all later trees in the old generation, where they pile up.
+    // This is no launcher option, because Node would then discard its code cache at the start of every command.
+    if (longLists.some(({ boundaries }) => boundaries.length > MANY_BATCHES)) {
+      setFlagsFromString('--no-allocation-site-pretenuring')
+    }
+
     const chunks: string[] = []
     let copiedUpTo = 0
     for (const list of longLists) {
