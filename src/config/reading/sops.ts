@@ -9,7 +9,7 @@ import {
   type SopsPart,
   splitSopsParts,
 } from '../../host/base/files/encrypted-file.ts'
-import { decodeText } from '../../host/base/files/text-encoding.ts'
+import { decodeInstalledFile, decodeText } from '../../host/base/files/text-encoding.ts'
 import { type ProgramOutcome, runProgramSync } from '../../host/base/run-program.ts'
 
 export type Environment = Readonly<Record<string, string | undefined>>
@@ -50,7 +50,8 @@ export function decrypt(bytes: Buffer, options: DecryptOptions): Buffer | Decryp
   const tool = detectNonSopsEncryption(bytes)
   if (tool !== null) return encryptedWith(tool)
 
-  const { text } = decodeText(bytes)
+  // A configuration file has more valid encodings than other files, and its ciphertext must not pass as plain text.
+  const text = decodeText(bytes).text ?? decodeInstalledFile(bytes).text
   if (text === null || !hasSopsPart(text)) return bytes
   if (options.env === null) return SOPS_NOT_ALLOWED
 

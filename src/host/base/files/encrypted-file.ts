@@ -1,7 +1,7 @@
 /** Recognizes the formats in which people keep encrypted files in Git. */
 import { isUtf8 } from 'node:buffer'
 import { isRecord, jsonOrNull } from './json.ts'
-import { decodeText } from './text-encoding.ts'
+import { decodeInstalledFile } from './text-encoding.ts'
 
 export interface EncryptionTool {
   readonly name: string
@@ -51,7 +51,7 @@ const HEADER_BYTES = 256
 /** Returns the tool other than SOPS that has encrypted the whole file, or null. */
 export function detectNonSopsEncryption(bytes: Uint8Array): EncryptionTool | null {
   const header = Buffer.from(bytes.subarray(0, HEADER_BYTES))
-  const headerTexts = [header.toString('latin1'), decodeText(header).text?.trimStart() ?? '']
+  const headerTexts = [header.toString('latin1'), decodeInstalledFile(header).text?.trimStart() ?? '']
 
   const signature = SIGNATURES.find(([pattern]) => headerTexts.some((start) => pattern.test(start)))
   if (signature !== undefined) return signature[1]
@@ -95,7 +95,7 @@ export const hasSopsPart = (text: string): boolean =>
 
 /** Returns the name of the tool that has encrypted the file or one of its documents, or null. */
 export const detectEncryption = (bytes: Uint8Array): string | null =>
-  detectNonSopsEncryption(bytes)?.name ?? (hasSopsPart(decodeText(bytes).text ?? '') ? 'SOPS' : null)
+  detectNonSopsEncryption(bytes)?.name ?? (hasSopsPart(decodeInstalledFile(bytes).text ?? '') ? 'SOPS' : null)
 
 function classifyDocument(text: string): SopsPart {
   const plainPart = { text, format: null, mac: null }
