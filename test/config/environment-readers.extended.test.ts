@@ -12,7 +12,14 @@ import { TEST_SEED } from '../options.ts'
 
 const NAMES = ['https_proxy', 'HTTPS_PROXY', 'http_proxy', 'no_proxy', 'NO_PROXY', 'ftp_proxy', 'OTHER']
 const PROXIES = ['http://proxy:3128', 'proxy:8080', 'http://anna:4711#Rose@proxy:1', 'http://a:pa$s@proxy:2']
-const OTHER_VALUES = ['', 'a.lan,b.lan', 'a.lan,\\\nb.lan', '$NO_PROXY', 'http://shop\\\\anna:p@proxy:3']
+const OTHER_VALUES = [
+  '',
+  'a.lan,b.lan',
+  'a.lan,\\\nb.lan',
+  '$NO_PROXY',
+  'http://$USER:$(pw)@proxy:4',
+  'http://shop\\\\anna:p@proxy:3',
+]
 const QUOTES = [
   ['', ''],
   ['"', '"'],

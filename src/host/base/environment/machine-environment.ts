@@ -145,7 +145,7 @@ function misreadWarnings(
 const unreadLineWarning = (location: string, name: string): HostProblem =>
   ignoredWarning(
     `${location}: muster cannot read ${name} from this line`,
-    'write one NAME=VALUE on one line, with plain quotes or none, and without a $VARIABLE or a backslash; in a password, write # as %23 and \\ as %5C',
+    'write one NAME=VALUE on one line, with plain quotes or none, and without a $VARIABLE or a backslash; in a password, write # as %23, $ as %24 and \\ as %5C',
   )
 
 const ignoredWarning = (message: string, hint: string): HostProblem => ({

@@ -13,8 +13,10 @@ export const UNRELATED_ASSIGNMENT = new RegExp(
   'i',
 )
 
-/** The readers of these files disagree about `\` and `#`. None expands variables, so only a password may have a `$`. */
-const NO_SPECIAL_CHARACTER = String.raw`(?!.*(?:[\\#]|\$[^\@]*$))`
+/** A `$` inside a password is just a character, unless it looks like `${name}`, `$(command)` or a whole `$NAME`. */
+const VARIABLE_REFERENCE = String.raw`\$[^\@]*$|\$[{(]|[:\/]\$[A-Z_]+[:\@]`
+/** The readers of these files disagree about `\` and `#`, and none expands variables. */
+const NO_SPECIAL_CHARACTER = String.raw`(?!.*(?:[\\#]|${VARIABLE_REFERENCE}))`
 const QUOTED_VALUE = String.raw`"([^"]*)"|\x27([^\x27]*)\x27`
 /** An unquoted value begins with neither an open nor a typographic quote, and has no second assignment in it. */
 const UNQUOTED_VALUE = String.raw`(?!\s*["\x27\x60]|\s*[^\0-~]|.*\s\w+=)(.*?)`
