@@ -94,7 +94,7 @@ export class Till {
 
   /** Returns the rows of the live database. */
   async rows(): Promise<Row[]> {
-    const { machine, path } = await this.volume()
+    const { machine, path } = await this.eventually('the volume is listed', () => this.volume())
     return await rowsIn(this.shop.serverCalled(machine), path)
   }
 
@@ -110,16 +110,21 @@ export class Till {
     )
 
     const output = `${DISK_PATH}/set-aside`
-    await this.muster('volume', 'get', CLAIM, '.', '--from', `${machine.name}:${path}`, '--output', output)
+    // Kubernetes may not answer in time while a server catches up.
+    await this.eventually('the copy is read', () =>
+      this.muster('volume', 'get', CLAIM, '.', '--from', `${machine.name}:${path}`, '--output', output),
+    )
     const rows = await rowsIn(this.server, output)
     await outputOf(this.server.exec(['rm', '-r', output]))
-    await this.muster('volume', 'discard', machine.name, path, '--yes')
+    await this.eventually('the copy is discarded', () =>
+      this.muster('volume', 'discard', machine.name, path, '--yes'),
+    )
     return rows
   }
 
   /** Fills the database with stock. Each later sale also updates a random row of it, so that all of the file changes. */
   async growTo(megabytes: number): Promise<void> {
-    const { machine, path } = await this.volume()
+    const { machine, path } = await this.eventually('the volume is listed', () => this.volume())
     const batch = `insert into stock(n, filler) select 0, randomblob(990) from generate_series(1, 10000)
       where (select coalesce(max(id), 0) from stock) < ${1_000 * megabytes};`
     const script = `create table if not exists stock(id integer primary key, n, filler);
