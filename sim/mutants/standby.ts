@@ -1,12 +1,11 @@
 /** Planted bugs in volume failover. */
-import type { MixedFault } from '../standby/mixed-faults.ts'
 import type { SingleFault } from '../standby/single-faults.ts'
 import type { Mutant } from './mutant.ts'
 
 export interface StandbyMutant extends Mutant {
   /** The oracle that reports the bug, and the faults that reveal it. */
   readonly oracle: `rule ${40 | 41 | 42}` | 'status' | 'liveness'
-  readonly faults: readonly SingleFault[] | readonly MixedFault[]
+  readonly faults: readonly SingleFault[]
 }
 
 const CORE = '../features/volumes/core'
@@ -25,15 +24,15 @@ export const standbyMutants: readonly StandbyMutant[] = [
   {
     name: 'standby: a restarted standby takes over at once',
     oracle: 'rule 40',
-    faults: ['isolate', 'kill'],
+    faults: ['standby-restarts'],
     file: `${CORE}/pairing.ts`,
     from: 'sinceStartMs >= TAKEOVER_AFTER_START_MS',
     to: 'true',
   },
   {
     name: 'standby: the standby grants leases after it has taken over',
-    oracle: 'rule 40',
-    faults: ['isolate', 'partition', 'pair-cut'],
+    oracle: 'rule 41',
+    faults: ['primary-returns'],
     file: `${STANDBY}/grants.ts`,
     from: 'grant === undefined || grant.isTaken ||',
     to: 'grant === undefined ||',
@@ -41,15 +40,15 @@ export const standbyMutants: readonly StandbyMutant[] = [
   {
     name: 'standby: the leader fails over although the standby has not answered',
     oracle: 'rule 40',
-    faults: ['isolate', 'loss'],
+    faults: ['standby-hangs'],
     file: `${STANDBY}/coordinator.ts`,
     from: "return takeover === 'taken'\n",
     to: "return takeover === 'taken' || takeover === null\n",
   },
   {
     name: 'standby: a primary can end a pairing that is failing over',
-    oracle: 'rule 40',
-    faults: ['isolate', 'pair-cut', 'delay'],
+    oracle: 'rule 41',
+    faults: ['primary-returns'],
     file: `${STANDBY}/answer-sync.ts`,
     from: 'primary.id === from && move === null',
     to: 'primary.id === from',
@@ -58,7 +57,7 @@ export const standbyMutants: readonly StandbyMutant[] = [
   {
     name: 'standby: a former primary removes its fence without setting its directory aside',
     oracle: 'rule 40',
-    faults: ['isolate', 'partition'],
+    faults: ['primary-returns'],
     file: `${STANDBY}/paired-machine.ts`,
     from: 'for (const obsolete of outdated)',
     to: 'for (const obsolete of [])',
@@ -66,15 +65,15 @@ export const standbyMutants: readonly StandbyMutant[] = [
   {
     name: 'standby: a primary removes its fence when the daemon starts',
     oracle: 'rule 40',
-    faults: ['isolate', 'kill'],
+    faults: ['primary-restarts'],
     file: `${STANDBY}/paired-machine.ts`,
     from: 'for (const tenure of options.tenures.initial) this.#startPrimary(tenure)',
     to: 'for (const id of options.fence.list()) void options.fence.release(id)',
   },
   {
     name: 'standby: a pairing of an earlier datastore epoch fails over',
-    oracle: 'rule 40',
-    faults: ['isolate', 'rewind'],
+    oracle: 'rule 41',
+    faults: ['pairing-returns'],
     file: `${CORE}/pairing-actions.ts`,
     from: 'pairing.epoch < facts.epoch ||',
     to: '',
@@ -107,7 +106,7 @@ export const standbyMutants: readonly StandbyMutant[] = [
   {
     name: 'standby: a failover deletes the former directory like a handover',
     oracle: 'rule 41',
-    faults: ['isolate', 'kill', 'drain'],
+    faults: ['primary-cut-off'],
     file: `${STANDBY}/paired-machine.ts`,
     from: 'await fence.evict(id, [obsolete.path], async () => {',
     to: 'await fence.evict(id, [obsolete.path], async () => { await fence.release(id); await this.#options.copies.keepAsSeed(obsolete.path, false)',
@@ -131,17 +130,17 @@ export const standbyMutants: readonly StandbyMutant[] = [
   {
     name: 'standby: a handover goes on after its last copy has failed',
     oracle: 'rule 42',
-    faults: ['drain', 'copies'],
+    faults: ['handover-fails'],
     file: JOB,
     from: "'flush', { pairing: id, path }, signal)",
     to: "'flush', { pairing: id, path }, signal).catch(() => null)",
   },
   {
-    name: 'standby: the status ignores what the standby was last told',
+    name: 'standby: the status ignores the age of the copy',
     oracle: 'status',
-    faults: ['copies', 'pair-cut', 'kill'],
+    faults: ['copy-outdated'],
     file: `${STANDBY}/primary.ts`,
-    from: 'this.#lease?.isCurrent === true && ',
+    from: 'this.#lease?.isCurrent === true && this.#isCurrent() && ',
     to: '',
   },
   {

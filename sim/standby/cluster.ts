@@ -3,12 +3,21 @@ import { errorText } from '../../src/core/base/error-text.ts'
 import { submitVolumeRequest } from '../../src/features/volumes/backup-server/submit-request.ts'
 import { requestSchema } from '../../src/features/volumes/core/listing.ts'
 import { randomFrom } from '../engine/random.ts'
+import type { Objects } from '../volumes/kubernetes.ts'
 import { App, runNodeController } from './app.ts'
 import { Daemon } from './daemon.ts'
 import { Site, type SiteMachine } from './site.ts'
 
 const DRAIN_TIMEOUT_MS = 120_000
 const STATUS_INTERVAL_MS = 7_000
+
+/** A healthy cluster, and the machines of one of its apps. */
+export interface Setting {
+  readonly cluster: Cluster
+  readonly app: App
+  readonly primary: SiteMachine
+  readonly standby: SiteMachine
+}
 
 export class Cluster {
   readonly site: Site
@@ -59,8 +68,10 @@ export class Cluster {
     return problems.map(({ code }) => code).filter((code) => claims.some((claim) => code.endsWith(claim)))
   }
 
-  isStranded(app: App): boolean {
-    return this.problemsOf(app).some((code) => code.startsWith('volume.stranded.'))
+  async requireRunningOrStranded(app: App, withinMs: number): Promise<void> {
+    const isStranded = (): boolean => this.problemsOf(app).some((code) => code.startsWith('volume.stranded.'))
+    const isSettled = await this.runUntil(withinMs, () => this.isRunning(app) || isStranded())
+    this.site.check('liveness', isSettled, `${app.name} is down, and no problem says so`)
   }
 
   standbyOf({ claims }: App): SiteMachine | undefined {
@@ -97,6 +108,24 @@ export class Cluster {
   powerOn(host: SiteMachine): void {
     host.isUp = true
     this.startDaemon(host)
+  }
+
+  isolate(host: SiteMachine): void {
+    for (const other of this.site.hosts.filter((each) => each !== host)) {
+      other.cutFrom.add(host)
+      host.cutFrom.add(other)
+    }
+  }
+
+  /** Begins a new epoch, stops the API, and starts it again with the objects of a snapshot. */
+  restoreDatastore(snapshot: Objects): void {
+    const { site } = this
+    Object.assign(site, { isRestoring: true, epoch: site.epoch + 1 })
+    site.after(site.random.between(10_000, 30_000), () => {
+      site.log('the restored datastore answers')
+      site.kubernetes.objects = new Map(snapshot)
+      site.isRestoring = false
+    })
   }
 
   /** Ends all faults, and undoes the operators' cordons and annotations. The machine `spared` stays as it is. */

@@ -76,6 +76,7 @@ const FAULTS = {
   delay: lasting('delay'),
   disk: lasting('disk'),
   copies: lasting('copies'),
+  kubelet: lasting('kubelet'),
   'two-leaders'(injection) {
     const { site } = injection
     lasting('two-leaders')({ ...injection, host: site.random.pick(site.servers), ms: 2 * injection.ms })
@@ -83,15 +84,11 @@ const FAULTS = {
   api({ site, ms }) {
     site.apiDownUntil = Math.max(site.apiDownUntil, site.now + ms)
   },
-  rewind({ site, snapshots }) {
+  rewind({ cluster, site, snapshots }) {
     if (site.isRestoring || site.leader === null) return
-    Object.assign(site, { isRestoring: true, epoch: site.epoch + 1 })
-    site.after(site.random.between(10_000, 30_000), () => {
-      const index = site.random.below(snapshots.length)
-      site.log(`the datastore returns with snapshot ${index}`)
-      site.kubernetes.objects = new Map(snapshots[index])
-      site.isRestoring = false
-    })
+    const snapshot = site.random.pick(snapshots)
+    site.log(`RESTORE snapshot ${snapshots.indexOf(snapshot)}`)
+    cluster.restoreDatastore(snapshot)
   },
   drain({ cluster, site, host, ms, until }) {
     if (!site.kubeletReachesApi(host) || site.lockHolder !== null) return
@@ -114,7 +111,7 @@ const FAULTS = {
   },
 } satisfies Record<string, (injection: Injection) => void>
 
-export type MixedFault = keyof typeof FAULTS
+type MixedFault = keyof typeof FAULTS
 export const MIXED_FAULTS = Object.keys(FAULTS) as MixedFault[]
 
 function command(kind: 'move' | 'restore', { cluster, site, app }: Injection): void {
@@ -184,11 +181,7 @@ async function requireRecovery(cluster: Cluster): Promise<void> {
   const lost = app.boundTo.find((host) => host?.isUp === false)
   if (lost !== undefined) {
     cluster.endFaults(lost)
-    const isSettled = await cluster.runUntil(
-      8 * MINUTE,
-      () => cluster.isRunning(app) || cluster.isStranded(app),
-    )
-    site.check('liveness', isSettled, `${app.name} is down without ${lost.name}, and no problem says so`)
+    await cluster.requireRunningOrStranded(app, 8 * MINUTE)
   }
   if (site.violation !== null) return
   cluster.endFaults()

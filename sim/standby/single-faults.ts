@@ -1,19 +1,13 @@
-/** Injects one fault at a time into a healthy cluster, and checks what docs/volume-failover.md promises for it. */
+/** Injects one fault or race at a time into a healthy cluster, and checks what docs/volume-failover.md promises for it. */
 import { MINUTE } from '../volumes/world.ts'
-import type { App } from './app.ts'
-import { Cluster } from './cluster.ts'
-import type { SiteMachine } from './site.ts'
+import { Cluster, type Setting } from './cluster.ts'
+import { RACES } from './races.ts'
 
 const EPISODES_PER_SEED = 3
 
-interface Setting {
-  readonly cluster: Cluster
-  readonly app: App
-  readonly primary: SiteMachine
-  readonly standby: SiteMachine
-}
-
 const EPISODES = {
+  ...RACES,
+
   async 'primary-lost'(setting) {
     setting.cluster.cutPower(setting.primary)
     await requireMove(setting, MINUTE)
@@ -21,11 +15,7 @@ const EPISODES = {
   },
 
   async 'primary-cut-off'(setting) {
-    const { cluster, primary } = setting
-    for (const other of cluster.site.hosts.filter((host) => host !== primary)) {
-      other.cutFrom.add(primary)
-      primary.cutFrom.add(other)
-    }
+    setting.cluster.isolate(setting.primary)
     await requireMove(setting, MINUTE)
   },
 
@@ -42,8 +32,7 @@ const EPISODES = {
     await site.run(primary.faultUntil.copies - site.now)
     cluster.cutPower(primary)
 
-    const isSettled = await cluster.runUntil(MINUTE, () => cluster.isRunning(app) || cluster.isStranded(app))
-    site.check('liveness', isSettled, `${app.name} is down, and no problem says so`)
+    await cluster.requireRunningOrStranded(app, MINUTE)
     if (cluster.isRunning(app)) return requireSmallLoss(setting)
 
     site.events.add('stranded')
@@ -93,23 +82,6 @@ const EPISODES = {
       await requireNoStop(setting)
     }
     await requireLastingProblem(setting)
-  },
-
-  async 'lost-in-handover'({ cluster, app, primary }) {
-    const { site } = cluster
-    let stepsLeft = site.random.between(1, 2 * app.claims.length)
-    site.atCriticalStep = (host, isUpload) => {
-      if (isUpload && host === primary && --stepsLeft === 0) cluster.cutPower(primary)
-    }
-    void cluster.drain(primary, 'muster')
-
-    const isSettled = () => app.ledger.writer !== primary || cluster.isStranded(app)
-    site.check(
-      'liveness',
-      await cluster.runUntil(90_000, isSettled),
-      `${app.name} is down, and no problem says so`,
-    )
-    site.atCriticalStep = () => undefined
   },
 
   async 'planned-drain'(setting) {

@@ -28,7 +28,7 @@ export class SiteMachine extends Host {
   /** The epoch for which the machine has set its outdated directories aside, which lets its kubelet start pods. */
   withdrawnIn = 1
   /** Each of these faults lasts until a virtual time. */
-  readonly faultUntil = { loss: 0, delay: 0, disk: 0, copies: 0, fence: 0, 'two-leaders': 0 }
+  readonly faultUntil = { loss: 0, delay: 0, disk: 0, copies: 0, fence: 0, kubelet: 0, 'two-leaders': 0 }
 
   containersUsing(path: string): Container[] {
     const directory = this.disk.directories.get(path)
@@ -105,6 +105,7 @@ export class Site extends World {
   }
 
   kubeletReachesApi(host: SiteMachine): boolean {
+    if (this.has(host, 'kubelet')) return false
     const servers = host.isServer ? [host] : this.servers
     return servers.some((server) => this.#isConnected(host, server) && this.servesApi(server))
   }

@@ -97,11 +97,12 @@ export class Storage {
       await this.#clock.sleep(1)
       for (const path of job.paths) this.#requireUnused(path)
     },
-    stage: (pairing, path, order, signal) =>
-      this.#write(() => {
-        signal.throwIfAborted()
-        this.#stage(pairing, path, order)
-      }),
+    stage: async (pairing, path, order, signal) => {
+      // The standby may first have to apply a committed pass.
+      const isSlow = this.#site.has(this.#host, 'copies')
+      await this.#clock.sleep(isSlow ? 10_000 : this.#site.random.pick([0, 0, 3_000]), signal)
+      await this.#write(() => this.#stage(pairing, path, order))
+    },
     keepAsSeed: (path) =>
       this.#write(() => {
         this.#requireUnused(path)
