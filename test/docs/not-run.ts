@@ -60,7 +60,6 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'muster app apply ./paperless/',
     'muster app apply ./notes/',
   ],
-  'it needs a machine in its recovery system: test/boot/recovery.test.ts': ['muster boot restore'],
   'it needs an encrypted disk: test/e2e/encrypted-disks.test.ts, test/e2e/disk-bindings.test.ts': [
     'muster disk ',
   ],
