@@ -210,6 +210,37 @@ describe('a fence', () => {
     expect(existsSync(`${rig.scratch}/disk/.muster/till/mirror`)).toBe(true)
   })
 
+  it('opens again after a datastore restore has withdrawn its deleted claim’s path', async () => {
+    await using rig = await createFenceRig()
+    await rig.sh('echo sold >disk/till/books')
+    await rig.fence.permit(rig.id, [rig.path], fromNow(-1))
+
+    await rig.machine.withdraw({ path: rig.path, isOutdated: false, isCreatedOnMount: true })
+    await rig.fence.release(rig.id)
+    expect(await rig.sh('cat disk/till/books')).toBe('sold')
+  })
+
+  it('is extended while another fence waits for its volume to be set aside', async () => {
+    await using rig = await createFenceRig()
+    await rig.sh('mkdir disk/menu')
+    const other = `${rig.id}-menu`
+    const [entered, setAside] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    const evicting = rig.fence.evict(other, [`${rig.scratch}/disk/menu`], () => {
+      entered.resolve()
+      return setAside.promise
+    })
+    await entered.promise
+
+    const permitting = rig.fence.permit(rig.id, [rig.path], fromNow(HOUR_MS))
+    try {
+      await eventually(() => expect(rig.fence.list()).toContain(rig.id))
+    } finally {
+      setAside.resolve()
+      await Promise.all([evicting, permitting])
+      await rig.fence.release(other)
+    }
+  })
+
   it('puts back a directory that it no longer covers', async () => {
     await using rig = await createFenceRig()
     await rig.sh('mkdir disk/menu')

@@ -13,7 +13,6 @@ import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../host
 import { resolveSymlinks } from '../../../host/base/files/mounts.ts'
 import { nullIfMissing, readTextOrNull } from '../../../host/base/files/read.ts'
 import { isProcessAlive, signalIfRunning } from '../../../host/base/processes.ts'
-import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import type { StartedProgram } from '../../../host/base/start-program.ts'
 import { VolumeError } from '../errors.ts'
 import { dataLocation, FENCED_SUFFIX } from '../machine/fenced-path.ts'
@@ -21,6 +20,7 @@ import { isMountPoint } from '../machine/mounted-disks.ts'
 import { canFreeze, thawUnlessFenced } from '../machine/pause.ts'
 import { listProcesses } from '../machine/writers.ts'
 import { EVICTED_MARKER, GUARD_FILES, markerOf, RELEASED, startGuard } from './fence-guard.ts'
+import { PathQueues } from './path-queues.ts'
 
 /** The fences' directory, relative to the state directory. It has one file per fence, which lists the paths. */
 export const FENCES_DIRECTORY = 'volumes/fences'
@@ -49,7 +49,8 @@ export class Fence {
   readonly #clock: Clock
   readonly #initialClockOffset: number
   readonly #fences = new Map<string, FenceState>()
-  readonly #queue = new SerialQueue()
+  /** Each fence has its own queue, because a slow step for one volume must not let the other fences close. */
+  readonly #queues = new PathQueues()
   #bootId: string | undefined
 
   /** Starts the guards of the stored fences synchronously, and so before the daemon can start k3s or k0s. */
@@ -78,7 +79,7 @@ export class Fence {
    * @throws VolumeError if the fence cannot be enforced
    */
   permit(id: string, paths: readonly string[], until: number): Promise<void> {
-    return this.#queue.run(async () => {
+    return this.#queues.run([id], async () => {
       const known = this.#fences.get(id)
       const deadline = until + (known?.clockOffset ?? this.#initialClockOffset)
       const clockOffset = this.#readClockOffset()
@@ -94,7 +95,10 @@ export class Fence {
       }
 
       const realPaths = paths.map((path) => resolveSymlinks(path))
-      await this.#requireEnforceable(realPaths.filter((path) => !known?.paths.includes(path)))
+      await this.#requireEnforceable(
+        id,
+        realPaths.filter((path) => !known?.paths.includes(path)),
+      )
       const fence = await this.#enforce(id, realPaths, deadline)
       Object.assign(fence, { permitted, clockOffset })
     })
@@ -102,7 +106,7 @@ export class Fence {
 
   /** Removes the fence. Its pods resume, unless they were evicted. */
   release(id: string): Promise<void> {
-    return this.#queue.run(async () => {
+    return this.#queues.run([id], async () => {
       const fence = this.#fences.get(id)
       if (fence === undefined) return
 
@@ -124,7 +128,7 @@ export class Fence {
     paths: readonly string[],
     setAside: (path: string, location: string) => Promise<unknown>,
   ): Promise<void> {
-    await this.#queue.run(async () => {
+    await this.#queues.run([id], async () => {
       const realPaths = paths.map((path) => resolveSymlinks(path))
       await this.#enforce(id, [...new Set([...(this.#fences.get(id)?.paths ?? []), ...realPaths])], 0)
 
@@ -221,7 +225,7 @@ export class Fence {
     return readIdentity() === identity ? null : this.#runningGuard(id)
   }
 
-  async #requireEnforceable(newPaths: readonly string[]): Promise<void> {
+  async #requireEnforceable(id: string, newPaths: readonly string[]): Promise<void> {
     for (const path of newPaths) {
       if (await isMountPoint(path)) {
         throw new VolumeError(
@@ -239,7 +243,7 @@ export class Fence {
     if (newPaths.length === 0) return
 
     // The root cgroup has no freezer files.
-    const trialCgroup = join(this.#cgroups, 'muster-freezer-check')
+    const trialCgroup = join(this.#cgroups, `muster-freezer-check-${encodeURIComponent(id)}`)
     await mkdir(trialCgroup).catch(() => undefined)
     const hasFreezer = canFreeze(trialCgroup)
     await rmdir(trialCgroup).catch(() => undefined)
