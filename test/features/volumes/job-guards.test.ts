@@ -8,9 +8,11 @@ import { directoryStore } from '../../../src/features/volumes/backup-server/stor
 import { NoResponseError } from '../../../src/features/volumes/calls.ts'
 import type { LocalVolume } from '../../../src/features/volumes/core/record.ts'
 import { readInventory } from '../../../src/features/volumes/kubernetes/inventory.ts'
+import { writePairings } from '../../../src/features/volumes/kubernetes/pairings.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 import { backupOn, CLAIM, copyOn } from './backup-fixtures.ts'
 import { type IdleServer, idleServer, orderOf } from './idle-server.ts'
+import { PAIRING } from './pairing-fixtures.ts'
 
 const { signal } = new AbortController()
 const JOB = { signal, isUrgent: true, report: () => undefined }
@@ -50,6 +52,22 @@ describe('a job whose swap fails', () => {
       staysOpen ? { order: { step: 'swap' } } : { order: null, outcome: { ok: false } },
     )
   })
+})
+
+it('a failover needs no restic on the standby, whose copies have not needed it either', async () => {
+  const cluster = idleServer()
+  const { server, state } = cluster
+  const order = orderOf({ kind: 'move', step: 'ordered', to: 'b', pairing: PAIRING.id })
+  cluster.putRecord({ order })
+  await writePairings(server.api, null, [{ ...PAIRING, move: 'failover' }])
+  Object.assign(server.placements, { publish: async () => undefined })
+  state.before = (call) => {
+    if (call === 'clear') throw new Error('restic is not installed')
+  }
+  skipShortWaits(cluster)
+
+  await new VolumeOperation(server, await volumeOf(cluster), order, signal).run('carry out')
+  expect(cluster.record()?.outcome?.message).toContain('is on b')
 })
 
 it.for([

@@ -190,7 +190,8 @@ export class VolumeOperation {
       throw new VolumeError(`${to} is no longer the volume’s standby`, 'see `muster volume list`')
     }
 
-    await this.#clearTarget(NO_SIZE, signal)
+    // The app is stopped only if the standby answers. `clear` would also need restic and free space there.
+    await server.call(requireAliveMachine(server, to), 'look', { path }, signal)
     await this.#stopApp(pairing.move === 'failover')
     if (pairing.move === 'handover') {
       report(`copying the last changes to ${to}`)

@@ -141,7 +141,11 @@ export class StandbyCopies {
           await this.#store.keepAsSeed(path, directory)
       })
       this.#outgoing.delete(path)
-      await machine.handlers.retire({ path, isCreatedOnMount }, new AbortController().signal)
+      // The app is waiting, so the later job `retire` deletes the mirrors.
+      await machine.handlers.retire(
+        { path, isCreatedOnMount, keepsWorkFiles: true },
+        new AbortController().signal,
+      )
     })
   }
 
