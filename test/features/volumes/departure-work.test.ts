@@ -7,10 +7,12 @@ import {
 } from '../../../src/features/volumes/backup-server/departure.ts'
 import { copyToSecondServer } from '../../../src/features/volumes/backup-server/second-copy.ts'
 import type { Machine } from '../../../src/features/volumes/core/record.ts'
+import { writePairings } from '../../../src/features/volumes/kubernetes/pairings.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api-error.ts'
 import { localVolume } from '../../host/observe/health/kubernetes.ts'
 import { backupOn, CLAIM, savedOn } from './backup-fixtures.ts'
 import { idleServer, orderOf, outcomeOf } from './idle-server.ts'
+import { PAIRING } from './pairing-fixtures.ts'
 
 const { signal } = new AbortController()
 const JOB = { signal, isUrgent: true, report: () => undefined }
@@ -94,6 +96,26 @@ it.for([
     for (const { message } of atRisk) expect(message).toContain(volume.spec.local.path)
   },
 )
+
+it.for([
+  ['its primary is unreachable', 'b', 'erase', 'd', 1],
+  ['its primary is unreachable, and it is removed', 'b', 'remove', 'd', 1],
+  ['its primary is unreachable, but it is only demoted', 'b', 'demote', 'd', 0],
+  ['its primary is reachable', 'b', 'erase', '', 0],
+  ['another machine leaves', 'c', 'erase', 'd', 0],
+] as const)('a standby copy counts accordingly if %s', async ([, name, kind, unreachable, count]) => {
+  const { server, putClaim, setUnreachable } = serverWithPeers({
+    directories: () => ({ setAside: [], unclaimed: [] }),
+  })
+  putClaim('till', { annotations: { 'muster.dev/failover': 'true' } })
+  await writePairings(server.api, null, [PAIRING])
+  setUnreachable(unreachable)
+
+  const data = await describeDepartingVolumes(server, leaving(name, kind), signal)
+  expect(data.map(({ state, message }) => `${state}: ${message}`)).toEqual(
+    Array(count).fill(`at-risk: b has the standby copy of ${CLAIM}, whose machine d is unreachable`),
+  )
+})
 
 it('a volume that muster backs up is not also named as unsupported if another volume is', async () => {
   const { server, kubernetes, putClaim } = serverWithPeers()

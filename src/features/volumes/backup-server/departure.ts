@@ -31,6 +31,7 @@ import type { LocatedSnapshot } from '../core/snapshots.ts'
 import { toErrorReason, VolumeError } from '../errors.ts'
 import { VOLUMES_PATH } from '../kubernetes/binding.ts'
 import { type Inventory, readInventory } from '../kubernetes/inventory.ts'
+import { readPairings } from '../kubernetes/pairings.ts'
 import { podsUsing, scheduledPodNames } from '../kubernetes/pods.ts'
 import { changeRecord, existingKey, readRecords } from '../kubernetes/records.ts'
 import { type BackupServer, type JobContext, requireAliveMachine, wakeServers } from './backup-server.ts'
@@ -115,7 +116,9 @@ async function readState(
   }
 
   const unsupported = await readUnsupportedVolumes(server, name, inventory)
-  return { ...inventory, departure, view: view(), unsupported, pods, repositories, directories }
+  const hasFailover = inventory.volumes.some(({ policy }) => policy.hasFailover)
+  const pairings = hasFailover ? (await readPairings(api)).pairings : []
+  return { ...inventory, departure, view: view(), unsupported, pods, repositories, directories, pairings }
 }
 
 const reclaimPolicySchema = z.object({

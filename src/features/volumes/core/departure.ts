@@ -8,6 +8,8 @@ import { QUARANTINE_SUFFIX } from './copies.ts'
 import type { DeletedVolume } from './deleted-volumes.ts'
 import { jobsNeedingDisk } from './jobs.ts'
 import type { NamedReason } from './listing.ts'
+import type { Pairing } from './pairing.ts'
+import { isMemberAlive, isPaired } from './pairing-actions.ts'
 import { BACKUP_ANNOTATION } from './policy.ts'
 import { existingBackupTime, isNewestBackupLost } from './protection.ts'
 import {
@@ -34,6 +36,7 @@ export interface DepartureState {
   readonly repositories: readonly string[] | Reason
   /** The set-aside and unclaimed directories that the departure would erase, or why they are unknown. */
   readonly directories: readonly string[] | Reason
+  readonly pairings: readonly Pairing[]
 }
 
 /** The backup that muster made after the drain, or why it failed. `pod` was running when the backup began. */
@@ -80,7 +83,7 @@ export function planDeparture(state: DepartureState, work: DepartureWork): Depar
   // A demoted server stays in the cluster with its volumes.
   const keepsVolumes = departure.kind === 'demote'
   const ownVolumes = keepsVolumes ? [] : volumes.filter(({ machine }) => machine === departure.name)
-  const otherData = keepsVolumes ? [] : describeOtherData(state)
+  const otherData = keepsVolumes ? [] : [...describeStandbyCopies(state), ...describeOtherData(state)]
   if (!departure.isReachable) {
     return { data: [...describeUnreachable(state, ownVolumes), ...otherData], toBackUp: [], toHandOver: [] }
   }
@@ -287,6 +290,21 @@ function describeUnreachable(state: DepartureState, ownVolumes: readonly LocalVo
     ...lostBackups,
     ...describeUnknown(`the backups and directories on ${name}`, unlisted),
   ]
+}
+
+/** While a volume's machine is unreachable, its standby copy is newer than any backup, and may be all that is left. */
+function describeStandbyCopies({ departure, view, volumes, pairings }: DepartureState): DepartingData[] {
+  return pairings
+    .filter(({ primary, standby }) => standby.id === departure.node && !isMemberAlive(view, primary.id))
+    .flatMap((pairing) =>
+      volumes.filter((volume) => isPaired(pairing, volume) && volume.machine === pairing.primary.name),
+    )
+    .map(({ claim, machine }) =>
+      atRisk(
+        `${departure.name} has the standby copy of ${claim}, whose machine ${machine} is unreachable`,
+        `bring ${machine} back, or wait for the failover; \`muster status\` shows what prevents it`,
+      ),
+    )
 }
 
 /** Describes the data on the machine that muster cannot back up. */
