@@ -56,6 +56,7 @@ export const COMPONENTS: Readonly<Record<string, Component>> = {
     from: orHostFiles(/^src\/(core|config|tools|host\/base)(\/|\.ts$)|^src\/host\/.*errors\.ts$/, [
       'api/answer-schemas',
       'api/client',
+      'api/release-check',
       'api/status-client',
       'api/transport',
       'api/http',

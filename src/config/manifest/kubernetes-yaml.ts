@@ -3,12 +3,17 @@
 import { isMap, isSeq, YAMLError, type YAMLMap } from 'yaml'
 import type { Explanation } from '../../core/base/problem.ts'
 import { isRecord, jsonOrNull } from '../../host/base/files/json.ts'
+import {
+  INPUT_LIMITS,
+  STORED_LIMITS,
+  YamlLimitError,
+  type YamlLimits,
+} from '../../host/base/yaml/yaml-outline.ts'
+import { findYamlExcess, type Respelling, respellAsYaml12 } from '../../host/base/yaml/yaml-respelling.ts'
 import { describeValue } from '../config-error.ts'
 import { lookalikeCharacterHint, pasteMistakeHint } from '../reading/pasted-text.ts'
 import { yamlErrorDetail } from '../reading/yaml-errors.ts'
 import { BatchedDocument } from './yaml-batches.ts'
-import { INPUT_LIMITS, STORED_LIMITS, YamlLimitError, type YamlLimits } from './yaml-outline.ts'
-import { findYamlExcess, type Respelling, respellAsYaml12 } from './yaml-respelling.ts'
 import { type OverriddenKey, ValueError, ValueReader } from './yaml-values.ts'
 
 /** An error or warning about a manifest. */

@@ -4,7 +4,7 @@
  */
 import { setFlagsFromString } from 'node:v8'
 import { Composer, type Document, isNode, isSeq, Parser, YAMLParseError, type YAMLSeq } from 'yaml'
-import type { LongList } from './yaml-outline.ts'
+import type { LongList } from '../../host/base/yaml/yaml-outline.ts'
 
 const PARSE_OPTIONS = {
   schema: 'failsafe',

@@ -11,8 +11,8 @@ import {
   parseDocument,
   visit,
 } from 'yaml'
+import { findYamlExcess } from '../../host/base/yaml/yaml-respelling.ts'
 import { type ConfigIssue, type ConfigLocation, formatKeyPath, REPORTED_KEYS_MAX } from '../config-error.ts'
-import { findYamlExcess } from '../manifest/yaml-respelling.ts'
 import { type ConfigFile, describeEncodingError, readConfigFile } from './config-files.ts'
 import { CODE_FENCE, UNICODE_SPACE } from './pasted-text.ts'
 import { isJinjaTemplate, unsupportedUserDataFormat } from './user-data-forms.ts'

@@ -13,8 +13,8 @@ import {
   parseDocument,
   visit,
 } from 'yaml'
+import { findYamlExcess } from '../../host/base/yaml/yaml-respelling.ts'
 import { ConfigError } from '../config-error.ts'
-import { findYamlExcess } from '../manifest/yaml-respelling.ts'
 import {
   findPasteArtifact,
   type PasteArtifact,

@@ -2,11 +2,11 @@
 import { parse } from 'yaml'
 import * as z from 'zod'
 import { NO_LOCATION } from '../../../config/config-error.ts'
-import { findYamlExcess } from '../../../config/manifest/yaml-respelling.ts'
 import { CONFIG_BYTES_MAX, readLimitedFile } from '../../../config/reading/config-files.ts'
 import { YAML_ALIASES_MAX } from '../../../config/reading/document.ts'
 import { decrypt, type Environment } from '../../../config/reading/sops.ts'
 import { decodeInstalledFile } from '../../../host/base/files/text-encoding.ts'
+import { findYamlExcess } from '../../../host/base/yaml/yaml-respelling.ts'
 import { type FleetFile, parseFleetFile } from './fleet-file.ts'
 
 /** Drops all other keys. `parseFleetFile` validates the remaining values. */
