@@ -10,6 +10,7 @@ import { deadlineAfter, type Step } from './base/step.ts'
 import { executeCommand } from './command-routing.ts'
 import { reportedStatusOf } from './consensus/heartbeats.ts'
 import { committedOf } from './consensus/voters.ts'
+import { AUTOMATIC_RAISE_AUTHOR } from './membership/level-checks.ts'
 import type { NodeState } from './state.ts'
 
 /** The checks read every member's status, and a cluster can wait for months until its last old slot is replaced. */
@@ -32,7 +33,7 @@ export function tickLevelRaise(step: Step): void {
     command: { verb: 'raise', level: BASE_FORMAT_LEVEL },
     origin: state.id,
     index,
-    who: 'muster',
+    who: AUTOMATIC_RAISE_AUTHOR,
     why: 'every machine and fallback slot supports this level',
     operator: null,
   })

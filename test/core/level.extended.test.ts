@@ -30,7 +30,7 @@ import {
   type TestWorld,
 } from './harness.ts'
 import { agentsOf, configure, orderOf, reconcile, running } from './k3s-harness.ts'
-import { slotCluster, upgrade } from './os-harness.ts'
+import { type SlotWorld, slotCluster, upgrade } from './os-harness.ts'
 
 const AT_LEVEL_15 = coreOf('level-15')
 const TOO_OLD = coreOf('too-old')
@@ -320,6 +320,86 @@ test('the cluster refuses to raise its format level during an OS rollout, and re
   expect(resultOf(world, back)).toContain('the previous image of host-0, host-1, host-2 is not known')
   reportSlots(MAX_FORMAT_LEVEL)
   expect(resultOf(world, back)).toBe('ok')
+})
+
+describe('an OS rollback', () => {
+  const ROLLBACK = { verb: 'rollout', to: 'rollback' } as const
+
+  async function updatedCluster(): Promise<SlotWorld> {
+    const world = await slotCluster({ count: 3, core: () => coreOf('level-18') })
+    install(world, world.actors)
+    reportFallback(world, 18)
+    return world
+  }
+
+  function upgradeAll(world: SlotWorld): void {
+    upgrade(world, leaderOf(world), 'good-1')
+    world.reconcileUntil(() => planOf(world).os?.moved.length === world.actors.length)
+  }
+
+  function reportFallback(world: SlotWorld, fallback: number): void {
+    for (const [actor, slots] of world.slots) {
+      slots.facts = { ...slots.facts, levels: { fallback, recovery: null } }
+      world.dispatch(actor, { kind: 'os', observed: slots.facts })
+    }
+    world.pass(30_000)
+  }
+
+  /** The next leader has no report about the slots of the machine that is lost. */
+  function loseLeader(world: SlotWorld): void {
+    world.switchOff(leaderOf(world))
+    world.pass(60_000)
+  }
+
+  test('still works while a machine is off, after the leader has raised the format level', async () => {
+    const world = await updatedCluster()
+    upgradeAll(world)
+    reportFallback(world, 19)
+    expect(planOf(world).raisedFrom).toBe(18)
+
+    loseLeader(world)
+    expect(resultOf(world, ROLLBACK)).toBe('ok')
+  })
+
+  test.each([
+    ['works if an operator raised the level before the upgrade', true, 'ok'],
+    ['is refused if an operator raised the level after the upgrade', false, 'is not known to support'],
+  ])('with a machine that is off %s', async (_, isRaisedFirst, result) => {
+    const world = await updatedCluster()
+    if (!isRaisedFirst) upgradeAll(world)
+    expect(resultOf(world, RAISE)).toBe('ok')
+    if (isRaisedFirst) upgradeAll(world)
+    reportFallback(world, 19)
+
+    loseLeader(world)
+    expect(resultOf(world, ROLLBACK)).toContain(result)
+  })
+
+  test('is refused if the previous image supports the cluster’s level, but cannot talk to this release', async () => {
+    const world = await updatedCluster()
+    upgradeAll(world)
+
+    expect(planOf(world).level).toBe(18)
+    expect(resultOf(world, ROLLBACK)).toContain('not known to support format level 19')
+  })
+})
+
+test('a machine that runs the recovery system of the previous release at format level 15 counts as down', async () => {
+  const recovering = new Set<number>()
+  const world = await formed({
+    count: 3,
+    core: () => AT_LEVEL_15,
+    settings: () => ({ allowEphemeral: true }),
+    fallbackBoot: (i) => (recovering.has(i) ? { code: 'boot.recovery', message: 'it fell', hint: '' } : null),
+  })
+  install(world, world.actors)
+  const [machine = world.actor(0)] = followersOf(world)
+  recovering.add(world.actors.indexOf(machine))
+  install(world, [machine], coreOf('previous'))
+  world.pass(60_000)
+
+  const shown = statusIn(world, leaderOf(world)).nodes.find(({ id }) => id === machine.id)
+  expect(shown).toMatchObject({ alive: false, inRecovery: true })
 })
 
 describe('the record that a machine was removed for a factory reset', () => {

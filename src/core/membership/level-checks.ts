@@ -3,7 +3,7 @@
  * docs/protocol.md).
  */
 import { joinNames } from '../base/join-names.ts'
-import { levelOf } from '../base/levels.ts'
+import { BASE_FORMAT_LEVEL, FIRST_LEVEL, levelOf } from '../base/levels.ts'
 import type { Step } from '../base/step.ts'
 import { isReporting, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { recordOf } from '../gossip/gossip.ts'
@@ -70,23 +70,41 @@ function stagedImageError(state: NodeState, { os, members }: Plan): CommandAnswe
 
 const formatNames = (members: readonly Member[]): string => joinNames(members.map(({ name }) => name).sort())
 
-/** Rejects an OS rollback to an image whose muster release may be too old to read the machine's state. */
-export function olderSlotsError(state: NodeState, plan: Plan): CommandAnswer | null {
-  const { os, raisedFrom } = plan
-  if (os === null || raisedFrom === undefined) return null
+/** The author of the leader's own raise in the history. */
+export const AUTOMATIC_RAISE_AUTHOR = 'muster'
 
-  const olderMembers = plan.members.filter(({ id }) => {
+/**
+ * Whether the level may have been raised above what the image before the latest OS upgrade supports. Only an operator's
+ * raise after the start of that upgrade can do that, because the leader's own raise checks the fallback slots.
+ */
+function mayOutgrowPreviousImage({ raisedFrom, history }: Plan): boolean {
+  if (raisedFrom === undefined) return false
+
+  const latest = history.findLast(({ cause }) => cause === 'raised' || cause === 'upgrade-begun')
+  return latest === undefined || (latest.cause === 'raised' && latest.by?.who !== AUTOMATIC_RAISE_AUTHOR)
+}
+
+/** Rejects an OS rollback to an image whose muster release may be too old to read its state or to talk to its peers. */
+export function olderSlotsError(state: NodeState, plan: Plan): CommandAnswer | null {
+  const { os, members } = plan
+  if (os === null) return null
+
+  const neededLevel = members.length > 1 ? Math.max(levelOf(plan), BASE_FORMAT_LEVEL) : levelOf(plan)
+  const refusesUnknown = mayOutgrowPreviousImage(plan)
+
+  const olderMembers = members.filter(({ id }) => {
     const slots = reportedStatusOf(state, id)?.os
-    // Without a report, assume the worst for a machine that has completed its upgrade.
-    if (slots === undefined) return os.moved.includes(id)
-    return (
-      slots !== null && isImageOf(os.target, slots.digest) && (slots.levels?.fallback ?? 0) < levelOf(plan)
-    )
+    if (slots === undefined) return refusesUnknown && os.moved.includes(id)
+    if (slots === null || !isImageOf(os.target, slots.digest)) return false
+
+    // A machine reports the first level for an image whose release it does not know.
+    const fallbackLevel = slots.levels?.fallback ?? FIRST_LEVEL
+    return fallbackLevel === FIRST_LEVEL ? refusesUnknown : fallbackLevel < neededLevel
   })
   if (olderMembers.length === 0) return null
 
   return refusedAnswer(
-    `cannot roll back: the previous image of ${formatNames(olderMembers)} is not known to support format level ${levelOf(plan)}, which a machine needs to stay in the cluster`,
+    `cannot roll back: the previous image of ${formatNames(olderMembers)} is not known to support format level ${neededLevel}, which a machine needs to stay in the cluster`,
     'rebuild the previous image with the current muster release, and install it with `muster upgrade`; if one of these machines is unreachable, bring it back first',
   )
 }
