@@ -1,7 +1,9 @@
 /** Runs the CLI with an operator key, to control machines through the remote API. */
+import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import type { StatusDocument } from '../../src/core/status/status.ts'
+import { PREVIOUS_RELEASE, release } from '../machines/released.ts'
 import { until } from '../machines/until.ts'
 
 /** Emulated machines answer slowly. */
@@ -13,10 +15,13 @@ const CLUSTER = 'lab'
 export class RemoteOperator {
   readonly #muster: readonly [string, ...string[]]
   readonly #directory: string
+  /** The CLI that talks to the machines. */
+  #clusterMuster: readonly string[]
 
   /** @param directory where the operator key and contexts.yaml are stored */
   constructor(muster: readonly [string, ...string[]], directory: string) {
     this.#muster = muster
+    this.#clusterMuster = muster
     this.#directory = directory
   }
 
@@ -31,7 +36,21 @@ export class RemoteOperator {
   }
 
   run(args: readonly string[]): Promise<{ stdout: string; stderr: string }> {
-    const [program, ...first] = this.#muster
+    return this.#runWith(this.#muster, args)
+  }
+
+  /** Talks to the machines with the previous release's CLI, because the current CLI refuses daemons older than that. */
+  async useOlderCli(cleanup: AsyncDisposableStack): Promise<void> {
+    const { program, directory } = await release(PREVIOUS_RELEASE)
+    cleanup.defer(() => rmSync(directory, { recursive: true }))
+    this.#clusterMuster = program.argv
+  }
+
+  async #runOnCluster(args: readonly string[]): Promise<string> {
+    return (await this.#runWith(this.#clusterMuster, args)).stdout.trim()
+  }
+
+  #runWith([program = '', ...first]: readonly string[], args: readonly string[]) {
     const env = { MUSTER_CONTEXTS: join(this.#directory, 'contexts.yaml') }
     return execa(program, [...first, ...args], { env, stdin: 'ignore' })
   }
@@ -53,14 +72,14 @@ export class RemoteOperator {
 
   async addContext(addresses: readonly string[]): Promise<void> {
     const add = ['context', 'add', CLUSTER, ...addresses, '--key', this.#key, '--yes']
-    await until('a member that answers', async () => (await this.muster(...add)) !== '', {
+    await until('a member that answers', async () => (await this.#runOnCluster(add)) !== '', {
       timeoutMs: TIMEOUT_MS,
       everyMs: PAUSE_MS,
     })
   }
 
   runCommand(...args: readonly string[]): Promise<string> {
-    return this.muster('--cluster', CLUSTER, ...args)
+    return this.#runOnCluster(['--cluster', CLUSTER, ...args])
   }
 
   /** Starts a rollout. @returns its status when it is done or halted */

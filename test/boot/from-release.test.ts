@@ -1,6 +1,6 @@
 /**
  * Upgrades a machine that an earlier release installed to the image of `muster image build`, and rolls it back. The
- * tests use only this checkout's CLI and the remote API. A disk of 0.1.0 has Debian 12, its GRUB and small slots.
+ * tests use only the CLI and the remote API. A disk of 0.1.0 has Debian 12, its GRUB and small slots.
  */
 import { once } from 'node:events'
 import { createReadStream, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
@@ -54,6 +54,7 @@ it.each(RELEASES)(
     cleanup.defer(() => rmSync(directory, { recursive: true, force: true }))
     const at = (name: string): string => join(directory, name)
     const operator = new RemoteOperator((await buildMuster()).muster, directory)
+    if (commit !== PREVIOUS_RELEASE) await operator.useOlderCli(cleanup)
     const health = [HAS_ITS_DATA, HAS_ITS_SETTINGS]
     const cloudConfig = `#cloud-config\nmuster: ${await operator.settings(1, { health })}\n`
 

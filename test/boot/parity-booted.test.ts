@@ -59,6 +59,7 @@ step('a disk of 0.7.0 boots v1', async () => {
   writeFileSync(at('lab.yaml'), `${CLOUD_CONFIG}muster: ${await operator.settings(1)}\n`, { mode: 0o600 })
   const released = await release(UNRECORDED_RELEASE)
   cleanup.defer(() => rmSync(released.directory, { recursive: true }))
+  await operator.useOlderCli(cleanup)
   await operator.addContext(await install(released.program.argv, await releasedImage('v1'), at('old.img')))
   expect(await onceBooted(`${USE_V1} && ${CHECK_V1}`)).toBe('works')
 })

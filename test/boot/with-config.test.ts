@@ -93,7 +93,9 @@ describe('a machine upgraded from muster 0.2.0 with `upgrade --with-config`', { 
       { users: [account('anna'), account('bob')] },
       join(released.directory, 'source/src/main.ts'),
     )
-    return await start(site, 'installed')
+    const stop = await start(site, 'installed')
+    await operator.useOlderCli(cleanup)
+    return stop
   }, SLOW_MS)
 
   it('applies the new cloud-config’s accounts, time zone, files and network settings, and removes an account that is no longer listed', async () => {
