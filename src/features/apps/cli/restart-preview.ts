@@ -9,9 +9,18 @@ import { isConfigObject, versionContent } from '../restarts/content.ts'
 import type { AppChange } from './compute-change.ts'
 import { fetchCurrentManifest } from './history.ts'
 import { parseDefinitions } from './manifest-source.ts'
+import { cacheByManifest } from './parse-cache.ts'
 
 const UNKNOWN_LINE =
   'Workloads restart if they read a ConfigMap or Secret that changes. muster cannot list them in advance here.'
+
+/** The comparison hashes every key, which is too slow to repeat for each site of a fleet. */
+const cachedConfigChanges = cacheByManifest(
+  (newText: string, oldTexts: readonly (string | null)[], namespace: string) => {
+    const configsOf = (text: string | null) => versionContent(parseDefinitions(text ?? ''), namespace).configs
+    return changedConfigs(oldTexts.flatMap(configsOf), configsOf(newText))
+  },
+)
 
 export async function restartLines(
   { installedApp, target, isSameManifest }: AppChange,
@@ -36,10 +45,7 @@ export async function restartLines(
   const unknownLines = installedApp === undefined ? [] : [UNKNOWN_LINE]
   if (newText === null || oldTexts.includes(null)) return unknownLines
 
-  const configsOf = (text: string | null) =>
-    versionContent(parseDefinitions(text ?? ''), chart?.release.namespace ?? 'default').configs
-
-  const changes = changedConfigs(oldTexts.flatMap(configsOf), configsOf(newText))
+  const changes = cachedConfigChanges(newText, oldTexts, chart?.release.namespace ?? 'default')
   if (changes.length === 0) return []
 
   // A daemon without the route restarts nothing.
