@@ -106,6 +106,7 @@ describe('on fake timers', () => {
       const world = {
         isStandbyUp: true,
         canCopy: true,
+        isReadOnly: false,
         answer: null as SyncAnswer | null,
         renewals: [] as boolean[],
         syncs: [] as SyncRequest[],
@@ -125,6 +126,7 @@ describe('on fake timers', () => {
           permit: async (_id, _paths, until) => void Object.assign(world, { until }),
           release: async () => void Object.assign(world, { until: null }),
           async evict(_id, _paths, setAside) {
+            if (world.isReadOnly) throw new Error('read-only file system')
             world.events.push('evict')
             await setAside(PATH, PATH)
           },
@@ -182,6 +184,29 @@ describe('on fake timers', () => {
       const [report] = await machine.handlers.primaryReports(null, new AbortController().signal)
       expect(report).toMatchObject({ error: null, isProtected: false })
       expect(report?.copyAgeMs).toBeLessThan(2_000)
+    })
+
+    it('ends its other pairings while one directory cannot be set aside, and tries that one again', async () => {
+      const other = {
+        ...PAIRING,
+        id: id.replace('aa', 'bb'),
+        volumes: [{ claim: 'shop/logs', path: '/logs' }],
+      }
+      const { world, tenures } = startPrimary(
+        inMemory<Tenure>([PAIRING, other].map((pairing) => ({ pairing, isForced: false }))),
+      )
+      const { ended } = endedWith([{ path: PATH, isOutdated: true, isCreatedOnMount: true }])
+      world.isReadOnly = true
+      world.answer = {
+        ...endedWith([]),
+        ended: [...ended, { id: other.id, outdated: [], isPrimaryAlive: true }],
+      }
+      await pass(3)
+      expect(tenures.initial).toMatchObject([{ pairing: { id } }])
+
+      world.isReadOnly = false
+      await pass(3)
+      expect(tenures.initial).toEqual([])
     })
 
     it('needs no server while its standby answers', async () => {

@@ -139,15 +139,13 @@ export class PairedMachine {
     const ending = primaries.filter(({ wantsToEnd }) => wantsToEnd).map(({ pairing }) => pairing.id)
     const { pairings, ended, wanted } = await sync({ known, ending })
 
+    const open: Pairing[] = []
     for (const pairing of known) {
       const end = ended.find(({ id }) => id === pairing.id)
-      if (end === undefined) continue
-      if (pairing.primary.id === self) await this.#endAsPrimary(pairing, end)
-      else await this.#endAsStandby(pairing, end)
+      if (end === undefined || !(await this.#tryToEnd(pairing, end))) open.push(pairing)
     }
 
     // A new pairing waits until the machine knows how the former pairing of the same directories has ended.
-    const open = known.filter(({ id }) => !ended.some((end) => end.id === id))
     const openPaths = open.flatMap(pathsOf)
     for (const pairing of pairings) {
       if (pathsOf(pairing).some((path) => openPaths.includes(path))) continue
@@ -172,6 +170,19 @@ export class PairedMachine {
       await this.#options.tenures.write([...this.#tenures(), tenure])
       this.#startPrimary(tenure)
     })
+  }
+
+  /** A failure, such as that of one volume's disk, must not keep the other pairings' pods fenced. */
+  async #tryToEnd(pairing: Pairing, end: EndedPairing): Promise<boolean> {
+    const { self, log } = this.#options
+    try {
+      if (pairing.primary.id === self) await this.#endAsPrimary(pairing, end)
+      else await this.#endAsStandby(pairing, end)
+      return true
+    } catch (error) {
+      log('debug', 'volume.not-synced', { message: toErrorReason(error).message })
+      return false
+    }
   }
 
   async #endAsPrimary({ id }: Pairing, { outdated }: EndedPairing): Promise<void> {
