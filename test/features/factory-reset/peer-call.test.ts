@@ -22,13 +22,12 @@ it.for([
       prepare,
     )
 
-    const [dedicated, legacy] = await Promise.allSettled(
+    const [dedicated] = await Promise.allSettled(
       handlers.map(async ({ run }) =>
         run({ mark: '0badcafe' } as never, new AbortController().signal, sender as NodeId),
       ),
     )
     expect(dedicated).toMatchObject({ value: { ok: isAllowed } })
-    expect(legacy?.status).toBe(isAllowed ? 'fulfilled' : 'rejected')
-    expect(prepare).toHaveBeenCalledTimes(isAllowed ? 2 : 0)
+    expect(prepare).toHaveBeenCalledTimes(isAllowed ? 1 : 0)
   },
 )

@@ -46,7 +46,6 @@ describe('a draining machine', () => {
     ['is down', 'answers', { state: 'known', value: [HOLD] }],
     ['hangs', 'answers', { state: 'known', value: [HOLD] }],
     ['is too old', 'answers', { state: 'known', value: [HOLD] }],
-    ['is too old', 'is too old', { state: 'known', value: [] }],
     ['is too old', 'is down', { state: 'unknown' }],
     ['hangs', 'hangs', { state: 'unknown' }],
   ])(

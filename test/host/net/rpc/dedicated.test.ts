@@ -11,7 +11,6 @@ import { NoResetError } from '../../../../src/features/factory-reset/errors.ts'
 import { resetCaller, resetHandlers } from '../../../../src/features/factory-reset/peer-call.ts'
 import type { ShutdownReport } from '../../../../src/features/shutdown/core/stages.ts'
 import { shutdownCaller, shutdownHandlers } from '../../../../src/features/shutdown/peer-call.ts'
-import type { Streams } from '../../../../src/host/net/p2p/streams/streams.ts'
 import { jsonCodec } from '../../../../src/host/net/p2p/streams/typed-stream.ts'
 import type { DedicatedCall } from '../../../../src/host/net/rpc/call.ts'
 import { handleCall, handleDedicated, peerCall } from '../../../../src/host/net/rpc/call.ts'
@@ -55,7 +54,7 @@ afterEach(async () => {
   await peers?.end()
 })
 
-async function machine({ id, network }: TestPeer, role: 'server' | 'agent', hasProtocols: boolean) {
+async function machine({ id, network }: TestPeer, role: 'server' | 'agent') {
   const member = { id, name: role, role }
   members.push(member)
   const log = (): void => undefined
@@ -81,17 +80,14 @@ async function machine({ id, network }: TestPeer, role: 'server' | 'agent', hasP
     handlers: () => handlers,
     log,
   })
-  const handle: Streams['handle'] = async (protocol, ...rest) => {
-    if (hasProtocols || protocol === PEER_CALLS.protocol) await network.streams.handle(protocol, ...rest)
-  }
-  await rpc.join({ ...network, streams: { ...network.streams, handle } })
+  await rpc.join(network)
   return { ...member, ...rpc, shutdown: shutdownCaller(rpc), prepareReset: resetCaller(rpc), network }
 }
 
-async function pair(hasProtocols = true) {
+async function pair() {
   const first = await peers.start({})
-  const server = await machine(first, 'server', hasProtocols)
-  const agent = await machine(await peers.start({ peers: [first.address] }), 'agent', hasProtocols)
+  const server = await machine(first, 'server')
+  const agent = await machine(await peers.start({ peers: [first.address] }), 'agent')
   await expect.poll(() => server.network.connected()).toContain(agent.id)
   await expect.poll(() => agent.network.connected()).toContain(server.id)
   return { server, agent, signal: controller.signal }
@@ -118,12 +114,9 @@ it('a machine ignores shutdown and reset RPCs from a non-member', async () => {
   expect(received).toEqual([])
 })
 
-describe.each([
-  ['sent over dedicated libp2p protocols', true],
-  ['sent over the general-purpose RPC protocol', false],
-])('shutdown and reset RPCs %s', (_, hasProtocols) => {
+describe('shutdown and reset RPCs', () => {
   it('are accepted from a server, but an agent’s request to reset a server is refused', async () => {
-    const { server, agent, signal } = await pair(hasProtocols)
+    const { server, agent, signal } = await pair()
     expect(await server.shutdown(agent.id, ORDER, signal)).toEqual(REPORT)
     for (const each of [agent, server])
       expect(await server.prepareReset(each, MARK, signal)).toEqual({ ok: true, way: 'muster' })
@@ -138,7 +131,7 @@ describe.each([
   })
 
   it('return the target machine’s error message and hint if that machine cannot be reset', async () => {
-    const { server, agent, signal } = await pair(hasProtocols)
+    const { server, agent, signal } = await pair()
     resetError = new NoResetError('it cannot', 'its own hint')
     expect(await server.prepareReset(agent, null, signal)).toEqual({
       ok: false,
