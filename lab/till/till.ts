@@ -110,12 +110,11 @@ export class Till {
     )
 
     const output = `${DISK_PATH}/set-aside`
-    // Kubernetes may not answer in time while a server catches up.
-    await this.eventually('the copy is read', () =>
-      this.muster('volume', 'get', CLAIM, '.', '--from', `${machine.name}:${path}`, '--output', output),
-    )
-    const rows = await rowsIn(this.server, output)
-    await outputOf(this.server.exec(['rm', '-r', output]))
+    const get = ['volume', 'get', CLAIM, '.', '--from', `${machine.name}:${path}`, '--output', output]
+    // The copy's own machine reads it fastest. Kubernetes may not answer in time while that machine catches up.
+    await this.eventually('the copy is read', () => outputOf(machine.muster(get, { timeoutMs: TIMEOUT_MS })))
+    const rows = await rowsIn(machine, output)
+    await outputOf(machine.exec(['rm', '-r', output]))
     await this.eventually('the copy is discarded', () =>
       this.muster('volume', 'discard', machine.name, path, '--yes'),
     )
