@@ -146,9 +146,9 @@ describeNeeds(['fake', 'node'], 'a pod with two annotated claims', () => {
 
     await expect.poll(() => statusText(standby), SOON).toContain(`default/sales: ${standby.name}, copy`)
     expect(await muster(standby, 'volume list')).toContain(`${standby.name}, copy`)
-    expect(JSON.parse(await muster(standby, 'status --json')).standbys).toMatchObject([
-      { claim: 'default/journal', standby: standby.name },
-      { claim: 'default/sales', standby: standby.name },
+    expect(JSON.parse(await muster(standby, 'volume list --json')).volumes).toMatchObject([
+      { claim: 'default/journal', failover: { standby: standby.name } },
+      { claim: 'default/sales', failover: { standby: standby.name } },
     ])
   })
 

@@ -53,13 +53,11 @@ describeNeeds(['real', 'containerd', 'images'], 'the example till', () => {
     const { standby } = await till.untilProtected()
 
     for (const host of till.shop.machines) {
-      const status = async (...flags: string[]): Promise<string> =>
-        (await host.muster(['status', ...flags])).stdout
+      const status = async (): Promise<string> => (await host.muster(['status'])).stdout
       await expect
         .poll(() => status(), { timeout: 60_000, interval: 2_000 })
         .toMatch(`default/till: ${standby.name}, copy`)
       expect(await status()).not.toContain('default/till with its volume')
-      expect(JSON.parse(await status('--json')).standbys).toMatchObject([{ standby: standby.name }])
     }
   })
 

@@ -2,7 +2,6 @@
 
 import type { Command } from 'commander'
 import type { NodeStage } from '../../core/status/status.ts'
-import { hasKubernetes } from '../../core/status/status.ts'
 import {
   type Context,
   type JsonOption,
@@ -36,7 +35,6 @@ another server's daemon can restart without interrupting that address.
 
 Exit codes: 0 success, 1 the stage was not reached in time, 2 usage error, 3 daemon unreachable. With --json, errors are
 printed on stdout as {"error": {"code", "message", "hint"}}. If --wait failed, "status" contains the last status.
-"standbys": [{"claim", "standby", "copyAgeMs", "risk"}] is present if a server reports claims with failover.
 
 Examples:
   muster status
@@ -84,12 +82,7 @@ async function printStatus(options: StatusOptions, context: Context): Promise<vo
     wait === undefined
       ? await client.status()
       : await waitForStage(client, wait, timeout ?? DEFAULT_TIMEOUT_MS, context.io)
-  if (json) {
-    const standbys = hasKubernetes(document)
-      ? (await client.health().catch(() => null))?.remarks?.standbys
-      : undefined
-    return context.printJson({ ...document, ...(standbys && { standbys }) })
-  }
+  if (json) return context.printJson(document)
 
   const health = sanitizeDeep(await client.health().catch(() => null))
   const extras = { health, isRemote: context.cluster() !== null }
