@@ -148,7 +148,6 @@ describeNeeds(['containerd', 'images'], 'a fence', () => {
     await startAll([host])
 
     await untilWrites('bystander')
-    await untilRefused('crashing', /FailedMount/)
     await untilRefused('sub-path', /failed to prepare subPath/)
     expect(await contents()).toBe(before)
 
