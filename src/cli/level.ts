@@ -31,7 +31,7 @@ export function addLevel(program: CliCommand, context: Context): void {
     .helpGroup(HELP_GROUPS.upgrades)
     .summary('show or raise the format level after updating muster')
     .description(
-      'Manages the format level, which is the version of the cluster’s data formats. muster raises the level automatically, but only as far as the previous release supports, so that you can still downgrade. New features may require a higher level.',
+      'Manages the format level, which is the version of the cluster’s data formats. The leader raises the level automatically, but only as far as the previous release supports, so that you can still downgrade. New features may require a higher level.',
     )
   withSocket(withJson(level.command('status')))
     .summary('show the format level and which machines need an update')
