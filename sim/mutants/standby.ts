@@ -31,7 +31,7 @@ export const standbyMutants: readonly StandbyMutant[] = [
   },
   {
     name: 'standby: the standby grants leases after it has taken over',
-    oracle: 'rule 41',
+    oracle: 'rule 40',
     faults: ['primary-returns'],
     file: `${STANDBY}/grants.ts`,
     from: 'grant === undefined || grant.isTaken ||',
@@ -47,7 +47,7 @@ export const standbyMutants: readonly StandbyMutant[] = [
   },
   {
     name: 'standby: a primary can end a pairing that is failing over',
-    oracle: 'rule 41',
+    oracle: 'rule 40',
     faults: ['primary-returns'],
     file: `${STANDBY}/answer-sync.ts`,
     from: 'primary.id === from && move === null',
