@@ -26,14 +26,14 @@ import { addBalancerTolerations, untoleratedTaintKeys } from './tolerant-balance
 const WRITTEN_ANNOTATION = 'muster.dev/written'
 
 const POLL_INTERVAL_MS = 10_000
-/** How often the scaling of Traefik and CoreDNS is rechecked while the plan does not change. */
+/** The longest time between two checks of Traefik and CoreDNS. */
 const RECHECK_INTERVAL_MS = 5 * 60_000
 /** How often to look for new LoadBalancer Services while servers are tainted. Each Service then needs tolerations. */
 const TAINTED_RECHECK_INTERVAL_MS = 15_000
 
 export function startSpreadingAddOns(context: FeatureContext): ControllerLoop {
   const { clock } = context
-  let lastPass = { index: -1, until: 0 }
+  let lastPass = { index: -1, since: 0, until: 0 }
 
   const reconcile = async (): Promise<number> => {
     const { distribution, failoverAfterMs, address } = context.settings()
@@ -60,11 +60,11 @@ export function startSpreadingAddOns(context: FeatureContext): ControllerLoop {
       // Consider the add-ons up to date only once every member has a Kubernetes Node. A new member's Node appears with
       // a delay, and can change the number of replicas that the add-ons need.
       if (nodes.length >= context.members().length) {
-        lastPass = {
-          index,
-          until:
-            clock.monotonic() + (taintKeys.length > 0 ? TAINTED_RECHECK_INTERVAL_MS : RECHECK_INTERVAL_MS),
-        }
+        const now = clock.monotonic()
+        const since = index === lastPass.index ? lastPass.since : now
+        const longestMs = taintKeys.length > 0 ? TAINTED_RECHECK_INTERVAL_MS : RECHECK_INTERVAL_MS
+        // The interval starts short and doubles, because k3s creates its add-ons some time after it has started.
+        lastPass = { index, since, until: now + Math.min(now - since, longestMs) }
       }
     })
     return POLL_INTERVAL_MS
