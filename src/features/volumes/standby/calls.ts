@@ -1,7 +1,7 @@
 /** Defines the RPCs that any member may send about pairings. Those that only servers send are in ../calls.ts. */
 
 import * as z from 'zod'
-import type { DeepReadonly, Inferred } from '../../../core/base/inferred.ts'
+import type { Inferred } from '../../../core/base/inferred.ts'
 import { jsonCodec } from '../../../host/net/p2p/streams/typed-stream.ts'
 import type { DedicatedCall } from '../../../host/net/rpc/call.ts'
 import { volumePathSchema } from '../calls.ts'
@@ -11,21 +11,17 @@ import { claimSchema } from '../core/record.ts'
 const LIMITS = { codec: jsonCodec({ frameBytesMax: 1024 ** 2 }), streamsMax: 64 }
 const SERVER_RATE = { perSecond: 2, burst: 20 }
 
-const defineCall = <Request, Response>(
-  call: DedicatedCall<Request, Response>,
-): DedicatedCall<DeepReadonly<Request>, DeepReadonly<Response>> => call as never
-
 const renewalSchema = z.object({ id: z.string().max(64), isCurrent: z.boolean() })
 export type Renewal = Inferred<typeof renewalSchema>
 
 /** The primary asks its standby for a lease. */
-export const RENEW_CALL = defineCall({
+export const RENEW_CALL: DedicatedCall<Renewal, { isGranted: boolean }> = {
   ...LIMITS,
   protocol: '/muster/volume-standby/renew/1',
   request: renewalSchema,
   response: z.object({ isGranted: z.boolean() }),
   timeoutMs: 4_000,
-})
+}
 
 const syncRequestSchema = z.object({
   /** The pairings that the caller takes part in. */
@@ -56,21 +52,21 @@ const syncAnswerSchema = z.object({
 export type SyncAnswer = Inferred<typeof syncAnswerSchema>
 
 /** A machine asks a server about its pairings. */
-export const SYNC_CALL = defineCall({
+export const SYNC_CALL: DedicatedCall<SyncRequest, SyncAnswer | null> = {
   ...LIMITS,
   protocol: '/muster/volume-standby/sync/1',
   request: syncRequestSchema,
   response: syncAnswerSchema.nullable(),
   rate: SERVER_RATE,
   timeoutMs: 6_000,
-})
+}
 
 /** A draining machine asks the leader to move its volumes. The answer lists those that have yet to leave. */
-export const HANDOVER_CALL = defineCall({
+export const HANDOVER_CALL: DedicatedCall<object, { leaving: readonly string[] } | null> = {
   ...LIMITS,
   protocol: '/muster/volume-standby/handover/1',
   request: z.object({}),
   response: z.object({ leaving: z.array(claimSchema) }).nullable(),
   rate: SERVER_RATE,
   timeoutMs: 15_000,
-})
+}

@@ -7,7 +7,6 @@
  */
 
 import { join } from 'node:path'
-import { aborted } from 'node:util'
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { StandbyStatus } from '../../../core/status/apps/standbys.ts'
@@ -15,6 +14,7 @@ import { cgroupRoot } from '../../../host/base/cgroups.ts'
 import type { FeatureContext } from '../../../host/daemon/feature.ts'
 import { type DedicatedCall, handleDedicated, type PeerCallHandler } from '../../../host/net/rpc/call.ts'
 import { firstResponse, liveServers } from '../../../host/net/rpc/collect.ts'
+import { abandonOnAbort } from '../backup-server/deadlines.ts'
 import { grantSchema, tenureSchema } from '../core/pairing.ts'
 import { standbyStatuses } from '../core/standby-status.ts'
 import { VolumeError } from '../errors.ts'
@@ -133,9 +133,8 @@ export class VolumeFailover {
     call: DedicatedCall<Request, Response>,
     request: Request,
   ): Promise<Response> {
-    const signal = AbortSignal.timeout(call.timeoutMs)
     // A handler on this machine ignores the signal.
-    const timeout = aborted(signal, signal).then(() => Promise.reject(new Error('it does not answer')))
-    return Promise.race([this.#options.send(id, call, request, signal), timeout])
+    const send = abandonOnAbort((signal) => this.#options.send(id, call, request, signal))
+    return send(AbortSignal.timeout(call.timeoutMs))
   }
 }
