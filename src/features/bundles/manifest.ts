@@ -6,7 +6,7 @@
  *     program/k3s-amd64
  *     images/k3s-airgap-images-amd64.tar.zst
  *     os/os-v2.img
- *     muster/muster-0.9.0-linux-x64.tar.gz
+ *     muster/muster-0.10.0-linux-x64.tar.gz
  */
 import * as z from 'zod'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'

@@ -12,9 +12,8 @@ export type ChartPolicy = 'retry' | 'abort' | 'none' | 'unknown'
 
 export function chooseChartPolicy(status: StatusDocument): ChartPolicy {
   // A server with 0.9.0 would keep applying the unedited file, and each change of the policy interrupts and reruns Helm.
-  const ownVersion = status.nodes.find(({ id }) => id === status.self.id)?.version
   const hasOldServer = status.nodes.some(
-    ({ role, version = '' }) => role === 'server' && version !== ownVersion && /^0\.9\.0(\+|$)/.test(version),
+    ({ role, version = '' }) => role === 'server' && /^0\.9\.0(\+|$)/.test(version),
   )
   if (hasOldServer) return 'none'
 
