@@ -32,6 +32,7 @@ const CLOUD_INIT_DROP_IN = '[Unit]\nWants=muster-user-data.service\n'
 /** The documentation files to include in muster's packages, and the example files that they link to. */
 const DOCUMENTATION_PATTERNS = [
   'README.md',
+  'CHANGELOG.md',
   'SECURITY.md',
   'LICENSE',
   'docs/*.md',
