@@ -11,7 +11,7 @@ import { testedK0s } from './tested-program.ts'
 
 itNeedsOn(testedK0s)(
   ['fake'],
-  'a k0s cluster restores a lost server’s volume on a second server, using the backup stored on a third server, and keeps it there after a datastore restore',
+  'a k0s cluster restores a lost server’s volume on a second server, after both other servers have stored its backup, and keeps it there after a datastore restore',
   async (test) => {
     const k0sCluster = await createK0sCluster({ name: 'k0s-volumes', hosts: 3 })
     const { cluster } = k0sCluster
@@ -26,7 +26,7 @@ itNeedsOn(testedK0s)(
     await callAs(target, ADMINS.k0s, 'POST', '/api/v1/namespaces/default/persistentvolumeclaims', claim)
     await callAs(target, ADMINS.k0s, 'POST', '/api/v1/persistentvolumes', volume)
     const till = () => listedOn(target, 'default/till')
-    await expect.poll(till, SOON).toMatchObject({ places: [backupServer.name] })
+    await expect.poll(till, SOON).toMatchObject({ places: [backupServer.name, target.name] })
 
     await succeeds(target.muster(['snapshot', 'save', 'before'], { timeoutMs: TIMEOUT_MS }))
     await cluster.lab.powerOff(lost)

@@ -2,10 +2,13 @@
 import { rmSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { outputOf } from '../../lab/machines/host.ts'
+import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
 import { installRelease, LAST_PUBLIC_TOKEN_RELEASE, release } from '../../lab/machines/released.ts'
 import { buildClusterEvents, PROBLEM_EVENT_DELAY_MS } from '../../src/core/status/cluster-events.ts'
 import { PUBLIC_TOKEN_FOR_ONE } from '../config/public-tokens.ts'
 import { cachedProgram, createCluster, keys, statusOf, TIMEOUT_MS, untilReady } from '../e2e/cluster.ts'
+
+const BACKUPS = `${DISK_PATH}/backups`
 
 it('a cluster with the example token starts, raises an alert and rotates the token, and its backup can be recovered', async ({
   onTestFinished,
@@ -16,7 +19,7 @@ it('a cluster with the example token starts, raises an alert and rotates the tok
   const { lab } = cluster
   onTestFinished(() => lab.destroy())
   const [member, newMachine] = [cluster.host(1), cluster.host(2)]
-  const more = { backups: { folder: '/run/backups' } }
+  const more = { backups: { folder: BACKUPS } }
   const upArguments = cluster.upWith('public', { token: PUBLIC_TOKEN_FOR_ONE, more })
 
   const refusal = await newMachine.up({ upArguments })
@@ -24,12 +27,12 @@ it('a cluster with the example token starts, raises an alert and rotates the tok
 
   const current = await cachedProgram()
   member.install(installRelease(lab, released))
-  await outputOf(member.exec(['mkdir', '/run/backups']))
+  await outputOf(member.exec(['mkdir', BACKUPS]))
   await member.startDaemon({ upArguments })
   await untilReady([member])
   await keys.put(member, [(await statusOf(member)).self.address ?? ''], 'motto', 'saved')
   await outputOf(member.muster(['snapshot', 'save', 'old']))
-  const backup = await outputOf(member.exec(['sh', '-c', 'base64 $(find /run/backups -name "*old*.backup")']))
+  const backup = await outputOf(member.exec(['sh', '-c', `base64 $(find ${BACKUPS} -name "*old*.backup")`]))
 
   await member.stop()
   member.install(current)
