@@ -118,7 +118,12 @@ describeNeeds(['containerd', 'images'], 'app rollback', () => {
 
     await succeeds(app('remove cafe --yes'))
     await expect.poll(async () => (await get('cafe')).code, SOON).toBe(404)
-    await succeeds(app('rollback cafe --to 1'))
+    // No pod has used the claim, so it never had a volume to back up.
+    expect(await app('rollback cafe --to 1')).toMatchObject({
+      exitCode: 1,
+      stderr: expect.stringMatching(/cafe\/orders:\s+it\s+has\s+no\s+backup/),
+    })
+    await succeeds(app('rollback cafe --to 1 --allow-empty-volumes'))
     expect((await get('cafe/configmaps/menu')).data.price).toBe('4')
   })
 })

@@ -71,10 +71,15 @@ describeNeeds(['containerd', 'images'], 'with an app on a real k3s cluster,', ()
       .toContain('password wrong')
   })
 
-  it('correcting a wrong password and running `kubectl rollout restart` makes the crashed app serve requests again', async () => {
+  it('correcting a wrong password makes the crashed app serve requests again, and `kubectl rollout restart` replaces its pod', async () => {
+    const page = () => laptop(`curl -fsS -m 5 ${cluster.host(1).address}`)
     await setPassword('right')
+    await expect.poll(page, POLL).toContain('Welcome')
+
+    const [pod] = /^shop-\S+(?= +1\/1 +Running)/m.exec(await laptop(kubectl('get pods'))) ?? expect.fail()
     await laptop(`${kubectl('rollout restart')}; ${kubectl('rollout status')}`)
-    await expect.poll(() => laptop(`curl -fsS -m 5 ${cluster.host(1).address}`), POLL).toContain('Welcome')
+    await expect.poll(() => laptop(kubectl('get pods')), POLL).not.toContain(pod)
+    await expect.poll(page, POLL).toContain('Welcome')
   })
 
   it('CoreDNS automatically picks up a changed name server from the machine’s resolv.conf', async () => {

@@ -318,7 +318,12 @@ else
     })
 
     it('`app rollback` reinstalls a removed Helm release, with the data of its claim', async () => {
-      expect(await muster('app rollback till --yes --wait')).toMatchObject({
+      const line = 'app rollback till --yes --wait'
+      // muster needs Helm on the PATH to find the claims that the chart creates.
+      expect(await muster(line)).toMatchObject(
+        failure(1, /cannot\s+tell\s+whether\s+the\s+deleted.*shop\/books/s),
+      )
+      expect(await server.muster(line.split(' '), { env, timeoutMs: TIMEOUT_MS })).toMatchObject({
         exitCode: 0,
         stderr: expect.stringContaining('Restored shop/books'),
       })

@@ -118,7 +118,7 @@ describeNeeds(['containerd', 'images'], 'on three servers,', () => {
   })
   afterAll(() => site?.stop())
 
-  // This test also checks that muster repeats a backup that is stored only on the volume's own machine. The two checks
+  // This test also checks that muster copies a backup that is stored only on the volume's own machine. The two checks
   // run concurrently, because both spend most of their time waiting.
   it('a Helm release keeps its data if a server loses power during a chart upgrade', async () => {
     await scheduleOn(appServer())
@@ -126,9 +126,9 @@ describeNeeds(['containerd', 'images'], 'on three servers,', () => {
     const data = await dataOf('1.0.0')
     await eventually('another server has a backup', otherServer)
     await saveOnOwnMachine()
-    const repeating = expectWithin(
+    const copying = expectWithin(
       300_000,
-      'the backup is repeated',
+      'another server has the backup',
       async () => !(await hasSameMachineProblem()),
     )
     await site.until(
@@ -142,7 +142,8 @@ describeNeeds(['containerd', 'images'], 'on three servers,', () => {
     expect(await dataOf('3.0.0')).toBe(data)
     expect(await kubectl(`get node ${site.cluster.host(2).name}`)).toContain('NotReady')
 
-    await repeating
-    expect(await otherServer()).toBe(site.cluster.host(3).name)
+    await copying
+    // The copy may have reached the second server before that server lost power.
+    expect([2, 3].map((index) => site.cluster.host(index).name)).toContain(await otherServer())
   })
 })

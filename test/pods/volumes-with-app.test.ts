@@ -334,7 +334,7 @@ function scenario(): void {
 
   it('new machines restore all volumes from S3 after the loss of all machines, even if the machine names differ', async () => {
     await untilAnswers(BOOKS)
-    const [automatic = ''] = /new-volume-or-app-[\d-]+/.exec(await muster('snapshot list')) ?? []
+    const [automatic = ''] = /new-volume-or-app-[\da-f-]+/.exec(await muster('snapshot list')) ?? []
     const firstStart = () => kubectl('exec', 'notes-0', '--', 'head', '-n1', 'starts')
     const notes = await firstStart()
     const sale = await lastSale()
