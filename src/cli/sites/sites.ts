@@ -249,7 +249,9 @@ export function summarizeStatus(
 }
 
 const distinct = (versions: readonly (string | null | undefined)[]): string[] =>
-  [...new Set(versions.flatMap((version) => version ?? []))].sort()
+  [...new Set(versions.flatMap((version) => version ?? []))].sort((a, b) =>
+    a.localeCompare(b, 'en', { numeric: true }),
+  )
 
 function readOfflineMs(error: unknown): number | undefined {
   const answer = error instanceof Error && error.cause instanceof RelayError ? error.cause.answer : null
