@@ -106,18 +106,19 @@ describe('on fake timers', () => {
       const world = {
         isStandbyUp: true,
         canCopy: true,
-        isReadOnly: false,
+        disk: 'works' as 'works' | 'is read-only' | 'hangs',
         answer: null as SyncAnswer | null,
         renewals: [] as boolean[],
         syncs: [] as SyncRequest[],
         events: [] as string[],
+        warnings: [] as unknown[],
         /** The monotonic time until which the fence is open, or null if there is no fence. */
         until: null as number | null,
       }
       const machine = new PairedMachine({
         self: 'd',
         clock: SYSTEM_CLOCK,
-        log: () => undefined,
+        log: (level, _event, fields) => void (level === 'warn' && world.warnings.push(fields?.message)),
         machines: () => viewOf('d').machines,
         tenures,
         grants: new Grants(inMemory(), SYSTEM_CLOCK),
@@ -126,7 +127,8 @@ describe('on fake timers', () => {
           permit: async (_id, _paths, until) => void Object.assign(world, { until }),
           release: async () => void Object.assign(world, { until: null }),
           async evict(_id, _paths, setAside) {
-            if (world.isReadOnly) throw new Error('read-only file system')
+            if (world.disk === 'is read-only') throw new Error('read-only file system')
+            while (world.disk === 'hangs') await SYSTEM_CLOCK.sleep(1_000)
             world.events.push('evict')
             await setAside(PATH, PATH)
           },
@@ -186,27 +188,50 @@ describe('on fake timers', () => {
       expect(report?.copyAgeMs).toBeLessThan(2_000)
     })
 
-    it('ends its other pairings while one directory cannot be set aside, and tries that one again', async () => {
-      const other = {
-        ...PAIRING,
-        id: id.replace('aa', 'bb'),
-        volumes: [{ claim: 'shop/logs', path: '/logs' }],
-      }
-      const { world, tenures } = startPrimary(
-        inMemory<Tenure>([PAIRING, other].map((pairing) => ({ pairing, isForced: false }))),
-      )
-      const { ended } = endedWith([{ path: PATH, isOutdated: true, isCreatedOnMount: true }])
-      world.isReadOnly = true
-      world.answer = {
-        ...endedWith([]),
-        ended: [...ended, { id: other.id, outdated: [], isPrimaryAlive: true }],
-      }
-      await pass(3)
-      expect(tenures.initial).toMatchObject([{ pairing: { id } }])
+    it.each(['is read-only', 'hangs'] as const)(
+      'ends its other pairings while one volume’s disk %s, and sets that directory aside once afterwards',
+      async (disk) => {
+        const other = {
+          ...PAIRING,
+          id: id.replace('aa', 'bb'),
+          volumes: [{ claim: 'shop/logs', path: '/logs' }],
+        }
+        const { world, tenures } = startPrimary(
+          inMemory<Tenure>([PAIRING, other].map((pairing) => ({ pairing, isForced: false }))),
+        )
+        const { ended } = endedWith([{ path: PATH, isOutdated: true, isCreatedOnMount: true }])
+        world.disk = disk
+        world.answer = {
+          ...endedWith([]),
+          ended: [...ended, { id: other.id, outdated: [], isPrimaryAlive: true }],
+        }
+        await pass(10)
+        expect(tenures.initial).toMatchObject([{ pairing: { id } }])
 
-      world.isReadOnly = false
-      await pass(3)
-      expect(tenures.initial).toEqual([])
+        world.disk = 'works'
+        await pass(3)
+        expect([tenures.initial, world.events]).toEqual([[], ['evict', `set ${PATH} aside`]])
+      },
+    )
+
+    it('reports why it cannot set an outdated directory aside, and refuses `volume run` for it', async () => {
+      const { world, machine, tenures } = startPrimary()
+      await pass(5)
+      world.isStandbyUp = false
+      world.disk = 'is read-only'
+      world.answer = endedWith([{ path: PATH, isOutdated: true, isCreatedOnMount: true }])
+      await pass(40)
+
+      expect(world.warnings).toEqual(['read-only file system'])
+      expect(machine.problems()).toMatchObject([
+        {
+          message: expect.stringMatching(/set aside.*: read-only file system$/),
+          hint: expect.stringContaining('disk'),
+        },
+      ])
+      await expect(machine.force(CLAIM)).rejects.toThrow('has moved to another machine')
+      expect(world.until).not.toBeNull()
+      expect(tenures.initial).toMatchObject([{ isForced: false }])
     })
 
     it('needs no server while its standby answers', async () => {

@@ -36,9 +36,18 @@ export interface PairedMachineOptions extends Omit<PrimaryOptions, 'fence' | 'co
   sync(request: SyncRequest): Promise<SyncAnswer>
 }
 
+/** This machine's work on a pairing that the servers have ended. */
+interface Ending {
+  readonly hasOutdatedDirectory: boolean
+  isRunning: boolean
+  /** Why the last attempt failed. */
+  error: string | null
+}
+
 export class PairedMachine {
   readonly #options: PairedMachineOptions
   readonly #primaries = new Map<string, Primary>()
+  readonly #endings = new Map<string, Ending>()
   readonly #writes = new SerialQueue()
   readonly #loop: ControllerLoop
   #isSyncRequested = false
@@ -98,6 +107,12 @@ export class PairedMachine {
       pairing.volumes.some((volume) => volume.claim === claim),
     )
     if (primary === undefined) return false
+    if (this.#endings.get(primary.pairing.id)?.hasOutdatedDirectory) {
+      throw new VolumeError(
+        `${claim} has moved to another machine, so its directory here is outdated`,
+        'see `muster volume list`',
+      )
+    }
 
     primary.force()
     await this.#saveTenures()
@@ -106,14 +121,11 @@ export class PairedMachine {
   }
 
   problems(): HostProblem[] {
-    const fenced = [...this.#primaries.values()].filter(({ isFenced }) => isFenced)
-    return fenced.flatMap(({ pairing: { volumes, standby } }) =>
-      volumes.map(({ claim }) => ({
-        code: `volume.fenced.${claim}` as const,
-        message: `the pods of ${claim} are stopped, because neither its standby ${standby.name} nor a quorum of servers confirms that this machine may write`,
-        hint: `reconnect the machines, and the pods resume. If you are sure that the app runs nowhere else, run \`muster volume run ${claim}\` on this machine`,
-      })),
-    )
+    return [...this.#primaries.values()].flatMap(({ pairing, isFenced }) => {
+      const ending = this.#endings.get(pairing.id)
+      if (!isFenced && !ending?.error) return []
+      return pairing.volumes.map(({ claim }) => fenceProblem(claim, pairing.standby.name, ending))
+    })
   }
 
   /** Leaves the fences as they are, so that the pods outlast a restart of the daemon, but not its loss. */
@@ -130,7 +142,7 @@ export class PairedMachine {
   async #sync(): Promise<number> {
     const { self, grants, copies, fence, sync } = this.#options
     const primaries = [...this.#primaries.values()]
-    const known = [...primaries.map(({ pairing }) => pairing), ...grants.pairings()]
+    const known = this.#knownPairings()
     const copiedPaths = await copies.list()
     const hasState = known.length + copiedPaths.length + fence.list().length > 0
     if (!hasState && !this.#isSyncRequested) return NO_SYNC_MS
@@ -139,14 +151,14 @@ export class PairedMachine {
     const ending = primaries.filter(({ wantsToEnd }) => wantsToEnd).map(({ pairing }) => pairing.id)
     const { pairings, ended, wanted } = await sync({ known, ending })
 
-    const open: Pairing[] = []
-    for (const pairing of known) {
+    // The list is read again, because this machine may have finished ending a pairing during the request.
+    for (const pairing of this.#knownPairings()) {
       const end = ended.find(({ id }) => id === pairing.id)
-      if (end === undefined || !(await this.#tryToEnd(pairing, end))) open.push(pairing)
+      if (end !== undefined) void this.#tryToEnd(pairing, end)
     }
 
-    // A new pairing waits until the machine knows how the former pairing of the same directories has ended.
-    const openPaths = open.flatMap(pathsOf)
+    // A new pairing waits until this machine has ended the former pairing of the same directories.
+    const openPaths = known.flatMap(pathsOf)
     for (const pairing of pairings) {
       if (pathsOf(pairing).some((path) => openPaths.includes(path))) continue
       if (pairing.standby.id === self) await grants.add(pairing)
@@ -159,7 +171,7 @@ export class PairedMachine {
     const keptPaths = [...wanted, ...openPaths, ...pairings.flatMap(pathsOf)]
     for (const path of copiedPaths.filter((path) => !keptPaths.includes(path))) await copies.discard(path)
 
-    const isUndecided = open.some(({ id }) => !pairings.some((stored) => stored.id === id))
+    const isUndecided = known.some(({ id }) => !pairings.some((stored) => stored.id === id))
     return isUndecided ? RETRY_DELAY_MS : SYNC_INTERVAL_MS
   }
 
@@ -172,16 +184,28 @@ export class PairedMachine {
     })
   }
 
-  /** A failure, such as that of one volume's disk, must not keep the other pairings' pods fenced. */
-  async #tryToEnd(pairing: Pairing, end: EndedPairing): Promise<boolean> {
+  /** Runs in the background, so that a disk that fails or hangs does not keep the other pairings' pods fenced. */
+  async #tryToEnd(pairing: Pairing, end: EndedPairing): Promise<void> {
     const { self, log } = this.#options
+    const ending = this.#endings.get(pairing.id) ?? {
+      hasOutdatedDirectory: end.outdated.length > 0,
+      isRunning: false,
+      error: null,
+    }
+    if (ending.isRunning) return
+    ending.isRunning = true
+    this.#endings.set(pairing.id, ending)
+
     try {
       if (pairing.primary.id === self) await this.#endAsPrimary(pairing, end)
       else await this.#endAsStandby(pairing, end)
-      return true
+      this.#endings.delete(pairing.id)
+      this.#requestSync()
     } catch (error) {
-      log('debug', 'volume.not-synced', { message: toErrorReason(error).message })
-      return false
+      const { message } = toErrorReason(error)
+      if (message !== ending.error) log('warn', 'volume.standby-failed', { message })
+      ending.error = message
+      ending.isRunning = false
     }
   }
 
@@ -216,11 +240,33 @@ export class PairedMachine {
     this.#primaries.set(tenure.pairing.id, primary)
   }
 
+  #knownPairings(): Pairing[] {
+    return [...this.#tenures().map(({ pairing }) => pairing), ...this.#options.grants.pairings()]
+  }
+
   #tenures(): Tenure[] {
     return [...this.#primaries.values()].map(({ tenure }) => tenure)
   }
 
   #saveTenures(): Promise<void> {
     return this.#writes.run(() => this.#options.tenures.write(this.#tenures()))
+  }
+}
+
+function fenceProblem(claim: string, standby: string, ending: Ending | undefined): HostProblem {
+  const code = `volume.fenced.${claim}` as const
+  if (ending === undefined) {
+    return {
+      code,
+      message: `the pods of ${claim} are stopped, because neither its standby ${standby} nor a quorum of servers confirms that this machine may write`,
+      hint: `reconnect the machines, and the pods resume. If you are sure that the app runs nowhere else, run \`muster volume run ${claim}\` on this machine`,
+    }
+  }
+
+  const step = ending.hasOutdatedDirectory ? 'set aside the outdated directory' : 'removed the fence'
+  return {
+    code,
+    message: `muster has not yet ${step} of ${claim}${ending.error === null ? '' : `: ${ending.error}`}`,
+    hint: 'if this lasts, check that the volume’s disk works and is writable',
   }
 }
