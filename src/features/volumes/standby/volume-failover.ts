@@ -135,6 +135,9 @@ export class VolumeFailover {
   ): Promise<Response> {
     // A handler on this machine ignores the signal.
     const send = abandonOnAbort((signal) => this.#options.send(id, call, request, signal))
-    return send(AbortSignal.timeout(call.timeoutMs))
+    const timeout = AbortSignal.timeout(call.timeoutMs)
+    return send(timeout).catch((error: unknown) => {
+      throw timeout.aborted ? new Error('it does not answer') : error
+    })
   }
 }
