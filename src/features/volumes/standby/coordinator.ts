@@ -81,7 +81,8 @@ export class Coordinator {
   /** A pairing can outlive its annotation, and must still be ended then. */
   noteSync({ pairings, ended }: SyncAnswer): void {
     this.#mayHavePairings ||= pairings.length > 0
-    if (ended.length > 0) this.wake()
+    // The pass waits for the next tick, because it may make the machine sync again, which would cause a busy loop.
+    if (ended.length > 0) this.#passDueAt = 0
   }
 
   /** Moves a draining machine's volumes, and returns the claims that have yet to leave. */
