@@ -107,6 +107,7 @@ describe('on fake timers', () => {
         isStandbyUp: true,
         canCopy: true,
         disk: 'works' as 'works' | 'is read-only' | 'hangs',
+        fence: 'works' as 'works' | 'hangs',
         answer: null as SyncAnswer | null,
         renewals: [] as boolean[],
         syncs: [] as SyncRequest[],
@@ -125,7 +126,10 @@ describe('on fake timers', () => {
         fence: {
           list: () => (world.until === null ? [] : [id]),
           permit: async (_id, _paths, until) => void Object.assign(world, { until }),
-          release: async () => void Object.assign(world, { until: null }),
+          async release() {
+            while (world.fence === 'hangs') await SYSTEM_CLOCK.sleep(1_000)
+            world.until = null
+          },
           async evict(_id, _paths, setAside) {
             if (world.disk === 'is read-only') throw new Error('read-only file system')
             while (world.disk === 'hangs') await SYSTEM_CLOCK.sleep(1_000)
@@ -232,6 +236,20 @@ describe('on fake timers', () => {
       await expect(machine.force(CLAIM)).rejects.toThrow('has moved to another machine')
       expect(world.until).not.toBeNull()
       expect(tenures.initial).toMatchObject([{ isForced: false }])
+    })
+
+    it('refuses `volume run` if the volume has moved while the pairing is still being ended', async () => {
+      const { world, machine } = startPrimary()
+      await pass(5)
+      world.isStandbyUp = false
+      world.fence = 'hangs'
+      world.answer = endedWith([])
+      await pass(40)
+
+      world.answer = endedWith([{ path: PATH, isOutdated: true, isCreatedOnMount: true }])
+      await pass(5)
+      world.fence = 'works'
+      await expect(machine.force(CLAIM)).rejects.toThrow('has moved to another machine')
     })
 
     it('needs no server while its standby answers', async () => {

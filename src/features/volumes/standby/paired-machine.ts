@@ -38,7 +38,7 @@ export interface PairedMachineOptions extends Omit<PrimaryOptions, 'fence' | 'co
 
 /** This machine's work on a pairing that the servers have ended. */
 interface Ending {
-  readonly hasOutdatedDirectory: boolean
+  hasOutdatedDirectory: boolean
   isRunning: boolean
   /** Why the last attempt failed. */
   error: string | null
@@ -188,10 +188,11 @@ export class PairedMachine {
   async #tryToEnd(pairing: Pairing, end: EndedPairing): Promise<void> {
     const { self, log } = this.#options
     const ending = this.#endings.get(pairing.id) ?? {
-      hasOutdatedDirectory: end.outdated.length > 0,
+      hasOutdatedDirectory: false,
       isRunning: false,
       error: null,
     }
+    ending.hasOutdatedDirectory ||= end.outdated.length > 0
     if (ending.isRunning) return
     ending.isRunning = true
     this.#endings.set(pairing.id, ending)
