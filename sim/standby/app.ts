@@ -139,6 +139,12 @@ export class App {
         site.kubernetes.objects.delete(`pods/${metadata.name}`)
     }
 
+    // The kubelet removes the cgroup of a deleted pod, so the pod can start again if a datastore restore brings it back.
+    for (const pod of host.evictedPods) {
+      if (pod.startsWith(`${this.name}-`) && !site.kubernetes.objects.has(`pods/${pod}`))
+        host.evictedPods.delete(pod)
+    }
+
     if (wanted === undefined || isRunning(wanted) || host.evictedPods.has(wanted)) return
     if (this.#home() !== host || host.withdrawnIn !== site.epoch) return
     const mounts = new Map(
