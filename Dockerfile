@@ -7,7 +7,7 @@
 # The daemon needs NET_ADMIN to create its WireGuard interface. It runs as root, because ip(8) drops that capability for
 # other users. Commands that need no mesh work as any user: `docker run --user nobody muster token new …`.
 
-FROM node:24-bookworm-slim AS build
+FROM node:26-bookworm-slim AS build
 WORKDIR /muster
 COPY package.json package-lock.json .npmrc ./
 COPY scripts/setup.mjs scripts/
@@ -16,9 +16,9 @@ COPY . .
 RUN npm run bundle && cp --dereference node_modules/.bin/node dist/
 
 FROM debian:bookworm-slim AS base
-# The servers need etcd. wireguard-go is used if the kernel lacks WireGuard.
+# The servers need etcd, and Node needs libatomic. wireguard-go is used if the kernel lacks WireGuard.
 RUN apt-get update \
- && apt-get install -y --no-install-recommends etcd-server iproute2 wireguard-go wireguard-tools \
+ && apt-get install -y --no-install-recommends etcd-server iproute2 libatomic1 wireguard-go wireguard-tools \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt/* \
  && ln -s ../lib/muster.mjs /usr/local/bin/muster
 # Use the Node version that package-lock.json pins.

@@ -147,7 +147,7 @@ async function makeBundle(file: string): Promise<Metafile['inputs']> {
     bundle: true,
     platform: 'node',
     ...(isCached(file) ? AS_SCRIPT : AS_MODULE),
-    target: 'node24',
+    target: 'node26',
     metafile: true,
     legalComments: 'none',
     // Names are kept for stack traces.

@@ -39,7 +39,10 @@ const TOOLS: Readonly<Record<string, readonly string[]>> = {
 const SYSTEM_DIRECTORIES = ['/usr/bin', '/usr/sbin', '/bin', '/sbin']
 const MUSL: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 'aarch64' }
 
-/** Probes Node, because glibc may be too old or lack libstdc++, or its loader may belong to another program on musl. */
+/**
+ * Probes Node, because glibc may be too old, libstdc++ or libatomic may be missing, or the loader may belong to another
+ * program on musl.
+ */
 const CHOOSE = `# Read by bin/muster.
 lacks=no
 if [ -e /lib/ld-musl-${MUSL[process.arch]}.so.1 ] || ! "$node" --version >/dev/null 2>&1; then

@@ -26,7 +26,7 @@ import { type Commit, commitOf, debianVersion } from './commit.ts'
 const ARCHITECTURES: Readonly<Record<string, string>> = { x64: 'amd64', arm64: 'arm64' }
 
 /** Node's libraries, the mesh tools, and the tool that creates the `muster` group. */
-const DEPENDS = 'libc6 (>= 2.28), libgcc-s1, libstdc++6 (>= 9), iproute2, passwd, wireguard-tools'
+const DEPENDS = 'libatomic1, libc6 (>= 2.28), libgcc-s1, libstdc++6 (>= 9), iproute2, passwd, wireguard-tools'
 /** arping announces the shared address, and restic and rsync copy volumes. The others build and install an image. */
 const RECOMMENDS = [
   'iputils-arping, restic, rsync',

@@ -1,7 +1,7 @@
 /**
  * Runs first in every npm script. It ensures that node_modules matches package-lock.json, and that `node` is the pinned
- * Node. It must run in a fresh checkout with Node 18 and npm 9.2, so it is plain JavaScript without dependencies. All
- * its output goes to standard error, because a script's standard output may be a JSON document.
+ * Node. It must run in a fresh checkout, so it is plain JavaScript without dependencies. All its output goes to
+ * standard error, because a script's standard output may be a JSON document.
  *
  * The scripts continue with `exec env node`: `env` bypasses the path that the shell has cached for `node`, and `exec`
  * lets signals reach the program.
@@ -41,7 +41,7 @@ if (NODE_VERSION === undefined)
 if (process.env.npm_config_user_agent?.startsWith('yarn/'))
   fail(`use npm instead of Yarn: npm run ${process.env.npm_lifecycle_event}`)
 
-// npm skips optional packages that do not support the Node that runs it, such as Vitest's native modules on Node 18.
+// npm skips optional packages that do not support the Node that runs it, such as Vitest's native modules.
 // The second installation, which runs npm on the pinned Node, adds them.
 if (!existsSync(PINNED_NODE)) installIfIncomplete(process.execPath)
 if (existsSync(PINNED_NODE)) {
@@ -100,7 +100,9 @@ function requireWorkingNode() {
   if (spawnSync(PINNED_NODE, ['--version']).status === 0) return
   // The link would hide the system's Node from the next npm script.
   rmSync(LINK, { force: true })
-  fail(`Node ${NODE_VERSION} does not run here. It needs glibc 2.28 or later, not musl: ${USE_DOCKER}`)
+  fail(
+    `Node ${NODE_VERSION} does not run here. It needs libatomic and glibc 2.28 or later, not musl: ${USE_DOCKER}`,
+  )
 }
 
 /**

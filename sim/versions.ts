@@ -91,7 +91,7 @@ async function bundleInto(outfile: string): Promise<void> {
     bundle: true,
     platform: 'node',
     format: 'esm',
-    target: 'node20',
+    target: 'node26',
     mainFields: ['module', 'main'],
     logLevel: 'warning',
   })

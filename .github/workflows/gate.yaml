@@ -25,7 +25,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-node@v7
         with:
-          node-version: 20
+          node-version: 26
       - name: Check that the wg profile is enforced
         run: sudo grep --line-regexp 'wg (enforce)' /sys/kernel/security/apparmor/profiles
       - run: sudo env "PATH=$PATH" npm run demo -- --json | tee "$RUNNER_TEMP/demo.json"

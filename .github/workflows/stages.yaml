@@ -37,7 +37,7 @@ jobs:
     # A stage has up to 85 minutes after up to 20 for the installation, and must still print its summary.
     timeout-minutes: 120
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       # The tests create machines from namespaces, control groups, mounts, loop devices and the runner's /dev/kvm.
       options: --privileged --init --volume /dev:/dev --volume /lib/modules:/lib/modules:ro --volume /tmp --volume /var/tmp
     env:

@@ -67,7 +67,7 @@ spec:
       containers:
         - name: till
           # With a tag other than `latest`, the pod starts without the registry once muster has pre-pulled the image.
-          image: docker.io/library/python:3.13-alpine
+          image: docker.io/library/python:3.15-alpine
           command: [python3, /app/till.py]
           readinessProbe:
             tcpSocket: {port: 7000}

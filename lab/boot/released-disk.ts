@@ -17,12 +17,13 @@ await makeDebianRoot(...process.argv.slice(1))
 
 /** For 0.1.0, which has no `image build`. */
 export async function makeDebian12Disk(released: Released, cloudConfig: string, disk: string): Promise<void> {
+  const [node = ''] = released.program.argv
   const inSource = execa({ cwd: join(released.directory, 'source') })
-  const { stdout } = await inSource(process.execPath, ['scripts/build.ts'])
+  const { stdout } = await inSource(node, ['scripts/build.ts'])
   const deb = stdout.split('\n').find((line) => line.endsWith('.deb'))
   if (deb === undefined) throw new Error('the release’s build makes no Debian package')
   const root = join(released.directory, 'root')
-  await inSource(process.execPath, ['--input-type=module', '--eval', MAKE_ROOT, deb, root])
+  await inSource(node, ['--input-type=module', '--eval', MAKE_ROOT, deb, root])
   await runImageCommand(released, ['make', root], cloudConfig, disk)
 }
 

@@ -12,7 +12,7 @@ export interface CloudImage {
 
 /** Real cloud images have WireGuard in their kernel. The lab's kernel may lack it, hence wireguard-go. */
 const INSTALLED = 'systemd-sysv,dbus,cloud-init,iproute2,curl,wireguard-go'
-const IN_REPOSITORY = 'wireguard-tools iputils-arping restic rsync ufw firewalld iptables'
+const IN_REPOSITORY = 'libatomic1 wireguard-tools iputils-arping restic rsync ufw firewalld iptables'
 
 const MAKE_REPOSITORY = `set -e
 mkdir -p /repository/partial && cd /repository

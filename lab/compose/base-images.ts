@@ -10,7 +10,7 @@ import type { Engine } from './engine.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 const DEBIAN = 'debian:bookworm-slim'
-const NODE = 'node:24-bookworm-slim'
+const NODE = 'node:26-bookworm-slim'
 /** The official Debian image also excludes these paths. */
 const LEFT_OUT = ['/usr/share/doc/*', '/usr/share/info/*', '/usr/share/man/*', '/usr/share/locale/*']
 

@@ -16,7 +16,7 @@ import { installMissing } from '../machines/packages.ts'
 import { fileIn } from '../machines/real-program.ts'
 
 export const NODE_IN_IMAGE = '/usr/local/bin/node'
-const NODE_IMAGE = 'node:24-bookworm-slim'
+const NODE_IMAGE = 'node:26-bookworm-slim'
 const REGISTRY_PROGRAM = '/usr/bin/docker-registry'
 
 const MIRROR = "http.createServer((_, answer) => answer.end(fs.readFileSync('/k3s'))).listen(80)"

@@ -23,7 +23,7 @@ async function program(kind: 'k3s' | 'k0s'): Promise<string> {
       bundle: true,
       platform: 'node',
       format: 'cjs',
-      target: 'node20',
+      target: 'node26',
       legalComments: 'none',
       logLevel: 'error',
     }).then(({ outputFiles: [file] }) => {

@@ -40,7 +40,7 @@ const TIMEOUT_MS = 60_000
 
 async function write(prefix: string): Promise<void> {
   const path = '/api/v1/namespaces/default/configmaps'
-  for (let number = 1, at = 0; ; ) {
+  for (let number = 1, at = 0; ;) {
     const name = `${prefix}-${number}`
     const body = JSON.stringify({ kind: 'ConfigMap', apiVersion: 'v1', metadata: { name }, data: { name } })
     const status = await ask(servers[at % servers.length] ?? '', 'POST', path, body, NEXT_MS).then(

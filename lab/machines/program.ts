@@ -27,9 +27,9 @@ export async function findProgram(): Promise<MusterProgram> {
 }
 
 /** Returns the bundle with the Node options that its release's packages use, which are in its first line. */
-export function bundledProgram(bundle: string): MusterProgram {
+export function bundledProgram(bundle: string, node = process.execPath): MusterProgram {
   const options = /^#!.* node (.*)/.exec(readFileSync(bundle, 'utf8'))?.[1]?.split(' ') ?? []
-  return { argv: [process.execPath, ...options, bundle], bundle }
+  return { argv: [node, ...options, bundle], bundle }
 }
 
 /** Builds the bundle once for all child processes, so that no child reads a bundle that another is still writing. */

@@ -1,5 +1,5 @@
 /** Builds released versions of muster from this repository's history, to test updates. */
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
+import { copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { execa } from 'execa'
@@ -33,7 +33,7 @@ export const LEVEL_15_RELEASE = '741021ba'
 /** 0.1.0, whose installed disks must remain upgradable. */
 export const DEBIAN_12_RELEASE = '3613af61'
 
-/** A built release. The caller must delete `directory`. */
+/** A built release, which runs on the Node that it pins. The caller must delete `directory`. */
 export interface Released {
   readonly program: MusterProgram
   readonly directory: string
@@ -52,8 +52,9 @@ export async function release(commit: string): Promise<Released> {
     })
     await execa('tar', ['-xf', archive, '-C', source])
     await bringPackages(source)
-    await execa(process.execPath, ['scripts/bundle.ts'], { cwd: source })
-    return { program: bundledProgram(join(source, 'dist/muster.mjs')), directory }
+    const node = join(source, `node_modules/node-linux-${process.arch}/bin/node`)
+    await execa(node, ['scripts/bundle.ts'], { cwd: source })
+    return { program: bundledProgram(join(source, 'dist/muster.mjs'), node), directory }
   } catch (error) {
     rmSync(directory, { recursive: true })
     throw error
@@ -80,5 +81,8 @@ async function bringPackages(source: string): Promise<void> {
 export function installRelease(lab: Lab, { program }: Pick<Released, 'program'>): MusterProgram {
   const directory = join(lab.directory, 'shared/released')
   mkdirSync(directory)
-  return installProgram(program, directory, `${SHARED_PATH}/released`)
+  const seenAs = `${SHARED_PATH}/released`
+  // The caller may delete the release's directory while the lab runs.
+  copyFileSync(program.argv[0] ?? process.execPath, join(directory, 'node'))
+  return installProgram({ ...program, argv: program.argv.with(0, `${seenAs}/node`) }, directory, seenAs)
 }

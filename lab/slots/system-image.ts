@@ -28,7 +28,7 @@ export function makeSystem(path: string, header: SystemHeader, size = BLOCK_BYTE
   try {
     const head = Buffer.alloc(HEADER_BYTES)
     head.write(`${JSON.stringify({ os: 'muster-lab', ...header })}\n`)
-    for (let written = 0; written < size; ) {
+    for (let written = 0; written < size;) {
       const block = written === 0 ? head : randomFillSync(Buffer.alloc(Math.min(BLOCK_BYTES, size - written)))
       writeSync(file, block)
       hash.update(block)

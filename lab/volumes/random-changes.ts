@@ -1,6 +1,6 @@
 /** Makes seeded random changes to a directory tree, for property tests of its copies. */
 import { execa } from 'execa'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 /** Applies changes of the form [operation, a, b], where a and b select paths. Then prints each file's attributes. */
 const SCRIPT = String.raw`
@@ -59,3 +59,7 @@ export const changes = fc.array(fc.tuple(operation, fc.nat(0o7777), fc.nat(0o777
 /** Applies the changes to a directory, and describes the content and attributes of its files. */
 export const describeAfter = async (round: unknown[], cwd: string) =>
   (await execa('python3', ['-Sc', SCRIPT, JSON.stringify(round)], { cwd })).stdout
+
+/** Draws values without fast-check's preference for small ones. */
+export const sampleUnbiased = <T>(arbitrary: fc.Arbitrary<T>, seed: number, numRuns: number): Promise<T[]> =>
+  fc.sample<T>(arbitrary, { seed, numRuns, plugins: [fc.unbiased()] })

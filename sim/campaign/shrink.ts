@@ -91,7 +91,7 @@ async function withoutFaults(
   accepts: (candidate: Schedule) => Promise<boolean>,
 ): Promise<void> {
   for (let size = now().faults.length; size >= 1; size = Math.floor(size / 2)) {
-    for (let from = 0; from < now().faults.length; ) {
+    for (let from = 0; from < now().faults.length;) {
       const { faults } = now()
       const left = [...faults.slice(0, from), ...faults.slice(from + size)]
       if (!(await accepts({ ...now(), faults: left }))) from += size

@@ -15,7 +15,7 @@ RUN tar -C /usr --strip-components=1 -xzf /muster.tar.gz && rm /muster.tar.gz
 `
 const PACKAGES = `RUN apt-get update && INITRD=No apt-get install --yes --no-install-recommends \\
   dracut linux-image-cloud-amd64 zstd busybox systemd-sysv systemd-resolved systemd-timesyncd login \\
-  cloud-init netplan-generator openssh-server sudo fdisk e2fsprogs iproute2 wireguard-tools \\
+  cloud-init netplan-generator openssh-server sudo fdisk e2fsprogs iproute2 libatomic1 wireguard-tools \\
   clevis cryptsetup-bin dmsetup tang-common \\
   && apt-get dist-clean && rm /usr/bin/apt* /usr/bin/dpkg*
 `

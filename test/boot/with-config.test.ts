@@ -47,7 +47,7 @@ async function build(
   { folder, machines, settings }: Site,
   name: string,
   keys: object,
-  main: string = SOURCES[1],
+  muster: readonly [string, ...string[]] = SOURCES,
 ): Promise<void> {
   const [file, archive] = [join(folder, 'machines.yaml'), join(folder, 'files', ARCHIVE)]
   mkdirSync(dirname(archive), { recursive: true })
@@ -55,7 +55,7 @@ async function build(
   const text = stringify({ ...keys, image: { virtual: true, files: 'files' } })
   writeFileSync(file, `#cloud-config\nmuster: ${settings}\n${text}`, { mode: 0o600 })
   const options = ['--output', disk(name), ...(machines === 1 ? ['--one-machine'] : [])]
-  await new RemoteOperator([process.execPath, main], folder).muster('image', 'build', file, ...options)
+  await new RemoteOperator(muster, folder).muster('image', 'build', file, ...options)
 }
 
 /** @returns a function that stops the machines */
@@ -87,12 +87,10 @@ describe('a machine upgraded from muster 0.2.0 with `upgrade --with-config`', { 
   beforeAll(async () => {
     const [site, released] = [await siteOf(1), await release(LEVEL_15_RELEASE)]
     cleanup.defer(() => rmSync(released.directory, { recursive: true }))
-    await build(
-      site,
-      'installed',
-      { users: [account('anna'), account('bob')] },
+    await build(site, 'installed', { users: [account('anna'), account('bob')] }, [
+      released.program.argv[0] ?? '',
       join(released.directory, 'source/src/main.ts'),
-    )
+    ])
     const stop = await start(site, 'installed')
     await operator.useOlderCli(cleanup)
     return stop

@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { HELP_GROUPS } from '../../src/cli/framework/help-groups.ts'
 import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
@@ -236,7 +236,7 @@ it('the CLI exits with 0, 1, 2 or 3 for random arguments, and prints any error a
     ),
   )
   await fc.assert(
-    fc.asyncProperty(fc.array(word, { maxLength: 4 }), async (words) => {
+    fc.property(fc.array(word, { maxLength: 4 }), async (words) => {
       const env = { MUSTER_SOCKET: '/nonexistent/socket', MUSTER_CONFIG: '/nonexistent.yaml' }
       const runDaemon = (): Promise<number> => Promise.resolve(0)
       const argv = [...words.filter((item) => item !== '--watch'), '--json']

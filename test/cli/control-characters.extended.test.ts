@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { jsonText, sanitizeText } from '../../src/cli/terminal/sanitize.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
@@ -71,7 +71,7 @@ describe('untrusted text from other machines', () => {
     await lab().start()
     const commands = [['status'], ['status', '--json'], ['history'], ['history', '--json'], ['adopt']]
     await fc.assert(
-      fc.asyncProperty(hostile, async (text) => {
+      fc.property(hostile, async (text) => {
         lab().daemon.current = statusOf(text)
         lab().daemon.history = () =>
           historyOfThree().map((entry) => ({ ...entry, cause: text, at: text, text }))
@@ -99,8 +99,8 @@ describe('untrusted text from other machines', () => {
   })
 })
 
-it('the CLI’s JSON output has no raw control characters, and still parses to the original value', () => {
-  fc.assert(
+it('the CLI’s JSON output has no raw control characters, and still parses to the original value', async () => {
+  await fc.assert(
     fc.property(fc.jsonValue({ stringUnit: 'binary' }), (value) => {
       const text = jsonText(value)
       expect(JSON.parse(text)).toEqual(JSON.parse(JSON.stringify(value)))

@@ -1,6 +1,6 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { parseImage } from '../../src/cli/rollout/image-arguments.ts'
 import { DEFAULT_ROLLOUT_POLICY } from '../../src/core/plan/os.ts'
@@ -195,8 +195,8 @@ nothing stands in the way of the upgrade
     expect(stderr).toContain(expected)
   })
 
-  it('parses an OS image argument of the form URL@sha256:DIGEST for randomly generated HTTP and HTTPS URLs', () => {
-    fc.assert(
+  it('parses an OS image argument of the form URL@sha256:DIGEST for randomly generated HTTP and HTTPS URLs', async () => {
+    await fc.assert(
       fc.property(
         fc.webUrl({ validSchemes: ['https', 'http'] }),
         fc.constantFrom(null, 'amd64', 'arm64'),

@@ -2,7 +2,7 @@
 import '../seeded.ts'
 import { createInterface } from 'node:readline'
 import { execa } from 'execa'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll, expect, it } from 'vitest'
 import { cloudImage } from '../../lab/cloud/image.ts'
 import { installMissing } from '../../lab/machines/packages.ts'
@@ -151,7 +151,7 @@ const file = fc
   .map((text) => `#cloud-config\n${text}`)
 
 it('`muster user-data` preserves the user’s settings, as parsed by cloud-init, in randomly generated cloud-configs', async () => {
-  const property = fc.asyncProperty(file, async (text) => {
+  const property = fc.property(file, async (text) => {
     const before = await parsedSettings(text, false)
     fc.pre(before !== null)
     expect(await parsedSettings(generate(text), true)).toBe(before)
@@ -160,7 +160,7 @@ it('`muster user-data` preserves the user’s settings, as parsed by cloud-init,
 })
 
 it('`muster user-data` either rejects a cloud-config with one random stray character or preserves all of the file’s settings', async () => {
-  const property = fc.asyncProperty(
+  const property = fc.property(
     file,
     fc.nat(),
     fc.constantFrom(...' \n"\'#-:,[]{}|&?'),

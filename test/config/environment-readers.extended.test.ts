@@ -1,7 +1,7 @@
 /** Compares muster's reading of generated environment files with that of systemd and the install script. */
 import { join } from 'node:path'
 import { execa } from 'execa'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { PROXY_SETTINGS_SCRIPT } from '../../src/config/user-data/proxy-settings-script.ts'
 import { readMachineEnvironment } from '../../src/host/base/environment/machine-environment.ts'
@@ -56,7 +56,7 @@ it('parses environment files exactly as the real systemd does', {
   tags: ['python3', 'systemd'],
 }, async () => {
   const directory = testDirectory()
-  const texts = generate(400)
+  const texts = await generate(400)
   const paths = texts.map((text, index) => putFile(join(directory, `${index}`), text))
 
   const { stdout } = await execa('python3', [join(import.meta.dirname, 'read-environment.py'), ...paths])
@@ -68,7 +68,7 @@ it('parses environment files exactly as the real systemd does', {
 })
 
 it('the install script chooses the same proxies and exemptions as muster', async () => {
-  const texts = generate(300)
+  const texts = await generate(300)
   for (let index = 0; index < texts.length; index += 2) {
     const root = testDirectory()
     const pair = [texts[index] ?? '', index % 4 === 0 ? '' : (texts[index + 1] ?? '')]

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   isPrivateRange,
@@ -64,8 +64,8 @@ describe('mesh CIDR validation', () => {
     expect(isPrivateRange('8.8.0.0/16')).toBe(false)
   })
 
-  it('does not throw on arbitrary text, and accepts only canonical IPv4 ranges from /8 to /24', () => {
-    fc.assert(
+  it('does not throw on arbitrary text, and accepts only canonical IPv4 ranges from /8 to /24', async () => {
+    await fc.assert(
       fc.property(
         fc.oneof(
           fc.string(),

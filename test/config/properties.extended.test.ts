@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll, describe, expect, it } from 'vitest'
 import { stringify } from 'yaml'
 import { KAIROS_TABLE } from '../../src/config/kairos/kairos.ts'
@@ -82,11 +82,11 @@ const document = fc
   })
 
 describe('reading a configuration file', () => {
-  it('either succeeds or throws a ConfigError if the file contains random text', () => {
-    fc.assert(fc.property(fc.string({ unit: 'binary', maxLength: 200 }), (text) => void outputOf(text)))
+  it('either succeeds or throws a ConfigError if the file contains random text', async () => {
+    await fc.assert(fc.property(fc.string({ unit: 'binary', maxLength: 200 }), (text) => void outputOf(text)))
   })
 
-  it('reveals no network token and throws nothing but ConfigError if the file is a random mix of YAML fragments and tokens', () => {
+  it('reveals no network token and throws nothing but ConfigError if the file is a random mix of YAML fragments and tokens', async () => {
     const piece = fc.constantFrom(
       ...[
         '#cloud-config\n',
@@ -124,7 +124,7 @@ describe('reading a configuration file', () => {
         EDGEVPN,
       ],
     )
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(piece, { maxLength: 20 }), (pieces) => {
         const output = outputOf(pieces.join(''))
         expectNoPiece(output, SECRET)
@@ -134,8 +134,8 @@ describe('reading a configuration file', () => {
     )
   })
 
-  it('reveals no part of a network token in its output, whichever YAML key or value contains the token', () => {
-    fc.assert(
+  it('reveals no part of a network token in its output, whichever YAML key or value contains the token', async () => {
+    await fc.assert(
       fc.property(document, fc.boolean(), (data, isCloud) => {
         const output = outputOf((isCloud ? '#cloud-config\n' : '') + stringify(data))
         expectNoPiece(output, SECRET)
@@ -145,9 +145,9 @@ describe('reading a configuration file', () => {
     )
   })
 
-  it('reveals no part of a network token in its output if a random section of the file was deleted', () => {
+  it('reveals no part of a network token in its output if a random section of the file was deleted', async () => {
     const whole = `#cloud-config\nmuster:\n  token: ${SECRET}\n  distribution: {kind: etcd}\np2p: {network_token: "${EDGEVPN}"}\n`
-    fc.assert(
+    await fc.assert(
       fc.property(fc.nat({ max: whole.length }), fc.nat({ max: 40 }), (from, length) => {
         const output = outputOf(whole.slice(0, from) + whole.slice(from + length))
         expectNoPiece(output, SECRET)
@@ -159,8 +159,8 @@ describe('reading a configuration file', () => {
 })
 
 describe('a randomly generated configuration with a token for three machines', () => {
-  it('either fails with a ConfigError, or yields settings with `expect` equal to 3 and `max_nodes` of at least 3', () => {
-    fc.assert(
+  it('either fails with a ConfigError, or yields settings with `expect` equal to 3 and `max_nodes` of at least 3', async () => {
+    await fc.assert(
       fc.property(document, (data) => {
         const block = typeof data.muster === 'object' ? data.muster : {}
         const text = stringify({ muster: { ...block, token: SECRET, distribution: { kind: 'none' } } })

@@ -2,7 +2,7 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { yamlDocuments } from '../../src/config/manifest/kubernetes-yaml.ts'
 import { parseManifestValues, readManifest } from '../../src/config/manifest/read-manifest.ts'
@@ -135,8 +135,8 @@ function readByKubectl(manifest: string): unknown[] {
 
 const asJson = (value: unknown): unknown => JSON.parse(JSON.stringify(value))
 
-function differentialTests(): void {
-  const texts = fc.sample(document, DOCUMENTS)
+async function differentialTests(): Promise<void> {
+  const texts = await fc.sample(document, { numRuns: DOCUMENTS })
 
   it('reads every values file that Helm accepts, with the same meaning', () => {
     const accepted = readByHelm(texts).flatMap((helm, index) =>

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { millis, type NodeId, nodeId } from '../../src/core/base/ids.ts'
 import {
@@ -269,9 +269,9 @@ class Model {
   }
 }
 
-it('peer-to-peer sharing delivers a file to all machines in about the time of one download, and reads the origin URL about once, even if some machines crash', () => {
+it('peer-to-peer sharing delivers a file to all machines in about the time of one download, and reads the origin URL about once, even if some machines crash', async () => {
   const deaths = fc.array(fc.record({ node: fc.nat(9), step: fc.nat(300) }), { maxLength: 3 })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.integer({ min: 2, max: 10 }), deaths, (count, dying) => {
       const size = 20_000
       const model = new Model(count, size)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { beforeAll, describe, expect, test } from 'vitest'
 import { decode, encode } from '../../src/core/base/codec.ts'
 import { type Digest, digest, MAX_TERM, nodeId, term } from '../../src/core/base/ids.ts'
@@ -52,8 +52,8 @@ describe('decoding a peer message', () => {
     for (const message of messages) expect(decodeMessage(encodeMessage(message))).toEqual(message)
   })
 
-  test('either succeeds or throws ProtocolError, never another error, if the input is random bytes', () => {
-    fc.assert(
+  test('either succeeds or throws ProtocolError, never another error, if the input is random bytes', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 400 }), (bytes) => {
         read(bytes)
       }),
@@ -61,14 +61,14 @@ describe('decoding a peer message', () => {
     )
   })
 
-  test('throws no error other than ProtocolError for a known message type with random fields', () => {
+  test('throws no error other than ProtocolError for a known message type with random fields', async () => {
     const anything = fc.anything({
       withNullPrototype: false,
       maxDepth: 3,
       values: [fc.string(), fc.integer(), fc.boolean(), fc.constant(null), fc.uint8Array()],
     })
     const kinds = fc.constantFrom(...new Set(messages.map(({ kind }) => kind)))
-    fc.assert(
+    await fc.assert(
       fc.property(kinds, fc.dictionary(fc.string(), anything), (kind, fields) => {
         let bytes: Uint8Array
         try {
@@ -82,8 +82,8 @@ describe('decoding a peer message', () => {
     )
   })
 
-  test('either succeeds or throws ProtocolError, never another error, if one byte of a valid message is changed', () => {
-    fc.assert(
+  test('either succeeds or throws ProtocolError, never another error, if one byte of a valid message is changed', async () => {
+    await fc.assert(
       fc.property(fc.nat(), fc.nat(), fc.integer({ min: 1, max: 255 }), (which, at, by) => {
         const message = messages[which % messages.length]
         if (message === undefined) return
@@ -96,8 +96,8 @@ describe('decoding a peer message', () => {
     )
   })
 
-  test('throws ProtocolError if the message is truncated', () => {
-    fc.assert(
+  test('throws ProtocolError if the message is truncated', async () => {
+    await fc.assert(
       fc.property(fc.nat(), fc.nat(), (which, at) => {
         const message = messages[which % messages.length]
         if (message === undefined) return

@@ -28,7 +28,7 @@ afterEach(async () => {
 const focused = () => browser.evaluate<string>('document.activeElement?.textContent ?? ""')
 /** Moves the focus to the element using only the keyboard. */
 const reach = async (name: string, times = 1) => {
-  for (let found = 0; found < times; ) {
+  for (let found = 0; found < times;) {
     await browser.press('Tab')
     if ((await focused()) === name) found += 1
   }

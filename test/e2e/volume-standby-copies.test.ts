@@ -2,9 +2,9 @@
 import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { DatabaseSync } from 'node:sqlite'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { changes, describeAfter } from '../../lab/volumes/random-changes.ts'
+import { changes, describeAfter, sampleUnbiased } from '../../lab/volumes/random-changes.ts'
 import { PACE } from '../../lab/volumes/rig.ts'
 import { sqliteOf } from '../../lab/volumes/sqlite.ts'
 import { CLOCK_AHEAD, createStandbyRig, type StandbyRig } from '../../lab/volumes/standby-rig.ts'
@@ -57,11 +57,7 @@ describe('a standby copy', () => {
       await using rig = await createStandbyRig({ type, clock: CLOCK_AHEAD })
       const fault = fc.constantFrom('none', 'none', 'request', 'reply', 'reply', 'sender', 'standby')
       const seed = TEST_SEED + type.length
-      for (const [round, kind] of fc.sample(fc.tuple(changes, fault), {
-        seed,
-        numRuns: 8,
-        unbiased: true,
-      })) {
+      for (const [round, kind] of await sampleUnbiased(fc.tuple(changes, fault), seed, 8)) {
         await describeAfter(round.slice(0, 12), rig.path)
         if (kind === 'request' || kind === 'reply') await failPass(rig, kind)
         if (kind === 'sender') rig.restartSender()

@@ -2,9 +2,8 @@
 import { randomUUID } from 'node:crypto'
 import { mkdirSync, realpathSync, symlinkSync } from 'node:fs'
 import { execa } from 'execa'
-import fc from 'fast-check'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { changes, describeAfter } from '../../lab/volumes/random-changes.ts'
+import { changes, describeAfter, sampleUnbiased } from '../../lab/volumes/random-changes.ts'
 import { createRig, PACE } from '../../lab/volumes/rig.ts'
 import { copyConsistently } from '../../src/features/volumes/machine/consistent-copy.ts'
 import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
@@ -35,7 +34,8 @@ it.each(SEEDS.flatMap((seed) => Object.entries(CP).map(([name, cp]) => [seed, na
       pauseWriters: rig.machine.pauseWriters,
     }
     const backups = new Map<string, string>()
-    for (const [index, round] of fc.sample(changes, { seed, numRuns: ROUNDS, unbiased: true }).entries()) {
+    const rounds = await sampleUnbiased(changes, seed, ROUNDS)
+    for (const [index, round] of rounds.entries()) {
       const original = await describeAfter(round, rig.path)
       expect(await describeAfter([], (await copyConsistently(copy)).path), `mirror ${index}`).toBe(original)
       if (index % 3 === 2) backups.set((await rig.save()).snapshot, original)
@@ -57,7 +57,8 @@ it.each(SEEDS)(
     await using rig = await createRig({ clock: { ...SYSTEM_CLOCK, now: () => Date.now() + 60_000 } })
     const { receive, send, seal, swap } = rig.machine.handlers
     const target = { path: `${rig.scratch}/server/till`, order: randomUUID(), host: '127.0.0.1' }
-    for (const [index, round] of fc.sample(changes, { seed, numRuns: ROUNDS, unbiased: true }).entries()) {
+    const rounds = await sampleUnbiased(changes, seed, ROUNDS)
+    for (const [index, round] of rounds.entries()) {
       const original = await describeAfter(round, rig.path)
       const pass = { ...target, isFinal: index % 3 === 2 }
       const to = { ...target, ...(await receive(target, PACE.signal)) }

@@ -5,7 +5,7 @@
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { K3S_FLAGS, K3S_SHORT_FLAGS, K3S_VARIABLES } from '../../src/core/kubernetes/k3s-flags.ts'
 import { type K3sSettings, k3sSettings } from '../../src/core/kubernetes/k3s-settings.ts'
@@ -101,10 +101,9 @@ function expectedError(settings: K3sSettings): RegExp | string {
 describeNeeds(['real'], 'the real k3s', () => {
   it('uses the settings that muster computes', { timeout: CASES * 5_000 }, async () => {
     const root = testDirectory()
+    const cases = await fc.sample(generatedCase, { numRuns: CASES })
 
-    for (const [index, { args: ownerArgs, env, config, dropIns }] of fc
-      .sample(generatedCase, CASES)
-      .entries()) {
+    for (const [index, { args: ownerArgs, env, config, dropIns }] of cases.entries()) {
       const path = join(root, `config-${index}.yaml`)
       writeFileSync(path, config)
       mkdirSync(`${path}.d`)

@@ -39,6 +39,6 @@ const run = (): string =>
 
 it('on a musl system, muster’s launcher script runs the system’s Node.js, or asks the user to install Node.js if it is missing', () => {
   expect(run()).toMatch(/there is none: .* install the system's own/)
-  writeFileSync(join(root, 'bin/node'), '#!/bin/sh\necho v24.1.0 "$@"\n', { mode: 0o755 })
-  expect(run()).toContain(`v24.1.0 ${NODE_OPTIONS} /${PACKAGE}/dist/muster.mjs status`)
+  writeFileSync(join(root, 'bin/node'), '#!/bin/sh\necho v26.1.0 "$@"\n', { mode: 0o755 })
+  expect(run()).toContain(`v26.1.0 ${NODE_OPTIONS} /${PACKAGE}/dist/muster.mjs status`)
 })

@@ -47,7 +47,7 @@ describe('scripts/setup.mjs', () => {
 
   beforeEach(() => {
     cpSync(SETUP, join(root, 'scripts/setup.mjs'), { recursive: true })
-    write('package.json', JSON.stringify({ optionalDependencies: { [NODE_PACKAGE]: '24.0.0' } }))
+    write('package.json', JSON.stringify({ optionalDependencies: { [NODE_PACKAGE]: '26.0.0' } }))
     write('npm.cjs', NPM)
     write('will', INSTALLS)
     writePackages('package-lock.json', LOCKED)
@@ -58,7 +58,7 @@ describe('scripts/setup.mjs', () => {
     expect(status).toBe(0)
     expect(stdout).toBe('')
     expect(stderr).toContain('node_modules is missing: installing')
-    expect(stderr).toContain('Node 24.0.0')
+    expect(stderr).toContain('Node 26.0.0')
     expect(stderr).toContain('npm chats')
     expect(calls()).toMatch(/^ci /)
     expect(setUp()).toMatchObject({ status: 0, stdout: '', stderr: '' })
@@ -95,7 +95,7 @@ describe('scripts/setup.mjs', () => {
     expect(calls()).toMatch(/^ci /)
   })
 
-  it('installs again on the pinned Node.js if npm has skipped a native module, as it does on Node.js 18', () => {
+  it('installs again on the pinned Node.js if npm has skipped a native module, as it does on an older Node.js', () => {
     const native = { version: '1.0.0', optional: true, os: ['linux'], cpu: [process.arch] }
     writePackages('package-lock.json', { ...LOCKED, 'node_modules/native': native })
     writePackages('partial.json', INSTALLED)

@@ -15,6 +15,7 @@ const PACKAGES = [
   'dash',
   'iproute2',
   'kmod',
+  'libatomic1',
   'liblzma5',
   'wireguard-go',
   'wireguard-tools',

@@ -2,7 +2,7 @@
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import { installMuster } from '../../../src/tools/system/install-muster.ts'
+import { installBinary, installMuster } from '../../../src/tools/system/install-muster.ts'
 import { cached } from '../../compose/cache.ts'
 import { release } from '../../machines/released.ts'
 import { SOURCES } from '../built-disk.ts'
@@ -67,7 +67,7 @@ export const releasedBase = (commit: string): Promise<string> =>
 
 /** Returns the path of a cached image with muster 0.7.0. */
 export function releasedImage(version: Version): Promise<string> {
-  const script = `apt-get update; ${STEPS[version]}; ${finish(version)}`
+  const script = `apt-get update; ${INSTALL} libatomic1; ${STEPS[version]}; ${finish(version)}`
   return cached(`parity-${version}.img`, UNRECORDED_RELEASE + script, async (path, scratch) => {
     const files = join(scratch, 'files')
     addSerialShell(files)
@@ -79,6 +79,7 @@ export function releasedImage(version: Version): Promise<string> {
 export async function buildCurrentImages(directory: string, versions: readonly Version[]): Promise<void> {
   const files = join(directory, 'files')
   await installMuster(SOURCES[1], join(files, 'usr'), new AbortController().signal)
+  await installBinary(process.execPath, join(files, 'usr/lib/muster/node'))
   for (const version of versions)
     await derive(await releasedImage(version), join(directory, `${version}.img`), files, finish(version))
 }

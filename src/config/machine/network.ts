@@ -140,7 +140,7 @@ export function interfaceNamesForMacs(
 ): ReadonlySet<string> {
   const names = new Set<string>()
   // Repeat until no name is added, because interfaces can be stacked, such as a VLAN on a bond.
-  for (let previousSize = -1; previousSize < names.size; ) {
+  for (let previousSize = -1; previousSize < names.size;) {
     previousSize = names.size
     for (const { name, mac, lowerInterfaces: lower } of entries) {
       const isOnMachine = mac === null ? lower.length === 0 : macs.includes(mac)

@@ -20,7 +20,7 @@ export function listArchiveFiles(archive: Uint8Array): { path: string; body: Buf
   const files: { path: string; body: Buffer }[] = []
   try {
     const tar = gunzipSync(archive, { maxOutputLength: UNPACKED_BYTES_MAX })
-    for (let start = 0; start + TAR_BLOCK_BYTES <= tar.length; ) {
+    for (let start = 0; start + TAR_BLOCK_BYTES <= tar.length;) {
       const headerField = (offset: number, length: number): string =>
         tar.toString('utf8', start + offset, start + offset + length).split('\0')[0] ?? ''
 

@@ -152,7 +152,7 @@ function depthChange(type: string): number {
 /** Puts quoted and bracketed values on one line, because PyYAML lets them continue at any indentation. */
 function joinContinuations(original: string): string {
   let text = original
-  for (let checkedUpTo = 0, isChanged = true; isChanged; ) {
+  for (let checkedUpTo = 0, isChanged = true; isChanged;) {
     isChanged = false
     for (const { type, start } of lexTokens(text)) {
       if (start < checkedUpTo || !(type.endsWith('quoted-scalar') || depthChange(type) > 0)) continue

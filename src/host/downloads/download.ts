@@ -119,7 +119,7 @@ export class Download {
     const timer = setInterval(() => this.#tick(), TICK_INTERVAL_MS)
 
     try {
-      for (let isStored = false; !isStored; ) {
+      for (let isStored = false; !isStored;) {
         this.#signal.throwIfAborted()
         isStored = await this.#attempt().catch((error: unknown) => this.#onDiskError(error))
       }

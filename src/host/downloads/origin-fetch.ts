@@ -24,7 +24,7 @@ export async function* fetchFromOrigin(
   const { url, name } = artefact
   let failures = 0
 
-  for (let offset = startOffset; ; ) {
+  for (let offset = startOffset; ;) {
     const attemptStartOffset = offset
     try {
       const { size, chunks } = await openOrigin(url, offset, options, signal)

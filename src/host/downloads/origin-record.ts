@@ -92,7 +92,7 @@ export class OriginRecord {
    * file is corrupt at the origin, and the peers that passed it on are not at fault.
    */
   async isCorruptionConfirmed(actualSha256: string, signal: AbortSignal): Promise<boolean> {
-    for (const deadline = performance.now() + REPORT_TIMEOUT_MS; performance.now() < deadline; ) {
+    for (const deadline = performance.now() + REPORT_TIMEOUT_MS; performance.now() < deadline;) {
       if (this.#reports().some((report) => report.actualSha256 === actualSha256)) return true
       await sleep(REPORT_POLL_INTERVAL_MS, undefined, { signal })
     }

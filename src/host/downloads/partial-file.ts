@@ -77,7 +77,7 @@ export class PartialFile implements ServedFile {
     // cut, muster relies on that bound to know how much of a partial download to discard.
     if (isSyncDue) await this.#pendingSync
 
-    for (let written = 0; written < chunk.length; ) {
+    for (let written = 0; written < chunk.length;) {
       const remaining = chunk.length - written
       written += (await this.#file.write(chunk, written, remaining, this.#bytes + written)).bytesWritten
     }

@@ -162,7 +162,7 @@ async function sendFile(
   }
 
   const send = async (data: Uint8Array): Promise<void> => {
-    for (let sentBytes = 0; sentBytes < data.length; ) {
+    for (let sentBytes = 0; sentBytes < data.length;) {
       await waitUntil(() => creditBytes > 0)
       const slice = data.subarray(sentBytes, sentBytes + Math.min(DATA_FRAME_BYTES_MAX, creditBytes))
       creditBytes -= slice.length
@@ -178,7 +178,7 @@ async function sendFile(
   try {
     const { source } = servedFile
     if (typeof source === 'string') file = await open(source, 'r')
-    for (let offset = startOffset; ; ) {
+    for (let offset = startOffset; ;) {
       await waitUntil(() => offset < servedFile.bytes || servedFile.isWhole)
       if (offset >= servedFile.bytes) break
       const length = Math.min(maxChunkBytes(offset, inBlocks), servedFile.bytes - offset)

@@ -46,7 +46,7 @@ export async function splitIntoChunks(
     openChunk = null
   }
 
-  for (let offsetMib = 0; offsetMib < sizeMib; ) {
+  for (let offsetMib = 0; offsetMib < sizeMib;) {
     signal.throwIfAborted()
     // The disk image may end in the middle of a MiB. The rest of the buffer is then filled with zeros.
     const { bytesRead } = await file.read(buffer, 0, buffer.length, offsetMib * MIB)

@@ -69,7 +69,7 @@ async function isBlank(device: FileHandle, size: number): Promise<boolean> {
 
 export async function copyFileToDevice(device: FileHandle, path: string, signal: AbortSignal): Promise<void> {
   await using file = await open(path)
-  for (let position = 0; ; ) {
+  for (let position = 0; ;) {
     signal.throwIfAborted()
     const { buffer, bytesRead } = await file.read(Buffer.alloc(4 * MIB), 0, 4 * MIB, position)
     if (bytesRead === 0) break

@@ -1,6 +1,6 @@
 import { sha256 } from '@noble/hashes/sha2.js'
 import { concatBytes, utf8ToBytes } from '@noble/hashes/utils.js'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { base58btc } from 'multiformats/bases/base58'
 import { describe, expect, test } from 'vitest'
 import { digest } from '../../../src/core/base/ids.ts'
@@ -59,8 +59,8 @@ const anyToken = fc
   )
 
 describe('a network token', () => {
-  test('is unchanged after encoding and parsing, for any content', () => {
-    fc.assert(
+  test('is unchanged after encoding and parsing, for any content', async () => {
+    await fc.assert(
       fc.property(anyToken, (made) => {
         const read = parseToken(encodeToken(made))
         expect(read.secret.reveal()).toEqual(made.secret.reveal())
@@ -79,8 +79,8 @@ describe('a network token', () => {
     expect(parseToken(`  ${encodeToken(token())}\n`).network).toBe('shop-12')
   })
 
-  test('fails its checksum if any one character is changed', () => {
-    fc.assert(
+  test('fails its checksum if any one character is changed', async () => {
+    await fc.assert(
       fc.property(anyToken, fc.nat(), fc.nat(), (made, at, by) => {
         const text = encodeToken(made)
         const alphabet = '123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz'
@@ -95,8 +95,8 @@ describe('a network token', () => {
     )
   })
 
-  test('never makes the parser throw anything but a TokenError, even if the token is random text', () => {
-    fc.assert(
+  test('never makes the parser throw anything but a TokenError, even if the token is random text', async () => {
+    await fc.assert(
       fc.property(
         fc.oneof(
           fc.string(),
@@ -113,8 +113,8 @@ describe('a network token', () => {
     )
   })
 
-  test('never makes the parser throw anything but a TokenError, even if the payload is random bytes with a valid checksum', () => {
-    fc.assert(
+  test('never makes the parser throw anything but a TokenError, even if the payload is random bytes with a valid checksum', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (body) => {
         try {
           parseToken(textOf(Uint8Array.from([1, ...body])))

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
@@ -38,10 +38,10 @@ describe('automatic tuning of the etcd heartbeat interval', () => {
     },
   )
 
-  test('keeps the current interval while the latency stays between the lower and the upper threshold', () => {
+  test('keeps the current interval while the latency stays between the lower and the upper threshold', async () => {
     expect(chooseHeartbeatInterval('k0s', 95, 250)).toBe(250)
     expect(chooseHeartbeatInterval('k0s', 45, 250)).toBe(100)
-    fc.assert(
+    await fc.assert(
       fc.property(fc.nat(2_000), fc.constantFrom('k0s', 'k3s', 'etcd'), (ms, kind) => {
         for (const current of allowedHeartbeatIntervals(kind)) {
           const next = chooseHeartbeatInterval(kind, ms, current)

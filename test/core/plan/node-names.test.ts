@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { nodeId } from '../../../src/core/base/ids.ts'
 import { NAME_PATTERN } from '../../../src/core/base/record.ts'
@@ -24,10 +24,10 @@ describe('the node name that muster assigns to a new member', () => {
     expect(uniqueName(requested, id, new Set([requested, ...allTails]))).toBe(`${'x'.repeat(50)}-2`)
   })
 
-  test('is always a unique, valid DNS label', () => {
+  test('is always a unique, valid DNS label', async () => {
     const label = fc.stringMatching(/^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/)
     const id = fc.stringMatching(/^12D3KooW[1-9A-HJ-NP-Za-km-z]{20,44}$/)
-    fc.assert(
+    await fc.assert(
       fc.property(label, fc.array(id, { minLength: 1, maxLength: 30 }), (requested, ids) => {
         const taken = new Set<string>()
         for (const each of ids) {

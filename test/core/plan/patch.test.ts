@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { decode, encode } from '../../../src/core/base/codec.ts'
 import { nodeId } from '../../../src/core/base/ids.ts'
@@ -45,9 +45,9 @@ const plans = fc
   })
 
 describe('a diff between two plans', () => {
-  test('turns the old plan into exactly the new plan, even after the diff is encoded and decoded', () => {
+  test('turns the old plan into exactly the new plan, even after the diff is encoded and decoded', async () => {
     let made = 0
-    fc.assert(
+    await fc.assert(
       fc.property(plans, plans, (base, plan) => {
         const patch = patchBetween(crypto, base, 7, plan)
         if (patch === null) return
@@ -59,8 +59,8 @@ describe('a diff between two plans', () => {
     expect(made).toBeGreaterThan(20)
   })
 
-  test('contains only the cluster history entries that the newer plan added', () => {
-    fc.assert(
+  test('contains only the cluster history entries that the newer plan added', async () => {
+    await fc.assert(
       fc.property(plans, plans, fc.integer({ min: 1, max: 2 * HISTORY_MAX }), (base, other, count) => {
         const lines = Array.from({ length: count }, (_, i) => ({
           index: 1_000 + i,

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { appHealth, type ObservedReadiness } from '../../../src/features/fleet/core/health.ts'
 import {
@@ -62,12 +62,12 @@ it.for<[string, SoakObservation[], string, boolean?]>([
   },
 )
 
-it('`sites apply` never passes a site before its apps have stayed ready for the `soak` duration, despite random crashes and lost replies (rule 26 in docs/protocol.md)', () => {
+it('`sites apply` never passes a site before its apps have stayed ready for the `soak` duration, despite random crashes and lost replies (rule 26 in docs/protocol.md)', async () => {
   const events = fc.array(
     fc.constantFrom('tick', 'tick', 'crash', 'unseen crash', 'down', 'lost', 'killed'),
     { size: 'medium' },
   )
-  fc.assert(
+  await fc.assert(
     fc.property(events, (schedule) => {
       let [soak, restarts, steadyMs] = [NEW_SOAK, 0, 0]
       for (const event of schedule) {

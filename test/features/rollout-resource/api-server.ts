@@ -56,7 +56,7 @@ class MemoryStore implements ObjectStore {
     signal: AbortSignal,
   ): AsyncGenerator<EtcdChange, 'compacted' | 'ended', undefined> {
     const left = new Promise<void>((resolve) => signal.addEventListener('abort', () => resolve()))
-    for (let seen = Number(after); !signal.aborted; ) {
+    for (let seen = Number(after); !signal.aborted;) {
       if (seen < this.#forgotten) return 'compacted'
       const next = this.#changes.find(({ revision }) => Number(revision) > seen)
       if (next === undefined) await Promise.race([this.#wake.promise, left])

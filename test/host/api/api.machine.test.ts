@@ -4,7 +4,7 @@ import { chmodSync, existsSync, statSync, writeFileSync } from 'node:fs'
 import { createServer, request } from 'node:http'
 import { connect } from 'node:net'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { nodeId } from '../../../src/core/base/ids.ts'
 import { connectToDaemon } from '../../../src/host/api/client.ts'
@@ -240,7 +240,7 @@ describe('the daemon’s local API server', () => {
   it('still answers requests after a client sends random bytes', async () => {
     await start()
     await fc.assert(
-      fc.asyncProperty(fc.uint8Array({ maxLength: 400 }), async (junk) => {
+      fc.property(fc.uint8Array({ maxLength: 400 }), async (junk) => {
         const socket = connect(socketPath)
         await once(socket, 'connect')
         socket.on('error', () => undefined)

@@ -1,11 +1,11 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { KeyedRateLimits, RateLimit, rateLimitKey } from '../../../src/host/base/rate-limit.ts'
 
 describe('a token bucket', () => {
-  it('never grants more tokens than the burst size plus the tokens refilled over the elapsed time', () => {
+  it('never grants more tokens than the burst size plus the tokens refilled over the elapsed time', async () => {
     const steps = fc.array(fc.record({ wait: fc.nat(2_000), amount: fc.integer({ min: 1, max: 50 }) }))
-    fc.assert(
+    await fc.assert(
       fc.property(steps, (taken) => {
         const budget = new RateLimit(100, 200, 0)
         let now = 0

@@ -1,6 +1,6 @@
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { BlockIndex } from '../../../src/host/downloads/blocks/block-index.ts'
 import {
@@ -30,7 +30,7 @@ describe('a delta transfer of part of an OS image', () => {
     const reusable = [...old, Buffer.alloc(BLOCK_BYTES)]
     const choices = fc.array(fc.nat(reusable.length + 1), { minLength: 1, maxLength: 30, size: 'max' })
     await fc.assert(
-      fc.asyncProperty(choices, fc.nat(BLOCK_BYTES - 1), async (chosen, tail) => {
+      fc.property(choices, fc.nat(BLOCK_BYTES - 1), async (chosen, tail) => {
         const bytes = Buffer.concat([
           ...chosen.map((i) => reusable[i] ?? randomContent(BLOCK_BYTES)),
           randomContent(tail),

@@ -12,7 +12,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { replaceHostEntries, writeHostNames } from '../../../src/host/net/hosts-file.ts'
 import { fakePrograms } from './fake-programs.ts'
@@ -53,9 +53,9 @@ describe('muster’s editor for /etc/hosts', () => {
     expect(replaceHostEntries(other + LINES, 'muster0', [])).toBe(other)
   })
 
-  it('leaves exactly the original text after adding and then removing muster’s entries', () => {
+  it('leaves exactly the original text after adding and then removing muster’s entries', async () => {
     const line = fc.string({ unit: 'binary' }).filter((text) => !text.includes('.muster'))
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(line), (lines) => {
         const before = lines.map((text) => `${text}\n`).join('')
         expect(replaceHostEntries(replaceHostEntries(before, 'muster0', RACKS), 'muster0', [])).toBe(before)

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { performance } from 'node:perf_hooks'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { digest, type NodeId, term } from '../../../src/core/base/ids.ts'
@@ -295,7 +295,7 @@ describe('the daemon’s consensus event loop', () => {
 
   it('rejects and counts malformed messages without crashing', async () => {
     const node = run()
-    fc.assert(
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
         const before = machine.counts.length
         node.receive(peer, bytes)

@@ -14,7 +14,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import * as z from 'zod'
 import { wrapInEnvelope } from '../../../src/host/state/envelope.ts'
@@ -240,7 +240,7 @@ describe('a state file', () => {
 describe('a file of random bytes', () => {
   it('is never accepted as a state file', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.uint8Array({ maxLength: 200 }), async (bytes) => {
+      fc.property(fc.uint8Array({ maxLength: 200 }), async (bytes) => {
         mkdirSync(directory, { recursive: true })
         await writeFile(join(directory, 'state'), bytes)
         const store = await openStateStore(directory, format)

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { readConfig } from '../../../src/config.ts'
@@ -285,7 +285,7 @@ it('the Kairos provider returns an empty response for Kairos events that it does
     expect(await sendEvent(event, { config: WITH_TOKEN })).toEqual(empty)
   }
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.string(),
       fc.constantFrom('agent.bootstrap', 'init.provider.install'),
       async (text, event) => {

@@ -208,7 +208,7 @@ const NODES_PER_PAGE = 20
 async function readNodes(etcd: EtcdClient): Promise<Pick<K3sSnapshot, 'nodes' | 'serverArguments'>> {
   const nodes: string[] = []
   let serverArguments: readonly string[] | null = null
-  for (let after: string | undefined; ; ) {
+  for (let after: string | undefined; ;) {
     const { keys, values } = await etcd.list(ETCD_URL, NODE_KEY_PREFIX, NODES_PER_PAGE, after)
     nodes.push(...keys.map((key) => key.slice(NODE_KEY_PREFIX.length)))
     serverArguments ??= parseServerArguments(values)

@@ -77,7 +77,7 @@ export function whileResponding<T>(
   task: Task<T>,
 ): Promise<T> {
   const watch: Task<Error> = async (ended) => {
-    for (let failures = 0; failures < 2; ) {
+    for (let failures = 0; failures < 2;) {
       await server.clock.sleep(PROBE_INTERVAL_MS, ended)
       failures = await findRepositoryWithin(server, store, claim, PROBE_INTERVAL_MS, ended).then(
         () => 0,

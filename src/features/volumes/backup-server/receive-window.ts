@@ -5,7 +5,7 @@
  */
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import * as net from 'node:net'
+import { BoundSocket, type Server } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { startProgram } from '../../../host/base/start-program.ts'
 
@@ -18,15 +18,15 @@ const PERL_TIMEOUT_MS = 30_000
 
 /**
  * Listens on a random port of `host`, with a small receive window if `host` is on a wireguard-go interface. The window
- * keeps its default size if Perl is missing or fails, or if Node is older than 24.19 and so lacks BoundSocket.
+ * keeps its default size if Perl is missing or fails.
  */
-export async function listenWithSmallWindow(server: net.Server, host: string): Promise<void> {
+export async function listenWithSmallWindow(server: Server, host: string): Promise<void> {
   const isUserspace = Object.entries(networkInterfaces()).some(
     ([name, addresses]) =>
       addresses?.some(({ address }) => address === host) && existsSync(`/var/run/wireguard/${name}.sock`),
   )
 
-  using socket = isUserspace && 'BoundSocket' in net ? new net.BoundSocket({ host }) : null
+  using socket = isUserspace ? new BoundSocket({ host }) : null
   if (socket !== null) {
     const perl = startProgram('perl', ['-MSocket', '-e', SET_BUFFER_SCRIPT], {
       stdio: ['ignore', 'ignore', 'ignore', socket.fd()],

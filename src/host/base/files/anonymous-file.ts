@@ -26,7 +26,7 @@ async function createFileIn(directory: string, text: string): Promise<FileHandle
   try {
     // Write at an explicit position (pwrite), so that the file offset stays 0 and a child process reads the whole text.
     // A write that fills the file system is short, and only the next write fails.
-    for (let position = 0; position < bytes.length; ) {
+    for (let position = 0; position < bytes.length;) {
       const { bytesWritten } = await file.write(bytes, position, bytes.length - position, position)
       position += bytesWritten
     }

@@ -24,7 +24,7 @@ export async function hashFile(
   const hash = createHash(algorithm)
   const buffer = Buffer.allocUnsafe(CHUNK_BYTES)
 
-  for (let remainingBytes = bytes; remainingBytes > 0; ) {
+  for (let remainingBytes = bytes; remainingBytes > 0;) {
     signal?.throwIfAborted()
     const { bytesRead } = await file.read(buffer, 0, Math.min(remainingBytes, CHUNK_BYTES))
     if (bytesRead === 0) break

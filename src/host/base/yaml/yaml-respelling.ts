@@ -301,7 +301,7 @@ class Scanner {
   #plainScalarEnd(): number {
     const lineEnd = this.#flowDepth > 0 ? FLOW_PLAIN_END : BLOCK_PLAIN_END
     let end = this.#position + 1
-    for (let start = this.#position; ; ) {
+    for (let start = this.#position; ;) {
       lineEnd.lastIndex = start
       const stop = lineEnd.exec(this.#text)?.index ?? this.#text.length
       let trimmedEnd = stop

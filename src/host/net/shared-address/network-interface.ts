@@ -198,7 +198,7 @@ export async function resolveMacAddress(address: string, device: string): Promis
 
   // Poll the kernel's neighbour table for the MAC address until a deadline. A fixed number of polls could take far too
   // long, because each run of `ip` can take a second on a busy machine.
-  for (const deadline = performance.now() + RESOLVE_TIMEOUT_MS; performance.now() < deadline; ) {
+  for (const deadline = performance.now() + RESOLVE_TIMEOUT_MS; performance.now() < deadline;) {
     await sleep(RESOLVE_POLL_INTERVAL_MS)
     const [neighbour] =
       (await queryIp(neighboursSchema, 'neighbour', 'show', 'to', address, 'dev', device)) ?? []

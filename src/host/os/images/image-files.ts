@@ -56,7 +56,7 @@ async function resolveWithinRoot(root: string, path: string): Promise<string | n
   const remainingNames = path.split('/')
   let currentPath = '/'
 
-  for (let links = 0; links <= SYMLINKS_MAX; ) {
+  for (let links = 0; links <= SYMLINKS_MAX;) {
     const name = remainingNames.shift()
     if (name === undefined) {
       // A device node in the image would open this computer's device.

@@ -162,7 +162,7 @@ function resolveDirectory(root: string, path: string): string | null {
   let currentPath = '/'
   const remainingNames = path.split('/')
 
-  for (let links = 0; remainingNames.length > 0; ) {
+  for (let links = 0; remainingNames.length > 0;) {
     const nextPath = join(currentPath, remainingNames.shift() ?? '')
     const stats = statOf(hostPath(root, nextPath))
     if (stats?.isDirectory()) {

@@ -50,7 +50,7 @@ const clientFor = (addresses: readonly MemberAddress[], access: Partial<ClusterA
   )
 
 /** Lets the client open its sockets, which needs no timer. */
-const nextTurn = (): Promise<void> => new Promise(setImmediate)
+const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
 /** Advances the fake clock until the promise settles, for a timeout that starts at an unknown moment. */
 async function afterTimeouts<T>(promise: Promise<T>): Promise<T> {

@@ -2,7 +2,7 @@ import { closeSync, openSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { Secret } from '../../../../src/core/base/secret.ts'
 import {
@@ -40,8 +40,8 @@ describe('a log line', () => {
     expect(line).toMatch(/^\d\d:\d\d:\d\d\.\d{3} warn {2}store\.failed message="no space left" tries=2\n$/)
   })
 
-  it('contains no raw newline or control character, even if a logged peer name does', () => {
-    fc.assert(
+  it('contains no raw newline or control character, even if a logged peer name does', async () => {
+    await fc.assert(
       fc.property(fc.string({ unit: 'binary' }), (name) => {
         for (const format of ['json', 'text'] as const) {
           const [line = '', ...more] = logged({ format }, (log) => log.write('info', 'peer.seen', { name }))

@@ -126,8 +126,8 @@ describe('the k3s config.yaml', () => {
     ).toBe(endpoint)
   })
 
-  it('preserves any valid node name when the file is written and parsed again', () => {
-    fc.assert(
+  it('preserves any valid node name when the file is written and parsed again', async () => {
+    await fc.assert(
       fc.property(fc.stringMatching(/^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$/), (name) => {
         expect(configFor({ self: { ...node(1), name } })['node-name']).toBe(name)
       }),

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   firstReservedFlag,
@@ -44,8 +44,8 @@ describe('parsing user arguments for k3s', () => {
     expect(firstReservedVariable('k3s', { K3S_URL: 'https://x' })?.name).toBe('K3S_URL')
   })
 
-  it('detects the forbidden flag --cluster-init at any position, with one dash or two', () => {
-    fc.assert(
+  it('detects the forbidden flag --cluster-init at any position, with one dash or two', async () => {
+    await fc.assert(
       fc.property(
         fc.array(fc.constantFrom('--debug', '--disable=traefik', '--v=2')),
         fc.array(fc.string()),
@@ -79,8 +79,8 @@ describe('the parsers for k3s versions and flags', () => {
   const name = fc.stringMatching(/^[a-z][a-z0-9-]{1,20}$/)
   const value = fc.stringMatching(/^[a-z0-9.:/][a-z0-9.,:/=-]{0,20}$/)
 
-  it('extract any release version from the output of `k3s --version`', () => {
-    fc.assert(
+  it('extract any release version from the output of `k3s --version`', async () => {
+    await fc.assert(
       fc.property(number, number, number, number, (a, b, c, d) => {
         expect(parseBinaryVersion(K3S, `k3s version v${a}.${b}.${c}+k3s${d} (0)\n`)).toBe(
           `v${a}.${b}.${c}+k3s${d}`,
@@ -89,8 +89,8 @@ describe('the parsers for k3s versions and flags', () => {
     )
   })
 
-  it('read the same name and value from `--flag=value` and from `--flag value`', () => {
-    fc.assert(
+  it('read the same name and value from `--flag=value` and from `--flag value`', async () => {
+    await fc.assert(
       fc.property(name, value, (flag, text) => {
         const read = [{ name: flag, value: text }]
         expect(parseFlags([`--${flag}=${text}`], {})).toEqual(read)
@@ -127,8 +127,8 @@ describe('detecting the executable format of a k3s binary', () => {
     expect(parseBinaryFormat(new Uint8Array())).toEqual({ kind: 'none' })
   })
 
-  it('classifies arbitrary bytes without throwing', () => {
-    fc.assert(
+  it('classifies arbitrary bytes without throwing', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 24 }), (bytes) => parseBinaryFormat(bytes).kind.length > 0),
     )
   })
@@ -350,8 +350,8 @@ describe('diagnosing a k3s exit from the k3s log', () => {
     expect(k3sExitReason(`${note}\n${fatal('no space left on device')}`).cause).toBe('no-space')
   })
 
-  it('returns a message of at most 300 characters for any log', () => {
-    fc.assert(
+  it('returns a message of at most 300 characters for any log', async () => {
+    await fc.assert(
       fc.property(
         fc.string({ unit: 'binary', maxLength: 2_000 }),
         (output) => k3sExitReason(output).text.length <= 300,

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   chooseEndpoint,
@@ -216,8 +216,8 @@ describe('a direct WireGuard connection to a peer', () => {
     })
   })
 
-  it('stays direct while handshakes continue, despite wall clock jumps', () => {
-    fc.assert(
+  it('stays direct while handshakes continue, despite wall clock jumps', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.integer({ min: -7_200_000, max: 7_200_000 })), (errors) => {
         const poll = watch()
         poll(0, [A], null)
@@ -237,7 +237,7 @@ describe('a direct WireGuard connection to a peer', () => {
   })
 })
 
-it('WireGuard endpoint selection never picks an endpoint that the peer has not announced', () => {
+it('WireGuard endpoint selection never picks an endpoint that the peer has not announced', async () => {
   const endpoints = fc.subarray([A, B, C])
   const poll = fc.record({
     gapMs: fc.integer({ min: 1, max: 60_000 }),
@@ -245,7 +245,7 @@ it('WireGuard endpoint selection never picks an endpoint that the peer has not a
     roamsTo: fc.option(fc.constantFrom(A, B, C), { nil: null }),
     handshake: fc.boolean(),
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(poll), (polls) => {
       const next = watch()
       let now = 0

@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import {
   formatWireguardKey,
@@ -9,8 +9,8 @@ import {
 
 const random = fc.uint8Array({ minLength: 32, maxLength: 32 })
 
-it('a WireGuard private key is clamped per RFC 7748 §5, without modifying the input', () => {
-  fc.assert(
+it('a WireGuard private key is clamped per RFC 7748 §5, without modifying the input', async () => {
+  await fc.assert(
     fc.property(random, (bytes) => {
       const before = Uint8Array.from(bytes)
       const { privateKey } = wireguardKeys(bytes)
@@ -22,8 +22,8 @@ it('a WireGuard private key is clamped per RFC 7748 §5, without modifying the i
   )
 })
 
-it('the derived WireGuard public key matches `wg pubkey`', () => {
-  fc.assert(
+it('the derived WireGuard public key matches `wg pubkey`', async () => {
+  await fc.assert(
     fc.property(random, (bytes) => {
       const { privateKey, publicKey } = wireguardKeys(bytes)
       const text = execFileSync('wg', ['pubkey'], {

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { serviceRoutes } from '../../../../src/host/net/mesh/kernel-routes.ts'
 import {
@@ -91,8 +91,8 @@ describe('the parser of the host’s interfaces and routes', () => {
     expect(parseNetworkScan(links)?.routes).toEqual([])
   })
 
-  it('returns null for invalid input and never throws', () => {
-    fc.assert(fc.property(fc.oneof(fc.string(), fc.json()), (text) => void parseNetworkScan(text)))
+  it('returns null for invalid input and never throws', async () => {
+    await fc.assert(fc.property(fc.oneof(fc.string(), fc.json()), (text) => void parseNetworkScan(text)))
     expect(parseNetworkScan('')).toBeNull()
     expect(parseNetworkScan('{"not":"a list"}')).toBeNull()
   })

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { KEEPALIVE_INTERVAL_S } from '../../../../src/host/net/mesh/mesh-timing.ts'
 import {
@@ -54,16 +54,16 @@ const wanted = fc.record({
 })
 
 describe('parsing `wg show dump`', () => {
-  it('recovers the interface and peer settings from any generated dump', () => {
-    fc.assert(
+  it('recovers the interface and peer settings from any generated dump', async () => {
+    await fc.assert(
       fc.property(dump, key, (expected, secret) => {
         expect(parseWireguardDump(printDump(expected, secret))).toEqual(expected)
       }),
     )
   })
 
-  it('omits private and preshared keys', () => {
-    fc.assert(
+  it('omits private and preshared keys', async () => {
+    await fc.assert(
       fc.property(dump, key, (state, secret) => {
         const parsed = parseWireguardDump(printDump(state, secret))
         expect(JSON.stringify([parsed, ...(parsed?.peers ?? [])])).not.toContain(secret)
@@ -71,16 +71,16 @@ describe('parsing `wg show dump`', () => {
     )
   })
 
-  it('returns null for invalid input and never throws', () => {
-    fc.assert(fc.property(fc.string(), (text) => void parseWireguardDump(text)))
+  it('returns null for invalid input and never throws', async () => {
+    await fc.assert(fc.property(fc.string(), (text) => void parseWireguardDump(text)))
     expect(parseWireguardDump('')).toBeNull()
     expect(parseWireguardDump('a\tb\tc\td\ne\tf')).toBeNull()
   })
 })
 
 describe('the generated `wg set` command', () => {
-  it('produces the desired key, port and peers in one run, whatever the previous state of the interface', () => {
-    fc.assert(
+  it('produces the desired key, port and peers in one run, whatever the previous state of the interface', async () => {
+    await fc.assert(
       fc.property(wanted, dump, (want, before) => {
         const after = applyArguments(before, wgSetArguments(want, before).args, want.publicKey)
         expect(after.publicKey).toBe(want.publicKey)
@@ -127,8 +127,8 @@ describe('the generated `wg set` command', () => {
     ])
   })
 
-  it('gives allowed IPs only to members, whatever probe keys they have submitted', () => {
-    fc.assert(
+  it('gives allowed IPs only to members, whatever probe keys they have submitted', async () => {
+    await fc.assert(
       fc.property(wanted, dump, fc.uniqueArray(someKey), (members, before, probeKeys) => {
         const want = { ...members, probeKeys }
         const after = applyArguments(before, wgSetArguments(want, before).args, want.publicKey)
@@ -140,8 +140,8 @@ describe('the generated `wg set` command', () => {
     )
   })
 
-  it('omits unchanged peers and the unchanged port, because setting the port reopens sockets', () => {
-    fc.assert(
+  it('omits unchanged peers and the unchanged port, because setting the port reopens sockets', async () => {
+    await fc.assert(
       fc.property(wanted, dump, someKey, (want, before, other) => {
         const right = applyArguments(before, wgSetArguments(want, before).args, want.publicKey)
         const more = want.peers.filter((each) => each.publicKey !== other)
@@ -182,8 +182,8 @@ describe('the WireGuard endpoint parser', () => {
     expect(parseEndpoint(text, CIDR)).toBeNull()
   })
 
-  it('returns a normalised IP:port or null for any input', () => {
-    fc.assert(
+  it('returns a normalised IP:port or null for any input', async () => {
+    await fc.assert(
       fc.property(
         fc.oneof(
           fc.string(),

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { passwordsInFiles } from '../../../../src/host/observe/journal/daemon-secrets.ts'
 import {
@@ -63,8 +63,8 @@ describe('the redaction of secret-looking text in logs', () => {
 })
 
 describe('redaction of known secrets', () => {
-  it('removes a binary secret that appears in hex, base64 or base64url', () => {
-    fc.assert(
+  it('removes a binary secret that appears in hex, base64 or base64url', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ minLength: 32, maxLength: 32 }), (bytes) => {
         const redactor = new Redactor(encodingsOfBytes(bytes))
         for (const form of ['hex', 'base64', 'base64url'] as const) {

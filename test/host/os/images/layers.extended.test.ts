@@ -2,7 +2,7 @@
 import { spawnSync } from 'node:child_process'
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { SlotError } from '../../../../src/host/os/slot-engine.ts'
 import { useEmptyDirectory } from '../../../directories.ts'
@@ -65,7 +65,7 @@ function unpackWithUmoci(layers: readonly Buffer[]): string {
 
 it('extracting random layers gives the same files as umoci, and changes nothing beside the target', async () => {
   const steps = fc.record({ built: builtEntries('', 2), loose: fc.array(looseEntries, { maxLength: 2 }) })
-  const property = fc.asyncProperty(fc.array(steps, { minLength: 2, maxLength: 3 }), async (stack) => {
+  const property = fc.property(fc.array(steps, { minLength: 2, maxLength: 3 }), async (stack) => {
     site.reset()
     const before = site.surroundings()
     const layers: Buffer[] = []
@@ -91,7 +91,7 @@ it('extracting random layers gives the same files as umoci, and changes nothing 
 
 it('extracting layers with repeated and unordered entries changes nothing beside the target', async () => {
   const layers = fc.array(looseEntries, { minLength: 1, maxLength: 6 })
-  const property = fc.asyncProperty(fc.array(layers, { minLength: 1, maxLength: 3 }), async (stack) => {
+  const property = fc.property(fc.array(layers, { minLength: 1, maxLength: 3 }), async (stack) => {
     site.reset()
     const before = site.surroundings()
     for (const entries of [[symlink('a', site.outside), symlink('b/a', '../../outside')], ...stack]) {

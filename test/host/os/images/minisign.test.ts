@@ -1,7 +1,7 @@
 /** Keys and signatures are from minisign 0.10. */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
 import {
   type MinisignKey,
@@ -80,8 +80,8 @@ describe('a minisign signature', () => {
     }
   })
 
-  it('is either parsed or rejected with a SlotError if it contains random text', () => {
-    fc.assert(
+  it('is either parsed or rejected with a SlotError if it contains random text', async () => {
+    await fc.assert(
       fc.property(
         fc.oneof(
           fc.string(),

@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { gzipSync } from 'node:zlib'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { kernelArchitecture } from '../../../../src/host/os/images/inspect-image.ts'
 import {
@@ -57,8 +57,8 @@ describe('the parser of container image references', () => {
     expect(parseReference(text)).toBeNull()
   })
 
-  it('accepts a random string only if the resulting manifest URL stays inside the repository’s path', () => {
-    fc.assert(
+  it('accepts a random string only if the resulting manifest URL stays inside the repository’s path', async () => {
+    await fc.assert(
       fc.property(fc.string({ unit: fc.constantFrom(...'ab./:@-_?#%0A\\ ') }), (text) => {
         const reference = parseReference(text)
         if (reference === null) return
@@ -96,8 +96,8 @@ describe('the parser of OS image sources', () => {
     expect(() => parseSource(text)).toThrow(/is not an image/)
   })
 
-  it('either accepts random text or throws a SlotError, never another error', () => {
-    fc.assert(fc.property(fc.string(), (text) => expectOnlySlotError(() => parseSource(text))))
+  it('either accepts random text or throws a SlotError, never another error', async () => {
+    await fc.assert(fc.property(fc.string(), (text) => expectOnlySlotError(() => parseSource(text))))
   })
 })
 
@@ -125,13 +125,13 @@ describe('parsing OCI documents', () => {
     expect(() => parseOciDocument(bytes(value), 'it')).toThrow(SlotError)
   })
 
-  it('either succeeds or throws a SlotError, never another error, if the input is random bytes or JSON', () => {
+  it('either succeeds or throws a SlotError, never another error, if the input is random bytes or JSON', async () => {
     const any = fc.oneof(
       fc.uint8Array({ maxLength: 200 }),
       fc.jsonValue().map(bytes),
       fc.dictionary(fc.constantFrom('manifests', 'config', 'layers', 'rootfs'), fc.jsonValue()).map(bytes),
     )
-    fc.assert(
+    await fc.assert(
       fc.property(any, (given) => {
         expectOnlySlotError(() => parseOciDocument(given, 'it'))
         expectOnlySlotError(() => parseConfig(given, 'it'))
@@ -239,8 +239,8 @@ describe('kernel architecture detection', () => {
     expect(kernelArchitecture(bytes)).toBe(architecture)
   })
 
-  it('never throws on arbitrary bytes', () => {
-    fc.assert(
+  it('never throws on arbitrary bytes', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 1_024 }), (bytes) => {
         const found = kernelArchitecture(bytes)
         expect(found === null || found.length > 0).toBe(true)

@@ -1,7 +1,7 @@
 // @module-tag e2fsprogs
 import { mkdtemp, readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import {
   DEFAULT_REGISTRY_SETTINGS,
@@ -296,8 +296,8 @@ it('muster refuses to download an OS image from an HTTPS URL without a checksum'
   })
 })
 
-it('the container image reference that muster passes to an OS update tool is always valid and pinned to a digest', () => {
-  fc.assert(
+it('the container image reference that muster passes to an OS update tool is always valid and pinned to a digest', async () => {
+  await fc.assert(
     fc.property(
       fc.constantFrom('docker.io/library/os', 'r.test:5000/a/b', 'quay.io/x/y'),
       fc.constantFrom('', ':v1', ':1.2-rc_3'),

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { type ImageOrigin, parseImageOrigin } from '../../../../src/core/plan/os.ts'
 import { osReleaseSchema } from '../../../../src/core/plan/os-schema.ts'
@@ -191,7 +191,7 @@ describe('a `ref:` upgrade source, which names a version for the OS’s own upda
     await expect(offering).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
   })
 
-  it('is rejected if it could inject an option or an extra argument into the tool’s command line', () => {
+  it('is rejected if it could inject an option or an extra argument into the tool’s command line', async () => {
     const kinds: SlotKind[] = [
       'ostree',
       'rpm-ostree',
@@ -202,7 +202,7 @@ describe('a `ref:` upgrade source, which names a version for the OS’s own upda
       'exec',
     ]
     const characters = fc.constantFrom('-', ' ', '\n', 'a', 'v', '1', '.', '=', ':', '/', '@')
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.constantFrom(...kinds),
         fc.string({ unit: characters, maxLength: 12 }),

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { NAME_PATTERN } from '../../../../src/core/base/record.ts'
 import { nodeName } from '../../../../src/host/state/identity/claim.ts'
@@ -17,8 +17,8 @@ describe('the node name', () => {
     expect(nodeName(host)).toBe(name)
   })
 
-  it('is a valid DNS label for any host name', () => {
-    fc.assert(
+  it('is a valid DNS label for any host name', async () => {
+    await fc.assert(
       fc.property(fc.string({ unit: 'binary', maxLength: 300 }), (host) => {
         expect(nodeName(host)).toMatch(NAME_PATTERN)
       }),

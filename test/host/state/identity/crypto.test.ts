@@ -5,7 +5,7 @@ import { x25519 } from '@noble/curves/ed25519.js'
 import { hkdf } from '@noble/hashes/hkdf.js'
 import { sha256 } from '@noble/hashes/sha2.js'
 import { concatBytes, utf8ToBytes } from '@noble/hashes/utils.js'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import { Secret } from '../../../../src/core/base/secret.ts'
@@ -34,8 +34,8 @@ const flip = (value: Uint8Array, bit: number): Uint8Array =>
   value.map((byte, index) => (index === (bit >> 3) % value.length ? byte ^ (1 << (bit & 7)) : byte))
 
 describe('Ed25519 signatures', () => {
-  it('verify only for the original signer and message', () => {
-    fc.assert(
+  it('verify only for the original signer and message', async () => {
+    await fc.assert(
       fc.property(bytes(), bytes(), fc.nat(), (message, other, bit) => {
         const signature = asAlice.sign(message)
         expect(asBob.verify(alice.id, message, signature)).toBe(true)
@@ -80,7 +80,7 @@ describe('Ed25519 signatures', () => {
       'ü',
     ]
     for (const id of malformedIds) expect(asBob.verify(nodeId(id), message, signature), id).toBe(false)
-    fc.assert(
+    await fc.assert(
       fc.property(fc.string(), fc.uint8Array({ maxLength: 128 }), (id, junk) => {
         expect(asBob.verify(nodeId(id), message, signature)).toBe(false)
         expect(asBob.verify(alice.id, message, junk)).toBe(false)
@@ -99,8 +99,8 @@ describe('the hashes in muster’s cluster protocol', () => {
 })
 
 describe('public-key encryption of secrets:', () => {
-  it('the recipient can decrypt a secret by passing the same `context` string as the sender', () => {
-    fc.assert(
+  it('the recipient can decrypt a secret by passing the same `context` string as the sender', async () => {
+    await fc.assert(
       fc.property(bytes(), fc.string(), entropy(), (plaintext, context, random) => {
         const sealed = asAlice.seal(bob.sealKey.publicKey, context, plaintext, random)
         expect(asBob.open(context, sealed)).toEqual(Uint8Array.from(plaintext))
@@ -110,8 +110,8 @@ describe('public-key encryption of secrets:', () => {
     )
   })
 
-  it('decryption fails with another machine’s key, a different `context` string or a corrupted ciphertext', () => {
-    fc.assert(
+  it('decryption fails with another machine’s key, a different `context` string or a corrupted ciphertext', async () => {
+    await fc.assert(
       fc.property(
         bytes(),
         fc.string(),
@@ -133,8 +133,8 @@ describe('public-key encryption of secrets:', () => {
     )
   })
 
-  it('decryption returns null if the ciphertext is random bytes', () => {
-    fc.assert(
+  it('decryption returns null if the ciphertext is random bytes', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 120 }), (junk) => {
         expect(asBob.open('context', junk)).toBeNull()
       }),

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { beforeEach, describe, expect, test, vi } from 'vitest'
 import {
   type KubernetesApi,
@@ -340,8 +340,8 @@ describe('the selection of pods to evict in a Node drain', () => {
     { requiredKeys: ['metadata'] },
   )
 
-  test('skips finished pods, mirror pods, DaemonSet pods and pods without a controller', () => {
-    fc.assert(
+  test('skips finished pods, mirror pods, DaemonSet pods and pods without a controller', async () => {
+    await fc.assert(
       fc.property(fc.array(document), (items) => {
         const pods = podSchema.array().parse(items)
         for (const [i, each] of pods.entries()) {

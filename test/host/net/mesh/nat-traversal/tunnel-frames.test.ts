@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   decodeTunnelMessage,
@@ -14,8 +14,8 @@ const byte = fc.integer({ min: 0, max: 255 })
 const frame = fc.uint8Array({ minLength: 1, maxLength: 300 })
 
 describe('the frame parser of the WireGuard-over-TCP tunnel', () => {
-  it('returns the original frames regardless of chunk boundaries', () => {
-    fc.assert(
+  it('returns the original frames regardless of chunk boundaries', async () => {
+    await fc.assert(
       fc.property(
         fc.array(frame, { maxLength: 20 }),
         fc.array(fc.integer({ min: 1, max: 500 })),
@@ -39,14 +39,14 @@ describe('the frame parser of the WireGuard-over-TCP tunnel', () => {
   })
 })
 
-it('control messages of the WireGuard-over-TCP tunnel survive encoding and decoding, and are never mistaken for WireGuard datagrams', () => {
+it('control messages of the WireGuard-over-TCP tunnel survive encoding and decoding, and are never mistaken for WireGuard datagrams', async () => {
   const messages: fc.Arbitrary<TunnelMessage> = fc.oneof(
     fc.constantFrom({ kind: 'please' } as const, { kind: 'udp' } as const),
     fc.record({ kind: fc.constant('turn' as const), turn: byte, heard: fc.boolean() }),
     fc.record({ kind: fc.constant('over' as const), direct: fc.boolean() }),
     fc.record({ kind: fc.constantFrom('ping' as const, 'pong' as const), token: byte }),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(messages, (word) => {
       const encoded = encodeTunnelMessage(word)
       expect(decodeTunnelMessage(encoded)).toEqual(word)

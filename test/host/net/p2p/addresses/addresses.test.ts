@@ -1,5 +1,5 @@
 import { multiaddr } from '@multiformats/multiaddr'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   dialableAddresses,
@@ -57,12 +57,12 @@ describe('peer addresses', () => {
     expect(codeOf(input)).toBe('MUSTER_E_ADDRESS')
   })
 
-  it('keep their IP address and port after being formatted and parsed again', () => {
+  it('keep their IP address and port after being formatted and parsed again', async () => {
     const ip = fc.oneof(
       fc.ipV4(),
       fc.ipV6().filter((input) => !input.includes('.')),
     )
-    fc.assert(
+    await fc.assert(
       fc.property(ip, port, (input, number) => {
         const written = input.includes(':') ? `[${input}]:${number}` : `${input}:${number}`
         const address = parseAddress(written)
@@ -72,12 +72,12 @@ describe('peer addresses', () => {
     )
   })
 
-  it('either parse or fail with MUSTER_E_ADDRESS if the input is random text', () => {
+  it('either parse or fail with MUSTER_E_ADDRESS if the input is random text', async () => {
     const input = fc.oneof(
       fc.string({ maxLength: 80 }),
       fc.string({ maxLength: 80, unit: fc.constantFrom(...'0189.:[]/abz-_%ip4tcp6') }),
     )
-    fc.assert(
+    await fc.assert(
       fc.property(input, (written) => {
         expect(codeOf(written)).toMatch(/^(\/|MUSTER_E_ADDRESS$)/)
         expect(() => readMultiaddr(written)).not.toThrow()
@@ -85,8 +85,8 @@ describe('peer addresses', () => {
     )
   })
 
-  it('keep their IP address and port when the peer ID is removed from the multiaddr', () => {
-    fc.assert(
+  it('keep their IP address and port when the peer ID is removed from the multiaddr', async () => {
+    await fc.assert(
       fc.property(fc.ipV4(), port, (ip, number) => {
         const plain = multiaddr(`/ip4/${ip}/tcp/${number}`)
         const full = plain.encapsulate(`/p2p/${ID}`)

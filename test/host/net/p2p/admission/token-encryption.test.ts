@@ -1,6 +1,6 @@
 import { hash } from 'node:crypto'
 import { xsalsa20 } from '@noble/ciphers/salsa.js'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterEach, describe, expect, it } from 'vitest'
 import { MESSAGE_BYTES_MAX } from '../../../../../src/core/protocol.ts'
 import { XSalsa20 } from '../../../../../src/host/net/p2p/admission/token-encryption.ts'
@@ -13,10 +13,10 @@ const peers = makePeers()
 afterEach(() => peers.end())
 
 describe('libp2p private network encryption', () => {
-  it('gives the same ciphertext regardless of chunk boundaries', () => {
+  it('gives the same ciphertext regardless of chunk boundaries', async () => {
     const key = new Uint8Array(32).fill(3)
     const nonce = new Uint8Array(24).fill(5)
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 12 }), (pieces) => {
         const cipher = new XSalsa20(key, nonce)
         const streamed = Buffer.concat(pieces.map((piece) => cipher.update(piece)))

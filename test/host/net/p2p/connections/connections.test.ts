@@ -1,5 +1,5 @@
 import type { Connection } from '@libp2p/interface'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
 import {
   closeGracefully,
@@ -9,8 +9,8 @@ import {
 describe('with duplicate connections between two peers,', () => {
   const connection = fc.record({ byA: fc.boolean(), at: fc.nat(2_000) })
 
-  it('both peers keep the same connection if they dialled each other simultaneously', () => {
-    fc.assert(
+  it('both peers keep the same connection if they dialled each other simultaneously', async () => {
+    await fc.assert(
       fc.property(fc.array(connection, { minLength: 1, maxLength: 2 }), fc.nat(200), (dials, skew) => {
         const [first, second] = dials
         fc.pre(second === undefined || first?.byA !== second.byA)

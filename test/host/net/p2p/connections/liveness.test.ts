@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   ACK_DELAY_MS,
@@ -12,11 +12,11 @@ import {
 } from '../../../../../src/host/net/p2p/connections/liveness.ts'
 
 describe('the check for dead peer connections', () => {
-  it('never declares a live peer dead, for any traffic pattern', () => {
+  it('never declares a live peer dead, for any traffic pattern', async () => {
     const traffic = fc.array(fc.record({ by: fc.constantFrom('a', 'b'), after: fc.nat(40_000) }), {
       maxLength: 30,
     })
-    fc.assert(
+    await fc.assert(
       fc.property(traffic, fc.nat(1_000), (messages, delayMs) => {
         const sides = { a: new Liveness(), b: new Liveness() }
         sides.a.begin('b', 0)

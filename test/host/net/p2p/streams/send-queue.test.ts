@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   SEND_QUEUE_BYTES_MAX,
@@ -8,11 +8,11 @@ import {
 } from '../../../../../src/host/net/p2p/streams/send-queue.ts'
 
 describe('the send queue of a peer', () => {
-  it('is limited in message count and bytes, and keeps the newest messages in order when it overflows', () => {
+  it('is limited in message count and bytes, and keeps the newest messages in order when it overflows', async () => {
     const sizes = fc.array(fc.integer({ min: 1, max: Math.floor(SEND_QUEUE_BYTES_MAX / 3) }), {
       maxLength: 400,
     })
-    fc.assert(
+    await fc.assert(
       fc.property(sizes, (all) => {
         const outbox = new SendQueue()
         let dropped = 0

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   changeEnvBlock,
@@ -12,8 +12,8 @@ const value = fc.string({ unit: fc.constantFrom(...'ab=#\\\n 09é'), maxLength: 
 const variables = fc.dictionary(name, value, { maxKeys: 8, noNullPrototype: true })
 
 describe('a GRUB environment block (grubenv)', () => {
-  it('is written as 1,024 bytes, from which the same variables are read back', () => {
-    fc.assert(
+  it('is written as 1,024 bytes, from which the same variables are read back', async () => {
+    await fc.assert(
       fc.property(variables, (given) => {
         const env = new Map(Object.entries(given))
         const block = formatEnvBlock(env)
@@ -23,8 +23,8 @@ describe('a GRUB environment block (grubenv)', () => {
     )
   })
 
-  it('never makes the parser throw, even if the block contains random bytes', () => {
-    fc.assert(
+  it('never makes the parser throw, even if the block contains random bytes', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 2_000 }), (bytes) => {
         expect(parseEnvBlock(bytes)).toBeInstanceOf(Map)
       }),

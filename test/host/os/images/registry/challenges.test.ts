@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { parseChallenges } from '../../../../../src/host/os/images/registry/challenges.ts'
 
@@ -89,8 +89,8 @@ const challenge = fc.record({
 })
 const quoted = (text: string): string => `"${text.replaceAll(/["\\]/g, '\\$&')}"`
 
-it('the WWW-Authenticate parser reads any RFC 9110 challenge list, with arbitrary quoted strings', () => {
-  fc.assert(
+it('the WWW-Authenticate parser reads any RFC 9110 challenge list, with arbitrary quoted strings', async () => {
+  await fc.assert(
     fc.property(fc.array(challenge), fc.constantFrom(',', ', ', ' ,, '), (challenges, comma) => {
       const header = challenges
         .map(({ scheme, parameters }) => {
@@ -108,8 +108,8 @@ it('the WWW-Authenticate parser reads any RFC 9110 challenge list, with arbitrar
   )
 })
 
-it('the WWW-Authenticate parser never throws on arbitrary text, and parses long repetitive headers within 500 ms of CPU time', () => {
-  fc.assert(fc.property(fc.string(), (text) => void parseChallenges(text)))
+it('the WWW-Authenticate parser never throws on arbitrary text, and parses long repetitive headers within 500 ms of CPU time', async () => {
+  await fc.assert(fc.property(fc.string(), (text) => void parseChallenges(text)))
   const began = process.threadCpuUsage()
   for (const piece of ['"\\', 'a ', 'a = ', '"', ',', '\\']) parseChallenges(piece.repeat(8_000))
   expect(process.threadCpuUsage(began).user / 1_000).toBeLessThan(500)
