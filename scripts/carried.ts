@@ -37,7 +37,9 @@ const TOOLS: Readonly<Record<string, readonly string[]>> = {
 }
 /** PATH is not used: an ordinary user's PATH lacks sbin, and only packaged programs have a known licence. */
 const SYSTEM_DIRECTORIES = ['/usr/bin', '/usr/sbin', '/bin', '/sbin']
-const MUSL: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 'aarch64' }
+const MACHINE = process.arch === 'x64' ? 'x86_64' : 'aarch64'
+/** Debian's libraries come first, because a compiler that was installed by hand can put its own ahead of them. */
+const LIBRARY_PATH = `/usr/lib/${MACHINE}-linux-gnu:/lib/${MACHINE}-linux-gnu`
 
 /**
  * Probes Node, because glibc may be too old, libstdc++ or libatomic may be missing, or the loader may belong to another
@@ -45,7 +47,7 @@ const MUSL: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 'aarch64'
  */
 const CHOOSE = `# Read by bin/muster.
 lacks=no
-if [ -e /lib/ld-musl-${MUSL[process.arch]}.so.1 ] || ! "$node" --version >/dev/null 2>&1; then
+if [ -e /lib/ld-musl-${MACHINE}.so.1 ] || ! "$node" --version >/dev/null 2>&1; then
   node=$home/carried/node
   lacks=yes
 fi
@@ -110,7 +112,10 @@ export function carry(directory: string, licences: string): { files: string[]; p
   let loader = ''
   const isStatic = new Set<string>()
   for (const program of [process.execPath, ...found]) {
-    const { exitCode, stdout } = execaSync('ldd', [program], { reject: false })
+    const { exitCode, stdout } = execaSync('ldd', [program], {
+      reject: false,
+      env: { LD_LIBRARY_PATH: LIBRARY_PATH },
+    })
     if (exitCode !== 0) isStatic.add(program)
     for (const line of stdout.split('\n')) {
       const [, library] = / => (\/\S+) \(/.exec(line) ?? []

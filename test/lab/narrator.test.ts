@@ -30,7 +30,7 @@ const two = { name: 'node-2', index: 2 } as LabHost
 
 /** Returns the narrator's lines for these polls, which are one second apart. */
 function narrate(...polls: readonly (readonly [LabHost, StatusDocument | null])[]): string[] {
-  const stream = new PassThrough()
+  const stream = new PassThrough({ encoding: 'utf8' })
   const narrator = new Narrator(stream)
   const last = new Map<LabHost, StatusDocument | null>()
   for (const [i, [host, after]] of polls.entries()) {
