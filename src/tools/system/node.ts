@@ -29,7 +29,8 @@ export async function provideNodeBinary(
   workDirectory: string,
   signal: AbortSignal,
 ): Promise<string> {
-  if (canReuseRunningNode(arch)) return process.execPath
+  // If the tarball's dynamic loader has started Node.js, process.execPath is the path of that loader.
+  if (canReuseRunningNode(arch)) return process.execPath.replace(/\/carried\/lib\/loader$/, '/node')
 
   const name = `node-linux-${CPU_ARCHITECTURES[arch].node}`
   const { version, integrity } = PINNED_NODE
