@@ -1,10 +1,7 @@
-/**
- * Configures yamux to send a window update only when half of the window is used, as the Go implementation does. One
- * update per data frame made up 40 % of an idle cluster's traffic.
- */
+/** Creates the yamux stream multiplexer, and controls the receive windows of its streams. */
 import type { Connection, Stream } from '@libp2p/interface'
 import { yamux } from '@libp2p/yamux'
-import { StreamState, YamuxStream } from '@libp2p/yamux/stream'
+import { YamuxStream } from '@libp2p/yamux/stream'
 
 /**
  * The maximum yamux receive window, which allows 80 Mbit/s at a 100 ms round trip. A paused stream buffers a full
@@ -14,29 +11,7 @@ const WINDOW_BYTES_MAX = 1024 * 1024
 
 const INITIAL_WINDOW_BYTES = 256 * 1024
 
-/**
- * The yamux stream states in which a window update is sent at once instead of being batched. In these states, the
- * update frame also opens, accepts or resumes the stream.
- */
-const UNBATCHED_STATES = new Set([StreamState.Init, StreamState.SYNReceived, StreamState.Paused])
-
-interface StreamWindow {
-  readonly state: StreamState
-  readonly recvWindow: number
-  readonly recvWindowCapacity: number
-}
-
-const { sendWindowUpdate: originalSendWindowUpdate } = YamuxStream.prototype
-
-/** Creates the yamux muxer. Changes go on the YamuxStream prototype, because the muxer cannot be given a subclass. */
 export function createYamux(): ReturnType<typeof yamux> {
-  YamuxStream.prototype.sendWindowUpdate = function (this: YamuxStream): void {
-    const { state, recvWindow, recvWindowCapacity } = this as unknown as StreamWindow
-    if (UNBATCHED_STATES.has(state) || recvWindowCapacity < recvWindow / 2) {
-      originalSendWindowUpdate.call(this)
-    }
-  }
-
   // yamux keepalives are off because liveness.ts detects dead connections.
   return yamux({ enableKeepAlive: false, streamOptions: { maxStreamWindowSize: WINDOW_BYTES_MAX } })
 }
