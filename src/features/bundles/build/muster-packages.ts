@@ -62,7 +62,7 @@ export function musterParts({ version, architectures, folders, binary }: Package
     parts.push(packagePart(tarball, { kind: 'installed', prefix }))
     if (!existsSync(join(prefix, 'lib/muster/carried'))) {
       warnings.push(
-        `the bundle includes this computer’s muster installation, without the tools ip and wg: if the machines lack them, put ${tarball} beside the configuration`,
+        `the bundle includes this computer’s muster installation, without the library libatomic and the tools ip and wg: if the machines lack them, put ${tarball} beside the configuration`,
       )
     }
   }
