@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs'
 import type { Log } from '../base/log/log.ts'
 import { runProgram } from '../base/run-program.ts'
 
-/** Sets the process name that `ps` shows, which is "MainThread" by default in Node. */
+/** Sets the process name that `ps` shows, which is "node-MainThread" by default. */
 export function setProcessName(): void {
   try {
     writeFileSync('/proc/self/comm', 'muster')

@@ -20,10 +20,14 @@ export async function anonymousFile(text = ''): Promise<FileHandle> {
 export const memoryFile = (text: string): Promise<FileHandle> => createFileIn(SHARED_MEMORY_DIRECTORY, text)
 
 async function createFileIn(directory: string, text: string): Promise<FileHandle> {
-  const file = await openUnlinkedFile(directory)
+  const path = join(directory, `muster-${randomUUID()}`)
   const bytes = Buffer.from(text)
+  // A child process may reopen this file as /dev/stderr, which gives it a second file offset. Append mode keeps writes
+  // through the original descriptor from overwriting what was written through the second one.
+  const file = await open(path, 'ax+', 0o600)
 
   try {
+    await rm(path)
     // Write at an explicit position (pwrite), so that the file offset stays 0 and a child process reads the whole text.
     // A write that fills the file system is short, and only the next write fails.
     for (let position = 0; position < bytes.length;) {
@@ -35,15 +39,6 @@ async function createFileIn(directory: string, text: string): Promise<FileHandle
     await file.close()
     throw error
   }
-}
-
-async function openUnlinkedFile(directory: string): Promise<FileHandle> {
-  const path = join(directory, `muster-${randomUUID()}`)
-  // A child process may reopen this file as /dev/stderr, which gives it a second file offset. Append mode keeps writes
-  // through the original descriptor from overwriting what was written through the second one.
-  const file = await open(path, 'ax+', 0o600)
-  await rm(path)
-  return file
 }
 
 export async function readTail(file: FileHandle, maxBytes: number): Promise<string> {

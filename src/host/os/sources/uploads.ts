@@ -238,7 +238,11 @@ export class Uploads {
     this.#openFiles.delete(sha256)
     this.#comparedChunks.delete(sha256)
     if (part.bytes === size && part.checksum() === sha256) {
-      await this.#options.content.adoptPart(part)
+      await this.#options.content.adoptPart(part).catch(async (error: unknown) => {
+        // Node throws an uncaught exception if it garbage-collects an open file.
+        await part.close()
+        throw error
+      })
       return size
     }
 

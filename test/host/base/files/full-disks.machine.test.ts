@@ -36,7 +36,7 @@ describe('the input file of a child process', () => {
     runWith(
       mounts,
       'base/files/anonymous-file.ts',
-      `const file = await tested.${name}('x'.repeat(100_000))
+      `await using file = await tested.${name}('x'.repeat(100_000))
       return { bytes: (await file.readFile()).length, names: fs.readdirSync(directory) }`,
     )
 

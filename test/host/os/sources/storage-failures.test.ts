@@ -1,6 +1,15 @@
 /** Tests what happens to uploads, kept images and cached layers if the disk or a peer fails. */
 import { randomBytes } from 'node:crypto'
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, rmSync } from 'node:fs'
+import {
+  existsSync,
+  globSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  rmdirSync,
+  rmSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -75,6 +84,19 @@ describe('an upload', () => {
     await send(uploads, 0)
 
     expect(await uploads.begin({ ...REQUEST, sha256: 'a'.repeat(64) }, async () => false)).toBe(0)
+  })
+
+  it('closes its file if the complete file cannot be moved into the store', async () => {
+    const uploads = await openUploads()
+    await begin(uploads)
+    await send(uploads, 0, 100)
+    mkdirSync(join(directory, 'content', SHA256, 'obstacle'), { recursive: true })
+
+    await expect(send(uploads, 100)).rejects.toThrow()
+    const openPaths = globSync('/proc/self/fd/*')
+      .filter(existsSync)
+      .map((path) => readlinkSync(path))
+    expect(openPaths.filter((path) => path.startsWith(directory))).toEqual([])
   })
 
   it('is not deleted by the timer of an earlier, failed attempt to open the uploads', async () => {
