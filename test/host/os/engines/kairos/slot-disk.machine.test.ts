@@ -132,7 +132,8 @@ describe('the partition with the OS images', () => {
   })
 
   it('replaces a stale mount, and is unmounted after an action fails', async () => {
-    execFileSync('mount', ['-o', 'loop,ro', image, point])
+    // The stale mount is not the image. Mount namespaces of other tests may copy it, and would keep the image read-only.
+    execFileSync('mount', ['-t', 'tmpfs', '-o', 'ro', 'stale', point])
 
     const done = whileMounted(image, point, 'rw', async () => {
       expect(mountModes()).toEqual(['rw'])
