@@ -17,7 +17,7 @@ await makeDebianRoot(...process.argv.slice(1))
 
 /** For 0.1.0, which has no `image build`. */
 export async function makeDebian12Disk(released: Released, cloudConfig: string, disk: string): Promise<void> {
-  const [node = ''] = released.program.argv
+  const [node] = released.program.argv
   const inSource = execa({ cwd: join(released.directory, 'source') })
   const { stdout } = await inSource(node, ['scripts/build.ts'])
   const deb = stdout.split('\n').find((line) => line.endsWith('.deb'))
@@ -43,7 +43,7 @@ async function runImageCommand(
 ): Promise<void> {
   const file = join(directory, 'cloud-config.yaml')
   writeFileSync(file, cloudConfig, { mode: 0o600 })
-  const [node = '', ...muster] = program.argv
+  const [node, ...muster] = program.argv
   const args = [...muster, 'image', ...command, file, '--output', disk, '--one-machine']
   const env = { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') }
   await execa(node, args, { env, stdin: 'ignore' })

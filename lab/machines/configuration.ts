@@ -36,7 +36,6 @@ export function configuration(options: ConfigurationOptions): string {
 
 export async function newToken(program: MusterProgram, expect: number, network = 'lab'): Promise<string> {
   const [file, ...args] = program.argv
-  if (file === undefined) throw new Error('no program')
   const command = ['token', 'new', '--expect', String(expect), '--network', network]
   const { stdout } = await execa(file, [...args, ...command])
   return stdout.trim()

@@ -7,7 +7,7 @@ const ROOT = join(import.meta.dirname, '../..')
 
 export interface MusterProgram {
   /** The command line up to the subcommand. */
-  readonly argv: readonly string[]
+  readonly argv: readonly [file: string, ...args: string[]]
   /** The path of the bundle's main file, or null when running from source. */
   readonly bundle: string | null
 }
@@ -49,7 +49,9 @@ export function installProgram(program: MusterProgram, directory: string, seenAs
     // Use a glob, because the bundle's additional files differ between releases.
     const beside = globSync('muster-*.{mjs,cjs,cache}', { cwd: dirname(program.bundle) })
     for (const file of beside) copyFileSync(join(dirname(program.bundle), file), join(directory, file))
-    installed = { argv: program.argv.with(-1, `${seenAs}/muster.mjs`), bundle: `${seenAs}/muster.mjs` }
+    const [node, ...args] = program.argv
+    const bundle = `${seenAs}/muster.mjs`
+    installed = { argv: [node, ...args.with(-1, bundle)], bundle }
   }
   const command = join(directory, 'muster')
   writeFileSync(command, `#!/bin/sh\nexec ${installed.argv.map((word) => `'${word}'`).join(' ')} "$@"\n`)

@@ -82,7 +82,8 @@ export function installRelease(lab: Lab, { program }: Pick<Released, 'program'>)
   const directory = join(lab.directory, 'shared/released')
   mkdirSync(directory)
   const seenAs = `${SHARED_PATH}/released`
+  const [node, ...args] = program.argv
   // The caller may delete the release's directory while the lab runs.
-  copyFileSync(program.argv[0] ?? process.execPath, join(directory, 'node'))
-  return installProgram({ ...program, argv: program.argv.with(0, `${seenAs}/node`) }, directory, seenAs)
+  copyFileSync(node, join(directory, 'node'))
+  return installProgram({ ...program, argv: [`${seenAs}/node`, ...args] }, directory, seenAs)
 }

@@ -88,7 +88,7 @@ describe('a machine upgraded from muster 0.2.0 with `upgrade --with-config`', { 
     const [site, released] = [await siteOf(1), await release(LEVEL_15_RELEASE)]
     cleanup.defer(() => rmSync(released.directory, { recursive: true }))
     await build(site, 'installed', { users: [account('anna'), account('bob')] }, [
-      released.program.argv[0] ?? '',
+      released.program.argv[0],
       join(released.directory, 'source/src/main.ts'),
     ])
     const stop = await start(site, 'installed')

@@ -325,7 +325,7 @@ describe('installed muster packages:', () => {
   const debian = (): string => `${SHARED_PATH}/${basename(made.debian)}`
 
   beforeAll(async () => {
-    const program = { argv: [process.execPath, join(ROOT, 'dist/muster.mjs')], bundle: null }
+    const program = { argv: [process.execPath, join(ROOT, 'dist/muster.mjs')], bundle: null } as const
     const token = await newToken(program, 3)
     lab = await createLab({
       name: 'installed',

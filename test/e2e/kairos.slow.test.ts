@@ -35,7 +35,7 @@ let lab: Lab
 beforeAll(async () => {
   const { stdout } = await execa('npm', ['run', '--silent', 'build'], { cwd: ROOT })
   const tarball = stdout.split('\n').find((file) => file.endsWith('.tar.gz')) ?? ''
-  const program = { argv: [process.execPath, join(ROOT, 'dist/muster.mjs')], bundle: null }
+  const program = { argv: [process.execPath, join(ROOT, 'dist/muster.mjs')], bundle: null } as const
   const token = await newToken(program, 3)
   lab = await createLab({
     name: 'kairos',

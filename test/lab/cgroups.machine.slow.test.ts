@@ -34,7 +34,7 @@ it('with cgroup v2, the test lab creates a simulated machine’s cgroup at the r
 
 it('destroying a test lab removes the cgroups of its simulated machines, including child cgroups', async () => {
   const podCgroups = () => globSync('/sys/fs/cgroup/**/lab-*/of-a-pod')
-  const program = { argv: ['/bin/false'], bundle: null }
+  const program = { argv: ['/bin/false'], bundle: null } as const
   const lab = await createLab({ name: 'cgroups', hosts: 1, config: '', program })
   const [host] = lab.hosts
   if (host === undefined) throw new Error('there is one machine')

@@ -14,7 +14,7 @@ let host: LabHost
 let neighbour: LabHost
 
 beforeAll(async () => {
-  const program = { argv: ['/bin/false'], bundle: null }
+  const program = { argv: ['/bin/false'], bundle: null } as const
   lab = await createLab({ name: 'cut', hosts: 0, config: '', program, ownDirectories: ['/etc', '/var/lib'] })
   host = await lab.addHost()
   neighbour = await lab.addHost()

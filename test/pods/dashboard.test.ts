@@ -82,7 +82,7 @@ describeNeeds(['containerd', 'images'], 'in a browser, muster dashboard', () => 
       apply('till', pinnedTo(agent, TILL_APP)),
     ])
 
-    const [node = '', ...program] = (await cachedProgram()).argv
+    const [node, ...program] = (await cachedProgram()).argv
     dashboard = await serveDashboard(
       ['--socket', server.access.socket()],
       async (argv, { stdout, leaving }) => {
