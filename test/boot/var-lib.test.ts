@@ -6,15 +6,14 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, afterEach, expect } from 'vitest'
-import { BUNDLED, SOURCES } from '../../lab/boot/built-disk.ts'
+import { BUNDLED } from '../../lab/boot/built-disk.ts'
 import { startLan } from '../../lab/boot/lan.ts'
-import { derive, releasedBase } from '../../lab/boot/parity/images.ts'
+import { addCurrentMuster, derive, INSTALL_LIBATOMIC, releasedBase } from '../../lab/boot/parity/images.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
 import { addSerialShell, SerialShell } from '../../lab/boot/serial-shell.ts'
 import { release } from '../../lab/machines/released.ts'
 import { until } from '../../lab/machines/until.ts'
-import { installMuster } from '../../src/tools/system/install-muster.ts'
 import { stepsOf } from './steps.ts'
 
 /** 0.9.0, the last release that keeps most of /var/lib in RAM. */
@@ -62,12 +61,14 @@ async function buildImages(): Promise<void> {
     mkdirSync(at(name))
     addSerialShell(at(name))
   }
-  await installMuster(SOURCES[1], at('current/usr'), new AbortController().signal)
+  await addCurrentMuster(at('current'))
 
   for (const version of VERSIONS) {
-    const [files, flags] =
-      version === 'v1' ? ['released', '--persistent /var/lib/ledger /var/spool/till'] : ['current', '']
-    const script = `${addService(version)}; muster image finish --named ${version} ${flags}`
+    const finish = `${addService(version)}; muster image finish --named ${version}`
+    const [files, script] =
+      version === 'v1'
+        ? ['released', `${finish} --persistent /var/lib/ledger /var/spool/till`]
+        : ['current', `${INSTALL_LIBATOMIC}; ${finish}`]
     await derive(base, at(`${version}.img`), at(files), script)
   }
 }
@@ -101,7 +102,7 @@ step('0.9.0 installs a disk, and keeps only the directories that it lists', asyn
   writeFileSync(at('lab.yaml'), `#cloud-config\nmuster: ${settings}\n`, { mode: 0o600 })
   const released = await release(VOLATILE_RELEASE)
   cleanup.defer(() => rmSync(released.directory, { recursive: true }))
-  const [node = '', ...muster] = released.program.argv
+  const [node, ...muster] = released.program.argv
   const make = ['image', 'make', at('v1.img'), at('lab.yaml'), '--one-machine', '--output', at('disk.img')]
   await execa(node, [...muster, ...make], { env: { MUSTER_CONTEXTS: at('contexts.yaml') }, stdin: 'ignore' })
 

@@ -16,6 +16,8 @@ export const UNRECORDED_RELEASE = '8139fdac8'
 export type Version = 'v1' | 'v2'
 
 const INSTALL = 'apt-get install --yes --no-install-recommends'
+/** The images of 0.9.0 and earlier lack libatomic, which this checkout's Node needs. */
+export const INSTALL_LIBATOMIC = `apt-get update; ${INSTALL} libatomic1`
 const addAuthority = (name: string): string =>
   `openssl req -x509 -newkey ed25519 -noenc -keyout /dev/null -days 3650 -subj /CN=${name} -out /etc/${name}.pem
   cp /etc/${name}.pem /usr/local/share/ca-certificates/${name}.crt; update-ca-certificates`
@@ -67,7 +69,7 @@ export const releasedBase = (commit: string): Promise<string> =>
 
 /** Returns the path of a cached image with muster 0.7.0. */
 export function releasedImage(version: Version): Promise<string> {
-  const script = `apt-get update; ${INSTALL} libatomic1; ${STEPS[version]}; ${finish(version)}`
+  const script = `${INSTALL_LIBATOMIC}; ${STEPS[version]}; ${finish(version)}`
   return cached(`parity-${version}.img`, UNRECORDED_RELEASE + script, async (path, scratch) => {
     const files = join(scratch, 'files')
     addSerialShell(files)
@@ -75,11 +77,16 @@ export function releasedImage(version: Version): Promise<string> {
   })
 }
 
+/** Adds this checkout's muster and Node to the files that `derive` copies over an image. */
+export async function addCurrentMuster(files: string): Promise<void> {
+  await installMuster(SOURCES[1], join(files, 'usr'), new AbortController().signal)
+  await installBinary(process.execPath, join(files, 'usr/lib/muster/node'))
+}
+
 /** Writes `v1.img` or `v2.img` with this checkout's muster into a directory. */
 export async function buildCurrentImages(directory: string, versions: readonly Version[]): Promise<void> {
   const files = join(directory, 'files')
-  await installMuster(SOURCES[1], join(files, 'usr'), new AbortController().signal)
-  await installBinary(process.execPath, join(files, 'usr/lib/muster/node'))
+  await addCurrentMuster(files)
   for (const version of versions)
     await derive(await releasedImage(version), join(directory, `${version}.img`), files, finish(version))
 }
