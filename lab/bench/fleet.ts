@@ -63,7 +63,7 @@ async function measure(count: number, { program, runs }: Bench): Promise<Figure[
     })
     return join(folder, name)
   }
-  const [node = '', ...main] = program.argv
+  const [node, ...main] = program.argv
   const port = await freePort()
   const listen = ['--listen', `${HOST}:${await freePort()}`, '--remote-port', `${port}`]
   const rendezvous = execa(node, [...main, 'rendezvous', '--state', folder, ...listen], { reject: false })
