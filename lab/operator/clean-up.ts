@@ -1,6 +1,6 @@
 /** The documented commands that resolve whatever still needs an operator at the end of a run. */
 import type { StatusRollout } from '../../src/core/status/status.ts'
-import { isDistributed, isReady, type LabView, leaderHost } from '../machines/view.ts'
+import { isDistributed, isReady, type LabView } from '../machines/view.ts'
 
 export interface Fix {
   readonly machine: number
@@ -18,9 +18,10 @@ export const isIdle = (view: LabView): boolean =>
 
 /** @param isStalled the plan has not changed for a long time, so the current operation may never finish */
 export function hintsFor(view: LabView, isStalled: boolean): Fix[] {
-  const machine = leaderHost(view)
-  const status = view.get(machine ?? 0)
-  if (machine === null || status === undefined) return []
+  // The machines need not agree on the leader, because a machine that waits for approval reports none.
+  const leader = [...view].find(([, { self, cluster }]) => cluster.leader === self.id)
+  if (leader === undefined) return []
+  const [machine, status] = leader
   const { nodes, rollout, beside, act } = status
   const waiting = nodes.filter(({ role }) => role === 'pending')
   const fixes = [
