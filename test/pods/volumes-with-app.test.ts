@@ -348,7 +348,8 @@ function scenario(): void {
     for (const app of APPS) await untilAnswers(app)
     expect(await inPod(BOOKS, 'cat fire')).toBe('before')
     await expect.poll(firstStart, SOON).toBe(notes)
-    expect(await muster('status')).toContain('volumes saved')
+    // The status counts only the new cluster's own backups, which begin after the restore.
+    await expect.poll(() => muster('status'), SOON).toContain('volumes saved')
     await muster('config set volume_backups 15m --yes')
   })
 
