@@ -1,6 +1,5 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { LOST_NODE_TAINT } from '../../../src/core/kubernetes/tolerations.ts'
-import type { StatusNode } from '../../../src/core/status/status.ts'
 import { startFailoverCleanup } from '../../../src/host/distribution/failover/cleanup.ts'
 import { UNREACHABLE_TAINT } from '../../../src/host/distribution/failover/movable-pods.ts'
 import { RELEASED_POD_KEY, replacePod } from '../../../src/host/distribution/failover/released-pods.ts'
@@ -25,7 +24,7 @@ const HELM_POD = {
 }
 
 /** Starts the leader's cleanup in a cluster with one failed machine, whose detached pod has been replaced. */
-async function cleanUp(faults: Routes, lost: Partial<StatusNode> = { alive: false }) {
+async function cleanUp(faults: Routes, isAlive = false) {
   const routes: Routes = {
     'GET /api/v1/nodes': { items: [{ metadata: { name: 'lost', labels: { [LOST_NODE_TAINT]: 'true' } } }] },
     'GET /api/v1/pods': { items: [DETACHED] },
@@ -38,7 +37,9 @@ async function cleanUp(faults: Routes, lost: Partial<StatusNode> = { alive: fals
     answering(isByNode ? { 'GET /api/v1/pods': { items: [HELM_POD] } } : routes)(request, response)
   })
   const status = readyStatus()
-  const nodes = status.nodes.map((node, index) => (index === 1 ? { ...node, name: 'lost', ...lost } : node))
+  const nodes = status.nodes.map((node, index) =>
+    index === 1 ? { ...node, name: 'lost', alive: isAlive } : node,
+  )
   const errors: unknown[] = []
   const loop = startFailoverCleanup(
     {
@@ -65,19 +66,14 @@ it.each([
   expect(errors).toContain('HTTP status 503')
 })
 
-it.each<[string, Partial<StatusNode>, boolean]>([
-  ['deletes the Helm pod of an unreachable machine', { alive: false }, true],
-  [
-    'deletes the Helm pod of a machine that failed while its k3s hung',
-    { alive: false, unready: 'api' },
-    true,
-  ],
-  ['deletes the Helm pod of a machine that has returned, but cannot start k3s', { alive: true }, true],
-  ['keeps the Helm pod of a machine whose k3s hangs', { alive: true, unready: 'api' }, false],
-])('the cleanup %s', async (_, lost, isDeleted) => {
+it.each([
+  ['deletes the Helm pod of an unreachable machine', 'true', false, true],
+  ['deletes the Helm pod of a failed machine that has returned, but cannot start k3s', 'true', true, true],
+  ['keeps the Helm pod of a machine whose k3s hung, and has not come back', 'stalled', true, false],
+])('the cleanup %s', async (_, label, isAlive, isDeleted) => {
   const deletion = 'DELETE /api/v1/namespaces/kube-system/pods/helm'
   const taints = [{ key: UNREACHABLE_TAINT }, { key: LOST_NODE_TAINT, value: '7' }]
-  const node = { metadata: { name: 'lost' }, spec: { taints } }
+  const node = { metadata: { name: 'lost', labels: { [LOST_NODE_TAINT]: label } }, spec: { taints } }
   const routes = {
     'GET /api/v1/nodes': { items: [node] },
     'GET /api/v1/nodes/lost': node,
@@ -87,7 +83,7 @@ it.each<[string, Partial<StatusNode>, boolean]>([
     [deletion]: 200,
   }
 
-  const { requests } = await cleanUp(routes, lost)
+  const { requests } = await cleanUp(routes, isAlive)
 
   // The detached pod is deleted after the Helm pods.
   await expect.poll(() => requests).toContain(DELETION)

@@ -8,13 +8,13 @@ import { freePort } from '../../../lab/machines/free-port.ts'
 import { LOST_NODE_TAINT } from '../../../src/core/kubernetes/tolerations.ts'
 import { forceDeleteHelmPods } from '../../../src/host/distribution/failover/helm-pods.ts'
 import { isKubeletUnreachable } from '../../../src/host/distribution/failover/kubelet-probe.ts'
-import { untaintReturned } from '../../../src/host/distribution/failover/lost-taint.ts'
+import { taintAsLost, untaintReturned } from '../../../src/host/distribution/failover/lost-taint.ts'
 import { markAsFailed } from '../../../src/host/distribution/failover/mark-failed.ts'
 import { mayMovePod, UNREACHABLE_TAINT } from '../../../src/host/distribution/failover/movable-pods.ts'
 import { resolveReleasedPods } from '../../../src/host/distribution/failover/released-pods.ts'
 import { shortenConntrackTimeout } from '../../../src/host/distribution/failover/unanswered-connections.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
-import { podSchema } from '../../../src/host/distribution/kubernetes/schemas.ts'
+import { nodeSchema, podSchema } from '../../../src/host/distribution/kubernetes/schemas.ts'
 
 import { putFile, testDirectory } from '../../directories.ts'
 
@@ -138,6 +138,33 @@ describe('the failover of an unreachable machine’s workloads', () => {
     const api = kubernetes({ nodes, ...leased('8') })
     expect(await untaintReturned(api, () => true)).toEqual([])
     expect(api.bodies['rack-1']).toMatchObject({ spec: { taints: [{ key: 'gpu' }] } })
+  })
+
+  it.each([
+    [
+      'labels the Node of a stalled machine as failed when that machine fails',
+      'stalled',
+      'failed',
+      '7',
+      'true',
+    ],
+    [
+      'keeps the label of a failed machine if that machine returns with a hung k3s',
+      'true',
+      'stalled',
+      '7',
+      null,
+    ],
+    ['labels a Node as stalled if its kubelet was back after the failure', 'true', 'stalled', '8', 'stalled'],
+    ['does not label a stalled machine’s Node again', 'stalled', 'stalled', '7', null],
+  ] as const)('%s', async (_, label, cause, lease, newLabel) => {
+    const labelled = (value: string) => ({ labels: { [LOST_NODE_TAINT]: value } })
+    const node = nodeSchema.parse({ ...TAINTED, metadata: { ...TAINTED.metadata, ...labelled(label) } })
+    const api = kubernetes(leased(lease))
+    await taintAsLost(api, node, cause)
+    expect(Object.values(api.bodies)).toMatchObject(
+      newLabel === null ? [] : [{ metadata: labelled(newLabel) }],
+    )
   })
 
   const podOf = (kind: string, more: object = { labels: { 'pod-template-hash': 'c84' } }) => ({

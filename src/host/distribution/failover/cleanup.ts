@@ -33,11 +33,9 @@ export function startFailoverCleanup(
   const isAlive = (name: string): boolean =>
     options.status().nodes.some((node) => node.name === name && node.alive)
 
-  const isStalled = (name: string): boolean =>
-    options.status().nodes.some((node) => node.name === name && node.alive && node.unready === 'api')
-
   // A slow kubelet renews its Lease now and then, but the leader would taint its Node again.
-  const isResponsive = (name: string): boolean => isAlive(name) && !isStalled(name)
+  const isResponsive = (name: string): boolean =>
+    options.status().nodes.some((node) => node.name === name && node.alive && node.unready !== 'api')
 
   const logError = (error: unknown): void =>
     options.log('debug', 'failover.not-ended', { message: errorText(error) })
@@ -53,10 +51,7 @@ export function startFailoverCleanup(
         const taintedNodes = await untaintReturned(api, isResponsive)
         const { cluster, self } = options.status()
         if (cluster.leader === self.id) {
-          // A stalled machine still runs its Helm jobs. A machine that has rebooted and cannot start k3s does not.
-          for (const name of taintedNodes.filter((tainted) => !isStalled(tainted))) {
-            await forceDeleteHelmPods(api, name).catch(logError)
-          }
+          for (const name of taintedNodes) await forceDeleteHelmPods(api, name).catch(logError)
         }
 
         const waitingPods = await resolveReleasedPods(

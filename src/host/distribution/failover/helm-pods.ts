@@ -6,6 +6,7 @@ import { nodePath } from '../kubernetes/api.ts'
 import { type ApiRequester, readObject } from '../kubernetes/objects.ts'
 import { deletePod, listPods } from '../kubernetes/pods.ts'
 import { nodeSchema, type Pod } from '../kubernetes/schemas.ts'
+import { isOnlyStalled } from './lost-taint.ts'
 import { UNREACHABLE_TAINT } from './movable-pods.ts'
 
 const runsHelm = ({ metadata, controller }: Pod): boolean =>
@@ -19,6 +20,8 @@ export async function forceDeleteHelmPods(api: ApiRequester, machine: string): P
   const node = await readObject(api, nodePath(machine), nodeSchema)
   // Wait until Kubernetes has lost the Node too, so that a brief network outage does not interrupt Helm.
   if (!node?.spec.taints.some(({ key }) => key === UNREACHABLE_TAINT)) return
+  // Containers outlast a hung or restarted k3s, so a repeated hook would run beside the first one.
+  if (isOnlyStalled(node)) return
 
   const pods = await listPods(api, { fieldSelector: `spec.nodeName=${machine}` })
   // Hooks go first. Helm 4 can take an old hook's terminating pod for its new one, and then waits until its timeout.

@@ -39,7 +39,7 @@ export async function markAsFailed(
   if (node === null) return await releaseLeases(api, machine)
   if (isRepeat && (await hasHeartbeatSinceTaint(api, node))) return
 
-  const tainting = taintAsLost(api, node)
+  const tainting = taintAsLost(api, node, 'failed')
   await settleAll([releaseLeases(api, machine), tainting, failOverPods(api, node, tainting, readVolumes)])
 }
 

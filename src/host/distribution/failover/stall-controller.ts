@@ -107,7 +107,7 @@ export class StallController {
     }
 
     // The Node stays ready, so the scheduler would assign pods to it that no kubelet starts.
-    await taintAsLost(api, node)
+    await taintAsLost(api, node, 'stalled')
     this.#options.onTainted()
     await updateStalledPods(api, name, spec, this.#options.log)
     return POLL_INTERVAL_MS
