@@ -7,7 +7,7 @@ import type { ClusterObservation } from '../reconciler/observation.ts'
 import type { ExitReason } from '../service/exit-reason.ts'
 import { connectKubernetes } from './api.ts'
 import type { Distro } from './distro.ts'
-import { HangWatch, isServerUnresponsive } from './hang-watch.ts'
+import { HangWatch } from './hang-watch.ts'
 import { serverUrl } from './paths.ts'
 import { readProcessActivity } from './process-activity.ts'
 
@@ -20,6 +20,8 @@ export class HangHandler {
   readonly #options: HangHandlerOptions
   readonly #watch = new HangWatch()
   readonly #heartbeat: SubstituteHeartbeat
+  /** Whether the API server has been ready since the last start. Until then, a server counts as starting, not hung. */
+  #hasWorked = false
 
   constructor(distro: Distro, currentSpec: () => KubernetesSpec | null, options: HangHandlerOptions) {
     this.#options = options
@@ -47,11 +49,13 @@ export class HangHandler {
     pid: number | null,
   ): Promise<string | null> {
     if (observed.unready === 'api') this.#heartbeat.onUnresponsive()
+    // A node reports an unready part only after it was ready, and remembers that across a restart of muster.
+    this.#hasWorked ||= observed.apiReady || observed.unready !== undefined
 
     // An agent also gets no answer while the servers are down, which a restart would not repair.
     const isUnresponsive =
       spec.role === 'server'
-        ? isServerUnresponsive(observed)
+        ? this.#hasWorked && observed.clusterId === null && observed.memberState === 'unknown'
         : observed.unready === 'api' && this.#heartbeat.isKubeletAbsent
     // k0s consists of many processes, of which a single one can be frozen.
     const activity =
@@ -77,6 +81,7 @@ export class HangHandler {
 
   /** Forgets the process that has ended. The heartbeats continue while the next one starts. */
   reset(): void {
+    this.#hasWorked = false
     this.#watch.reset()
   }
 

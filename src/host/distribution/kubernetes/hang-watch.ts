@@ -3,7 +3,6 @@
  * Restarting a server needs no disruption lock (rule 6 of docs/protocol.md), because its etcd member is unresponsive
  * and is not in any quorum.
  */
-import type { ClusterObservation } from '../reconciler/observation.ts'
 
 /** How long k3s or k0s must be unresponsive to count as hung: much longer than a disk stall or a defragmentation. */
 export const HUNG_AFTER_MS = 3 * 60_000
@@ -22,10 +21,6 @@ export interface HangSample {
  * because it still routes to that machine's pods, and the failover may need its API or its etcd member.
  */
 export type HangVerdict = 'hung' | 'frozen' | null
-
-/** Whether a server that has been ready since its start answers neither for its supervisor nor for its etcd member. */
-export const isServerUnresponsive = ({ unready, clusterId, memberState }: ClusterObservation): boolean =>
-  unready !== undefined && clusterId === null && memberState === 'unknown'
 
 export class HangWatch {
   #unresponsiveSince: number | null = null

@@ -1,12 +1,14 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
+import type { Distro } from '../../../../src/host/distribution/kubernetes/distro.ts'
+import { HangHandler } from '../../../../src/host/distribution/kubernetes/hang-handler.ts'
 import {
   FROZEN_AFTER_MS,
   type HangSample,
   HangWatch,
   HUNG_AFTER_MS,
-  isServerUnresponsive,
 } from '../../../../src/host/distribution/kubernetes/hang-watch.ts'
 import { readProcessActivity } from '../../../../src/host/distribution/kubernetes/process-activity.ts'
 import { NOTHING_OBSERVED } from '../../../../src/host/distribution/reconciler/observation.ts'
@@ -29,11 +31,37 @@ it('k3s counts as hung after three minutes without any answer', () => {
   expect(verdictAfter(HUNG_AFTER_MS, BUSY, WORKS, BUSY)).toBeNull()
 })
 
-it('a server is not unresponsive while it starts, or while its etcd member responds', () => {
-  const unanswered = { ...NOTHING_OBSERVED, unready: 'api' } as const
-  expect(isServerUnresponsive(unanswered)).toBe(true)
-  expect(isServerUnresponsive(NOTHING_OBSERVED)).toBe(false)
-  expect(isServerUnresponsive({ ...unanswered, memberState: 'voter' })).toBe(false)
+const API_READY = { ...NOTHING_OBSERVED, apiReady: true, memberState: 'voter' } as const
+const UNANSWERED = { ...NOTHING_OBSERVED, unready: 'api' } as const
+
+it.each([
+  ['is restarted if it was ready before muster restarted', [UNANSWERED, UNANSWERED], true],
+  [
+    'is restarted if its API had responded, but its Node was never ready',
+    [API_READY, NOTHING_OBSERVED, NOTHING_OBSERVED],
+    true,
+  ],
+  ['is not restarted while it starts', [NOTHING_OBSERVED, NOTHING_OBSERVED], false],
+  ['is not restarted while it starts again', [API_READY, 'exit', NOTHING_OBSERVED, NOTHING_OBSERVED], false],
+  [
+    'is not restarted while its etcd member responds',
+    [API_READY, UNANSWERED, { ...UNANSWERED, memberState: 'voter' }],
+    false,
+  ],
+] as const)('a server whose API does not respond for three minutes %s', async (_, polls, isRestarted) => {
+  vi.useFakeTimers({ toFake: ['performance'] })
+  onTestFinished(() => void vi.useRealTimers())
+  const handler = new HangHandler({} as Distro, () => null, { log: () => undefined })
+  const spec = { kind: 'k3s', role: 'server' } as KubernetesSpec
+
+  let reason = null
+  for (const observed of polls) {
+    if (observed === 'exit') handler.reset()
+    else reason = await handler.stopReason(spec, observed, null)
+    vi.advanceTimersByTime(HUNG_AFTER_MS)
+  }
+
+  expect(reason !== null).toBe(isRestarted)
 })
 
 it('a frozen k3s is restarted early only if another machine has failed since it last responded', () => {
