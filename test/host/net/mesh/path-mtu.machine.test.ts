@@ -28,9 +28,11 @@ const POD_ROUTE = 'muster0\t00012A0A\t0200560A\t0003\t0\t0\t0\t00FFFFFF\n'
 
 function startPath() {
   const events: string[] = []
+  // A path reads its routes again when `ip` has exited, which may be during the next test.
+  const { routes } = link
   const mtu = new PathMtu('10.86.0.2', {
     interfaceName: 'muster0',
-    routes: () => link.routes,
+    routes: () => routes,
     uplinks: () => '',
     log: (_, event) => events.push(event),
   })
