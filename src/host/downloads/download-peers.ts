@@ -28,6 +28,8 @@ const SLOW_MARK_DURATION_MS = 10 * 60_000
 
 interface DownloadPeer {
   fileInfo: FileInfo | null
+  /** Whether the peer has not answered since a transfer last failed, so that `fileInfo` may lack the reason. */
+  isOutdated: boolean
   /** When the peer last reported download progress. */
   lastProgressAt: number
   lastPolledAt: number
@@ -140,8 +142,8 @@ export class DownloadPeers {
     const now = performance.now()
 
     const accountedFor = aliveMembers.filter(({ id }) => {
-      const { fileInfo, bannedUntil } = this.#stateOf(id)
-      return fileInfo !== null || bannedUntil > now
+      const { fileInfo, isOutdated, bannedUntil } = this.#stateOf(id)
+      return (fileInfo !== null && !isOutdated) || bannedUntil > now
     })
     return accountedFor.length >= Math.min(aliveMembers.length, POLLED_PEERS_MAX)
   }
@@ -170,6 +172,8 @@ export class DownloadPeers {
   /** Records a failed transfer and backs off from the peer. A protocol violation also bans the peer. */
   recordFailure(id: NodeId, error: unknown): void {
     if (error instanceof ProtocolViolation) this.ban(id, error.message)
+    for (const state of this.#peerStates.values()) state.isOutdated = true
+
     const peer = this.#stateOf(id)
     peer.failures += 1
     peer.backoffUntil =
@@ -196,6 +200,7 @@ export class DownloadPeers {
     const never = Number.NEGATIVE_INFINITY
     const peer = this.#peerStates.get(id) ?? {
       fileInfo: null,
+      isOutdated: false,
       lastProgressAt: never,
       lastPolledAt: never,
       isPollPending: false,
@@ -232,6 +237,7 @@ export class DownloadPeers {
     }
 
     peer.fileInfo = fileInfo
+    peer.isOutdated = false
   }
 
   /** Sends a file request. A null `offset` asks only for the file's status, and `others` is then irrelevant. */

@@ -116,6 +116,49 @@ describe('a download continues from a second peer, at the same offset,', () => {
   })
 })
 
+it('a download whose source drops a corrupt file asks the peers again before it turns to the URL', async () => {
+  const wrong = sha256(Buffer.from('corrupt'))
+  const mayAnswer = Promise.withResolvers<void>()
+  let notify: (() => void) | undefined
+  const partial = {
+    ...wholeFile(BYTES, FIRST_BYTES),
+    isWhole: false,
+    watch(onChange: () => void) {
+      notify = onChange
+      return () => undefined
+    },
+  }
+  const source = await nodes.startMember()
+  await serveFiles(source.network.streams, {
+    protocol: FILE_PROTOCOL,
+    rateLimit: new ByteRateLimit(null),
+    async fileStatus() {
+      const status = { wants: true, asks: true, follows: false, failed: false, wrong: null }
+      if (notify === undefined) return { ...status, servedFile: partial }
+      // Once the transfer has begun, the node's last report of this source stays behind the node's own offset.
+      await mayAnswer.promise
+      return { ...status, asks: false, failed: true, wrong, servedFile: null }
+    },
+    mayDownload: () => true,
+    onProtocolViolation: () => undefined,
+  })
+  const node = await startNode()
+  void download(node)
+  await expectBytes(node, FIRST_BYTES)
+  partial.bytes = 2 * FIRST_BYTES
+  defined(notify)()
+  await expectBytes(node, 2 * FIRST_BYTES)
+
+  partial.isGone = true
+  defined(notify)()
+  await eventually(() => expect(logged(node, 'content.unfollowed')).toHaveLength(1))
+  mayAnswer.resolve()
+
+  await eventually(() => expect(logged(node, 'content.failed').length + origin.sent).toBeGreaterThan(0))
+  expect(node.count('content.origin.asked')).toBe(0)
+  expect(node.content.problems()[0]?.message).toContain(wrong)
+})
+
 describe('a download falls back to the URL', () => {
   it('if the only peer with the file sends nothing', async () => {
     const asked = Promise.withResolvers<void>()
