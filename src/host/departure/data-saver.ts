@@ -41,6 +41,9 @@ export interface DataSaverOptions {
 const CHECK_TIMEOUT_MS = 30_000
 /** The check for an unreachable machine only informs, so it must not delay the machine's removal for long. */
 const UNREACHABLE_CHECK_TIMEOUT_MS = 10_000
+/** Limits the wait for a machine's next message, because only the leader receives heartbeats from every machine. */
+const DETECTION_TIMEOUT_MS = 10_000
+const DETECTION_POLL_INTERVAL_MS = 250
 /** How long a request waits for the result. This keeps the caller within the RPC rate limit. */
 const ANSWER_TIMEOUT_MS = 3_000
 
@@ -129,10 +132,24 @@ export class DataSaver {
       departure.isReachable ? CHECK_TIMEOUT_MS : UNREACHABLE_CHECK_TIMEOUT_MS,
     )
     const report = await this.#collect(departure, signal, (owner) => owner.departingData?.(departure, signal))
+    if (!departure.isReachable) return report
 
     // A machine that has just failed counts as reachable for a few more seconds.
-    const hasFailedMeanwhile = departure.isReachable && !this.#departureOf(request, from).isReachable
-    return hasFailedMeanwhile ? await this.#check(request, from) : report
+    if (report.data.some(({ state }) => state === 'unknown'))
+      await this.#untilSeenOrUnreachable(request.node, signal)
+    return this.#departureOf(request, from).isReachable ? report : await this.#check(request, from)
+  }
+
+  /** Waits for the machine's next message, or until the cluster has detected its failure. */
+  async #untilSeenOrUnreachable(node: NodeId, signal: AbortSignal): Promise<void> {
+    const startedAt = performance.now()
+    while (!signal.aborted) {
+      const waitedMs = performance.now() - startedAt
+      const machine = this.#options.driver.status().nodes.find(({ id }) => id === node)
+      if (!machine?.alive || (machine.lastSeenMs ?? Infinity) <= waitedMs) return
+      if (waitedMs >= DETECTION_TIMEOUT_MS) return
+      await sleep(DETECTION_POLL_INTERVAL_MS)
+    }
   }
 
   #start(departure: Departure, purpose: string): SaveJob {
@@ -172,7 +189,7 @@ export class DataSaver {
     { name, isReachable }: Departure,
     signal: AbortSignal,
     ask: (owner: DataOwner) => Promise<DepartingData[]> | undefined,
-  ): Promise<DataReport> {
+  ): Promise<Extract<DataReport, { state: 'ended' }>> {
     const whenAborted = aborted(signal, signal).then(() => null)
     const lists = this.#options.owners.map(async (owner): Promise<DepartingData[]> => {
       try {

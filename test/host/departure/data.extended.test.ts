@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { beforeEach, describe, expect, it, vi } from 'vitest'
 import { previewDeparture } from '../../../src/cli/framework/departure.ts'
 import type { NodeId } from '../../../src/core/base/ids.ts'
-import type { DataOverrides, DepartingData } from '../../../src/core/membership/departure-data.ts'
+import type { DataOverrides, DepartingData, Departure } from '../../../src/core/membership/departure-data.ts'
 import { refusedAnswer } from '../../../src/core/plan/commands.ts'
 import type { Feature } from '../../../src/host/daemon/feature.ts'
 import { askAboutData } from '../../../src/host/departure/data-call.ts'
@@ -130,6 +130,19 @@ it('a machine that turns out to have failed during the check is treated as unrea
   }
   const { departures } = guardDepartures(lab().daemon, [{ departingData }])
   expect((await departures.check({ kind: 'remove', node: ID(1) })).ok).toBe(true)
+})
+
+it.each([
+  ['is treated as unreachable once its failure is detected', { alive: false }, true],
+  ['must stay if it sends another message', { lastSeenMs: 0 }, false],
+])('a machine that stopped responding just before the check %s', async (_, change, ok) => {
+  changeNode(1, { lastSeenMs: 60_000 })
+  const departingData = async ({ isReachable }: Departure) => {
+    if (isReachable) setImmediate(() => changeNode(1, change))
+    return [item('unknown')]
+  }
+  const { departures } = guardDepartures(lab().daemon, [{ departingData }])
+  expect((await departures.check({ kind: 'remove', node: ID(1) })).ok).toBe(ok)
 })
 
 it('`node revoke` names what only the machine has, never contacts it, and cannot be vetoed', async () => {
