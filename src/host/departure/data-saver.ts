@@ -47,10 +47,12 @@ const DETECTION_POLL_INTERVAL_MS = 250
 /** How long a request waits for the result. This keeps the caller within the RPC rate limit. */
 const ANSWER_TIMEOUT_MS = 3_000
 
+type EndedReport = Extract<DataReport, { state: 'ended' }>
+
 interface SaveJob {
   /** The command's kind and the drain, which the result is valid for. */
   readonly purpose: string
-  readonly result: Promise<DataReport>
+  readonly result: Promise<EndedReport>
   readonly abortController: AbortController
   readonly expiry: NodeJS.Timeout
   progress(): string
@@ -87,7 +89,7 @@ export class DataSaver {
       return { state: 'running', progress: job.progress().slice(0, DATA_TEXT_MAX) }
     }
     this.#end(node)
-    return report
+    return await this.#recheckIfFailed(report, request, from)
   }
 
   progress(): DepartureProgress[] {
@@ -132,12 +134,13 @@ export class DataSaver {
       departure.isReachable ? CHECK_TIMEOUT_MS : UNREACHABLE_CHECK_TIMEOUT_MS,
     )
     const report = await this.#collect(departure, signal, (owner) => owner.departingData?.(departure, signal))
-    if (!departure.isReachable) return report
+    return await this.#recheckIfFailed(report, request, from)
+  }
 
-    // A machine that has just failed counts as reachable for a few more seconds.
-    if (report.data.some(({ state }) => state === 'unknown'))
-      await this.#untilSeenOrUnreachable(request.node, signal)
-    return this.#departureOf(request, from).isReachable ? report : await this.#check(request, from)
+  /** Checks the data again if the machine has become unreachable since the report was started. */
+  async #recheckIfFailed(report: EndedReport, request: DataRequest, from: NodeId): Promise<DataReport> {
+    const hasFailedMeanwhile = report.isReachable && !this.#departureOf(request, from).isReachable
+    return hasFailedMeanwhile ? await this.#check(request, from) : report
   }
 
   /** Waits for the machine's next message, or until the cluster has detected its failure. */
@@ -186,10 +189,10 @@ export class DataSaver {
 
   /** Asks all features in parallel. The data of a feature that throws or does not answer in time is unknown. */
   async #collect(
-    { name, isReachable }: Departure,
+    { node, name, isReachable }: Departure,
     signal: AbortSignal,
     ask: (owner: DataOwner) => Promise<DepartingData[]> | undefined,
-  ): Promise<Extract<DataReport, { state: 'ended' }>> {
+  ): Promise<EndedReport> {
     const whenAborted = aborted(signal, signal).then(() => null)
     const lists = this.#options.owners.map(async (owner): Promise<DepartingData[]> => {
       try {
@@ -208,6 +211,10 @@ export class DataSaver {
         message: message.slice(0, DATA_TEXT_MAX),
         hint: hint.slice(0, DATA_TEXT_MAX),
       }))
+
+    // A machine that has just failed counts as reachable for a few more seconds.
+    if (isReachable && data.some(({ state }) => state === 'unknown'))
+      await this.#untilSeenOrUnreachable(node, signal)
     return { state: 'ended', isReachable, data }
   }
 }

@@ -5,6 +5,7 @@ import { previewDeparture } from '../../../src/cli/framework/departure.ts'
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import type { DataOverrides, DepartingData, Departure } from '../../../src/core/membership/departure-data.ts'
 import { refusedAnswer } from '../../../src/core/plan/commands.ts'
+import type { Departures } from '../../../src/host/daemon/departures.ts'
 import type { Feature } from '../../../src/host/daemon/feature.ts'
 import { askAboutData } from '../../../src/host/departure/data-call.ts'
 import { useDaemon } from '../../cli/daemon.ts'
@@ -132,17 +133,22 @@ it('a machine that turns out to have failed during the check is treated as unrea
   expect((await departures.check({ kind: 'remove', node: ID(1) })).ok).toBe(true)
 })
 
-it.each([
-  ['is treated as unreachable once its failure is detected', { alive: false }, true],
-  ['must stay if it sends another message', { lastSeenMs: 0 }, false],
-])('a machine that stopped responding just before the check %s', async (_, change, ok) => {
-  changeNode(1, { lastSeenMs: 60_000 })
-  const departingData = async ({ isReachable }: Departure) => {
-    if (isReachable) setImmediate(() => changeNode(1, change))
-    return [item('unknown')]
-  }
-  const { departures } = guardDepartures(lab().daemon, [{ departingData }])
-  expect((await departures.check({ kind: 'remove', node: ID(1) })).ok).toBe(ok)
+describe.each([
+  ['check', (departures: Departures) => departures.check({ kind: 'remove', node: ID(1) })],
+  ['copy', (departures: Departures) => departures.submitCommand(REMOVE, ISSUER)],
+])('a machine that stopped responding just before the %s of its data', (_, request) => {
+  it.each([
+    ['is treated as unreachable once its failure is detected', { alive: false }, true],
+    ['must stay if it sends another message', { lastSeenMs: 0 }, false],
+  ])('%s', async (_, change, ok) => {
+    changeNode(1, { lastSeenMs: 60_000 })
+    const departingData = async ({ isReachable }: Departure) => {
+      if (isReachable) setImmediate(() => changeNode(1, change))
+      return [item('unknown')]
+    }
+    const { departures } = guardDepartures(lab().daemon, [{ departingData }])
+    expect((await request(departures)).ok).toBe(ok)
+  })
 })
 
 it('`node revoke` names what only the machine has, never contacts it, and cannot be vetoed', async () => {
