@@ -85,7 +85,8 @@ describeNeeds(['fake'], 'in a cluster with a shared address,', () => {
     const leaving = agent()
     await createPod(api(), leaving.name, 'StatefulSet', { name: 'movable' })
     const { stdout, stderr } = await succeeded(onServer('node', 'remove', leaving.name))
-    expect(stderr).toContain(
+    // On a busy host, the other pod can still be terminating when the progress is last printed.
+    expect(stderr.replaceAll('default/movable, ', '')).toContain(
       `the drain of ${leaving.name} waits for default/stuck to leave: ${BUDGET_REFUSAL}`,
     )
     expect(stdout).toContain(
