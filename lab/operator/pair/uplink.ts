@@ -1,5 +1,5 @@
 /** Connects this process to the remote API of a lab machine, through a loopback port that can fail on demand. */
-import { existsSync } from 'node:fs'
+import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import { dirname, join } from 'node:path'
 import { pipeline } from 'node:stream'
@@ -20,7 +20,12 @@ export async function openUplink(
 ): Promise<{ readonly address: string } & Disposable> {
   host.spawn([process.execPath, '-e', BRIDGE, `/run/${name}.sock`])
   const path = join(dirname(host.access.socket()), `${name}.sock`)
-  await until(`the bridge on ${host.name}`, () => existsSync(path))
+  // The socket file exists before the bridge listens, so only a connection proves that the bridge is ready.
+  await until(`the bridge on ${host.name}`, async () => {
+    const probe = connect(path)
+    await once(probe, 'connect')
+    return probe.destroy()
+  })
   const server = createServer({ noDelay: true }, (client) => {
     if (admits()) pipeline(client, connect(path), client, () => undefined)
     else client.destroy()
