@@ -151,6 +151,19 @@ describe.each([
   })
 })
 
+it('an unreachable machine must stay if it returns during the check of its data', async () => {
+  changeNode(1, { alive: false })
+  const departingData = async () => {
+    changeNode(1, { alive: true, lastSeenMs: 0 })
+    return [item('at-risk')]
+  }
+  const { departures } = guardDepartures(lab().daemon, [{ departingData }])
+  expect(await departures.check({ kind: 'remove', node: ID(1) })).toMatchObject({
+    ok: false,
+    message: expect.stringContaining('it became reachable during the check'),
+  })
+})
+
 it('`node revoke` names what only the machine has, never contacts it, and cannot be vetoed', async () => {
   const owner = { ...ownerOf('at-risk'), veto: async () => ({ message: 'no', hint: '' }) }
   guardDepartures(lab().daemon, [owner])
