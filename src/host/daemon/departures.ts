@@ -13,6 +13,7 @@ import type { DrainMode } from '../../core/membership/drain-mode.ts'
 import { type DepartureKind, departureKindOf } from '../../core/membership/vetoes.ts'
 import { acceptedAnswer, type Command, type CommandAnswer, refusedAnswer } from '../../core/plan/commands.ts'
 import { memberOf } from '../../core/plan/plan.ts'
+import type { StatusNode } from '../../core/status/status.ts'
 import type { ApiIssuer, DepartureOptions } from '../api/request-schemas.ts'
 import { askAboutData, type DataReport, type DataRequest } from '../departure/data-call.ts'
 import { uncheckedData } from '../departure/data-saver.ts'
@@ -89,6 +90,15 @@ export class Departures {
         preview.machines.some((machine) => machine.id === id) ? { drain: drainId, signed } : null,
       )
 
+    // An unreachable machine is neither drained nor has its data copied, so the command must not proceed if it returns.
+    const wasUnreachable = this.#statusOf(node)?.alive === false
+    const sendUnlessReturned = async (): Promise<CommandAnswer> => {
+      const machine = this.#statusOf(node)
+      if (!wasUnreachable || !machine?.alive) return await send()
+      const message = `${machine.name} has become reachable again; nothing was changed`
+      return refusedAnswer(message, 'run the command again', true)
+    }
+
     return drainThenExecute(this.#cluster, {
       ...preview,
       ...(!this.#servesClients() && { machines: [] }),
@@ -98,7 +108,10 @@ export class Departures {
       execute: async (drainId) => {
         const decision = await saveAll(drainId)
         // Why the plan refuses the command is more useful than an objection about data.
-        return (decision.refusal && preview.refusal) ?? (await this.#execute(leaving, decision, send))
+        return (
+          (decision.refusal && preview.refusal) ??
+          (await this.#execute(leaving, decision, sendUnlessReturned))
+        )
       },
     })
   }
@@ -122,6 +135,10 @@ export class Departures {
         return await this.#execute(leaving, decision, execute)
       },
     })
+  }
+
+  #statusOf(node: NodeId): StatusNode | undefined {
+    return this.#driver.status().nodes.find(({ id }) => id === node)
   }
 
   /** Without Kubernetes or a shared address, a machine has nothing to drain. */

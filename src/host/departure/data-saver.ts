@@ -89,7 +89,7 @@ export class DataSaver {
       return { state: 'running', progress: job.progress().slice(0, DATA_TEXT_MAX) }
     }
     this.#end(node)
-    return await this.#revalidate(report, request, from)
+    return await this.#recheckIfFailed(report, request, from)
   }
 
   progress(): DepartureProgress[] {
@@ -134,19 +134,13 @@ export class DataSaver {
       departure.isReachable ? CHECK_TIMEOUT_MS : UNREACHABLE_CHECK_TIMEOUT_MS,
     )
     const report = await this.#collect(departure, signal, (owner) => owner.departingData?.(departure, signal))
-    return await this.#revalidate(report, request, from)
+    return await this.#recheckIfFailed(report, request, from)
   }
 
-  /** Returns the report, unless the machine has failed or returned since the report was started. */
-  async #revalidate(report: EndedReport, request: DataRequest, from: NodeId): Promise<DataReport> {
-    const { name, isReachable } = this.#departureOf(request, from)
-    if (isReachable === report.isReachable) return report
-    if (!isReachable) return await this.#check(request, from)
-    return {
-      state: 'ended',
-      isReachable,
-      data: [uncheckedData(name, 'it became reachable during the check')],
-    }
+  /** Checks the data again if the machine has become unreachable since the report was started. */
+  async #recheckIfFailed(report: EndedReport, request: DataRequest, from: NodeId): Promise<DataReport> {
+    const hasFailedMeanwhile = report.isReachable && !this.#departureOf(request, from).isReachable
+    return hasFailedMeanwhile ? await this.#check(request, from) : report
   }
 
   /** Waits for the machine's next message, or until the cluster has detected its failure. */

@@ -151,16 +151,35 @@ describe.each([
   })
 })
 
-it('an unreachable machine must stay if it returns during the check of its data', async () => {
-  changeNode(1, { alive: false })
-  const departingData = async () => {
-    changeNode(1, { alive: true, lastSeenMs: 0 })
-    return [item('at-risk')]
-  }
-  const { departures } = guardDepartures(lab().daemon, [{ departingData }])
-  expect(await departures.check({ kind: 'remove', node: ID(1) })).toMatchObject({
-    ok: false,
-    message: expect.stringContaining('it became reachable during the check'),
+describe('an unreachable machine that returns', () => {
+  const REFUSED = { ok: false, message: 'rack-2 has become reachable again; nothing was changed' }
+  const returning =
+    <T>(result: T) =>
+    async () => {
+      changeNode(1, { alive: true, lastSeenMs: 0 })
+      return result
+    }
+  beforeEach(() => changeNode(1, { alive: false }))
+
+  it.each([
+    ['the check of its data', { departingData: returning([item('at-risk')]) }],
+    ['the last safety check', { departingData: async () => [item('at-risk')], veto: returning(null) }],
+  ])('during %s is not removed', async (_, feature) => {
+    const { departures, driver, executed } = guardDepartures(lab().daemon, [feature])
+    driver.previewDeparture = () => ({ machines: [], busyAnswer: null })
+    expect(await departures.submitCommand(REMOVE, ISSUER)).toMatchObject(REFUSED)
+    expect(executed).toEqual([])
+  })
+
+  it('while the data of its replacement is copied is not replaced', async () => {
+    const { departures, driver, executed } = guardDepartures(lab().daemon, [
+      { departingData: async () => [item('at-risk')], saveDepartingData: returning([]) },
+    ])
+    // The preview lists only reachable machines.
+    driver.previewDeparture = () => ({ machines: [node(2) as never], busyAnswer: null })
+    const replace = { verb: 'replace', old: 'rack-2', new: 'rack-3' } as const
+    expect(await departures.submitCommand(replace, ISSUER)).toMatchObject(REFUSED)
+    expect(executed).toEqual([])
   })
 })
 
