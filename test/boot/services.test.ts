@@ -1,7 +1,7 @@
 /** Builds and boots muster's OS image with each time service, and checks what listens on the network. */
 import { mkdtempSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { buildDisk, SOURCES, writeCloudConfig } from '../../lab/boot/built-disk.ts'
 import { startLan } from '../../lab/boot/lan.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
@@ -49,10 +49,16 @@ it.each([
     expect(await shell.run('systemctl is-system-running --wait || systemctl --failed')).toBe('running')
     expect(await shell.run(`systemctl is-active ${service}`)).toBe('active')
     expect(await shell.run(`grep -rh ${TIME_SERVER} ${settings}`)).toContain(TIME_SERVER)
-    const sockets = await shell.run('ss --no-header --listening --numeric --processes --tcp --udp')
-    const ports = new Set(openPorts(sockets))
-    expect(ports).toContain('7946/tcp')
-    expect([...ports.difference(new Set(documentedPorts()))], sockets).toEqual([])
+    // systemd-timesyncd has a client socket on a random port while it waits for the time server's response.
+    await vi.waitFor(
+      async () => {
+        const sockets = await shell.run('ss --no-header --listening --numeric --processes --tcp --udp')
+        const ports = new Set(openPorts(sockets))
+        expect(ports).toContain('7946/tcp')
+        expect([...ports.difference(new Set(documentedPorts()))], sockets).toEqual([])
+      },
+      { timeout: 120_000, interval: 3_000 },
+    )
   },
   SLOW_MS,
 )
