@@ -91,7 +91,8 @@ export class Departures {
       )
 
     // An unreachable machine is neither drained nor has its data copied, so the command must not proceed if it returns.
-    const wasUnreachable = this.#statusOf(node)?.alive === false
+    const isUnreachable = (): boolean => this.#statusOf(node)?.alive === false
+    let wasUnreachable = isUnreachable()
     const sendUnlessReturned = async (): Promise<CommandAnswer> => {
       const machine = this.#statusOf(node)
       if (!wasUnreachable || !machine?.alive) return await send()
@@ -107,6 +108,7 @@ export class Departures {
       veto: () => this.#refusalBeforeDrain(leaving),
       execute: async (drainId) => {
         const decision = await saveAll(drainId)
+        wasUnreachable ||= isUnreachable()
         // Why the plan refuses the command is more useful than an objection about data.
         return (
           (decision.refusal && preview.refusal) ??

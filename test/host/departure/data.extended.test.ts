@@ -151,6 +151,35 @@ describe.each([
   })
 })
 
+it.each(['departingData', 'veto'])(
+  'a machine that fails while its data is copied, and returns during the hook %s, is not removed',
+  async (hook) => {
+    let hasFailed = false
+    const returnDuring = (name: string) => {
+      if (hasFailed && name === hook) changeNode(1, { alive: true })
+    }
+    const { departures, executed } = guardDepartures(lab().daemon, [
+      {
+        async saveDepartingData() {
+          hasFailed = true
+          changeNode(1, { alive: false })
+          return [item('at-risk')]
+        },
+        async departingData() {
+          returnDuring('departingData')
+          return [item('pending')]
+        },
+        async veto() {
+          returnDuring('veto')
+          return null
+        },
+      },
+    ])
+    expect(await departures.submitCommand(REMOVE, ISSUER)).toMatchObject({ ok: false, later: true })
+    expect(executed).toEqual([])
+  },
+)
+
 describe('an unreachable machine that returns', () => {
   const REFUSED = { ok: false, message: 'rack-2 has become reachable again; nothing was changed' }
   const returning =
@@ -162,7 +191,7 @@ describe('an unreachable machine that returns', () => {
   beforeEach(() => changeNode(1, { alive: false }))
 
   it.each([
-    ['the check of its data', { departingData: returning([item('at-risk')]) }],
+    ['the check of its data', { departingData: returning([item('safe')]) }],
     ['the last safety check', { departingData: async () => [item('at-risk')], veto: returning(null) }],
   ])('during %s is not removed', async (_, feature) => {
     const { departures, driver, executed } = guardDepartures(lab().daemon, [feature])
