@@ -13,7 +13,6 @@ import type { DrainMode } from '../../core/membership/drain-mode.ts'
 import { type DepartureKind, departureKindOf } from '../../core/membership/vetoes.ts'
 import { acceptedAnswer, type Command, type CommandAnswer, refusedAnswer } from '../../core/plan/commands.ts'
 import { memberOf } from '../../core/plan/plan.ts'
-import type { StatusNode } from '../../core/status/status.ts'
 import type { ApiIssuer, DepartureOptions } from '../api/request-schemas.ts'
 import { askAboutData, type DataReport, type DataRequest } from '../departure/data-call.ts'
 import { uncheckedData } from '../departure/data-saver.ts'
@@ -31,6 +30,11 @@ type DeparturesDriver = Pick<
 interface LeavingMachine extends DataOverrides {
   readonly kind: DepartureKind
   readonly node: NodeId
+}
+
+interface DataDecision extends DepartureDecision {
+  /** The IDs of the machines whose data was not copied, because they were unreachable. */
+  readonly unreachable?: readonly string[]
 }
 
 /** How long a request waits while data is copied. After a drain of a minute, it ends before the client's timeout. */
@@ -85,20 +89,10 @@ export class Departures {
       .map(({ id }) => ({ ...leaving, kind: 'replace' as const, node: id }))
 
     // Copy no data for a command that will be refused.
-    const saveAll = (drainId: string): Promise<DepartureDecision> =>
+    const saveAll = (drainId: string): Promise<DataDecision> =>
       this.#save([leaving, ...renamed], drain, (id) =>
         preview.machines.some((machine) => machine.id === id) ? { drain: drainId, signed } : null,
       )
-
-    // An unreachable machine is neither drained nor has its data copied, so the command must not proceed if it returns.
-    const isUnreachable = (): boolean => this.#statusOf(node)?.alive === false
-    let wasUnreachable = isUnreachable()
-    const sendUnlessReturned = async (): Promise<CommandAnswer> => {
-      const machine = this.#statusOf(node)
-      if (!wasUnreachable || !machine?.alive) return await send()
-      const message = `${machine.name} has become reachable again; nothing was changed`
-      return refusedAnswer(message, 'run the command again', true)
-    }
 
     return drainThenExecute(this.#cluster, {
       ...preview,
@@ -108,12 +102,8 @@ export class Departures {
       veto: () => this.#refusalBeforeDrain(leaving),
       execute: async (drainId) => {
         const decision = await saveAll(drainId)
-        wasUnreachable ||= isUnreachable()
         // Why the plan refuses the command is more useful than an objection about data.
-        return (
-          (decision.refusal && preview.refusal) ??
-          (await this.#execute(leaving, decision, sendUnlessReturned))
-        )
+        return (decision.refusal && preview.refusal) ?? (await this.#execute(leaving, decision, send))
       },
     })
   }
@@ -139,10 +129,6 @@ export class Departures {
     })
   }
 
-  #statusOf(node: NodeId): StatusNode | undefined {
-    return this.#driver.status().nodes.find(({ id }) => id === node)
-  }
-
   /** Without Kubernetes or a shared address, a machine has nothing to drain. */
   #servesClients(): boolean {
     const settings = this.#driver.plan()?.settings
@@ -159,33 +145,44 @@ export class Departures {
     machines: readonly LeavingMachine[],
     mode: DrainMode,
     requestFor: (node: NodeId) => DataRequest['save'],
-  ): Promise<DepartureDecision> {
+  ): Promise<DataDecision> {
     const deadline = performance.now() + SAVE_WAIT_TIMEOUT_MS[mode]
     const notes: string[] = []
+    const unreachable: string[] = []
     let refusal: CommandAnswer | null = null
 
     for (const leaving of machines) {
-      let decision: DepartureDecision
+      let decision: DataDecision
       do decision = await this.#decide(leaving, 'final', requestFor(leaving.node))
       while (decision.refusal?.copying && performance.now() < deadline)
       if (decision.refusal?.copying) return decision
 
       notes.push(...decision.notes)
+      unreachable.push(...(decision.unreachable ?? []))
       refusal = decision.refusal
       if (refusal !== null) break
     }
 
     for (const { node } of machines) this.#saved.delete(node)
-    return { refusal, notes }
+    return { refusal, notes, unreachable }
   }
 
   async #execute(
     leaving: LeavingMachine,
-    { refusal, notes }: DepartureDecision,
+    { refusal, notes, unreachable = [] }: DataDecision,
     execute: () => Promise<CommandAnswer>,
   ): Promise<CommandAnswer> {
-    const answer = refusal ?? (await this.#veto(leaving)) ?? (await execute())
+    const answer =
+      refusal ?? (await this.#veto(leaving)) ?? this.#refusalIfReturned(unreachable) ?? (await execute())
     return answer.ok ? { ...answer, message: [answer.message, ...notes].join('; ') } : answer
+  }
+
+  /** A machine that has returned since the check of its data must be drained, and have its data copied. */
+  #refusalIfReturned(unreachable: readonly string[]): CommandAnswer | null {
+    const machine = this.#driver.status().nodes.find(({ id, alive }) => alive && unreachable.includes(id))
+    if (machine === undefined) return null
+    const message = `${machine.name} was unreachable during the check of its data, but may be back; nothing was changed`
+    return refusedAnswer(message, 'run the command again', true)
   }
 
   async #veto({ kind, node, allowUnchecked, acceptDataLoss }: LeavingMachine): Promise<CommandAnswer | null> {
@@ -197,7 +194,7 @@ export class Departures {
     leaving: LeavingMachine,
     stage: 'preview' | 'final',
     save: DataRequest['save'],
-  ): Promise<DepartureDecision> {
+  ): Promise<DataDecision> {
     const { kind, node } = leaving
     const name = this.#nameIfHasData(leaving)
     if (name === null) return NO_DATA
@@ -214,7 +211,8 @@ export class Departures {
 
     const data = report?.data ?? [uncheckedData(name, 'no server answers')]
     const isReachable = report?.isReachable ?? kind !== 'revoke'
-    return decideDeparture({ kind, name, isReachable }, data, leaving, stage)
+    const decision = decideDeparture({ kind, name, isReachable }, data, leaving, stage)
+    return { ...decision, unreachable: isReachable ? [] : [node] }
   }
 
   /** Returns the machine's name, or null if the data that the cluster knows under that name is not at stake. */

@@ -89,7 +89,7 @@ export class DataSaver {
       return { state: 'running', progress: job.progress().slice(0, DATA_TEXT_MAX) }
     }
     this.#end(node)
-    return await this.#recheckIfOutdated(report, request, from)
+    return await this.#recheckIfFailed(report, request, from)
   }
 
   progress(): DepartureProgress[] {
@@ -134,13 +134,13 @@ export class DataSaver {
       departure.isReachable ? CHECK_TIMEOUT_MS : UNREACHABLE_CHECK_TIMEOUT_MS,
     )
     const report = await this.#collect(departure, signal, (owner) => owner.departingData?.(departure, signal))
-    return await this.#recheckIfOutdated(report, request, from)
+    return await this.#recheckIfFailed(report, request, from)
   }
 
-  /** Checks the data again if the machine has failed or returned since the report was started. */
-  async #recheckIfOutdated(report: EndedReport, request: DataRequest, from: NodeId): Promise<DataReport> {
-    const { isReachable } = this.#departureOf(request, from)
-    return isReachable === report.isReachable ? report : await this.#check(request, from)
+  /** Checks the data again if the machine has become unreachable since the report was started. */
+  async #recheckIfFailed(report: EndedReport, request: DataRequest, from: NodeId): Promise<DataReport> {
+    const hasFailedMeanwhile = report.isReachable && !this.#departureOf(request, from).isReachable
+    return hasFailedMeanwhile ? await this.#check(request, from) : report
   }
 
   /** Waits for the machine's next message, or until the cluster has detected its failure. */

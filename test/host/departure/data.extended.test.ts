@@ -18,6 +18,7 @@ const lab = useDaemon()
 const muster = (line: string) => run([...line.split(' '), '--socket', lab().socket])
 const ID = (index: number): NodeId => node(index).id as NodeId
 const REMOVE = { verb: 'remove', node: 'rack-2' } as const
+const REPLACE = { verb: 'replace', old: 'rack-2', new: 'rack-3' } as const
 const ISSUER = { who: 'script', why: null, operator: null }
 const COMMANDS = [
   'node remove rack-2',
@@ -180,8 +181,19 @@ it.each(['departingData', 'veto'])(
   },
 )
 
+it('a machine that fails during the copy of its data, and returns during its successor’s, is not replaced', async () => {
+  const saveDepartingData = async ({ name }: Departure) => {
+    changeNode(1, { alive: name === 'rack-3' })
+    return []
+  }
+  const { departures, driver, executed } = guardDepartures(lab().daemon, [{ saveDepartingData }])
+  driver.previewDeparture = () => ({ machines: [node(1), node(2)] as never, busyAnswer: null })
+  expect(await departures.submitCommand(REPLACE, ISSUER)).toMatchObject({ ok: false, later: true })
+  expect(executed).toEqual([])
+})
+
 describe('an unreachable machine that returns', () => {
-  const REFUSED = { ok: false, message: 'rack-2 has become reachable again; nothing was changed' }
+  const REFUSED = { ok: false, later: true, message: expect.stringMatching(/^rack-2 .* may be back/) }
   const returning =
     <T>(result: T) =>
     async () => {
@@ -206,8 +218,7 @@ describe('an unreachable machine that returns', () => {
     ])
     // The preview lists only reachable machines.
     driver.previewDeparture = () => ({ machines: [node(2) as never], busyAnswer: null })
-    const replace = { verb: 'replace', old: 'rack-2', new: 'rack-3' } as const
-    expect(await departures.submitCommand(replace, ISSUER)).toMatchObject(REFUSED)
+    expect(await departures.submitCommand(REPLACE, ISSUER)).toMatchObject(REFUSED)
     expect(executed).toEqual([])
   })
 })
