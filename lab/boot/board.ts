@@ -22,7 +22,8 @@ const ARCHITECTURES = {
   x64: {
     program: 'qemu-system-x86_64',
     // Disable ERMS, with which QEMU 7.2 takes seconds to clear a page of translated code byte by byte.
-    machine: ['-cpu', 'max,-erms'],
+    // Disable FSRM too, because Linux 6.1 overwrites its own code on a CPU that has FSRM without ERMS.
+    machine: ['-cpu', 'max,-erms,-fsrm'],
     screen: ['-device', 'VGA'],
     flash: (part: string, keys: string) => `/usr/share/OVMF/OVMF_${part}_4M${keys}.fd`,
   },
