@@ -242,6 +242,8 @@ function scenario(): void {
     await expect.poll(() => listedOn(server, TILL.claim), SOON).toMatchObject({ order: null })
     await untilAnswers(TILL)
     expect(await inPod(TILL, 'cat a z')).toMatch(/^(saved|later)\n\1$/)
+    // A restarted kubelet can run pods for ten seconds before it reports its Node as ready.
+    await kubectl('wait', '--for=condition=Ready', `node/${agent.name}`, '--timeout=5m')
     await muster(restore)
     await expect.poll(() => inPod(TILL, 'cat a z'), SOON).toBe('saved\nsaved')
   })
