@@ -4,6 +4,7 @@ import { writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect } from 'vitest'
 import { type EncryptedMachine, EncryptedSite } from '../../lab/boot/encrypted-site.ts'
 import { SlowTime } from '../../lab/boot/slow-time.ts'
+import { until } from '../../lab/machines/until.ts'
 import { newRecoveryKey } from '../../src/host/os/encrypted-layout/recovery-key.ts'
 import { stepsOf } from './steps.ts'
 
@@ -36,6 +37,13 @@ async function ready(...names: string[]) {
       names.every((name) => nodes.some((node) => node.name === name && node.alive && node.stage === 'ready')),
   )
 }
+
+/** Can be repeated, because an approval that timed out may still have been carried out. */
+const approve = (id: string) =>
+  site.operator.runCommand('node', 'approve', id, '--yes').catch((error) => {
+    if (!error.message.includes('is already a member')) throw error
+    return true
+  })
 
 beforeAll(async () => {
   site = await EncryptedSite.start()
@@ -182,7 +190,8 @@ step(
       await c.until('[ -e /run/muster.sock ]')
       const { id } = JSON.parse(await c.run('muster status --json || true')).self
       await site.operator.until('it waits', ({ nodes }) => nodes.some((node) => node.id === id))
-      await site.operator.runCommand('node', 'approve', id, '--yes')
+      // The status lists a new machine before the leader knows that it wants to join this cluster.
+      await until('the approval', () => approve(id), { timeoutMs: 600_000, everyMs: 20_000 })
       await all((box) => boundTo(2, box))
       return id
     }
