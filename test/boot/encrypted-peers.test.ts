@@ -38,12 +38,16 @@ async function ready(...names: string[]) {
   )
 }
 
-/** Can be repeated, because an approval that timed out may still have been carried out. */
-const approve = (id: string) =>
-  site.operator.runCommand('node', 'approve', id, '--yes').catch((error) => {
-    if (!error.message.includes('is already a member')) throw error
-    return true
-  })
+/** The status lists a new machine before the leader knows it, so only that refusal is retried. */
+async function approve(id: string) {
+  const attempt = () =>
+    site.operator.runCommand('node', 'approve', id, '--yes').then(
+      () => '',
+      ({ message }) => !message.includes('no node is called') && message,
+    )
+  const failure = await until(`the leader knows ${id}`, attempt, { timeoutMs: 600_000, everyMs: 20_000 })
+  expect(failure).toBe('')
+}
 
 beforeAll(async () => {
   site = await EncryptedSite.start()
@@ -190,8 +194,7 @@ step(
       await c.until('[ -e /run/muster.sock ]')
       const { id } = JSON.parse(await c.run('muster status --json || true')).self
       await site.operator.until('it waits', ({ nodes }) => nodes.some((node) => node.id === id))
-      // The status lists a new machine before the leader knows that it wants to join this cluster.
-      await until('the approval', () => approve(id), { timeoutMs: 600_000, everyMs: 20_000 })
+      await approve(id)
       await all((box) => boundTo(2, box))
       return id
     }
