@@ -59,7 +59,7 @@ const STANDBY_CALLS = {
 }
 export type StandbyCallName = keyof typeof STANDBY_CALLS
 
-/** The RPCs for backups, standbys and unused copies. They have their own protocol, which 0.9.0 reports as unsupported. */
+/** The RPCs for backup repositories, standbys and unused copies. */
 const REPOSITORY_CALLS = {
   ...STANDBY_CALLS,
   /** Lists the machine's set-aside and unclaimed volume directories. See machine/unclaimed.ts. */
@@ -194,14 +194,31 @@ export type CallMachine = <N extends CallName>(
   signal: AbortSignal,
 ) => Promise<VolumeCallResult<N>>
 
-const requestSchema = z.object({ name: z.enum(Object.keys(CALLS) as CallName[]), asked: z.unknown() })
+const CALL_NAMES = Object.keys(CALLS) as CallName[]
+const requestSchema = z.object({ name: z.enum(CALL_NAMES), asked: z.unknown() })
 const replySchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('done'), given: z.unknown() }),
   reasonSchema.extend({ kind: z.literal('failed') }),
 ])
 
-const VOLUME_CALL: DedicatedCall<z.infer<typeof requestSchema>, z.infer<typeof replySchema>> = {
-  protocol: '/muster/volumes/1',
+/**
+ * The protocols that carry several RPCs. Do not add to these lists. A machine can report only that it lacks a protocol,
+ * not that it lacks an RPC within a protocol, so every other RPC gets a protocol of its own.
+ */
+const SHARED_PROTOCOLS: Readonly<Record<string, string>> = {
+  '/muster/volumes/1': 'look save clear fetch swap retire receive send seal backups wake',
+  '/muster/volume-repositories/1':
+    'sync primaryReports takeOver flush stage keepAsSeed directories discardUnclaimed repositories snapshots replicate upload',
+}
+
+const protocolOf = (name: CallName): string =>
+  Object.entries(SHARED_PROTOCOLS).find(([, names]) => names.split(' ').includes(name))?.[0] ??
+  `/muster/volumes/${name}/1`
+
+const callOn = (
+  protocol: string,
+): DedicatedCall<z.infer<typeof requestSchema>, z.infer<typeof replySchema>> => ({
+  protocol,
   codec: jsonCodec({ frameBytesMax: 2 * 1024 ** 2 }),
   request: requestSchema,
   response: replySchema,
@@ -209,9 +226,7 @@ const VOLUME_CALL: DedicatedCall<z.infer<typeof requestSchema>, z.infer<typeof r
   keepaliveMs: 5_000,
   timeoutMs: 45_000,
   isForServers: true,
-}
-
-const REPOSITORY_CALL: typeof VOLUME_CALL = { ...VOLUME_CALL, protocol: '/muster/volume-repositories/1' }
+})
 
 /** The error for a call that the machine's muster release does not have. */
 export class OlderReleaseError extends VolumeError {
@@ -232,8 +247,8 @@ export class NoResponseError extends VolumeError {
 }
 
 export const volumeCallHandlers = (handlers: CallHandlers): PeerCallHandler[] =>
-  [VOLUME_CALL, REPOSITORY_CALL].map((call) =>
-    handleDedicated(call, async ({ name, asked: request }, signal) => {
+  [...new Set(CALL_NAMES.map(protocolOf))].map((protocol) =>
+    handleDedicated(callOn(protocol), async ({ name, asked: request }, signal) => {
       try {
         // The cast is needed because TypeScript cannot infer that `CALLS[name]` parses the input of `handlers[name]`.
         const result = await handlers[name](CALLS[name].asks.parse(request) as never, signal)
@@ -247,7 +262,7 @@ export const volumeCallHandlers = (handlers: CallHandlers): PeerCallHandler[] =>
 export const volumeCaller =
   (send: PeerClient['send']): CallMachine =>
   async (to, name, request, signal) => {
-    const call = name in REPOSITORY_CALLS ? REPOSITORY_CALL : VOLUME_CALL
+    const call = callOn(protocolOf(name))
     const reply = await send(to.id, call, { name, asked: request }, signal).catch((error: unknown) => {
       signal.throwIfAborted()
       throw isUnsupportedCall(error) ? new OlderReleaseError(to.name) : new NoResponseError(to.name)

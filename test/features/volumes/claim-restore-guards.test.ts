@@ -81,11 +81,9 @@ it.for([
   },
 )
 
-it.for([
-  ['MUSTER_E_API_NOT_FOUND', 'too old to restore a deleted claim'],
-  ['MUSTER_E_API_INTERNAL', 'the daemon has failed'],
-] as const)('a rollback stops if the state of a volume is unknown because of %s', async ([code, reason]) => {
+it('a rollback stops if the state of a volume is unknown', async () => {
   const { routes, plan } = daemon([])
-  routes.reserveVolume = () => Promise.reject(new DaemonApiError(code, 'the daemon has failed', ''))
-  await expect(plan()).rejects.toThrow(reason)
+  routes.reserveVolume = () =>
+    Promise.reject(new DaemonApiError('MUSTER_E_API_INTERNAL', 'the daemon has failed', ''))
+  await expect(plan()).rejects.toThrow('the daemon has failed')
 })

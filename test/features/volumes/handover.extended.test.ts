@@ -5,7 +5,7 @@ import type { NodeId } from '../../../src/core/base/ids.ts'
 import type { DepartureKind } from '../../../src/core/membership/vetoes.ts'
 import { describeDepartingVolumes } from '../../../src/features/volumes/backup-server/departure.ts'
 import { submitVolumeRequest } from '../../../src/features/volumes/backup-server/submit-request.ts'
-import { NoResponseError, OlderReleaseError } from '../../../src/features/volumes/calls.ts'
+import { NoResponseError } from '../../../src/features/volumes/calls.ts'
 import { mayDropRecord } from '../../../src/features/volumes/core/deleted-volumes.ts'
 import { requestSchema, toListedVolume } from '../../../src/features/volumes/core/listing.ts'
 import type { ClusterView, VolumeRecord } from '../../../src/features/volumes/core/record.ts'
@@ -188,13 +188,6 @@ describe('a volume’s history', () => {
     expect([mayDropRecord(record, view), mayDropRecord(onlyOnA, view)]).toEqual([true, false])
   })
 
-  it('raises no problem while the other servers run 0.9.0', async () => {
-    const { fail, save, problems, listed } = await startCluster()
-    fail('replicate', 'bc', (machine) => new OlderReleaseError(machine))
-    await save()
-    expect([(await listed()).places, problems()]).toEqual([['a'], []])
-  })
-
   it('is not copied off site again each time that the second copy is retried', async () => {
     const { world, fail, save } = await startCluster({})
     fail('replicate', 'bc')
@@ -358,18 +351,6 @@ describe('before a machine leaves, muster', () => {
     const attempt = departures.attempt(defined(world.host('a')), defined(world.host('b')), 'remove', true)
     await world.run(10 * MINUTE)
     expect((await Promise.race([attempt, null]))?.refusal?.message).toMatch(/^muster cannot list .*timed out/)
-  })
-
-  it('needs a list of repositories from 0.9.0 only if the cluster has ever had a backup key', async () => {
-    const { world, fail, describe } = await startCluster()
-    fail('repositories', 'c', (machine) => new OlderReleaseError(machine))
-    fail('repositories', 'b')
-    expect([await describe('c'), await describe('b')]).toEqual([[], [expect.stringMatching(/^unknown/)]])
-    world.kubernetes.put('secrets', {
-      metadata: { name: 'muster-volume-backups' },
-      data: { key: btoa('key') },
-    } as never)
-    expect(await describe('c')).toEqual([expect.stringMatching(/^unknown.*too old/)])
   })
 
   it('names an unclaimed directory only if the machine is erased', async () => {

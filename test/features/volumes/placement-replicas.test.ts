@@ -103,15 +103,12 @@ it('a read returns the newest placement that any server has, and none from an ag
   expect([...(await replicasOf('a').local()).values()]).toEqual([placement({ generation: 3 })])
 })
 
-it('a read or write fails if fewer than half of the servers respond, but not because they run muster 0.9.0', async () => {
+it('a read or write fails if fewer than half of the servers respond', async () => {
   const { state, replicasOf } = createServers()
   const a = replicasOf('a')
   state.failures = { b: 'Error', c: 'Error' }
   await expect(a.publish(placement())).rejects.toThrow('only 1 of 3 servers responded')
   await expect(a.local()).rejects.toThrow('only 1 of 3 servers responded')
-  state.failures = { b: 'UnsupportedProtocolError', c: 'UnsupportedProtocolError' }
-  await a.publish(placement())
-  expect(await a.collect()).toEqual([placement()])
 })
 
 it('a list of placements that exceeds one message is read completely', async () => {

@@ -1,5 +1,4 @@
 /** Keeps a volume's backups, with their history, on this server and on a second one (rule 33 of docs/protocol.md). */
-import { OlderReleaseError } from '../calls.ts'
 import type { BackupCopy, Machine, RecordedVolume, VolumeRecord } from '../core/record.ts'
 import { backupsMissingFrom, copyOnServer, rankServers } from '../core/server-copies.ts'
 import type { LocatedSnapshot, Snapshot } from '../core/snapshots.ts'
@@ -79,8 +78,7 @@ export async function copyToSecondServer(
       if (isSound) break
     } catch (error) {
       job.signal.throwIfAborted()
-      // While muster is being updated, a server that has not been updated yet is no fault.
-      if (!(error instanceof OlderReleaseError)) secondCopy ??= { ...previous, fault: toErrorReason(error) }
+      secondCopy ??= { ...previous, fault: toErrorReason(error) }
     }
   }
 

@@ -1,7 +1,6 @@
 /** Restores the volumes of deleted claims, before a rollback creates those claims again. */
 import type { Context, SocketOption } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { ifTooOld, tooOldError } from '../../../cli/framework/query-daemon.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
@@ -165,15 +164,7 @@ async function reserve(
   machine: string | null,
   client: DaemonClient,
 ): Promise<ReservationState> {
-  const answer = await client
-    .routes(CLAIM_ROUTES)
-    .reserveVolume({ claim, spec, machine })
-    .catch(
-      ifTooOld(() => {
-        throw tooOldError('restore a deleted claim')
-      }),
-    )
-
+  const answer = await client.routes(CLAIM_ROUTES).reserveVolume({ claim, spec, machine })
   const { state } = requireOk(answer)
   if (state !== 'terminating') return state
   throw new CliError(

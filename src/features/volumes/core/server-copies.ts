@@ -22,7 +22,7 @@ export function serversWithNewestBackup(record: VolumeRecord | null, { machines 
   const { backup, storedOn, keeper, copies } = record
   const isBackupServer = ({ name }: Machine): boolean => name === copies[0]?.place
 
-  // 0.9.0 drops `storedOn` whenever it rewrites a record, and keeps one copy.
+  // A record that 0.9.0 or an earlier release wrote has no `storedOn`, and only its backup server has the backup.
   const hasBackup = (server: Machine): boolean =>
     storedOn?.at === backup.at
       ? storedOn.servers.includes(server.id)

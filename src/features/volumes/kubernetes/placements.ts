@@ -1,4 +1,4 @@
-/** Stores each claim's placement in a ConfigMap. It is not part of the volume's record, which muster 0.9.0 rewrites. */
+/** Stores each claim's placement in a ConfigMap. */
 
 import { createHash } from 'node:crypto'
 import * as z from 'zod'

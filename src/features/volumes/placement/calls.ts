@@ -1,10 +1,9 @@
-/** Defines the RPCs that read and write a server's placements. A server with muster 0.9.0 stores none. */
+/** Defines the RPCs that read and write a server's placements. */
 
 import * as z from 'zod'
 import { compareText } from '../../../core/base/ids.ts'
 import { jsonCodec } from '../../../host/net/p2p/streams/typed-stream.ts'
 import { type DedicatedCall, handleDedicated, type PeerCallHandler } from '../../../host/net/rpc/call.ts'
-import { isUnsupportedCall } from '../../../host/net/rpc/dedicated.ts'
 import type { PeerClient } from '../../../host/net/rpc/peers.ts'
 import { type Placement, placementSchema } from '../core/placement.ts'
 import type { PlacementStore, ReplicaOptions } from './replicas.ts'
@@ -57,27 +56,23 @@ export function placementCalls(
   send: PeerClient['send'],
   cluster: () => string,
 ): Pick<ReplicaOptions, 'readFrom' | 'writeTo'> {
-  const sendIfSupported = <Request, Response>(
+  const sendCall = <Request, Response>(
     id: string,
     call: DedicatedCall<Request, Response>,
     request: Request,
-  ) =>
-    send(id, call, request, AbortSignal.timeout(call.timeoutMs)).catch((error: unknown) => {
-      if (isUnsupportedCall(error)) return null
-      throw error
-    })
+  ) => send(id, call, request, AbortSignal.timeout(call.timeoutMs))
 
   return {
     async readFrom({ id, name }) {
       const placements: Placement[] = []
       for (let pages = 0; pages < PAGES_MAX; pages++) {
         const after = placements.at(-1)?.claim ?? ''
-        const page = await sendIfSupported(id, READ_CALL, { cluster: cluster(), after })
-        placements.push(...(page?.placements ?? []))
-        if (!page?.hasMore) return placements
+        const page = await sendCall(id, READ_CALL, { cluster: cluster(), after })
+        placements.push(...page.placements)
+        if (!page.hasMore) return placements
       }
       throw new Error(`${name} lists too many volumes`)
     },
-    writeTo: ({ id }, placement) => sendIfSupported(id, WRITE_CALL, placement),
+    writeTo: ({ id }, placement) => sendCall(id, WRITE_CALL, placement),
   }
 }
