@@ -4,7 +4,7 @@ import { randomUUID } from 'node:crypto'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { backupsOfFreshVolume } from '../core/claims.ts'
 import type { DeletedVolume } from '../core/deleted-volumes.ts'
-import { selectBackupServer, selectDefaultTarget } from '../core/jobs.ts'
+import { selectBackupServer } from '../core/jobs.ts'
 import type { FoundBackups, PlannedOperation, VolumeRequest } from '../core/listing.ts'
 import { BACKUP_ANNOTATION } from '../core/policy.ts'
 import { machineUnavailableReason } from '../core/problems.ts'
@@ -25,7 +25,8 @@ import { type Inventory, readInventory } from '../kubernetes/inventory.ts'
 import { podsUsing } from '../kubernetes/pods.ts'
 import { changeRecord } from '../kubernetes/records.ts'
 import { requireSettled } from '../placement/reconcile.ts'
-import { type BackupServer, requireAliveMachine, wakeServers } from './backup-server.ts'
+import { type BackupServer, wakeServers } from './backup-server.ts'
+import { chooseTarget } from './choose-target.ts'
 import { findBackups } from './find-backups.ts'
 import { otherClaimWarnings, requireCopy } from './find-copies.ts'
 
@@ -60,7 +61,7 @@ export async function submitVolumeRequest(
   requireIdle(request, volume.record?.order ?? null, view)
   if (kind !== 'restore') requireData(kind, volume, view)
 
-  const to = kind === 'save' ? volume.machine : await chooseTargetMachine(server, request, volume, volumes)
+  const to = kind === 'save' ? volume.machine : await chooseTarget(server, request, [volume], signal)
   const { backup, warnings } =
     kind === 'restore' && source === undefined
       ? await chooseBackupToRestore(server, request, volume, deleted, signal, isAutomatic)
@@ -120,6 +121,15 @@ export async function submitVolumeRequest(
  * @param pairing the pairing whose standby copy is used. Without it, the move copies the whole volume.
  */
 export async function submitStandbyMove(
+  server: BackupServer,
+  volumes: readonly LocalVolume[],
+  to: string,
+  pairing: string | undefined,
+): Promise<void> {
+  for (const volume of volumes) await submitOneStandbyMove(server, volume, to, pairing)
+}
+
+async function submitOneStandbyMove(
   server: BackupServer,
   volume: LocalVolume,
   to: string,
@@ -311,55 +321,6 @@ function requireData(kind: 'save' | 'move', volume: LocalVolume, view: ClusterVi
       'remove that annotation',
     )
   }
-}
-
-async function chooseTargetMachine(
-  server: BackupServer,
-  { kind, to }: VolumeRequest,
-  volume: LocalVolume,
-  allVolumes: readonly LocalVolume[],
-): Promise<string> {
-  const view = server.view()
-  const readyNodes = (await server.api.nodes()).filter(({ name, ready }) => ready && isAlive(view, name))
-  const schedulableNodes = readyNodes
-    .filter(
-      ({ isCordoned, taints }) => !isCordoned && taints.every(({ effect }) => effect === 'PreferNoSchedule'),
-    )
-    .map(({ name }) => name)
-
-  const staysInPlace = kind === 'restore' && isAlive(view, volume.machine)
-  const target =
-    to ?? (staysInPlace ? volume.machine : selectDefaultTarget(volume, allVolumes, schedulableNodes))
-  if (target === null) {
-    throw new VolumeError('no other machine is ready to run the volume’s pods', 'see `kubectl get nodes`')
-  }
-  if (kind === 'move' && target === volume.machine) {
-    throw new VolumeError(`the volume of ${volume.claim} is already on ${target}`, 'see `muster volume list`')
-  }
-  if (machineNamed(view, target) === null) {
-    throw new VolumeError(`no machine is called ${target}`, 'see `muster node list`')
-  }
-
-  // Check that no other volume uses the same path on the target machine, as manually created volumes often do.
-  const conflicting = allVolumes.find(
-    (other) =>
-      other !== volume && other.path === volume.path && (other.record?.order?.to ?? other.machine) === target,
-  )
-  if (conflicting !== undefined) {
-    throw new VolumeError(
-      `the path ${volume.path} on ${target} is already used by the volume of ${conflicting.claim}`,
-      'choose another machine',
-    )
-  }
-
-  requireAliveMachine(server, target)
-  if (!readyNodes.some(({ name }) => name === target)) {
-    throw new VolumeError(
-      `the target machine ${target} is not ready for pods`,
-      'check the machine’s state with `kubectl get nodes`, or choose another machine',
-    )
-  }
-  return target
 }
 
 async function chooseBackupToRestore(

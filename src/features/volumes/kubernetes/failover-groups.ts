@@ -39,11 +39,17 @@ export async function readFailoverGroups(
   if (claims.length === 0) return []
 
   const [pods, nodes, templates] = await Promise.all([
-    listObjects(api, '/api/v1/pods', groupPodSchema, { isRequired: true }),
+    readPods(api),
     listObjects(api, '/api/v1/nodes', groupNodeSchema, { isRequired: true }),
     readTemplates(api, claims),
   ])
-  return findFailoverGroups(volumes, [...pods.flat(), ...templates], nodes)
+  return findFailoverGroups(volumes, [...pods, ...templates], nodes)
+}
+
+/** Lists the unfinished pods of one namespace, or of all. */
+export async function readPods(api: ApiRequester, namespace?: string): Promise<GroupPod[]> {
+  const path = namespace === undefined ? '/api/v1/pods' : `/api/v1/namespaces/${namespace}/pods`
+  return (await listObjects(api, path, groupPodSchema, { isRequired: true })).flat()
 }
 
 const groupNodeSchema = z.unknown().transform((object): GroupNode => {
@@ -144,7 +150,7 @@ const workloadSchema = z.object({
 })
 
 /** Templates say where the pods of a stopped app may run. Only a template shows that the owner has set `nodeName`. */
-async function readTemplates(api: ApiRequester, claims: readonly string[]): Promise<GroupPod[]> {
+export async function readTemplates(api: ApiRequester, claims: readonly string[]): Promise<GroupPod[]> {
   const namespaces = new Set(claims.map((claim) => claim.split('/')[0]))
 
   const templates: GroupPod[] = []

@@ -215,12 +215,13 @@ export class Coordinator {
     if (submittedAt !== undefined && clock.monotonic() - submittedAt < MOVE_RETRY_DELAY_MS) return
     this.#submittedAt.set(id, clock.monotonic())
 
-    for (const volume of action.volumes) {
-      log('warn', `volume.${action.kind}`, { claim: volume.claim, to: standby.name })
-      await submitStandbyMove(server, volume, standby.name, action.kind === 'move' ? undefined : id).catch(
-        (error: unknown) => log('warn', 'volume.failed', { message: toErrorReason(error).message }),
-      )
-    }
+    for (const { claim } of action.volumes) log('warn', `volume.${action.kind}`, { claim, to: standby.name })
+    await submitStandbyMove(
+      server,
+      action.volumes,
+      standby.name,
+      action.kind === 'move' ? undefined : id,
+    ).catch((error: unknown) => log('warn', 'volume.failed', { message: toErrorReason(error).message }))
   }
 }
 
