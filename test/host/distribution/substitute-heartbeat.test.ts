@@ -98,6 +98,34 @@ it('muster stops sending Node heartbeats on behalf of the kubelet if k3s exits f
   expect(seconds()).toEqual([0])
 })
 
+it('a planned restart keeps the Node ready until the kubelet is back, even if k3s needs a second attempt', async () => {
+  const { cluster, heartbeat, exitAndWait, seconds } = setUp()
+  heartbeat.onRestart()
+  await exitAndWait('bootstrap data already found and encrypted with different token', 58)
+  cluster.lease = '2'
+  await vi.advanceTimersByTimeAsync(60_000)
+  expect(seconds()).toEqual([0, 10, 20, 30, 40, 50])
+})
+
+it('a second planned restart is covered although the kubelet was back only for a moment', async () => {
+  const { cluster, heartbeat, seconds } = setUp()
+  heartbeat.onRestart()
+  await vi.advanceTimersByTimeAsync(1_000)
+  cluster.lease = '2'
+  heartbeat.onRestart()
+  await vi.advanceTimersByTimeAsync(15_000)
+  expect(seconds()).toEqual([0, 1, 11])
+})
+
+it('planned restarts keep the Node of a k3s that never returns ready for at most two minutes', async () => {
+  const { heartbeat, seconds } = setUp()
+  for (let restarts = 0; restarts < 4; restarts++) {
+    heartbeat.onRestart()
+    await vi.advanceTimersByTimeAsync(50_000)
+  }
+  expect(seconds().at(-1)).toBe(110)
+})
+
 it.each(['False', 'Unknown'])(
   'while k3s restarts, muster sends no heartbeat for a Node whose Ready condition is %s',
   async (ready) => {

@@ -1,6 +1,7 @@
 /**
  * Keeps this machine's Node ready while its kubelet cannot, but its pods keep running (rule 37 of docs/protocol.md):
- * while k3s hangs, while an agent is connected to a hung server, and while k3s restarts after a lost leader election.
+ * while muster restarts k3s, while k3s hangs, while an agent is connected to a hung server, and while k3s restarts after
+ * a lost leader election.
  *
  * If the kubelet sends no heartbeat for 50 s, Kubernetes removes its pods from their Services. muster therefore sends
  * the Node's heartbeats through the other servers until the kubelet is back, and probes the pods meanwhile. A machine
@@ -43,6 +44,8 @@ export interface SubstituteHeartbeatOptions {
 interface Absence {
   readonly node: string
   readonly until: number
+  /** True if muster itself has stopped k3s, in order to start it again. */
+  readonly isPlanned: boolean
   readonly probes: SubstituteProbes
   /** The resourceVersion of the kubelet's Lease when it was first read. A change means that the kubelet is back. */
   lease: string | null
@@ -71,8 +74,16 @@ export class SubstituteHeartbeat {
     if (this.#current === null) this.#start(HANG_TIMEOUT_MS)
   }
 
+  /** Handles a restart by muster. Call it once k3s has stopped, because the kubelet can renew its Lease until then. */
+  onRestart(): void {
+    this.stop()
+    this.#start(RESTART_TIMEOUT_MS, true)
+  }
+
   /** Handles an exit of k3s. Unless k3s lost a leader election, the heartbeats end, because k3s may be broken. */
   onExit({ text }: ExitReason): void {
+    // A planned restart can take several attempts, for example if k3s refuses the first of two tokens.
+    if (this.#current?.absence.isPlanned) return
     this.stop()
     if (/leaderelection lost/i.test(text)) this.#start(RESTART_TIMEOUT_MS)
   }
@@ -82,7 +93,7 @@ export class SubstituteHeartbeat {
     this.#current = null
   }
 
-  #start(timeoutMs: number): void {
+  #start(timeoutMs: number, isPlanned = false): void {
     const { target, connect, log } = this.#options
     const { node, servers = [] } = target() ?? {}
     if (node === undefined || servers.length === 0) return
@@ -90,6 +101,7 @@ export class SubstituteHeartbeat {
     const absence: Absence = {
       node,
       until: performance.now() + timeoutMs,
+      isPlanned,
       probes: new SubstituteProbes(node),
       lease: null,
       leaseReadAt: Number.NEGATIVE_INFINITY,

@@ -1,4 +1,4 @@
-/** Handles an unresponsive k3s or k0s on this machine: keeps its Node ready, and restarts it once it counts as hung. */
+/** Keeps this machine's Node ready while k3s or k0s restarts or does not respond, and restarts it once it counts as hung. */
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { signalIfRunning } from '../../base/processes.ts'
@@ -73,6 +73,10 @@ export class HangHandler {
     // A frozen process ignores SIGTERM, and requests fail for as long as muster waits for it.
     for (const frozenPid of activity?.pids ?? []) signalIfRunning(frozenPid, 'SIGKILL')
     return 'it hangs without using the CPU or the disk'
+  }
+
+  onRestart(): void {
+    this.#heartbeat.onRestart()
   }
 
   onExit(reason: ExitReason): void {

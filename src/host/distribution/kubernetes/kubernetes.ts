@@ -662,6 +662,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     return spec.evict.length > 0 || spec.gone.length > 0
   }
 
+  onRestart(): void {
+    this.#hangs.onRestart()
+  }
+
   onExit(): void {
     this.#wasReady.clear()
     this.close()

@@ -88,6 +88,8 @@ export interface DatastoreBackend<Spec extends MemberSpec, Desired> {
   isJoined(spec: Spec, observed: ClusterObservation): boolean
   /** Runs periodic tasks, such as removing departed nodes. Returns whether more work is pending. */
   maintain(spec: Spec, desired: Desired, observed: ClusterObservation): Promise<boolean>
+  /** Called when the reconciler has stopped the process in order to start it again. */
+  onRestart?(): void
   /** Called when the process has exited unexpectedly. */
   onExit(): void
   close(): void

@@ -170,8 +170,7 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
     if (service.isRunning) {
       const reason = await this.#backend.restartReason(spec, desired)
       if (reason === null) return this.#observe(spec, desired)
-      this.#loop.throwIfSuperseded(spec)
-      await this.#stopService(reason)
+      await this.#stopForRestart(spec, reason)
     }
 
     const waitMs = service.restartAt - performance.now()
@@ -265,8 +264,7 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
 
     const reason = await backend.stopReason(spec, desired, observed)
     if (reason !== null) {
-      this.#loop.throwIfSuperseded(spec)
-      await this.#stopService(reason)
+      await this.#stopForRestart(spec, reason)
       return 0
     }
 
@@ -274,6 +272,12 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
     const isBusy = await backend.maintain(spec, desired, observed)
     if (!backend.isReady(spec, observed)) return this.#loop.pollMs()
     return isBusy ? EVICT_POLL_INTERVAL_MS : HEALTHY_POLL_INTERVAL_MS
+  }
+
+  async #stopForRestart(spec: Spec, reason: string): Promise<void> {
+    this.#loop.throwIfSuperseded(spec)
+    await this.#stopService(reason)
+    if (!this.#loop.stopped.aborted) this.#backend.onRestart?.()
   }
 
   async #stopService(reason: string): Promise<void> {
