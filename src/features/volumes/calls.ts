@@ -10,7 +10,7 @@ import type { DedicatedCall, PeerCallHandler } from '../../host/net/rpc/call.ts'
 import { handleDedicated } from '../../host/net/rpc/call.ts'
 import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
 import type { PeerClient } from '../../host/net/rpc/peers.ts'
-import { volumeCopySchema } from './core/copies.ts'
+import { originSchema, volumeCopySchema } from './core/copies.ts'
 import { backupsSchema } from './core/listing.ts'
 import { primaryReportSchema, takeoverSchema } from './core/pairing.ts'
 import { methodSchema } from './core/policy.ts'
@@ -39,7 +39,9 @@ const hostSchema = z.union([z.ipv4(), z.ipv6()])
 const listenerSchema = z.object({ port: z.int().min(1).max(65_535), secret: z.hex().max(64) })
 const previousDataPathSchema = z.string().max(4_200).nullable()
 
-const unusedDirectoriesSchema = z.array(volumeCopySchema.pick({ path: true, bytes: true })).max(10_000)
+const unusedDirectoriesSchema = z
+  .array(volumeCopySchema.pick({ path: true, bytes: true, origin: true }))
+  .max(10_000)
 
 const pairingRequestSchema = z.object({ pairing: z.uuid() })
 
@@ -159,6 +161,7 @@ const CALLS = {
       isCreatedOnMount: z.boolean().optional(),
       /** True if an app is waiting, so that the volume's mirror is left for a later call to delete. */
       keepsWorkFiles: z.boolean().optional(),
+      origin: originSchema.optional(),
     }),
     gives: previousDataPathSchema,
   },

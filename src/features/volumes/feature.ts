@@ -83,7 +83,7 @@ export function volumesFeature(
       volumeFile: (request, signal) => jsonLines(getFile(volumes, ask, request, signal)),
       deletedClaims: () => volumeAnswer(volumes.withServer((server) => deletedClaims(server, ask))),
       setAsideCopies: ({ brief }) =>
-        volumeAnswer(volumes.withServer((server) => listQuarantinedCopies(server, ask, brief === '1'))),
+        volumeAnswer(volumes.withServer((server) => listQuarantinedCopies(server, brief === '1'))),
       discardCopy: (copy, signal) =>
         volumeAnswer(volumes.withServer((server) => discardCopy(server, ask, copy, signal))),
       runVolume: ({ claim }) => volumeAnswer(volumes.failover.force(claim).then(() => ({}))),

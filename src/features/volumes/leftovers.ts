@@ -18,7 +18,6 @@ import {
   pathsOn,
   requireCopy,
 } from './backup-server/find-copies.ts'
-import { OlderReleaseError } from './calls.ts'
 import { type Directory, QUARANTINE_SUFFIX } from './core/copies.ts'
 import { type NamedReason, namedReasonSchema } from './core/listing.ts'
 import { claimSchema, type Machine, wholeObjectSchema } from './core/record.ts'
@@ -27,26 +26,20 @@ import { readCopyHandler } from './get-file.ts'
 import { deleteVolumeObject, VOLUMES_PATH } from './kubernetes/binding.ts'
 import { readInventory } from './kubernetes/inventory.ts'
 import { requireSettled } from './placement/reconcile.ts'
-import { measureDirectorySize } from './tools.ts'
 import type { Volumes } from './volumes.ts'
 
 const LIST_TIMEOUT_MS = 90_000
 const BRIEF_LIST_TIMEOUT_MS = 10_000
 const ITEMS_MAX = 10_000
-const LISTING_OPTIONS = { request: z.object({}), isForServers: true } as const
 /**
  * The peer RPC that lists the PersistentVolumeClaims of which a server has backups, and the backup locations that it
  * could not read.
  */
 const LIST_CLAIMS_CALL = peerCall({
-  ...LISTING_OPTIONS,
   about: 'volume-claims',
+  request: z.object({}),
+  isForServers: true,
   item: claimSchema.or(namedReasonSchema),
-})
-const LIST_COPIES_CALL = peerCall({
-  ...LISTING_OPTIONS,
-  about: 'volume-copies',
-  item: z.object({ path: copyRequestSchema.shape.path, bytes: z.number() }),
 })
 const DISCARD_CALL = peerCall({
   about: 'volume-discard',
@@ -57,11 +50,6 @@ const DISCARD_CALL = peerCall({
 
 export const leftoverHandlers = (volumes: Volumes): PeerCallHandler[] => [
   handleCall(LIST_CLAIMS_CALL, () => volumes.withServer(listLocalClaims).catch(forwardError)),
-  handleCall(LIST_COPIES_CALL, async function* (_, signal) {
-    for (const path of await volumes.machine.quarantined.scan()) {
-      yield { path, bytes: await measureDirectorySize(path, 'allocated', { signal, isUrgent: true }) }
-    }
-  }),
   readCopyHandler,
   handleCall(DISCARD_CALL, ({ path }, signal) =>
     volumes.machine.discard(path, signal).then(() => [], forwardError),
@@ -132,7 +120,7 @@ export async function deletedClaims({ api, view }: BackupServer, ask: QueryPeer)
 }
 
 /** Lists the set-aside (`copies`) and unclaimed directories of all machines. A brief list has no sizes. */
-export async function listQuarantinedCopies(server: BackupServer, ask: QueryPeer, isBrief = false) {
+export async function listQuarantinedCopies(server: BackupServer, isBrief = false) {
   const listMachine = await copyLister(server)
   const signal = AbortSignal.timeout(isBrief ? BRIEF_LIST_TIMEOUT_MS : LIST_TIMEOUT_MS)
   const silent: NamedReason[] = []
@@ -144,10 +132,7 @@ export async function listQuarantinedCopies(server: BackupServer, ask: QueryPeer
         return await listMachine(machine, isBrief, signal)
       } catch (error) {
         silent.push({ name: machine.name, why: toErrorReason(error).message })
-        // muster 0.9.0 lists only its set-aside copies, and always measures them.
-        const hasOlderCall = error instanceof OlderReleaseError && !isBrief
-        const { items } = await callAllMachines(ask, hasOlderCall ? [machine] : [], LIST_COPIES_CALL)
-        return { copies: items.map(({ item }) => ({ machine: machine.name, ...item })), unclaimed: [] }
+        return { copies: [], unclaimed: [] }
       }
     }),
   )

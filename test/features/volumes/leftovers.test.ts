@@ -110,9 +110,7 @@ describe('the list of deleted claims', () => {
 
 it('the list of set-aside copies names the machines that it lacks', async () => {
   const { server, setUnreachable } = idleServer()
-  const ask = answering([])
   setUnreachable('bcd')
-  const { copies, silent } = await listQuarantinedCopies(server, ask)
+  const { copies, silent } = await listQuarantinedCopies(server)
   expect([copies.map(({ machine }) => machine), silent.map(({ name }) => name)]).toEqual([['a'], [...'bcd']])
-  expect(ask).not.toHaveBeenCalled()
 })

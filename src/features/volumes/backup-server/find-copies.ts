@@ -9,8 +9,10 @@ import { persistentVolumeSchema } from '../../../host/observe/health/workload-sc
 import {
   claimOfDirectoryName,
   type Directory,
+  isHarmless,
   isSameDirectory,
   QUARANTINE_SUFFIX,
+  UNKNOWN_ORIGIN,
   type VolumeCopy,
 } from '../core/copies.ts'
 import { type Machine, machineNamed } from '../core/record.ts'
@@ -89,7 +91,10 @@ export async function copyLister(server: BackupServer): Promise<ListMachineCopie
       const copy = { machine: peer.name, ...found }
       return { ...copy, claim: claimOf(copy) }
     }
-    return { copies: setAside.map(describe), unclaimed: unclaimed.map(describe) }
+    const copies = setAside.map(({ origin = UNKNOWN_ORIGIN, ...found }) =>
+      describe({ ...found, origin, isHarmless: isHarmless(origin) }),
+    )
+    return { copies, unclaimed: unclaimed.map(describe) }
   }
 }
 

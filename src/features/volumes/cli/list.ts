@@ -16,7 +16,7 @@ import { errorText } from '../../../core/base/error-text.ts'
 import { standbyRisks, standbyText } from '../../../core/status/apps/standbys.ts'
 import { agoText, durationText } from '../../../host/api/status-text.ts'
 import { VOLUME_ROUTES } from '../api.ts'
-import type { VolumeCopy } from '../core/copies.ts'
+import { originText, type VolumeCopy } from '../core/copies.ts'
 import type { FoundBackups, ListedVolume, NamedReason, VolumeListing } from '../core/listing.ts'
 import { hasShrunk, newestFirst } from '../core/snapshots.ts'
 import { requireOk } from './follow.ts'
@@ -26,13 +26,14 @@ const HELP = `
 A "consistent" backup has the files as they would be after a power failure. A "live" backup was made while the app was
 writing. Sizes are those of the backups. Volumes that muster cannot back up are listed below the table.
 
-A second table lists the directories that no app uses: copies that a restore or move has set aside, and unclaimed
-directories. \`muster volume restore\` and \`muster volume get\` read them with --from.
+A second table lists the directories that no app uses: copies that a restore, move or failover has set aside, and
+unclaimed directories. Only the original of a completed move is known to have no writes that exist nowhere else.
+\`muster volume restore\` and \`muster volume get\` read these directories with --from.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"ok", "volumes": […], "unsaved": […],
 "copies": […], "unclaimed": […], "silent": […]}, without the first two lists for --set-aside. For one claim it is
 {"ok", "backups": […], "silent": […]}, and with --deleted, "claims" replaces "backups". "silent" names the machines
-and stores that could not be listed.`
+and stores that could not be listed. Each of the "copies" has "isHarmless" and "origin": {"reason", "lostWrites"}.`
 
 export function addVolumeList(volume: Command, context: Context): void {
   withSocket(withJson(volume.command('list')))
@@ -118,17 +119,20 @@ function copyLines(
 ): string[] {
   const toRow =
     (state: string) =>
-    ({ machine, bytes, path, claim = '' }: VolumeCopy) => [
+    ({ machine, bytes, path, claim = '', origin }: VolumeCopy) => [
       machine,
       bytes === undefined ? '' : sizeText(bytes),
       path,
       state,
       claim,
+      origin === undefined ? '' : originText(origin),
     ]
 
   const rows = [...copies.map(toRow('set aside')), ...unclaimed.map(toRow('unclaimed'))]
   return [
-    ...(rows.length === 0 ? ifNone : formatTable(['machine', 'size', 'path', 'state', 'of volume'], rows)),
+    ...(rows.length === 0
+      ? ifNone
+      : formatTable(['machine', 'size', 'path', 'state', 'of volume', 'contents'], rows)),
     ...unlisted.map(incompleteListWarning),
   ]
 }

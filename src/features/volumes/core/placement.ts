@@ -7,7 +7,14 @@
  */
 
 import * as z from 'zod'
-import { type Directory, directorySchema, isSameDirectory } from './copies.ts'
+import {
+  type Directory,
+  directorySchema,
+  isHarmless,
+  isSameDirectory,
+  type Origin,
+  originSchema,
+} from './copies.ts'
 import { claimSchema, type LocalVolume } from './record.ts'
 import { RESERVED_ANNOTATION } from './reservation.ts'
 
@@ -28,6 +35,9 @@ const templateSchema = z.object({
 
 export type Template = Readonly<z.infer<typeof templateSchema>>
 
+/** The origin is known if a job has replaced the directory. Whoever sets the directory aside takes it from here. */
+const formerSchema = directorySchema.extend({ origin: originSchema.optional() })
+
 export const placementSchema = directorySchema.extend({
   cluster: z.string(),
   claim: claimSchema,
@@ -41,7 +51,7 @@ export const placementSchema = directorySchema.extend({
   /** The PersistentVolume of the storage that the claim has used since, if that is not a local directory. */
   replacement: templateSchema.optional(),
   /** The directories that the claim used before, whose data is outdated. */
-  former: z.array(directorySchema).max(FORMER_MAX),
+  former: z.array(formerSchema).max(FORMER_MAX),
 })
 export type Placement = Readonly<z.infer<typeof placementSchema>>
 
@@ -130,11 +140,26 @@ export const renewed = (placement: Placement, epoch: number): Placement => ({
   generation: placement.generation + 1,
 })
 
-/** Returns the placement which says that the volume's newest data is on `machine`. */
+/**
+ * Returns the placement as it counts after the datastore has gone back. An app may then have started in a former
+ * directory, so none of them is known to be harmless.
+ */
+export const afterRewind = (placement: Placement): Placement => ({
+  ...placement,
+  former: placement.former.map(({ origin, ...directory }) =>
+    origin === undefined || isHarmless(origin) ? directory : { ...directory, origin },
+  ),
+})
+
+/**
+ * Returns the placement which says that the volume's newest data is on `machine`.
+ * @param origin why the data leaves the volume's present directory
+ */
 export function placedOn(
   machine: string,
   volume: Pick<LocalVolume, 'claim' | 'machine' | 'path' | 'object'>,
   facts: PlacementFacts & { readonly cluster: string },
+  origin?: Origin,
 ): Placement {
   const { claim, path } = volume
   const previous = newestPlacement(facts)
@@ -148,10 +173,10 @@ export function placedOn(
     mayReplace(previous.object, object) &&
     (isProvisioned(object) || previous.path === path)
   const inherited = isSuccessor ? [...previous.former, previous] : []
-  const former = [...inherited, volume]
+  const former = [...inherited, { ...volume, ...(origin && { origin }) }]
     .filter((directory, i, all) => i === all.findLastIndex((other) => isSameDirectory(other, directory)))
     .filter((directory) => !isSameDirectory(directory, { machine, path }))
-    .map((directory) => directorySchema.parse(directory))
+    .map((directory) => formerSchema.parse(directory))
     .slice(-FORMER_MAX)
 
   const { cluster, epoch } = facts
@@ -279,6 +304,7 @@ export interface ObsoletePath {
   /** True if a directory at this path has outdated data. Otherwise it is a deleted claim's newest data. */
   readonly isOutdated: boolean
   readonly isCreatedOnMount: boolean
+  readonly origin?: Origin | undefined
 }
 
 /** Lists the paths on a machine that a restored PersistentVolume may name, although they lack the newest data. */
@@ -295,6 +321,7 @@ export function obsoletePaths(placements: readonly Placement[], machine: string)
         path: directory.path,
         isOutdated: directory !== placement,
         isCreatedOnMount: isCreatedOnMount(placement.object),
+        ...('origin' in directory && { origin: directory.origin }),
       })),
   )
 }

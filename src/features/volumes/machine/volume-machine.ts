@@ -21,7 +21,7 @@ import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../host
 import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import type { CallHandlers, DirectoryCallName, VolumeCallRequest } from '../calls.ts'
-import { QUARANTINE_SUFFIX } from '../core/copies.ts'
+import { QUARANTINE_SUFFIX, UNKNOWN_ORIGIN } from '../core/copies.ts'
 import type { ObsoletePath } from '../core/placement.ts'
 import { SPARSE_HINT } from '../core/problems.ts'
 import type { SaveResult } from '../core/record.ts'
@@ -78,7 +78,7 @@ export class VolumeMachine {
     this.#cgroups = cgroups
     this.pauseWriters = createPauseWriters(cgroups, join(directory, 'paused'), clock)
     this.#mirrorsFile = join(directory, 'mirrors')
-    this.quarantined = new QuarantinedCopies(join(directory, 'directories'))
+    this.quarantined = new QuarantinedCopies(directory)
   }
 
   /**
@@ -112,13 +112,14 @@ export class VolumeMachine {
         this.swappedAt = this.#clock.monotonic()
       }),
     ),
-    retire: this.#queued(async ({ path, isCreatedOnMount, keepsWorkFiles }) => {
+    retire: this.#queued(async ({ path, isCreatedOnMount, keepsWorkFiles, origin }) => {
       await this.#transfers.stopReceiving(workPathOf(path, 'incoming'))
       await this.requireUnused(path)
       const previousDataPath = await this.#withdraw({
         path,
         isOutdated: true,
         isCreatedOnMount: isCreatedOnMount === true,
+        origin,
       })
       if (!keepsWorkFiles) await removeWorkFiles(path)
       return previousDataPath
@@ -136,8 +137,9 @@ export class VolumeMachine {
             ? { path }
             : { path, bytes: await measureDirectorySize(path, 'allocated', { signal, isUrgent: true }) },
         )
+      const setAside = await describe(await this.quarantined.scan())
       return {
-        setAside: await describe(await this.quarantined.scan()),
+        setAside: setAside.map((copy) => ({ ...copy, origin: this.quarantined.originOf(copy.path) })),
         unclaimed: await describe(await findUnclaimed(search)),
       }
     },
@@ -160,9 +162,10 @@ export class VolumeMachine {
     })({ path }, new AbortController().signal)
   }
 
-  async #withdraw({ path, isOutdated, isCreatedOnMount }: ObsoletePath): Promise<string | null> {
+  async #withdraw(obsolete: ObsoletePath): Promise<string | null> {
+    const { path, isOutdated, isCreatedOnMount, origin = UNKNOWN_ORIGIN } = obsolete
     if (await isPlaceholder(path)) return null
-    const previousDataPath = isOutdated ? await this.quarantined.add(path, this.#clock.now()) : null
+    const previousDataPath = isOutdated ? await this.quarantined.add(path, this.#clock.now(), origin) : null
     if (isCreatedOnMount) await leavePlaceholder(path)
     return previousDataPath
   }
@@ -337,7 +340,7 @@ export class VolumeMachine {
 
     await this.requireUnused(path)
     await markKnown(path)
-    const previousDataPath = await this.quarantined.add(path, this.#clock.now())
+    const previousDataPath = await this.quarantined.add(path, this.#clock.now(), { reason: 'replaced' })
 
     let isInPlace = false
     try {

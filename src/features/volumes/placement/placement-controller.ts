@@ -14,7 +14,7 @@ import type { PeerCallHandler } from '../../../host/net/rpc/call.ts'
 import type { PeerClient } from '../../../host/net/rpc/peers.ts'
 import type { BackupServer } from '../backup-server/backup-server.ts'
 import { BUSY_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS } from '../backup-server/scheduler.ts'
-import { COMMIT_GRACE_MS, obsoletePaths } from '../core/placement.ts'
+import { afterRewind, COMMIT_GRACE_MS, obsoletePaths } from '../core/placement.ts'
 import type { ClusterView } from '../core/record.ts'
 import { toErrorReason } from '../errors.ts'
 import { VOLUMES_PATH } from '../kubernetes/binding.ts'
@@ -96,7 +96,8 @@ export class PlacementController {
 
       const { machines, self } = view()
       const name = machines.find(({ id }) => id === self)?.name ?? ''
-      for (const obsolete of obsoletePaths(await this.replicas.collect(), name)) {
+      const placements = (await this.replicas.collect()).map(afterRewind)
+      for (const obsolete of obsoletePaths(placements, name)) {
         // One directory that cannot be renamed, such as a mount point, must not keep Kubernetes from starting.
         await machine.withdraw(obsolete).then(
           (aside) => aside !== null && log('info', 'volume.moved-aside', { machine: name, aside }),

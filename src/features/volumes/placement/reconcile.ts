@@ -7,12 +7,20 @@ import { listObjects } from '../../../host/distribution/kubernetes/objects.ts'
 import { section, text } from '../../../host/distribution/kubernetes/schemas.ts'
 import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
 import { type BackupServer, wakeServers } from '../backup-server/backup-server.ts'
-import { isSettled, nextPlacementAction, type PlacementAction, placedOn } from '../core/placement.ts'
+import { isSameDirectory, type Origin, UNKNOWN_ORIGIN } from '../core/copies.ts'
+import {
+  isSettled,
+  newestPlacement,
+  nextPlacementAction,
+  type PlacementAction,
+  placedOn,
+} from '../core/placement.ts'
 import { type LocalVolume, wholeObjectSchema } from '../core/record.ts'
 import { toErrorReason, VolumeError } from '../errors.ts'
 import { VOLUMES_PATH } from '../kubernetes/binding.ts'
 import { readClaims } from '../kubernetes/claims.ts'
 import { isLocalDirectory, readInventory } from '../kubernetes/inventory.ts'
+import { readPairings } from '../kubernetes/pairings.ts'
 import {
   deletePlacement,
   NO_PLACEMENT,
@@ -139,8 +147,30 @@ export async function commitPlacement(
   confirmLease: () => Promise<void>,
 ): Promise<void> {
   const facts = await requireSettled(server, volume.claim)
-  const placement = placedOn(machine, volume, facts)
+  const placement = placedOn(machine, volume, facts, await originAfterJob(server, volume))
   await confirmLease()
   await writePlacement(server.api, facts.version, placement)
   await server.placements.publish(placement)
+}
+
+/** Returns what the volume's directory is once its running job has put the data elsewhere. */
+async function originAfterJob({ api }: BackupServer, { record }: LocalVolume): Promise<Origin> {
+  const job = record?.order
+  if (job?.kind === 'restore') return { reason: 'replaced' }
+  if (job?.kind !== 'move') return UNKNOWN_ORIGIN
+  if (job.pairing === undefined) return { reason: 'move' }
+
+  const pairing = (await readPairings(api)).pairings.find(({ id }) => id === job.pairing)
+  if (pairing?.move === 'handover') return { reason: 'move' }
+  return pairing?.move === 'failover' ? { reason: 'failover' } : UNKNOWN_ORIGIN
+}
+
+/** Returns why the volume's directory on `machine` is outdated, for the call `retire`. */
+export async function readOrigin(
+  server: BackupServer,
+  { claim, path }: LocalVolume,
+  machine: string,
+): Promise<Origin> {
+  const former = newestPlacement(await requireSettled(server, claim))?.former ?? []
+  return former.find((directory) => isSameDirectory(directory, { machine, path }))?.origin ?? UNKNOWN_ORIGIN
 }

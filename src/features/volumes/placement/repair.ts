@@ -9,7 +9,14 @@ import { deletePod } from '../../../host/distribution/kubernetes/pods.ts'
 import type { BackupServer } from '../backup-server/backup-server.ts'
 import { withDeadline } from '../backup-server/deadlines.ts'
 import { isSameDirectory } from '../core/copies.ts'
-import { type ClaimFacts, chooseRepair, type Placement, renewed, toWaitingVolume } from '../core/placement.ts'
+import {
+  afterRewind,
+  type ClaimFacts,
+  chooseRepair,
+  type Placement,
+  renewed,
+  toWaitingVolume,
+} from '../core/placement.ts'
 import { isAlive, machineNamed, type VolumeRecord } from '../core/record.ts'
 import { bindVolume, deleteVolumeObject, replaceVolume, triggerClaimRebind } from '../kubernetes/binding.ts'
 import { type StoredClaim, setVolumeName } from '../kubernetes/claims.ts'
@@ -35,7 +42,7 @@ export async function repairPlacement(
   // because it may already have deleted the PersistentVolume.
   const isResumed = facts.isRepairing && newest === facts.placement
   const isDeleted = newest.isDeleted || (!isResumed && (await isMissing(server, newest)))
-  const placement = { ...newest, isDeleted }
+  const placement = { ...afterRewind(newest), isDeleted }
   const repair = chooseRepair(placement, facts)
 
   const version = await writePlacement(api, facts.version, placement, { isRepairing: true })

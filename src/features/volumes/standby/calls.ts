@@ -5,6 +5,7 @@ import type { Inferred } from '../../../core/base/inferred.ts'
 import { jsonCodec } from '../../../host/net/p2p/streams/typed-stream.ts'
 import type { DedicatedCall } from '../../../host/net/rpc/call.ts'
 import { volumePathSchema } from '../calls.ts'
+import { originSchema } from '../core/copies.ts'
 import { pairingSchema } from '../core/pairing.ts'
 import { claimSchema } from '../core/record.ts'
 
@@ -35,7 +36,12 @@ const endedPairingSchema = z.object({
   id: z.string(),
   /** The caller's directories whose volumes have moved to another machine. */
   outdated: z.array(
-    z.object({ path: volumePathSchema, isOutdated: z.boolean(), isCreatedOnMount: z.boolean() }),
+    z.object({
+      path: volumePathSchema,
+      isOutdated: z.boolean(),
+      isCreatedOnMount: z.boolean(),
+      origin: originSchema.optional(),
+    }),
   ),
   isPrimaryAlive: z.boolean(),
 })
