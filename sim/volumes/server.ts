@@ -206,6 +206,7 @@ export class SimulatedServer {
 
   #handlers(host: Host): Omit<CallHandlers, StandbyCallName> {
     const world = this.#world
+    const { captures } = host
     const read = (path: string, isStopped: boolean): Data => {
       const data = host.directories.get(path)
       if (data === undefined || (isStopped && world.podHost === host))
@@ -219,8 +220,18 @@ export class SimulatedServer {
     }
     return {
       look: async ({ path }) => (host.directories.has(path) ? 'known' : 'missing'),
+      async capture({ paths, moment }) {
+        for (const path of paths)
+          captures.set(path, { moment, startedAt: world.now, data: read(path, false) })
+        return null
+      },
       save: async ({ path, method, about }, signal) => {
-        const [startedAt, data] = [world.now, read(path, method.kind === 'stopped')]
+        const isCaptured = method.kind === 'paused' && about.moment !== undefined
+        if (isCaptured && captures.get(path)?.moment !== about.moment) throw new Error('the copy is gone')
+        const { startedAt, data } = (isCaptured && captures.get(path)) || {
+          startedAt: world.now,
+          data: read(path, method.kind === 'stopped'),
+        }
         const isForMove = world.record?.order?.kind === 'move'
         await this.#transfer(signal)
         const saved = { kind: 'consistent', bytes: data.bytes } as const

@@ -57,6 +57,8 @@ export class Host {
   readonly drains = new Set<object>()
   readonly cutFrom = new Set<Host>()
   readonly directories = new Map<string, Data>()
+  /** The copies that were made in one pause, by path. */
+  readonly captures = new Map<string, { moment: string; startedAt: number; data: Data }>()
   /** Data that waits to be swapped in, by job ID. It is null after the swap. */
   readonly incoming = new Map<string, Data | null>()
 

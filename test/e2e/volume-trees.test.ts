@@ -27,22 +27,21 @@ it.each(SEEDS.flatMap((seed) => Object.entries(CP).map(([name, cp]) => [seed, na
     const copy = {
       ...PACE,
       clock,
-      volume: rig.path,
-      directory: `${rig.scratch}/disk/.muster/till/mirror`,
+      volumes: [{ volume: rig.path, directory: `${rig.scratch}/disk/.muster/till/mirror` }],
       cgroups: rig.cgroups,
       pauseMs: 1,
       pauseWriters: rig.machine.pauseWriters,
     }
+    const updateMirror = async (): Promise<string> => (await copyConsistently(copy)).paths[0] ?? ''
     const backups = new Map<string, string>()
     const rounds = await sampleUnbiased(changes, seed, ROUNDS)
     for (const [index, round] of rounds.entries()) {
       const original = await describeAfter(round, rig.path)
-      expect(await describeAfter([], (await copyConsistently(copy)).path), `mirror ${index}`).toBe(original)
+      expect(await describeAfter([], await updateMirror()), `mirror ${index}`).toBe(original)
       if (index % 3 === 2) backups.set((await rig.save()).snapshot, original)
     }
     const filesAfterUpdate = async (): Promise<string> =>
-      (await execa`find ${(await copyConsistently(copy)).path} -type f -links 1 -printf ${'%p %i %C@\n'}`)
-        .stdout
+      (await execa`find ${await updateMirror()} -type f -links 1 -printf ${'%p %i %C@\n'}`).stdout
     expect(await filesAfterUpdate(), 'unchanged files are not copied again').toBe(await filesAfterUpdate())
     // The early Rust cp of Debian 12 refuses names that are not UTF-8, which a restore passes to it.
     if (process.env.RUST_CP === undefined) vi.unstubAllEnvs()

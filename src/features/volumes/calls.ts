@@ -120,6 +120,16 @@ const CALLS = {
    * up or restored it on this disk before, and `unknown` otherwise.
    */
   look: { asks: pathRequestSchema, gives: z.enum(['missing', 'unknown', 'known']) },
+  /** Copies several volumes in one pause. A paused `save` with the same `moment` then uploads a volume's copy. */
+  capture: {
+    asks: z.object({
+      paths: z.array(volumePathSchema).min(1).max(1_024),
+      moment: z.uuid(),
+      pauseMs: z.number().min(1).max(60_000),
+      isUrgent: z.boolean(),
+    }),
+    gives: z.null(),
+  },
   save: {
     asks: pathRequestSchema.extend({
       repository: repositorySchema,
@@ -132,6 +142,7 @@ const CALLS = {
         cluster: true,
         serial: true,
         baseline: true,
+        moment: true,
       }),
       isUrgent: z.boolean(),
     }),

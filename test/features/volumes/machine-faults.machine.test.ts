@@ -199,12 +199,11 @@ describe('the staging copy of a volume', () => {
     copyConsistently({
       ...PACE,
       clock: { ...SYSTEM_CLOCK, sleep: async () => undefined },
-      volume: rig.path,
-      directory: `${rig.scratch}/disk/.muster/till/mirror`,
+      volumes: [{ volume: rig.path, directory: `${rig.scratch}/disk/.muster/till/mirror` }],
       cgroups: rig.cgroups,
       pauseMs: 1,
       pauseWriters: rig.machine.pauseWriters,
-    })
+    }).then(({ paths: [path = ''] }) => ({ path }))
 
   it('is repeated once if a process outside the pods writes during the copy, and then counts as inconsistent', async () => {
     await using rig = await createRig(SMALL)

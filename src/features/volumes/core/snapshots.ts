@@ -34,6 +34,8 @@ export const snapshotSchema = z.object({
    * this value is 0. Backups from muster 0.3.0 lack this field.
    */
   baseline: z.coerce.number<number>().optional(),
+  /** The ID that the backups of a pod's claims share if they were made together. A claim on its own has none. */
+  moment: z.uuid().optional(),
 })
 export type Snapshot = Inferred<typeof snapshotSchema>
 

@@ -1,4 +1,4 @@
-/** Makes a crash-consistent copy of a volume: copies while the app runs, then pauses the pods and copies the rest. */
+/** Makes a crash-consistent copy of volumes: copies while the app runs, then pauses the pods and copies the rest. */
 import type { Clock } from '../../../host/base/clock.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import { InconsistentCopy } from '../errors.ts'
@@ -9,9 +9,8 @@ import { isSameTree, readTree, type Tree } from './tree.ts'
 import { findWritingProcesses, mappedInodes } from './writers.ts'
 
 export interface CopyOptions extends JobOptions {
-  readonly volume: string
-  /** The directory that holds the mirror, which is the local copy of the volume that restic reads. */
-  readonly directory: string
+  /** Each volume's `directory` holds its mirror, which is the local copy that restic reads. */
+  readonly volumes: readonly { readonly volume: string; readonly directory: string }[]
   readonly pauseMs: number
   readonly cgroups: string
   readonly pauseWriters: PauseWriters
@@ -31,49 +30,69 @@ const RETRY_DELAY_MS = 5_000
 export const SECOND_PASS_AFTER_MS = 5_000
 
 /**
- * Makes a crash-consistent local copy of a volume.
+ * Makes local copies of the volumes that all show the same moment. `paths` has the order of `options.volumes`.
  * @throws InconsistentCopy or NoSpaceError
  */
-export async function copyConsistently(options: CopyOptions): Promise<{ path: string; pausedMs: number }> {
-  const mirror = new Mirror(options.volume, options.directory, options.clock)
-  await mirror.open()
-  try {
-    for (let attempts = 1; ; attempts++) {
-      try {
-        return { path: mirror.path, pausedMs: await attemptCopy(mirror, options) }
-      } catch (error) {
-        if (options.signal.aborted || attempts === ATTEMPTS_MAX) throw error
-        await options.clock.sleep(error instanceof InconsistentCopy ? RETRY_DELAY_MS : 0, options.signal)
-      }
+export async function copyConsistently(options: CopyOptions): Promise<{ paths: string[]; pausedMs: number }> {
+  await using opened = new AsyncDisposableStack()
+  const mirrors = new Map<string, Mirror>()
+  for (const { volume, directory } of options.volumes) {
+    const mirror = new Mirror(volume, directory, options.clock)
+    await mirror.open()
+    opened.defer(() => mirror.close())
+    mirrors.set(volume, mirror)
+  }
+
+  const paths = [...mirrors.values()].map(({ path }) => path)
+  for (let attempts = 1; ; attempts++) {
+    try {
+      return { paths, pausedMs: await attemptCopy(mirrors, options) }
+    } catch (error) {
+      if (options.signal.aborted || attempts === ATTEMPTS_MAX) throw error
+      await options.clock.sleep(error instanceof InconsistentCopy ? RETRY_DELAY_MS : 0, options.signal)
     }
-  } finally {
-    await mirror.close()
   }
 }
 
-/** Makes one attempt at a consistent copy, and returns how long the pods were paused, in milliseconds. */
+/**
+ * Makes one attempt at a consistent copy, and returns how long the pods were paused, in milliseconds.
+ * @param mirrors the mirrors by their volume's path
+ */
 async function attemptCopy(
-  mirror: Mirror,
-  { volume, cgroups, pauseMs, pauseWriters, signal, isUrgent, clock }: CopyOptions,
+  mirrors: ReadonlyMap<string, Mirror>,
+  { cgroups, pauseMs, pauseWriters, signal, isUrgent, clock }: CopyOptions,
 ): Promise<number> {
   const jobOptions = { signal, isUrgent }
 
-  const precopy = async () =>
-    mirror.update(
-      await readTree(mirror.path, jobOptions),
-      async () => mappedInodes(await findWritingProcesses(volume, cgroups)),
-      jobOptions,
-    )
+  const precopy = async (): Promise<void> => {
+    for (const [volume, mirror] of mirrors) {
+      await mirror.update(
+        await readTree(mirror.path, jobOptions),
+        async () => mappedInodes(await findWritingProcesses(volume, cgroups)),
+        jobOptions,
+      )
+    }
+  }
 
   const startedAt = clock.monotonic()
   await precopy()
   if (clock.monotonic() - startedAt > SECOND_PASS_AFTER_MS) await precopy()
 
-  const mirrorTree = await readTree(mirror.path, jobOptions)
-  return await pauseWriters([volume], pauseMs, jobOptions, async (pods, passOptions) => {
-    const copied = await mirror.update(mirrorTree, () => mappedInodes(pods), passOptions)
-    await mirror.removeStaleAttributes(copied, passOptions)
-    requireUnchanged(copied, await readTree(volume, passOptions))
+  const listed = await Array.fromAsync(mirrors, async ([volume, mirror]) => ({
+    volume,
+    mirror,
+    mirrorTree: await readTree(mirror.path, jobOptions),
+  }))
+  return await pauseWriters([...mirrors.keys()], pauseMs, jobOptions, async (pods, passOptions) => {
+    const copiedTrees = new Map<string, Tree>()
+    for (const { volume, mirror, mirrorTree } of listed) {
+      const copied = await mirror.update(mirrorTree, () => mappedInodes(pods), passOptions)
+      await mirror.removeStaleAttributes(copied, passOptions)
+      copiedTrees.set(volume, copied)
+    }
+
+    // The volumes are checked only after all copies, so that no volume can have changed while another one was copied.
+    for (const [volume, copied] of copiedTrees) requireUnchanged(copied, await readTree(volume, passOptions))
   })
 }
 

@@ -51,6 +51,11 @@ export const workPathOf = (path: string, ...parts: string[]): string =>
 export const resolveVolumePath = async (path: string): Promise<string> =>
   (await realVolumePath(path).catch(() => null)) ?? resolve(path)
 
+/** A volume's data as restic reads it from the directory `source`. */
+interface PreparedCopy extends Omit<SaveResult, 'bytes'> {
+  readonly source: string
+}
+
 export class VolumeMachine {
   readonly quarantined: QuarantinedCopies
   readonly pauseWriters: PauseWriters
@@ -63,6 +68,8 @@ export class VolumeMachine {
    * a file that is older than this time cannot be the new dump.
    */
   readonly #lastCheckedAt = new Map<string, number>()
+  /** The result of each volume's last copy, by path, with the `moment` of the call that asked for it. */
+  readonly #copies = new Map<string, { readonly moment: string | undefined; readonly copy: PreparedCopy }>()
   readonly #cgroups: string
   readonly #clock: Clock
   readonly #transfers: Transfers
@@ -90,6 +97,7 @@ export class VolumeMachine {
       if (!existsSync(path) || (await isPlaceholder(path))) return 'missing'
       return existsSync(workPathOf(path, 'known')) ? 'known' : 'unknown'
     }),
+    capture: (request, signal) => this.#capture(request, signal),
     save: this.#queued((request, signal) => this.#save(request, signal)),
     clear: this.#queued(async (request, signal) => {
       await this.#transfers.stopReceiving(workPathOf(request.path, 'incoming'))
@@ -263,9 +271,12 @@ export class VolumeMachine {
             jobOptions,
           )
         : null
+    if (method.kind === 'paused' && snapshotInfo.moment === undefined) {
+      await this.#copy([path], method.pauseMs, undefined, jobOptions)
+    }
     const { source, ...saved } =
       method.kind === 'paused'
-        ? await this.#copy(path, method.pauseMs, jobOptions)
+        ? this.#requireCopy(path, snapshotInfo.moment)
         : ({
             source: path,
             kind: directCopyKind(method.kind, inconsistency),
@@ -292,43 +303,86 @@ export class VolumeMachine {
     return { ...saved, bytes, diskBytes, isTooSparse }
   }
 
-  /** Makes a consistent copy for restic to read (`source`). If that fails, the source is the live volume. */
-  async #copy(
-    volume: string,
-    pauseMs: number,
-    jobOptions: JobOptions,
-  ): Promise<Omit<SaveResult, 'bytes'> & { source: string }> {
-    const directory = workPathOf(volume, 'mirror')
-    try {
-      const mirrored = (await readPaths(this.#mirrorsFile)).filter((path) =>
-        existsSync(workPathOf(path, 'mirror')),
-      )
-      await makeDirectoryDurably(this.directory)
-      if (!mirrored.includes(volume)) await writeDurably(this.#mirrorsFile, [...mirrored, volume].join('\n'))
+  async #capture(request: VolumeCallRequest<'capture'>, signal: AbortSignal): Promise<null> {
+    const { moment, pauseMs, isUrgent } = request
+    // The queues are entered in the order of their paths, so that two calls cannot wait for each other.
+    const paths = [...new Set(await Array.fromAsync(request.paths, resolveVolumePath))].toSorted()
 
-      const { path, pausedMs } = await withFreeSpaceGuard(
-        workPathOf(volume),
-        'backup',
-        jobOptions.signal,
-        (signal) =>
-          copyConsistently({
-            ...jobOptions,
-            signal,
-            volume,
-            directory,
-            pauseMs,
-            cgroups: this.#cgroups,
-            pauseWriters: this.pauseWriters,
-            clock: this.#clock,
-          }),
-      )
-      return { source: path, kind: 'consistent', pausedMs, misfit: null }
+    const enterQueues = async ([path, ...others]: readonly string[]): Promise<void> => {
+      if (path === undefined) return await this.#copy(paths, pauseMs, moment, { signal, isUrgent })
+      await this.#queued(async () => {
+        await requireDisks(path, workPathOf(path, 'mounts'))
+        await markKnown(path)
+        await enterQueues(others)
+      })({ path }, signal)
+    }
+
+    await enterQueues(paths)
+    return null
+  }
+
+  /** Makes consistent copies of the volumes in one pause. If that fails, restic reads the live volumes instead. */
+  async #copy(
+    paths: readonly string[],
+    pauseMs: number,
+    moment: string | undefined,
+    jobOptions: JobOptions,
+  ): Promise<void> {
+    const volumes = paths.map((volume) => ({ volume, directory: workPathOf(volume, 'mirror') }))
+    const { pauseWriters } = this
+    const options = {
+      ...jobOptions,
+      volumes,
+      pauseMs,
+      pauseWriters,
+      cgroups: this.#cgroups,
+      clock: this.#clock,
+    }
+    const copyWithinRoom = (
+      [path, ...others]: readonly string[],
+      signal: AbortSignal,
+    ): ReturnType<typeof copyConsistently> =>
+      path === undefined
+        ? copyConsistently({ ...options, signal })
+        : withFreeSpaceGuard(workPathOf(path), 'backup', signal, (guarded) => copyWithinRoom(others, guarded))
+
+    for (const path of paths) this.#copies.delete(path)
+    try {
+      await this.#listMirrors(paths)
+      const { paths: sources, pausedMs } = await copyWithinRoom(paths, jobOptions.signal)
+      for (const [index, source] of sources.entries()) {
+        const copy = { source, kind: 'consistent', pausedMs, misfit: null } as const
+        this.#copies.set(paths[index] ?? '', { moment, copy })
+      }
     } catch (error) {
       jobOptions.signal.throwIfAborted()
-      if (!(error instanceof InconsistentCopy)) await removeTree(directory)
       const inconsistency = `${error instanceof NoSpaceError ? 'there is no room for a copy: ' : ''}${errorText(error)}`
-      return { source: volume, kind: 'unfit', pausedMs: 0, misfit: inconsistency.slice(0, 1_000) }
+      for (const { volume, directory } of volumes) {
+        if (!(error instanceof InconsistentCopy)) await removeTree(directory)
+        const misfit = inconsistency.slice(0, 1_000)
+        this.#copies.set(volume, { moment, copy: { source: volume, kind: 'unfit', pausedMs: 0, misfit } })
+      }
     }
+  }
+
+  /** Adds the volumes to the list from which `sweep` finds the mirrors. */
+  async #listMirrors(paths: readonly string[]): Promise<void> {
+    const mirrored = (await readPaths(this.#mirrorsFile)).filter((path) =>
+      existsSync(workPathOf(path, 'mirror')),
+    )
+    const unlisted = paths.filter((path) => !mirrored.includes(path))
+    await makeDirectoryDurably(this.directory)
+    if (unlisted.length > 0) await writeDurably(this.#mirrorsFile, [...mirrored, ...unlisted].join('\n'))
+  }
+
+  /** Throws if the copy of that moment is gone, because the daemon has restarted or another backup has replaced it. */
+  #requireCopy(path: string, moment: string | undefined): PreparedCopy {
+    const last = this.#copies.get(path)
+    if (last !== undefined && last.moment === moment && existsSync(last.copy.source)) return last.copy
+    throw new VolumeError(
+      `the copy of ${path} that was made together with the pod’s other volumes is gone`,
+      'try again',
+    )
   }
 
   /** Moves the restored data into the volume's place. Returns where the previous data was set aside, if anywhere. */
