@@ -1,4 +1,4 @@
-/** Deletes the claim as muster's commands do, plays Kubernetes' part, and checks rule 33 against the stored data. */
+/** Deletes the claim, plays Kubernetes' part, and checks rule 33 against the stored data. */
 import { deletedVolumeProblems } from '../../src/features/volumes/core/deleted-volumes.ts'
 import { readClaims, setHeld } from '../../src/features/volumes/kubernetes/claims.ts'
 import type { ApiRequester } from '../../src/host/distribution/kubernetes/objects.ts'
@@ -41,6 +41,7 @@ export class ClaimDeletion {
   async begin(): Promise<void> {
     const world = this.#world
     if (!world.isInstalled) return
+    // Only a command can delete a claim that no server has seen yet without a loss.
     for (const claim of await readClaims(this.#api)) await setHeld(this.#api, claim, true)
     await this.#api.request('DELETE', '/api/v1/namespaces/shop/persistentvolumeclaims/till')
     this.#podEndsAt = world.now + world.random.below(40_000)
@@ -99,6 +100,13 @@ export class ClaimDeletion {
   checkSettled(): void {
     const world = this.#world
     world.require(33, !this.isUnderWay, 'a deleted claim is never released')
+    const finalizers = world.claim?.metadata.finalizers
+    const isHeld = Array.isArray(finalizers) && finalizers.length > 0
+    world.require(
+      33,
+      world.claim === undefined || isHeld,
+      'kubectl could delete a claim without a final backup',
+    )
     for (const released of this.#released)
       world.require(
         33,

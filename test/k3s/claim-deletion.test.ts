@@ -137,6 +137,24 @@ describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
     await expect.poll(() => exists('cache'), SOON).toBe(false)
   })
 
+  it('that kubectl deletes stays until its last write is backed up', async () => {
+    const volume = localVolume('sales', server.name, 'default')
+    const { path } = volume.spec.local
+    await succeeds(server.exec(['sh', '-c', `mkdir -p ${path}; echo morning >${path}/rows`]))
+    await callApi(server, 'POST', '/api/v1/persistentvolumes', { body: volume })
+    await callApi(server, 'POST', CLAIMS, { body: localClaim('sales') })
+    await expect
+      .poll(async () => (await callApi(server, 'GET', `${CLAIMS}/sales`)).text, SOON)
+      .toContain('muster.dev/final-backup')
+    await muster('volume save default/sales')
+
+    await succeeds(server.exec(['sh', '-c', `echo evening >${path}/rows`]))
+    await callApi(server, 'DELETE', `${CLAIMS}/sales`)
+    await expect.poll(() => exists('sales'), SOON).toBe(false)
+    await muster(`volume get default/sales rows --output ${path}.saved`)
+    expect(await succeeds(server.exec(['cat', `${path}.saved`]))).toContain('evening')
+  })
+
   it('is backed up before its deletion even if volume_backups is never', async () => {
     await muster('config set volume_backups never --yes')
     await install('notes', true)

@@ -57,10 +57,10 @@ export function guardAppCommands(dependencies: GuardDependencies): Required<Feat
     if (breakageRefusal !== null) return breakageRefusal
 
     const [protectionRefusal] = await Promise.all([
-      holdClaims(dependencies, changes),
+      allowUnchecked === true ? null : holdClaims(dependencies, changes),
       history.recordOutcomes().catch(logHistoryGap),
     ])
-    if (protectionRefusal !== null && allowUnchecked !== true) return protectionRefusal
+    if (protectionRefusal !== null) return protectionRefusal
 
     const answer = await send(command)
     if (answer.ok) await history.record().catch(logHistoryGap)

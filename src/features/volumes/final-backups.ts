@@ -1,15 +1,18 @@
 /**
- * Backs up a volume after its last write and before its claim disappears. A command that deletes a claim first holds
- * it, which means that it adds a finalizer. Any server removes that finalizer once the claim's pods have ended and the
- * volume is backed up.
+ * Backs up a volume after its last write and before its claim disappears. The servers hold each claim, which means that
+ * they add a finalizer. Any server removes that finalizer once the deleted claim's pods have ended and the volume is
+ * backed up.
  */
 
+import { randomUUID } from 'node:crypto'
 import * as z from 'zod'
+import { backOffMs } from '../../core/base/back-off.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
+import { isKubernetes } from '../../core/base/settings.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
-import { runsControlPlane } from '../../host/distribution/control-plane.ts'
+import { runsControlPlane, withLocalApi } from '../../host/distribution/control-plane.ts'
 import { listObjects } from '../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
 import { peerCall } from '../../host/net/rpc/call.ts'
@@ -19,7 +22,8 @@ import { BUSY_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS } from './backup-server/sc
 import { type ClaimState, claimStateSchema, claimsDeletedWith, type DeletedObject } from './core/claims.ts'
 import { BACKUP_ANNOTATION, parseBackupPolicy } from './core/policy.ts'
 import { toErrorReason } from './errors.ts'
-import { findParents, readAncestors, readClaims, setHeld } from './kubernetes/claims.ts'
+import { ChangeWatch, WATCH_TIMEOUT_MS } from './kubernetes/change-watch.ts'
+import { CLAIMS_PATH, findParents, readAncestors, readClaims, setHeld } from './kubernetes/claims.ts'
 import { readInventory } from './kubernetes/inventory.ts'
 import { podsUsing, scheduledPodNames } from './kubernetes/pods.ts'
 import type { Volumes } from './volumes.ts'
@@ -35,8 +39,6 @@ export const CLAIMS_CALL = peerCall({
 
 /** The command has just listed the claims, and a server accepts one call per second from each member. */
 const CALL_RETRY_DELAY_MS = 1_500
-/** How long a server polls quickly after it has put a finalizer on a claim. */
-const EXPECT_DELETION_WINDOW_MS = 5 * 60_000
 
 const objectSchema = z.object({
   metadata: metadataSchema,
@@ -47,8 +49,7 @@ export class FinalBackups {
   readonly #context: FeatureContext
   readonly #volumes: Volumes
   readonly #loop: ControllerLoop
-  /** When `hold` last ran on this server, in monotonic milliseconds. */
-  #heldAt = Number.NEGATIVE_INFINITY
+  readonly #watch = new ChangeWatch(CLAIMS_PATH)
   readonly #heldClaims = new HeldClaims()
 
   constructor(context: FeatureContext, volumes: Volumes) {
@@ -58,17 +59,24 @@ export class FinalBackups {
       reconcile: async () => {
         if (!runsControlPlane(context) || context.status().restore !== undefined) {
           this.#heldClaims.problems = []
-          return IDLE_POLL_INTERVAL_MS
+          // A starting server checks often, because a new claim is unprotected until a server has seen it.
+          const isServer =
+            isKubernetes(context.distribution()?.kind ?? 'none') && context.status().self.role === 'server'
+          return isServer ? BUSY_POLL_INTERVAL_MS : IDLE_POLL_INTERVAL_MS
         }
-        return await volumes.withServer(async (server) => {
-          await this.#heldClaims.reconcile(server, this.#loop.stopped)
-          const expectsDeletion = server.clock.monotonic() - this.#heldAt < EXPECT_DELETION_WINDOW_MS
-          return expectsDeletion && this.problems.length === 0 ? BUSY_POLL_INTERVAL_MS : IDLE_POLL_INTERVAL_MS
-        })
+
+        // Without a watch, the loop polls.
+        await withLocalApi(context, (api) => this.#watch.start(api, context.clock, this.#loop)).catch(
+          () => undefined,
+        )
+        const delayMs = await volumes.withServer((server) =>
+          this.#heldClaims.reconcile(server, this.#loop.stopped),
+        )
+        return delayMs ?? (this.#watch.isActive ? WATCH_TIMEOUT_MS : IDLE_POLL_INTERVAL_MS)
       },
-      onError: (error) => {
+      onError: (error, failures) => {
         context.log('debug', 'volume.not-looked', { message: toErrorReason(error).message })
-        return IDLE_POLL_INTERVAL_MS
+        return backOffMs(failures, BUSY_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS)
       },
       isCoalesced: true,
     })
@@ -120,20 +128,19 @@ export class FinalBackups {
     })
   }
 
-  /** Adds or removes the finalizer of these claims. */
+  /** Adds the finalizer to these claims, or removes it and keeps the servers from adding it for some minutes. */
   hold(claims: readonly string[], isHeld: boolean): Promise<void> {
-    return this.#volumes.withServer(async ({ api, clock }) => {
+    return this.#volumes.withServer(async ({ api }) => {
+      const waiver = isHeld ? null : randomUUID()
       for (const storedClaim of await readClaims(api)) {
-        if (claims.includes(storedClaim.claim)) await setHeld(api, storedClaim, isHeld)
+        if (claims.includes(storedClaim.claim)) await setHeld(api, storedClaim, isHeld, waiver)
       }
-      this.#heldAt = clock.monotonic()
-      this.#loop.wake()
     })
   }
 
   /**
-   * Adds the finalizer to the claims that these deletions destroy. An agent can only confirm that there are none, and
-   * throws otherwise. It also throws if the backups of such a claim are disabled.
+   * Makes sure that the claims that these deletions destroy are held, even if an earlier command has waived that. An agent
+   * can only confirm that there are none, and throws otherwise. It also throws if the backups of such a claim are disabled.
    */
   async holdClaimsOf(deleted: readonly DeletedObject[]): Promise<void> {
     const allClaims = await this.claims().catch(async (error: unknown) => {

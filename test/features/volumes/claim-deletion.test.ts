@@ -128,12 +128,12 @@ describe('before a command deletes a claim, it', () => {
   })
 })
 
-it('--skip-volume-backup releases the claim after the deletion, and tries twice', async () => {
+it('--skip-volume-backup releases the claim before the deletion, and only warns if that fails', async () => {
   const steps: unknown[] = []
-  await serve({ holdClaims: (request) => (steps.push(request) === 2 ? REFUSAL : { ok: true }) })
+  await serve({ holdClaims: (request) => (steps.push(request) === 1 ? REFUSAL : { ok: true }) })
   await withClaimBackups([CLAIM], { skipVolumeBackup: true }, context, async () => void steps.push('deleted'))
-  const release = { claims: [CLAIM], isHeld: false }
-  expect(steps).toEqual(['deleted', release, release])
+  expect(steps).toEqual([{ claims: [CLAIM], isHeld: false }, 'deleted'])
+  expect(notes.at(-1)).toContain('the servers may still back up shop/till')
 })
 
 describe('after a command has deleted a claim, it', () => {

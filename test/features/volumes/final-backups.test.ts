@@ -3,6 +3,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { HeldClaims } from '../../../src/features/volumes/backup-server/held-claims.ts'
 import { BACKUP_ANNOTATION } from '../../../src/features/volumes/core/policy.ts'
 import { FinalBackups } from '../../../src/features/volumes/final-backups.ts'
+import { localVolume } from '../../host/observe/health/kubernetes.ts'
 import { CLAIM, copyOn } from './backup-fixtures.ts'
 import { type IdleServer, idleServer, orderOf, outcomeOf, TILL } from './idle-server.ts'
 
@@ -83,7 +84,7 @@ describe('a claim', () => {
     await expect(hold('other')).resolves.toBeUndefined()
   })
 
-  it('is held only if the deletion affects it', async () => {
+  it('is held by a command only if the deletion affects it', async () => {
     const cluster = idleServer()
     cluster.putClaim('other')
     await finalBackupsOn(cluster).holdClaimsOf([
@@ -104,6 +105,103 @@ describe('a claim', () => {
     finalBackupsOn(cluster, status)
     await vi.advanceTimersByTimeAsync(60_000)
     expect(finalizersOf(cluster)).toEqual(finalizers)
+  })
+})
+
+describe('a server', () => {
+  const ownedByPod = (name: string) => ({ ownerReferences: [{ apiVersion: 'v1', kind: 'Pod', name }] })
+  const putNamed =
+    (name: string, metadata: object): Prepare =>
+    ({ kubernetes }) => {
+      const claimRef = { namespace: 'shop', name }
+      kubernetes.put('persistentvolumes', { ...TILL, spec: { ...TILL.spec, claimRef } })
+      kubernetes.put('persistentvolumeclaims', {
+        metadata: { ...claimRef, ...metadata },
+        spec: { volumeName: 'pvc-till' },
+      })
+    }
+
+  it.for<[string, string, string, Prepare]>([
+    ['holds', 'a claim with a local volume', 'till', () => undefined],
+    [
+      'holds',
+      'a claim although volume_backups is never',
+      'till',
+      (c) => Object.assign(c.state.view, { backupIntervalMs: 0 }),
+    ],
+    [
+      'holds',
+      'a claim that a StatefulSet’s pod owns',
+      'data-db-0',
+      putNamed('data-db-0', ownedByPod('db-0')),
+    ],
+    ['does not hold', 'an ephemeral volume’s claim', 'db-0-data', putNamed('db-0-data', ownedByPod('db-0'))],
+    ['does not hold', 'a claim without a local volume', 'other', (c) => c.putClaim('other')],
+    [
+      'does not hold',
+      'a claim whose backups are disabled',
+      'till',
+      (c) => c.putClaim('till', { ...NO_BACKUPS, finalizers: FINALIZERS }),
+    ],
+  ])('%s %s', async ([verb, , name, prepare]) => {
+    const cluster = idleServer()
+    prepare(cluster)
+    expect(await new HeldClaims().reconcile(cluster.server, signal)).toBeNull()
+    expect(finalizersOf(cluster, name) ?? []).toEqual(verb === 'holds' ? FINALIZERS : [])
+  })
+
+  it('makes one request per pass once all claims are held', async () => {
+    const cluster = idleServer()
+    cluster.putClaim('till', { finalizers: FINALIZERS })
+    const requests: string[] = []
+    cluster.state.before = (call) => void requests.push(call)
+    await new HeldClaims().reconcile(cluster.server, signal)
+    expect(requests).toHaveLength(1)
+  })
+
+  it('holds a claim again ten minutes after a command has waived its final backup without deleting it', async () => {
+    const cluster = idleServer()
+    cluster.putClaim('till', { finalizers: FINALIZERS })
+    await finalBackupsOn(cluster).hold([CLAIM], false)
+
+    const held = new HeldClaims()
+    const finalizersAt = async (minutes: number) => {
+      Object.assign(cluster.server.clock, { monotonic: () => minutes * 60_000 })
+      await held.reconcile(cluster.server, signal)
+      return finalizersOf(cluster)
+    }
+    expect([await finalizersAt(0), await finalizersAt(9), await finalizersAt(10)]).toEqual([
+      [],
+      [],
+      FINALIZERS,
+    ])
+  })
+
+  it('explains a deletion that an error blocks, and still holds the other claims', async () => {
+    const cluster = idleServer()
+    cluster.putClaim('till', DELETED)
+    cluster.putClaim('other')
+    cluster.kubernetes.put('persistentvolumes', localVolume('other', 'd'))
+    cluster.state.before = (call) => {
+      if (call === 'wake') throw new Error('b does not answer')
+    }
+    const held = new HeldClaims()
+    await held.reconcile(cluster.server, signal)
+
+    expect(held.problems).toMatchObject([
+      { message: expect.stringContaining('b does not answer'), hint: expect.stringContaining('backup=none') },
+    ])
+    expect(finalizersOf(cluster, 'other')).toEqual(FINALIZERS)
+  })
+
+  it('does not retry a failed final backup at every change to a claim', async () => {
+    const cluster = idleServer()
+    cluster.putClaim('till', DELETED)
+    const held = new HeldClaims()
+    await held.reconcile(cluster.server, signal)
+    cluster.putRecord({ outcome: outcomeOf(UID, false) })
+    await held.reconcile(cluster.server, signal)
+    expect(cluster.record()?.order).toBeNull()
   })
 })
 

@@ -15,8 +15,8 @@ it.each([
   [2, ['reinstall', 'bucket'], 'recovered'],
   [5, ['delete', 'damage'], 'final backup met damage'],
   [1, ['depart'], 'history on two servers'],
-  [2, ['depart'], 'departure saved a volume'],
-  [1, ['bucket'], 'recovery waited for a store'],
+  [3, ['depart'], 'departure saved a volume'],
+  [3, ['bucket'], 'recovery waited for a store'],
 ] as const)(
   'simulated volume backups, restores and disaster recovery violate no data safety invariant under injected faults (random seed %d, faults %s)',
   async (seed, faults, event) => {

@@ -88,12 +88,12 @@ export async function withClaimBackups(
     requireOk(await client.routes(CLAIM_ROUTES).holdClaims({ claims: [...claims], isHeld }))
 
   if (options.skipVolumeBackup) {
-    await send()
-    // A server holds the claims of every command that it receives. Agents hold none.
-    await setHeld(false)
-      .catch(() => setHeld(false))
-      .catch(() => undefined)
-    return
+    await setHeld(false).catch((error: unknown) =>
+      context.printNote(
+        `warning: the servers may still back up ${joinNames(claims)} before the deletion: ${errorText(error)}`,
+      ),
+    )
+    return await send()
   }
 
   for (const claim of claims) {

@@ -9,7 +9,10 @@ import {
 import { listSchema, metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
 import { parentKey } from '../core/claims.ts'
 
+export const CLAIMS_PATH = '/api/v1/persistentvolumeclaims'
 const FINALIZER = 'muster.dev/final-backup'
+/** Keeps the servers from adding the finalizer again, while a command deletes the claim without a backup. */
+const WAIVER_ANNOTATION = 'muster.dev/skip-final-backup'
 
 const ownedSchema = metadataSchema.extend({
   finalizers: listSchema(z.string()),
@@ -28,18 +31,33 @@ const storedSchema = z
     volumeName: spec.volumeName,
     isHeld: metadata.finalizers.includes(FINALIZER),
     isDeleted: metadata.deletionTimestamp != null,
+    /** The ID of the request to skip the final backup, or null. */
+    waiver: metadata.annotations[WAIVER_ANNOTATION] ?? null,
+    // A StatefulSet's pod can own a claim too, but the name of that claim ends with the pod's name.
+    isEphemeral: metadata.ownerReferences.some(
+      ({ kind, name }) => kind === 'Pod' && metadata.name.startsWith(`${name}-`),
+    ),
   }))
 export type StoredClaim = z.infer<typeof storedSchema>
 
 export const readClaims = (api: ApiRequester): Promise<StoredClaim[]> =>
-  listObjects(api, '/api/v1/persistentvolumeclaims', storedSchema)
+  listObjects(api, CLAIMS_PATH, storedSchema)
 
-export async function setHeld(api: ApiRequester, claim: StoredClaim, isHeld: boolean): Promise<void> {
+/** Adds or removes the finalizer, and replaces the claim's waiver. */
+export async function setHeld(
+  api: ApiRequester,
+  claim: StoredClaim,
+  isHeld: boolean,
+  waiver: string | null = null,
+): Promise<void> {
   // Kubernetes accepts no new finalizer on a terminating object.
-  if (claim.isHeld === isHeld || (isHeld && claim.isDeleted)) return
+  if ((claim.isHeld === isHeld && claim.waiver === waiver) || (isHeld && claim.isDeleted)) return
   const otherFinalizers = claim.metadata.finalizers.filter((name) => name !== FINALIZER)
   await patchObject(api, namespacedObjectPath('/api/v1', 'persistentvolumeclaims', claim.metadata), claim, {
-    metadata: { finalizers: isHeld ? [...otherFinalizers, FINALIZER] : otherFinalizers },
+    metadata: {
+      finalizers: isHeld ? [...otherFinalizers, FINALIZER] : otherFinalizers,
+      ...(claim.waiver !== waiver && { annotations: { [WAIVER_ANNOTATION]: waiver } }),
+    },
   })
 }
 

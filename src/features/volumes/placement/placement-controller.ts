@@ -1,14 +1,12 @@
 /** Runs the daemon's loops that keep apps on their volumes' newest data when the datastore goes back. */
 
 import { join } from 'node:path'
-import * as z from 'zod'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { Clock } from '../../../host/base/clock.ts'
 import { ControllerLoop } from '../../../host/base/controller-loop.ts'
 import type { WriteLog } from '../../../host/base/log/log.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import type { KubernetesApi } from '../../../host/distribution/kubernetes/api.ts'
-import { listWithVersion } from '../../../host/distribution/kubernetes/objects.ts'
 import type { RestoreCorrection } from '../../../host/distribution/kubernetes/restore/isolated-start.ts'
 import type { PeerCallHandler } from '../../../host/net/rpc/call.ts'
 import type { PeerClient } from '../../../host/net/rpc/peers.ts'
@@ -18,6 +16,7 @@ import { afterRewind, COMMIT_GRACE_MS, obsoletePaths } from '../core/placement.t
 import type { ClusterView } from '../core/record.ts'
 import { toErrorReason } from '../errors.ts'
 import { VOLUMES_PATH } from '../kubernetes/binding.ts'
+import { ChangeWatch, WATCH_TIMEOUT_MS } from '../kubernetes/change-watch.ts'
 import type { VolumeMachine } from '../machine/volume-machine.ts'
 import { placementCalls, placementHandlers } from './calls.ts'
 import { PlacementFiles } from './placement-files.ts'
@@ -27,9 +26,6 @@ import { PlacementReplicas } from './replicas.ts'
 /** How often a server tries an API that does not answer. The first answer may come from a restored datastore. */
 const RETRY_DELAY_MS = 1_000
 const EPOCH_POLL_INTERVAL_MS = 2_000
-/** The longest time between two passes. A change to a PersistentVolume, or the end of the watch, starts one at once. */
-const WATCH_TIMEOUT_MS = 5 * 60_000
-const NO_FIELDS = z.object({})
 
 export interface PlacementControllerOptions {
   readonly stateDirectory: string
@@ -61,7 +57,7 @@ export class PlacementController {
   readonly #serverLoop: ControllerLoop
   readonly #epochLoop: ControllerLoop
   readonly #withdrawals = new SerialQueue()
-  #isWatching = false
+  readonly #watch = new ChangeWatch(VOLUMES_PATH)
   #lastEpoch = 0
   /** The epoch for which this machine has set its outdated directories aside. */
   #withdrawnIn: number | null = null
@@ -132,27 +128,9 @@ export class PlacementController {
       return IDLE_POLL_INTERVAL_MS
     }
 
-    if (!this.#isWatching) await this.#options.withApi((api) => this.#wakeOnChange(api))
+    await this.#options.withApi((api) => this.#watch.start(api, this.#options.clock, this.#serverLoop))
     const { hadWork, hasJobs, problems } = await this.#options.withServer(reconcilePlacements)
     this.problems = problems
-    return hadWork || hasJobs || !this.#isWatching ? BUSY_POLL_INTERVAL_MS : WATCH_TIMEOUT_MS
-  }
-
-  async #wakeOnChange(api: KubernetesApi): Promise<void> {
-    const { version } = await listWithVersion(api, VOLUMES_PATH, NO_FIELDS)
-    if (version === null) return
-
-    const watch = async (): Promise<void> => {
-      const { stopped } = this.#serverLoop
-      for await (const _ of api.watch(VOLUMES_PATH, version, stopped, WATCH_TIMEOUT_MS)) return
-      // Wait before the next attempt, in case the API refuses watches.
-      await this.#options.clock.sleep(RETRY_DELAY_MS, stopped).catch(() => undefined)
-    }
-
-    this.#isWatching = true
-    void watch().finally(() => {
-      this.#isWatching = false
-      this.#serverLoop.wake()
-    })
+    return hadWork || hasJobs || !this.#watch.isActive ? BUSY_POLL_INTERVAL_MS : WATCH_TIMEOUT_MS
   }
 }
