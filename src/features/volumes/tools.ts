@@ -50,18 +50,48 @@ const PARTIAL_EXIT_CODES: Readonly<Record<string, number>> = {
 
 /** Returns the tool's standard output. Throws the signal's reason, or an error with the tool's standard error. */
 export async function runTool(tool: string, args: readonly string[], options: ToolOptions): Promise<string> {
-  const { signal, isUrgent, cwd = '/', env, isLive, failsOn } = options
-  signal.throwIfAborted()
+  const outcome = await runProgram(...invocationOf(tool, args, options))
+  requireSuccess(tool, outcome, options)
+  return outcome.stdout
+}
 
-  const command = ['--pdeathsig', 'KILL', ...(isUrgent ? [] : LOW_PRIORITY_PREFIX), tool, ...args]
-  const result = await runProgram('setpriv', command, {
-    ...options,
-    cwd,
-    env: { PATH: process.env.PATH, LC_ALL: 'C', TZ: 'UTC', ...env },
-    isEnvWhole: true,
-    // Stop tools with SIGINT, because restic 0.14 leaves its repository locked if it is stopped with any other signal.
-    killSignal: 'SIGINT',
-  })
+/** Like {@link runTool}, but streams the standard output. */
+export async function* streamTool(
+  tool: string,
+  args: readonly string[],
+  options: Omit<ToolOptions, 'input' | 'encoding'>,
+): AsyncGenerator<Buffer> {
+  const child = streamProgram(...invocationOf(tool, args, options))
+  yield* child.output
+  requireSuccess(tool, await child.ended, options)
+}
+
+function invocationOf(
+  tool: string,
+  args: readonly string[],
+  options: ToolOptions,
+): [program: string, args: string[], options: RunProgramOptions] {
+  const { signal, isUrgent, cwd = '/', env } = options
+  signal.throwIfAborted()
+  return [
+    'setpriv',
+    ['--pdeathsig', 'KILL', ...(isUrgent ? [] : LOW_PRIORITY_PREFIX), tool, ...args],
+    {
+      ...options,
+      cwd,
+      env: { PATH: process.env.PATH, LC_ALL: 'C', TZ: 'UTC', ...env },
+      isEnvWhole: true,
+      // Stop tools with SIGINT, because restic 0.14 leaves its repository locked if it is stopped with any other signal.
+      killSignal: 'SIGINT',
+    },
+  ]
+}
+
+function requireSuccess(
+  tool: string,
+  result: ProgramOutcome,
+  { signal, isLive, failsOn }: ToolOptions,
+): void {
   signal.throwIfAborted()
 
   const errorLines = result.stderr
@@ -70,7 +100,7 @@ export async function runTool(tool: string, args: readonly string[], options: To
   const hasOnlyVanishedFiles =
     isLive && result.exitCode === PARTIAL_EXIT_CODES[tool] && errorLines.length === 0
   const isSuccess = result.ok ? !failsOn?.test(result.stderr) : hasOnlyVanishedFiles
-  if (isSuccess) return result.stdout
+  if (isSuccess) return
 
   if (result.exitCode === 127 || isFromBusyBox(result)) {
     const reason = isFromBusyBox(result) ? 'does not work with BusyBox’s programs' : 'is not installed'
@@ -78,22 +108,6 @@ export async function runTool(tool: string, args: readonly string[], options: To
     throw new VolumeError(`${tool} ${reason}`, `on the affected machine, ${install}`)
   }
   throw new ToolError(tool, errorLines.slice(0, 4).join('; ') || result.why, result)
-}
-
-/** Like {@link runTool}, but streams the standard output. */
-export async function* streamTool(
-  tool: string,
-  args: readonly string[],
-  { signal, env, failsOn }: ToolOptions,
-): AsyncGenerator<Uint8Array> {
-  const child = streamProgram('setpriv', ['--pdeathsig', 'KILL', tool, ...args], {
-    env: { PATH: process.env.PATH, ...env },
-    isEnvWhole: true,
-    signal,
-  })
-  yield* child.output
-  const { ok, stderr } = await child.ended
-  if (!ok || failsOn?.test(stderr)) throw new Error(`${tool} failed: ${stderr.slice(0, 600)}`)
 }
 
 /** Returns a directory's apparent size or its allocated disk space, in bytes. */
