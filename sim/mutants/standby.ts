@@ -52,7 +52,7 @@ export const standbyMutants: readonly StandbyMutant[] = [
     file: `${STANDBY}/answer-sync.ts`,
     from: 'primary.id === from && move === null',
     to: 'primary.id === from',
-    also: { from: 'volumes.some(({ record }) => record?.order?.pairing === id)', to: 'false' },
+    also: { from: 'volumes.some((volume) => reliesOnFence(volume, known))', to: 'false' },
   },
   {
     name: 'standby: a former primary removes its fence without setting its directory aside',
@@ -124,7 +124,7 @@ export const standbyMutants: readonly StandbyMutant[] = [
     oracle: 'rule 42',
     faults: ['planned-drain'],
     file: `${STANDBY}/paired-machine.ts`,
-    from: 'await primary.flush(path, signal)',
+    from: 'await primary.flush(isWholeSet ? pathsOf(primary.pairing) : [path], signal)',
     to: '',
   },
   {

@@ -84,6 +84,10 @@ export class Storage {
   }
 
   readonly machine: PairedMachineOptions['machine'] = {
+    whileUnused: async (path, job) => {
+      this.#requireUnused(path)
+      await job(path)
+    },
     withdraw: ({ path, isOutdated }) =>
       this.#write(() => (isOutdated ? this.#disk.setAside(path, this.#clock.now()) : null)),
   }

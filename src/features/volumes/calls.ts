@@ -5,6 +5,7 @@
 import { isAbsolute, resolve } from 'node:path'
 import * as z from 'zod'
 import type { DeepReadonly } from '../../core/base/inferred.ts'
+import { writeSpanSchema } from '../../core/base/write-span.ts'
 import { jsonCodec } from '../../host/net/p2p/streams/typed-stream.ts'
 import type { DedicatedCall, PeerCallHandler } from '../../host/net/rpc/call.ts'
 import { handleDedicated } from '../../host/net/rpc/call.ts'
@@ -12,7 +13,7 @@ import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
 import type { PeerClient } from '../../host/net/rpc/peers.ts'
 import { originSchema, volumeCopySchema } from './core/copies.ts'
 import { backupsSchema } from './core/listing.ts'
-import { primaryReportSchema, takeoverSchema } from './core/pairing.ts'
+import { primaryReportSchema, revocationSchema, takeoverSchema } from './core/pairing.ts'
 import { methodSchema } from './core/policy.ts'
 import {
   claimSchema,
@@ -52,8 +53,17 @@ const STANDBY_CALLS = {
   primaryReports: { asks: z.null(), gives: z.array(primaryReportSchema).max(1_024) },
   /** Makes the standby refuse all further leases, if the last one has expired and its copy is current. */
   takeOver: { asks: pairingRequestSchema, gives: takeoverSchema },
-  /** Makes the primary send the last writes to a volume whose pods have ended. */
-  flush: { asks: pairingRequestSchema.extend({ path: volumePathSchema }), gives: z.null() },
+  /** Asks a standby that has taken over which writes its copy may lack. The answer is null if that is unknown. */
+  lostWrites: { asks: pairingRequestSchema, gives: writeSpanSchema.nullable() },
+  /** Like `takeOver` for a restore, which does not need the copy. */
+  revokeLease: { asks: pairingRequestSchema.extend({ isDryRun: z.boolean() }), gives: revocationSchema },
+  /** Fails if a pod on the machine has the volume mounted. */
+  requireUnused: { asks: pathRequestSchema, gives: z.null() },
+  /** Makes the primary send the last writes to a volume whose pods have ended, or to all volumes of the pairing. */
+  flush: {
+    asks: pairingRequestSchema.extend({ path: volumePathSchema, isWholeSet: z.boolean().optional() }),
+    gives: z.null(),
+  },
   /** Makes the standby's copy the data that `swap` puts in place. */
   stage: { asks: pairingRequestSchema.extend({ path: volumePathSchema, order: z.uuid() }), gives: z.null() },
   /** Like `retire` for a volume that has moved with all its writes. A later standby copy starts from its directory. */

@@ -4,11 +4,12 @@ import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 
 import {
   type Grant,
   grantSchema,
+  type Renewal,
   type Tenure,
   tenureSchema,
 } from '../../../src/features/volumes/core/pairing.ts'
 import { readPairings, writePairings } from '../../../src/features/volumes/kubernetes/pairings.ts'
-import type { Renewal, SyncAnswer, SyncRequest } from '../../../src/features/volumes/standby/calls.ts'
+import type { SyncAnswer, SyncRequest } from '../../../src/features/volumes/standby/calls.ts'
 import { Grants } from '../../../src/features/volumes/standby/grants.ts'
 import { PairedMachine } from '../../../src/features/volumes/standby/paired-machine.ts'
 import { listFile } from '../../../src/features/volumes/standby/stored-list.ts'
@@ -144,7 +145,10 @@ describe('on fake timers', () => {
             return { takenAt: SYSTEM_CLOCK.monotonic(), pausedMs: 0 }
           },
         } as never,
-        machine: { withdraw: async ({ path }) => String(world.events.push(`set ${path} aside`)) },
+        machine: {
+          withdraw: async ({ path }) => String(world.events.push(`set ${path} aside`)),
+          whileUnused: async () => undefined,
+        },
         async renew(_standby: string, { isCurrent }: Renewal) {
           if (!world.isStandbyUp) throw new Error('it does not answer')
           world.renewals.push(isCurrent)

@@ -7,9 +7,11 @@
 
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
+import { type WriteSpan, writeSpanSchema } from '../../../core/base/write-span.ts'
 import { claimSchema } from './record.ts'
 
 export const RENEW_INTERVAL_MS = 3_000
+export const RENEW_TIMEOUT_MS = 4_000
 /** How long the primary may run the pods after it has sent a renewal that was granted. It outlasts a restart of muster. */
 export const LEASE_MS = 30_000
 /** How long the standby waits after its last grant. The margin covers the fence's delay and clocks of different speeds. */
@@ -43,6 +45,8 @@ export const pairingSchema = z.object({
    * and a `handover` first sends the primary's last writes.
    */
   move: z.enum(['failover', 'handover']).nullable(),
+  /** Set with a failover: the writes that the standby's copy may lack. Absent if that is unknown. */
+  lostWrites: writeSpanSchema.optional(),
 })
 export type Pairing = Inferred<typeof pairingSchema>
 export type PairingMove = NonNullable<Pairing['move']>
@@ -53,13 +57,32 @@ export const pathsOf = ({ volumes }: Pairing): string[] => volumes.map(({ path }
 export const mayHaveMixedCopies = ({ move, volumes }: Pairing): boolean =>
   move === 'handover' && volumes.length > 1
 
+/** A primary's request for a lease. */
+export const renewalSchema = z.object({
+  id: z.string().max(64),
+  /** Whether the copy is recent enough for a failover. That implies `hasFence`. */
+  isCurrent: z.boolean(),
+  /** Whether the primary's pods stop without a lease. */
+  hasFence: z.boolean().optional(),
+  /** The time since a current copy last equalled the volumes. */
+  copyAgeMs: z.number().min(0).max(COPY_AGE_MAX_MS).optional(),
+  /** True if the primary is shutting down, has sent all writes, and has closed its fence. */
+  isFinal: z.boolean().optional(),
+})
+export type Renewal = Inferred<typeof renewalSchema>
+
 /** What the standby stores about a pairing. */
 export const grantSchema = z.object({
   pairing: pairingSchema,
   /** Whether the primary's last renewal said that the copy is recent enough for a failover. */
   isCurrent: z.boolean(),
-  /** True once the standby has promised to grant no more leases. */
+  /** What the primary's last renewal said about its fence and its shutdown. */
+  hasFence: z.boolean().optional(),
+  isFinal: z.boolean().optional(),
+  /** True once the standby has promised to grant no more leases. It does so only after the last lease has ended. */
   isTaken: z.boolean(),
+  /** Set with that promise: the writes that the copy may lack. Absent if that is unknown. */
+  lostWrites: writeSpanSchema.optional(),
 })
 export type Grant = Inferred<typeof grantSchema>
 
@@ -87,6 +110,10 @@ export type PrimaryReport = Inferred<typeof primaryReportSchema>
 export const takeoverSchema = z.enum(['taken', 'leased', 'outdated'])
 export type Takeover = z.infer<typeof takeoverSchema>
 
+/** `unfenced` means that the end of the lease would not stop the primary's pods. */
+export const revocationSchema = z.enum(['revoked', 'leased', 'unfenced'])
+export type Revocation = z.infer<typeof revocationSchema>
+
 /** Durations on the standby's monotonic clock. `sinceGrantMs` is null if it has granted nothing since it started. */
 export interface GrantAge {
   readonly sinceGrantMs: number | null
@@ -98,10 +125,33 @@ export function judgeTakeover(
   { isCurrent, isTaken }: Grant,
   { sinceGrantMs, sinceStartMs }: GrantAge,
 ): Takeover {
-  if (isTaken) return 'taken'
-
   const hasExpired =
     sinceGrantMs === null ? sinceStartMs >= TAKEOVER_AFTER_START_MS : sinceGrantMs >= TAKEOVER_AFTER_MS
-  if (!hasExpired) return 'leased'
+  if (!isTaken && !hasExpired) return 'leased'
   return isCurrent ? 'taken' : 'outdated'
+}
+
+/** Decides whether the standby can promise a restore that the primary no longer writes. The copy's age is irrelevant. */
+export function judgeRevocation(
+  { isCurrent, hasFence = isCurrent, isTaken }: Grant,
+  age: GrantAge,
+): Revocation {
+  if (!hasFence) return 'unfenced'
+  return isTaken || (age.sinceGrantMs ?? age.sinceStartMs) >= TAKEOVER_AFTER_MS ? 'revoked' : 'leased'
+}
+
+/**
+ * Returns the span of the writes that a current copy may lack, by the standby's clock. The span is empty after a final
+ * renewal. Both ends have a margin for the renewal's delay and for clocks of different speeds.
+ */
+export function lostWritesAfter(
+  { copyAgeMs = COPY_AGE_MAX_MS, isFinal }: Renewal,
+  grantedAt: number,
+): WriteSpan {
+  const at = Math.max(0, Math.round(grantedAt))
+  if (isFinal) return { from: at, to: at }
+  return {
+    from: Math.max(0, at - Math.ceil(1.1 * (copyAgeMs + RENEW_TIMEOUT_MS))),
+    to: at + TAKEOVER_AFTER_MS,
+  }
 }

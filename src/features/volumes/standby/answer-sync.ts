@@ -4,13 +4,14 @@ import type { BackupServer } from '../backup-server/backup-server.ts'
 import type { Pairing } from '../core/pairing.ts'
 import { isMemberAlive, isPaired } from '../core/pairing-actions.ts'
 import { newestPlacement, obsoletePaths } from '../core/placement.ts'
+import type { LocalVolume } from '../core/record.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { readPairings, writePairings } from '../kubernetes/pairings.ts'
 import { requireSettled } from '../placement/reconcile.ts'
 import type { EndedPairing, SyncAnswer, SyncRequest } from './calls.ts'
 
 /**
- * The order of the reads matters. A move stores its job before it checks that the pairing exists, and records its
+ * The order of the reads matters. A move or restore stores its job before it checks that the pairing exists, and records its
  * placement before it ends. If the pairing is gone, the job or the placement therefore shows any move.
  */
 export async function answerSync(
@@ -28,9 +29,8 @@ export async function answerSync(
   for (const { id } of ending) log('info', 'volume.unpaired', { id, reason: 'the standby grants no lease' })
 
   const { volumes } = await readInventory(api)
-  const isOpen = ({ id }: Pairing): boolean =>
-    pairings.some((pairing) => pairing.id === id) ||
-    volumes.some(({ record }) => record?.order?.pairing === id)
+  const isOpen = (known: Pairing): boolean =>
+    pairings.some(({ id }) => id === known.id) || volumes.some((volume) => reliesOnFence(volume, known))
 
   const ended: EndedPairing[] = []
   for (const pairing of request.known.filter((known) => !isOpen(known))) {
@@ -43,6 +43,15 @@ export async function answerSync(
     ended,
     wanted: unpaired.filter(({ policy }) => policy.hasFailover).map(({ path }) => path),
   }
+}
+
+/** Whether the volume's job may start the app on another machine, without the primary's consent. */
+function reliesOnFence(volume: LocalVolume, pairing: Pairing): boolean {
+  const order = volume.record?.order
+  if (order?.kind !== 'restore') return order?.pairing === pairing.id
+
+  const isPreparing = order.step === 'ordered' || order.step === 'prepare'
+  return isPaired(pairing, volume) && order.to !== pairing.primary.name && !isPreparing
 }
 
 async function describeEnd(server: BackupServer, { id, primary, volumes }: Pairing): Promise<EndedPairing> {

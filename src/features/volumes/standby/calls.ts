@@ -6,14 +6,11 @@ import { jsonCodec } from '../../../host/net/p2p/streams/typed-stream.ts'
 import type { DedicatedCall } from '../../../host/net/rpc/call.ts'
 import { volumePathSchema } from '../calls.ts'
 import { originSchema } from '../core/copies.ts'
-import { pairingSchema } from '../core/pairing.ts'
+import { pairingSchema, RENEW_TIMEOUT_MS, type Renewal, renewalSchema } from '../core/pairing.ts'
 import { claimSchema } from '../core/record.ts'
 
 const LIMITS = { codec: jsonCodec({ frameBytesMax: 1024 ** 2 }), streamsMax: 64 }
 const SERVER_RATE = { perSecond: 2, burst: 20 }
-
-const renewalSchema = z.object({ id: z.string().max(64), isCurrent: z.boolean() })
-export type Renewal = Inferred<typeof renewalSchema>
 
 /** The primary asks its standby for a lease. */
 export const RENEW_CALL: DedicatedCall<Renewal, { isGranted: boolean }> = {
@@ -21,7 +18,7 @@ export const RENEW_CALL: DedicatedCall<Renewal, { isGranted: boolean }> = {
   protocol: '/muster/volume-standby/renew/1',
   request: renewalSchema,
   response: z.object({ isGranted: z.boolean() }),
-  timeoutMs: 4_000,
+  timeoutMs: RENEW_TIMEOUT_MS,
 }
 
 const syncRequestSchema = z.object({

@@ -1,16 +1,28 @@
 /** The standby's side of the lease (rule 40 of docs/protocol.md): it grants leases until it takes the volumes over. */
 
+import type { WriteSpan } from '../../../core/base/write-span.ts'
 import type { Clock } from '../../../host/base/clock.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
-import { type Grant, judgeTakeover, type Pairing, pathsOf, type Takeover } from '../core/pairing.ts'
-import type { Renewal } from './calls.ts'
+import {
+  type Grant,
+  type GrantAge,
+  judgeRevocation,
+  judgeTakeover,
+  lostWritesAfter,
+  type Pairing,
+  pathsOf,
+  type Renewal,
+  type Revocation,
+  type Takeover,
+} from '../core/pairing.ts'
 import type { StoredList } from './stored-list.ts'
 
 export class Grants {
   readonly #store: StoredList<Grant>
   readonly #clock: Clock
   readonly #startedAt: number
-  readonly #grantedAt = new Map<string, number>()
+  /** The last renewal that was granted for each pairing, and its monotonic time. */
+  readonly #granted = new Map<string, { readonly renewal: Renewal; readonly at: number }>()
   /** Each decision waits until the previous one is on disk. */
   readonly #decisions = new SerialQueue()
   #grants: readonly Grant[]
@@ -44,17 +56,19 @@ export class Grants {
   remove(id: string): Promise<void> {
     return this.#decisions.run(async () => {
       await this.#save(this.#grants.filter(({ pairing }) => pairing.id !== id))
-      this.#grantedAt.delete(id)
+      this.#granted.delete(id)
     })
   }
 
-  renew({ id, isCurrent }: Renewal, from: string): Promise<boolean> {
+  renew(renewal: Renewal, from: string): Promise<boolean> {
+    const { id, isCurrent, hasFence = isCurrent, isFinal = false } = renewal
     return this.#decisions.run(async () => {
       const grant = this.#find(id)
       if (grant === undefined || grant.isTaken || grant.pairing.primary.id !== from) return false
 
-      if (grant.isCurrent !== isCurrent || !this.#isStored) await this.#replace({ ...grant, isCurrent })
-      this.#grantedAt.set(id, this.#clock.monotonic())
+      const isSame = grant.isCurrent === isCurrent && grant.hasFence === hasFence && grant.isFinal === isFinal
+      if (!isSame || !this.#isStored) await this.#replace({ ...grant, isCurrent, hasFence, isFinal })
+      this.#granted.set(id, { renewal, at: this.#clock.monotonic() })
       return true
     })
   }
@@ -64,15 +78,49 @@ export class Grants {
       const grant = this.#find(id)
       if (grant === undefined) return 'outdated'
 
-      const now = this.#clock.monotonic()
-      const grantedAt = this.#grantedAt.get(id)
-      const takeover = judgeTakeover(grant, {
-        sinceGrantMs: grantedAt === undefined ? null : now - grantedAt,
-        sinceStartMs: now - this.#startedAt,
-      })
-      if (takeover === 'taken' && !grant.isTaken) await this.#replace({ ...grant, isTaken: true })
+      const takeover = judgeTakeover(grant, this.#ageOf(id))
+      if (takeover === 'taken') await this.#promise(grant)
       return takeover
     })
+  }
+
+  /** Promises to grant no more leases, if the last one has ended. A dry run only says whether that is possible. */
+  revoke(id: string, isDryRun: boolean): Promise<Revocation> {
+    return this.#decisions.run(async () => {
+      const grant = this.#find(id)
+      if (grant === undefined) return 'unfenced'
+
+      const revocation = judgeRevocation(grant, this.#ageOf(id))
+      if (revocation === 'revoked' && !isDryRun) await this.#promise(grant)
+      return revocation
+    })
+  }
+
+  /** Returns the writes that the copy of a takeover may lack, or null if that is unknown. */
+  lostWrites(id: string): WriteSpan | null {
+    return this.#find(id)?.lostWrites ?? null
+  }
+
+  async #promise(grant: Grant): Promise<void> {
+    if (grant.isTaken) return
+
+    const { id } = grant.pairing
+    const { isCurrent, isFinal } = grant
+    // A standby that has restarted no longer knows the age of the copy, which a final renewal makes irrelevant.
+    const renewal = this.#granted.get(id)?.renewal ?? (isFinal ? { id, isCurrent, isFinal } : null)
+    const { sinceGrantMs, sinceStartMs } = this.#ageOf(id)
+    const grantedAt = this.#clock.now() - (sinceGrantMs ?? sinceStartMs)
+    const lostWrites = renewal?.isCurrent ? lostWritesAfter(renewal, grantedAt) : undefined
+    await this.#replace({ ...grant, isTaken: true, lostWrites })
+  }
+
+  #ageOf(id: string): GrantAge {
+    const now = this.#clock.monotonic()
+    const granted = this.#granted.get(id)
+    return {
+      sinceGrantMs: granted === undefined ? null : now - granted.at,
+      sinceStartMs: now - this.#startedAt,
+    }
   }
 
   #find(id: string): Grant | undefined {

@@ -7,10 +7,10 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import { ControllerLoop } from '../../../host/base/controller-loop.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import type { CallHandlers, StandbyCallName } from '../calls.ts'
-import { type Pairing, pathsOf, type Tenure } from '../core/pairing.ts'
+import { type Pairing, pathsOf, type Renewal, type Tenure } from '../core/pairing.ts'
 import { toErrorReason, VolumeError } from '../errors.ts'
 import type { VolumeMachine } from '../machine/volume-machine.ts'
-import type { EndedPairing, Renewal, SyncAnswer, SyncRequest } from './calls.ts'
+import type { EndedPairing, SyncAnswer, SyncRequest } from './calls.ts'
 import type { StandbyCopies } from './copies.ts'
 import type { Fence } from './fence.ts'
 import type { Grants } from './grants.ts'
@@ -31,7 +31,7 @@ export interface PairedMachineOptions extends Omit<PrimaryOptions, 'fence' | 'co
     StandbyCopies,
     'send' | 'sendFinal' | 'stage' | 'keepAsSeed' | 'setAside' | 'list' | 'discard'
   >
-  readonly machine: Pick<VolumeMachine, 'withdraw'>
+  readonly machine: Pick<VolumeMachine, 'withdraw' | 'whileUnused'>
   /** Asks the servers in turn, and throws if none can answer. */
   sync(request: SyncRequest): Promise<SyncAnswer>
 }
@@ -74,10 +74,16 @@ export class PairedMachine {
     },
     primaryReports: async () => [...this.#primaries.values()].map((primary) => primary.report()),
     takeOver: ({ pairing }) => this.#options.grants.takeOver(pairing),
-    flush: async ({ pairing, path }, signal) => {
+    lostWrites: async ({ pairing }) => this.#options.grants.lostWrites(pairing),
+    revokeLease: ({ pairing, isDryRun }) => this.#options.grants.revoke(pairing, isDryRun),
+    requireUnused: async ({ path }) => {
+      await this.#options.machine.whileUnused(path, async () => undefined)
+      return null
+    },
+    flush: async ({ pairing, path, isWholeSet }, signal) => {
       const primary = this.#primaries.get(pairing)
       if (primary === undefined) throw new VolumeError('the pairing has ended', 'see `muster volume list`')
-      await primary.flush(path, signal)
+      await primary.flush(isWholeSet ? pathsOf(primary.pairing) : [path], signal)
       return null
     },
     stage: async ({ pairing, path, order }, signal) => {

@@ -14,10 +14,10 @@ import {
   type PrimaryReport,
   pathsOf,
   RENEW_INTERVAL_MS,
+  type Renewal,
   type Tenure,
 } from '../core/pairing.ts'
 import type { Machine } from '../core/record.ts'
-import type { Renewal } from './calls.ts'
 import type { CopyJob, StandbyCopies } from './copies.ts'
 import type { Fence } from './fence.ts'
 
@@ -88,9 +88,9 @@ export class Primary {
     }
   }
 
-  /** Sends the last writes to a volume whose pods have ended. */
-  flush(path: string, signal: AbortSignal): Promise<void> {
-    return this.#transfers.run(() => this.#options.copies.sendFinal(this.#copyJob([path]), signal))
+  /** Sends the last writes to volumes whose pods have ended. */
+  flush(paths: readonly string[], signal: AbortSignal): Promise<void> {
+    return this.#transfers.run(() => this.#options.copies.sendFinal(this.#copyJob(paths), signal))
   }
 
   /** Lets the pods run without a lease. The standby is then told that its copy is outdated, as soon as it answers. */
@@ -128,12 +128,15 @@ export class Primary {
     const { id, standby } = this.pairing
     const sentAt = clock.monotonic()
     const isCurrent = this.#isCurrent()
+    const hasFence = this.#lease !== null && !this.#isForced
+    const copyAgeMs = isCurrent ? sentAt - (this.#copiedAt ?? sentAt) : undefined
     // The standby may store this renewal even if its answer is lost.
     if (!isCurrent && this.#lease !== null) this.#lease = { ...this.#lease, isCurrent }
 
     try {
       if (this.#isForced) await fence.release(id)
-      if (!(await renew(standby.id, { id, isCurrent }))) throw new Error('it has refused the lease')
+      if (!(await renew(standby.id, { id, isCurrent, hasFence, copyAgeMs })))
+        throw new Error('it has refused the lease')
       if (this.#isForced) return RENEW_INTERVAL_MS
 
       await fence.permit(id, pathsOf(this.pairing), sentAt + LEASE_MS)
