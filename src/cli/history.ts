@@ -15,8 +15,8 @@ import { sanitizeDeep } from './terminal/sanitize.ts'
 import { tableText } from './terminal/table.ts'
 
 const HELP = `
-The history contains the last ${HISTORY_MAX} changes. \`muster events\` keeps important changes for longer. Times are in
-UTC, and come from the clock of the leader that made the change.
+The history contains the last ${HISTORY_MAX} changes, and the volume failovers between them. \`muster events\` keeps
+important changes for longer. Times are in UTC, and come from the clock of the leader that made the change.
 
 JSON output: {"apiVersion", "history": [{"index", "term", "at", "cause", "node", "text"}]}.
 

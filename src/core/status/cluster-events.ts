@@ -10,6 +10,7 @@ import * as z from 'zod'
 import { problemKind } from '../base/problem.ts'
 import { lockKindSchema, restartsHolder } from '../plan/lock-kinds.ts'
 import { majorityOf } from '../plan/quorum.ts'
+import { FAILOVER_CAUSE } from './feature-history.ts'
 import {
   type HistoryEntry,
   rolloutKind,
@@ -37,6 +38,7 @@ export const clusterEventSchema = z.object({
     'problem.gone',
     'app.down',
     'app.up',
+    'volume.failover',
   ]),
   severity: z.enum(['info', 'warning', 'error']),
   message: z.string().max(EVENT_MESSAGE_LENGTH_MAX),
@@ -68,6 +70,8 @@ export const deliveredEventsSchema = z.object({
   index: z.number().int().min(0),
   /** The rollouts that have been reported as complete. */
   rollouts: z.array(z.string().max(64)).max(64),
+  /** The IDs of the history entries about volume failovers that were processed. */
+  failovers: z.array(z.string().max(64)).max(64).optional(),
   /** The alerts that have been raised and are not resolved yet. */
   standing: z.array(openEventSchema).max(128),
 })
@@ -130,6 +134,9 @@ export function buildClusterEvents(
     .filter(({ key }) => !reportedRollouts.includes(key))
     .map(({ key, rollout }) => rolloutDoneEvent(rollout, `${generation}:rollout:${key}`, raisedAt))
 
+  const failovers = history.flatMap(({ id, cause }) => (cause === FAILOVER_CAUSE ? (id ?? []) : []))
+  const failoverEvents = isFirstRun ? [] : newFailoverEvents(history, reported, status.self.id, raisedAt)
+
   const conditions = currentConditions(status, wallMs)
   const newConditions = withinOpenEventLimit(
     openEvents,
@@ -154,11 +161,13 @@ export function buildClusterEvents(
       era: generation,
       index: Math.max(processedIndex, lastIndex),
       rollouts: [...allReportedRollouts].slice(-REPORTED_ROLLOUTS_MAX),
+      ...(failovers.length > 0 && { failovers }),
       standing: [...stillOpenEvents, ...openedEvents],
     },
     events: [
       ...historyEvents,
       ...rolloutEvents,
+      ...failoverEvents,
       ...eventsOfNewConditions(newConditions, raisedAt),
       ...eventsOfEndedAlerts(endedEvents, status, raisedAt),
     ].map(truncated),
@@ -166,6 +175,28 @@ export function buildClusterEvents(
       .filter(({ isDoubtful, since }) => isDoubtful && !wasLeaderless(since, history))
       .map(({ id }) => id),
   }
+}
+
+/** A member learns of a failover apart from the plan, so it can be new although its index has been processed. */
+function newFailoverEvents(
+  history: readonly HistoryEntry[],
+  { failovers = [] }: DeliveredEvents,
+  self: string,
+  at: string,
+): ClusterEvent[] {
+  const admission = history.findIndex(({ cause, node }) => cause === 'admitted' && node === self)
+  return history
+    .slice(admission + 1)
+    .filter(({ id = '', cause }) => cause === FAILOVER_CAUSE && !failovers.includes(id))
+    .map(({ id, name, text }) => ({
+      id: `failover:${id}`,
+      at,
+      event: 'volume.failover',
+      severity: 'warning',
+      message: text,
+      hint: `keep the disk of ${name}. Once that machine is back, \`muster volume list --set-aside\` shows the directory with those writes; see docs/volume-failover.md#recover-the-lost-writes`,
+      isShared: true,
+    }))
 }
 
 function toOpenEvent({ key, clusterEvent, about, since }: Condition, status: StatusDocument): OpenEvent {

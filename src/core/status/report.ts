@@ -406,6 +406,7 @@ const HISTORY_TEXTS: Readonly<Record<string, string>> = {
   lead: 'leads',
   admitted: 'was admitted',
   readmitted: 'is back, as an agent',
+  'volume-failover': 'was unreachable, and a volume failed over to its standby',
   initialise: 'was asked to initialise the datastore',
   initialised: 'initialised the datastore',
   join: 'was asked to join the datastore',

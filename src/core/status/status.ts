@@ -210,6 +210,8 @@ export const statusSchema = z.object({
 export type StatusDocument = Inferred<typeof statusSchema>
 
 export const historyEntrySchema = z.object({
+  /** Present if the entry is no change of the plan. It then has the `index` and `term` of the change before it. */
+  id: z.string().optional(),
   index: z.number(),
   term: z.number(),
   /** The time of the change (RFC 3339), by the leader's clock. Null for the entry that records bootstrap. */

@@ -38,7 +38,7 @@ export function alertsFeature(
   const delivery = startEventDelivery({
     ...context,
     directory: config.stateDirectory,
-    history: context.driver.history,
+    history: () => context.view.history(),
     webhook: () => (config.backups.isDrill ? null : webhook.current()),
     outages: (): readonly Outage[] => outageWatch.outages(),
     isQuiet: () => shutdown.suppressesAlerts('machines'),

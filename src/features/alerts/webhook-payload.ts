@@ -55,6 +55,7 @@ const EVENT_TITLES: Readonly<Record<EventDocument['event'], string>> = {
   'problem.gone': 'problem solved',
   'app.down': 'app down',
   'app.up': 'app up',
+  'volume.failover': 'volume failed over',
   test: 'test',
 }
 

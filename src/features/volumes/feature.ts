@@ -98,6 +98,7 @@ export function volumesFeature(
     metrics: () => [...listGauges(volumes.ages())],
     volumeAges: () => volumes.loadAges(),
     standbys: () => volumes.standbys(),
+    historyEntries: () => volumes.failover.log.historyEntries(),
   }
 }
 

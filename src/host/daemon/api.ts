@@ -28,6 +28,7 @@ import { architectureMismatch } from '../os/sources/architecture-mismatch.ts'
 import { deriveSigningKey } from '../state/identity/crypto.ts'
 import type { DaemonContext } from './context.ts'
 import { Departures } from './departures.ts'
+import { clusterHistory } from './feature.ts'
 import type { DaemonComponents } from './parts.ts'
 import { knownSecrets } from './peer-calls.ts'
 
@@ -69,7 +70,7 @@ export function createDaemonView(
 
   return {
     status: driver.status,
-    history: driver.history,
+    history: () => clusterHistory(driver, features),
     subscribe: log.subscribe,
     metrics: async () =>
       await metrics.text(

@@ -13,8 +13,10 @@ import type { FallbackBoot } from '../../core/state.ts'
 import type { StandbyStatus } from '../../core/status/apps/standbys.ts'
 import type { VolumeAge } from '../../core/status/apps/volumes.ts'
 import type { ClusterEvent } from '../../core/status/cluster-events.ts'
+import { type FeatureHistoryEntry, withFeatureEntries } from '../../core/status/feature-history.ts'
 import type { OnBug } from '../../core/status/guard.ts'
 import type { ClusterMember } from '../../core/status/report.ts'
+import type { HistoryEntry } from '../../core/status/status.ts'
 import type { DaemonView } from '../api/handlers.ts'
 import type { KeyCredentials } from '../api/remote/certificate.ts'
 import type { BoundRoute } from '../api/routing.ts'
@@ -129,7 +131,15 @@ interface FeatureHooks {
   /** Returns the secrets that the feature holds, which are redacted from logs and support archives. */
   secrets?(): readonly string[]
   recentEvents?(): readonly ClusterEvent[]
+  /** Returns the entries that the feature adds to the cluster's history. */
+  historyEntries?(): readonly FeatureHistoryEntry[]
 }
+
+export const clusterHistory = (driver: CoreDriver, features: readonly Feature[]): HistoryEntry[] =>
+  withFeatureEntries(
+    driver.history(),
+    features.flatMap((feature) => feature.historyEntries?.() ?? []),
+  )
 
 export const createReplicatedVolumesReader =
   (features: readonly Feature[]): ReadReplicatedVolumes =>

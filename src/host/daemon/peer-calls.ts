@@ -46,7 +46,7 @@ import { FAILED_IMAGES_CALL, trackFailedImages } from '../os/failed-images.ts'
 import { guardedCommandDirectory, readGuardedCommandOutput } from '../os/guarded-commands/output.ts'
 import { CONVERSIONS_CALL } from '../os/sources/image-peers.ts'
 import type { DaemonContext } from './context.ts'
-import { createReplicatedVolumesReader } from './feature.ts'
+import { clusterHistory, createReplicatedVolumesReader } from './feature.ts'
 import type { DaemonComponents } from './parts.ts'
 import { createControlPlane } from './parts.ts'
 
@@ -157,7 +157,7 @@ function createDiagnosticHandlers(context: DaemonContext, parts: DaemonComponent
         version: context.version,
         redactor: new Redactor(await secrets()),
         status: driver.status(),
-        history: driver.history(),
+        history: clusterHistory(driver, features),
         events: features.flatMap((feature) => feature.recentEvents?.() ?? []),
         paths: () => Object.fromEntries(mesh.routes()),
         settings: () => settingsAsFiles(config, core.committedSettings()?.settings ?? null),

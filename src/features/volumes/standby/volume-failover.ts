@@ -23,6 +23,7 @@ import { answerSync } from './answer-sync.ts'
 import { HANDOVER_CALL, RENEW_CALL, SYNC_CALL, type SyncAnswer, type SyncRequest } from './calls.ts'
 import { Coordinator, type CoordinatorOptions } from './coordinator.ts'
 import { StandbyCopies } from './copies.ts'
+import { FailoverLog } from './failover-log.ts'
 import { FENCES_DIRECTORY, Fence } from './fence.ts'
 import { Grants } from './grants.ts'
 import { observePairings } from './observe.ts'
@@ -30,7 +31,7 @@ import { PairedMachine } from './paired-machine.ts'
 import { listFile } from './stored-list.ts'
 
 export interface VolumeFailoverOptions
-  extends CoordinatorOptions,
+  extends Omit<CoordinatorOptions, 'recordFailovers'>,
     Pick<FeatureContext, 'send' | 'status' | 'members'> {
   readonly self: string
   readonly stateDirectory: string
@@ -41,6 +42,7 @@ export class VolumeFailover {
   readonly machine: PairedMachine
   readonly coordinator: Coordinator
   readonly copies: StandbyCopies
+  readonly log: FailoverLog
   readonly peerCalls: readonly PeerCallHandler[]
   readonly #options: VolumeFailoverOptions
 
@@ -58,7 +60,9 @@ export class VolumeFailover {
       acceptedPaths: (pairing, from) => grants.acceptedPaths(pairing, from),
     })
     this.copies = copies
-    this.coordinator = new Coordinator(options)
+    this.log = new FailoverLog({ ...options, directory })
+    const coordinatorOptions = { ...options, recordFailovers: this.log.record.bind(this.log) }
+    this.coordinator = new Coordinator(coordinatorOptions)
     this.machine = new PairedMachine({
       ...options,
       grants,
@@ -71,6 +75,7 @@ export class VolumeFailover {
 
     this.peerCalls = [
       ...copies.peerCalls,
+      this.log.peerCall,
       handleDedicated(RENEW_CALL, async (renewal, _, from) => ({
         isGranted: await this.machine.renew(renewal, from),
       })),
@@ -118,6 +123,7 @@ export class VolumeFailover {
   stop(): void {
     this.machine.stop()
     this.coordinator.stop()
+    this.log.stop()
   }
 
   async #sync(request: SyncRequest): Promise<SyncAnswer> {
