@@ -9,13 +9,13 @@ import { bundledProgram, installProgram, type MusterProgram } from './program.ts
 
 const ROOT = join(import.meta.dirname, '../..')
 
-/** 0.9.0, the latest release. It must work in one cluster with this checkout during a rolling update. */
-export const PREVIOUS_RELEASE = 'd6812c60f'
+/** 0.10.0, the latest release. It must work in one cluster with this checkout during a rolling update. */
+export const PREVIOUS_RELEASE = '697caf3a4'
 
 // The tests run the following releases to write data that this checkout must open, or as a peer that it refuses.
 
-/** 0.9.0, the last release that forms a cluster from the token of the examples. */
-export const LAST_PUBLIC_TOKEN_RELEASE = 'd6812c60f'
+/** 0.9.0, the first release with format level 19, and the last that forms a cluster from the token of the examples. */
+export const LEVEL_19_RELEASE = 'd6812c60f'
 /** 0.8.0, the last release with format level 18. */
 export const LAST_LEVEL_18_RELEASE = 'e9a2c0a38'
 /** 0.7.0, the first release with format level 18. */

@@ -4,26 +4,41 @@ import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'n
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
+import { FIRST_LEVEL, MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import { isAlive } from '../../src/core/consensus/heartbeats.ts'
 import { nextDeadline, start, step } from '../../src/core/node.ts'
 import { messageSchema } from '../../src/core/protocol.ts'
 import { durableSchema } from '../../src/core/state.ts'
 import { statusOf } from '../../src/core/status/report.ts'
 
-/** 0.9.0, the latest release. */
-export const PREVIOUS_COMMIT = 'd6812c60f'
+/** 0.10.0, the latest release. */
+export const PREVIOUS_COMMIT = '697caf3a4'
+
+interface Patch {
+  readonly file: string
+  readonly from: string
+  readonly to: string
+}
 
 interface Variant {
   /** The highest format level that the core supports. */
   readonly level: number
-  readonly patch?: { readonly file: string; readonly from: string; readonly to: string }
+  readonly patches?: readonly Patch[]
 }
+
+const withLevel = (constant: string, level: number): Patch => ({
+  file: 'base/levels.ts',
+  from: `${constant} = 19`,
+  to: `${constant} = ${level}`,
+})
+
+/** A cluster of the first level has no log entry that sets its level. */
+const WITHOUT_LEVEL_ENTRY: Patch = { file: 'consensus/roles.ts', from: 'if (isFirstEntry)', to: 'if (false)' }
 
 /** The previous release in a cluster that an older release formed at `level`, and that nobody has raised. */
 const formingAt = (level: number): Variant => ({
   level: 19,
-  patch: { file: 'consensus/level.ts', from: 'Math.min(MAX_FORMAT_LEVEL,', to: `Math.min(${level},` },
+  patches: [withLevel('BASE_FORMAT_LEVEL', level), ...(level === FIRST_LEVEL ? [WITHOUT_LEVEL_ENTRY] : [])],
 })
 
 export const RELEASES = {
@@ -35,7 +50,7 @@ export const RELEASES = {
   /** Stands for a release that is no longer supported. */
   'too-old': {
     level: 18,
-    patch: { file: 'base/levels.ts', from: 'MAX_FORMAT_LEVEL = 19', to: 'MAX_FORMAT_LEVEL = 18' },
+    patches: [withLevel('MAX_FORMAT_LEVEL', 18), withLevel('BASE_FORMAT_LEVEL', 18)],
   },
 } as const satisfies Record<string, Variant>
 export type Release = keyof typeof RELEASES
@@ -61,7 +76,7 @@ export function coreOf(release: Release | 'present'): Core {
   return loaded[release]
 }
 
-function load({ level, patch }: Variant): Core {
+function load({ level, patches = [] }: Variant): Core {
   const root = join(import.meta.dirname, '../..')
   const directory = mkdtempSync(join(tmpdir(), 'muster-previous-'))
   try {
@@ -73,7 +88,7 @@ function load({ level, patch }: Variant): Core {
     writeFileSync(join(directory, 'package.json'), '{"type": "module"}')
     symlinkSync(join(root, 'node_modules'), join(directory, 'node_modules'))
 
-    if (patch !== undefined) {
+    for (const patch of patches) {
       const path = join(directory, patch.file)
       const source = readFileSync(path, 'utf8')
       if (!source.includes(patch.from)) throw new Error(`${patch.file} lacks "${patch.from}"`)
@@ -83,17 +98,8 @@ function load({ level, patch }: Variant): Core {
     const modules = ['node', 'protocol', 'state', 'status/report', 'consensus/heartbeats'].map((name) =>
       createRequire(import.meta.url)(join(directory, `${name}.ts`)),
     )
-    const core: Core = Object.assign({}, ...modules)
-    const stepOfRelease: Core['step'] = (...input) => core.step(...input).filter(isCurrentEffect)
-    const startOfRelease: Core['start'] = (...input) => {
-      const { state, effects } = core.start(...input)
-      return { state, effects: effects.filter(isCurrentEffect) }
-    }
-    return { ...core, level, start: startOfRelease, step: stepOfRelease }
+    return Object.assign({}, ...modules, { level })
   } finally {
     rmSync(directory, { recursive: true })
   }
 }
-
-/** 0.9.0 also saves the format levels of the initial members. Without that file, it can start at a lower level. */
-const isCurrentEffect = ({ kind }: { readonly kind: string }): boolean => kind !== 'bootstrap-levels'

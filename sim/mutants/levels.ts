@@ -6,7 +6,7 @@ export const levelMutants: readonly Mutant[] = [
     seedKind: 'mixed',
     name: 'level: the format level is raised although a member does not support it',
     file: 'membership/level-checks.ts',
-    from: 'supportedLevelOf(record) < level',
+    from: 'record.rules < level',
     to: 'false',
     also: { file: 'gossip/release-compatibility.ts', from: '!isTooOld(state, record) && ', to: '' },
   },

@@ -21,7 +21,12 @@ import { GENERATION_FULL } from './generations/generation-problems.ts'
 import { recordOf } from './gossip/gossip.ts'
 import { commandLockError } from './guarded-commands/queue.ts'
 import { releasesWithMissingFeature } from './kubernetes/releases.ts'
-import { olderMembersError, olderSlotsError, raiseError } from './membership/level-checks.ts'
+import {
+  olderMembersError,
+  olderNewcomerError,
+  olderSlotsError,
+  raiseError,
+} from './membership/level-checks.ts'
 import { rotatedSecrets, sealServerSecret } from './membership/secrets.ts'
 import { isCaughtUp, promotionError, removalObstacle } from './membership/server-replacement.ts'
 import { type Basis, basisError } from './plan/basis.ts'
@@ -519,8 +524,9 @@ function liveStateError(
   step: Step,
   plan: Plan,
   command: Command,
-  [id]: readonly NodeId[],
+  targets: readonly NodeId[],
 ): CommandAnswer | null {
+  const [id] = targets
   switch (command.verb) {
     case 'upgrade':
       return upgradeErrorNow(step, plan, command)
@@ -537,8 +543,12 @@ function liveStateError(
     case 'remove':
     case 'revoke':
     case 'demote':
-    case 'replace':
       return id === undefined ? null : removalErrorNow(step, plan, command, id)
+    case 'replace':
+      if (id === undefined) return null
+      return olderNewcomerError(step.state, plan, targets) ?? removalErrorNow(step, plan, command, id)
+    case 'approve':
+      return olderNewcomerError(step.state, plan, targets)
     case 'promote':
       return id === undefined ? null : promotionErrorNow(step, plan, id)
     case 'act-run':
@@ -547,7 +557,6 @@ function liveStateError(
     case 'manifest':
     case 'archives':
     case 'sealed-setting':
-    case 'approve':
     case 'act-break':
     case 'run-all':
       return null

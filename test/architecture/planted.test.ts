@@ -196,14 +196,14 @@ describe('the code style check', () => {
 
   it('reports compatibility code whose `@until` comment names a release that is no longer supported', () => {
     const found = (text: string): string[] =>
-      errorsOf((source) => compatibilityErrors(14, source), 'src/core/planted.ts', text).map(
+      errorsOf((source) => compatibilityErrors('0.10.0', source), 'src/core/planted.ts', text).map(
         ({ message }) => message,
       )
-    expect(found('// It knows no such key. @until 13')).toEqual([
-      expect.stringContaining('is for release 13'),
+    expect(found('// It knows no such key. @until 0.9.0')).toEqual([
+      expect.stringContaining('is for release 0.9.0'),
     ])
-    expect(found('/** @until later */')).toEqual([expect.stringContaining('names no release')])
-    expect(found('// It knows no such key. @until 14')).toEqual([])
+    expect(found('/** @until 19 */')).toEqual([expect.stringContaining('names no release')])
+    expect(found('// It knows no such key. @until 0.10.0')).toEqual([])
   })
 
   it('reports a package-lock.json entry that has a registry URL and lacks a checksum', () => {

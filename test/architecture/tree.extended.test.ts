@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { BASE_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
+import { OLDEST_RELEASE } from '../../src/core/base/levels.ts'
 import { cleanUpErrors } from './clean-up-hooks.ts'
 import { compatibilityErrors } from './compatibility.ts'
 import { featureErrors } from './features.ts'
@@ -63,7 +63,7 @@ describe('the source tree', () => {
   })
 
   it('has no compatibility code for unsupported releases', () => {
-    expect(sources.flatMap((source) => compatibilityErrors(BASE_FORMAT_LEVEL, source))).toEqual([])
+    expect(sources.flatMap((source) => compatibilityErrors(OLDEST_RELEASE, source))).toEqual([])
   })
 
   it('has no comment or docs page that refers to a missing file, or to a rule number that docs/protocol.md lacks', () => {

@@ -10,16 +10,16 @@ const lab = useDaemon({ isStarted: true })
 const statusOf = (version: string) => ({ ...readyStatus(), nodes: [node(0, { version }), node(1)] })
 const runLocally = (line: string) => run([...line.split(' '), '--socket', lab().socket])
 
-describe('a command that meets a daemon older than 0.9.0', () => {
+describe('a command that meets a daemon older than 0.10.0', () => {
   it.each(['status', 'status --wait ready', 'history', 'logs', 'app list', 'node approve rack-2 --yes'])(
     'fails with the upgrade step, and changes nothing: `muster %s`',
     async (line) => {
-      lab().daemon.current = statusOf('0.8.0+e9a2c0a3')
+      lab().daemon.current = statusOf('0.9.0+d6812c60')
       const { code, stderr } = await runLocally(line)
 
       expect(code).toBe(1)
-      expect(stderr).toContain('the daemon runs muster 0.8.0+e9a2c0a3')
-      expect(stderr).toContain('update every machine to 0.9.0 first')
+      expect(stderr).toContain('the daemon runs muster 0.9.0+d6812c60')
+      expect(stderr).toContain('update every machine to 0.10.0 first')
       expect(lab().daemon.orders).toEqual([])
     },
   )
@@ -34,16 +34,16 @@ describe('a command that meets a daemon older than 0.9.0', () => {
     const { current } = member.daemon
     member.daemon.current = {
       ...current,
-      nodes: current.nodes.map((each) => ({ ...each, version: '0.8.0' })),
+      nodes: current.nodes.map((each) => ({ ...each, version: '0.9.0' })),
     }
     expect(await type(['--cluster', 'shop', 'history'])).toMatchObject({
       code: 1,
-      stderr: expect.stringContaining('update every machine to 0.9.0 first'),
+      stderr: expect.stringContaining('update every machine to 0.10.0 first'),
     })
   })
 })
 
-it.each(['0.9.0', '0.9.0+d6812c60', '0.10.0', '1.0.0'])(
+it.each(['0.10.0', '0.10.0+697caf3a', '0.11.0', '1.0.0'])(
   'a command works with a daemon of %s',
   async (version) => {
     lab().daemon.current = statusOf(version)
@@ -63,9 +63,4 @@ it.each([16, 17, 18])('the daemon tells a command of format level %i to update',
     code: 'MUSTER_E_OLDER',
     hint: expect.stringContaining('update muster'),
   })
-})
-
-it('`act run`, with which a daemon of 0.9.0 renews certificates, takes no lock and is a usage error', async () => {
-  expect(await run(['act', 'run', '--socket', lab().socket, '--', 'true'])).toMatchObject({ code: 2 })
-  expect(lab().daemon.orders).toEqual([])
 })

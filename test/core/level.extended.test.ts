@@ -81,9 +81,9 @@ describe('a new cluster', () => {
     world.pass(60_000)
     expect(genesisIn(old).id).toBe(genesisIn(server).id)
     expect(releaseProblemsOn(world, server)).toMatchObject([
-      { hint: expect.stringContaining('host-1 to 0.9.0') },
+      { hint: expect.stringContaining('host-1 to 0.10.0') },
     ])
-    expect(releaseProblemsOn(world, old)).toMatchObject([{ hint: expect.stringContaining('to 0.9.0') }])
+    expect(releaseProblemsOn(world, old)).toMatchObject([{ hint: expect.stringContaining('to 0.10.0') }])
     expect(resultOf(world, { verb: 'approve', node: old.id, as: 'agent' })).toContain('its muster is too old')
     install(world, [old])
     expect(planOf(world).members).toHaveLength(2)

@@ -3,7 +3,7 @@ import { rmSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { outputOf } from '../../lab/machines/host.ts'
 import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
-import { installRelease, LAST_PUBLIC_TOKEN_RELEASE, release } from '../../lab/machines/released.ts'
+import { installRelease, LEVEL_19_RELEASE, release } from '../../lab/machines/released.ts'
 import { buildClusterEvents, PROBLEM_EVENT_DELAY_MS } from '../../src/core/status/cluster-events.ts'
 import { PUBLIC_TOKEN_FOR_ONE } from '../config/public-tokens.ts'
 import { cachedProgram, createCluster, keys, statusOf, TIMEOUT_MS, untilReady } from '../e2e/cluster.ts'
@@ -13,7 +13,7 @@ const BACKUPS = `${DISK_PATH}/backups`
 it('a cluster with the example token starts, raises an alert and rotates the token, and its backup can be recovered', async ({
   onTestFinished,
 }) => {
-  const released = await release(LAST_PUBLIC_TOKEN_RELEASE)
+  const released = await release(LEVEL_19_RELEASE)
   onTestFinished(() => rmSync(released.directory, { recursive: true }))
   const cluster = await createCluster({ name: 'public-token', hosts: 2, expect: 1, distribution: 'etcd' })
   const { lab } = cluster

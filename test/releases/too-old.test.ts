@@ -1,8 +1,8 @@
-/** Tests machines with 0.8.0, the newest release that cannot run in one cluster with this one. */
+/** Tests machines with 0.9.0, the newest release that cannot run in one cluster with this one. */
 import { rmSync } from 'node:fs'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
-import { installRelease, LAST_LEVEL_18_RELEASE, type Released, release } from '../../lab/machines/released.ts'
+import { installRelease, LEVEL_19_RELEASE, type Released, release } from '../../lab/machines/released.ts'
 import type { LabView } from '../../lab/machines/view.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { atLeast } from '../defined.ts'
@@ -20,7 +20,7 @@ import {
 let released: Released
 
 beforeAll(async () => {
-  released = await release(LAST_LEVEL_18_RELEASE)
+  released = await release(LEVEL_19_RELEASE)
 })
 afterAll(() => {
   if (released !== undefined) rmSync(released.directory, { recursive: true })
@@ -34,7 +34,7 @@ const untilProblem = (host: LabHost, code: string): Promise<unknown> =>
     TIMEOUT_MS,
   )
 
-it('a cluster of muster 0.8.0 keeps its ID and etcd data, and is raised, when all machines are updated to the current release', async ({
+it('a cluster of muster 0.9.0 keeps its ID and etcd data when all machines are updated to the current release', async ({
   onTestFinished,
 }) => {
   const { lab } = await createCluster({ name: 'first', hosts: 3, distribution: 'etcd' })
@@ -61,7 +61,6 @@ it('a cluster of muster 0.8.0 keeps its ID and etcd data, and is raised, when al
   const after = await untilReady(hosts)
   expect(genesisOf(after)).toBe(genesis)
   expect(await keys.get(one, addressesIn(after), 'motto')).toBe('one token')
-  await one.untilStatus('the leader has raised the level', ({ cluster }) => cluster.level === 19, TIMEOUT_MS)
 })
 
 it('a machine that discovers a cluster of an incompatible muster release does not form a second cluster', async ({
@@ -101,7 +100,7 @@ it('a machine that discovers a cluster of an incompatible muster release does no
       problems.filter(({ message }) => /is too old/.test(message))
     await host.untilStatus('the status has the error', (status) => errorsIn(status).length > 0, TIMEOUT_MS)
     expect(errorsIn(await statusOf(host))).toMatchObject([
-      { hint: expect.stringContaining('to 0.9.0 or later') },
+      { hint: expect.stringContaining('to 0.10.0 or later') },
     ])
   }
   expect((await statusOf(late)).cluster.id).toBe(genesis)

@@ -6,16 +6,19 @@
  *     16   0.3.0 to 0.5.0
  *     17   0.6.0
  *     18   0.7.0 and 0.8.0
- *     19   0.9.0 and 0.10.0
+ *     19   0.9.0 and later
  */
 
 /** The highest format level that this release supports. */
 export const MAX_FORMAT_LEVEL = 19
-/** The previous release, which is the oldest one that can run in one cluster with this release. */
-export const OLDEST_RELEASE = '0.9.0'
+/**
+ * The previous release, which is the oldest one that can run in one cluster with this release. When you raise this
+ * constant, test/architecture lists the obsolete code.
+ */
+export const OLDEST_RELEASE = '0.10.0'
 /**
  * The highest format level of OLDEST_RELEASE. Every supported peer has this level, so new clusters start at it, and the
- * leader raises older clusters to it. When you raise this constant, test/architecture lists the obsolete code.
+ * leader raises older clusters to it.
  */
 export const BASE_FORMAT_LEVEL = 19
 /**
@@ -23,6 +26,20 @@ export const BASE_FORMAT_LEVEL = 19
  * existing cluster instead of forming a second one (rule 1 of docs/protocol.md).
  */
 export const FIRST_LEVEL = 15
+
+/**
+ * Whether a version such as 0.9.0+1a2b3c4d is before OLDEST_RELEASE. The format level cannot tell, because several
+ * releases can share one. A text without a release number is not known to be older.
+ */
+export function isUnsupportedRelease(version: string, oldest: string = OLDEST_RELEASE): boolean {
+  return releaseNumber(version) < releaseNumber(oldest)
+}
+
+/** Returns a number that sorts like the release, or NaN. */
+function releaseNumber(version: string): number {
+  const [, major, minor, patch] = /^(\d+)\.(\d+)\.(\d+)/.exec(version) ?? []
+  return (Number(major) * 1_000 + Number(minor)) * 1_000 + Number(patch)
+}
 
 /**
  * Maps each field's path to the format level that introduced the field. Paths under `settings`, `command` and

@@ -5,7 +5,13 @@
  */
 import type { Millis, NodeId } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
-import { BASE_FORMAT_LEVEL, levelOf, MAX_FORMAT_LEVEL, OLDEST_RELEASE } from '../base/levels.ts'
+import {
+  BASE_FORMAT_LEVEL,
+  isUnsupportedRelease,
+  levelOf,
+  MAX_FORMAT_LEVEL,
+  OLDEST_RELEASE,
+} from '../base/levels.ts'
 import type { HostProblem } from '../base/problem.ts'
 import type { NodeRecord } from '../base/record.ts'
 import type { Message } from '../protocol.ts'
@@ -24,17 +30,10 @@ const DISCOVERY_MESSAGES: ReadonlySet<Message['kind']> = new Set([
   'survey',
 ])
 
-/**
- * Returns the highest format level that a node supports. 0.9.0 advertises a lower level while it knows a much older
- * member, so its version decides. @until 19
- */
-export const supportedLevelOf = ({ version, rules }: NodeRecord): number =>
-  version.startsWith(OLDEST_RELEASE) ? BASE_FORMAT_LEVEL : rules
+export const isTooOld = ({ durable }: NodeState, { version, rules }: NodeRecord): boolean =>
+  isUnsupportedRelease(version) || rules < Math.max(BASE_FORMAT_LEVEL, levelOf(durable.certified?.plan))
 
-export const isTooOld = ({ durable }: NodeState, record: NodeRecord): boolean =>
-  supportedLevelOf(record) < Math.max(BASE_FORMAT_LEVEL, levelOf(durable.certified?.plan))
-
-const isTooNew = (record: NodeRecord): boolean => supportedLevelOf(record) > MAX_FORMAT_LEVEL + 1
+const isTooNew = ({ rules }: NodeRecord): boolean => rules > MAX_FORMAT_LEVEL + 1
 
 export const isCompatible = (state: NodeState, record: NodeRecord): boolean =>
   !isTooOld(state, record) && !isTooNew(record)

@@ -2,23 +2,43 @@
  * Checks that the format level is raised only if every member is known to support the new level (rule 16 of
  * docs/protocol.md).
  */
+import type { NodeId } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
 import { BASE_FORMAT_LEVEL, FIRST_LEVEL, levelOf } from '../base/levels.ts'
 import type { Step } from '../base/step.ts'
 import { isReporting, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { recordOf } from '../gossip/gossip.ts'
-import { supportedLevelOf } from '../gossip/release-compatibility.ts'
+import { isTooOld, updateHint } from '../gossip/release-compatibility.ts'
 import { type CommandAnswer, refusedAnswer } from '../plan/commands.ts'
 import type { Member } from '../plan/genesis.ts'
 import { isImageOf } from '../plan/os.ts'
-import type { Plan } from '../plan/plan.ts'
+import { memberOf, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
+
+/** Refuses to admit a machine among a command's targets whose release could not take part in the cluster. */
+export function olderNewcomerError(
+  state: NodeState,
+  plan: Plan,
+  targets: readonly NodeId[],
+): CommandAnswer | null {
+  for (const id of targets) {
+    const record = recordOf(state, id)
+    if (record === undefined || memberOf(plan, id) !== undefined || !isTooOld(state, record)) continue
+
+    const { name } = record.claim
+    return refusedAnswer(
+      `${name} cannot be admitted: its muster is too old for this cluster`,
+      updateHint(name),
+    )
+  }
+  return null
+}
 
 /** Rejects a format level if any member is known to run a release that is too old for it. */
 export function olderMembersError(state: NodeState, plan: Plan, level: number): CommandAnswer | null {
   const olderMembers = plan.members.filter(({ id }) => {
     const record = recordOf(state, id)
-    return record !== undefined && supportedLevelOf(record) < level
+    return record !== undefined && record.rules < level
   })
   if (olderMembers.length === 0) return null
 

@@ -15,7 +15,6 @@ import { pathTo as meshPathTo, relayTo as meshRelayTo, rttTo } from '../consensu
 import { committedOf, planOf } from '../consensus/voters.ts'
 import { distributionVersionOf } from '../datastore/member-versions.ts'
 import { presentRecords, recordOf } from '../gossip/gossip.ts'
-import { supportedLevelOf } from '../gossip/release-compatibility.ts'
 import { lockHistoryEntry, lockSince, rolloutStepAgeMs } from '../membership/membership-problems.ts'
 import { fromOldPlan } from '../old-formats/plan.ts'
 import { displayedCause } from '../plan/backup-entry.ts'
@@ -327,7 +326,7 @@ function buildVersionFields(state: NodeState, id: NodeId): Pick<StatusNode, 'ver
   if (id === state.id) return { version: state.version, level: MAX_FORMAT_LEVEL }
 
   const record = recordOf(state, id)
-  return record === undefined ? {} : { version: record.version, level: supportedLevelOf(record) }
+  return record === undefined ? {} : { version: record.version, level: record.rules }
 }
 
 function lastSeen(state: NodeState, id: NodeId, now: Millis): number | null {

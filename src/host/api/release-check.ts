@@ -1,5 +1,5 @@
 /** Stops a command before it works with a daemon whose release it does not support. */
-import { OLDEST_RELEASE } from '../../core/base/levels.ts'
+import { isUnsupportedRelease, OLDEST_RELEASE } from '../../core/base/levels.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { DaemonApiError, OldDaemonError } from './errors.ts'
 import { STATUS_ROUTES } from './status-routes.ts'
@@ -8,8 +8,7 @@ import { type DaemonTransport, routeMethods } from './transport.ts'
 /** Returns the status, and throws if the daemon that has sent it is too old. */
 export function requireSupportedDaemon(status: StatusDocument): StatusDocument {
   const version = status.nodes.find(({ id }) => id === status.self.id)?.version
-  if (version === undefined || version.localeCompare(OLDEST_RELEASE, 'en', { numeric: true }) >= 0)
-    return status
+  if (version === undefined || !isUnsupportedRelease(version)) return status
 
   throw new OldDaemonError(
     'MUSTER_E_OLDER',

@@ -5,7 +5,7 @@ import { copyFileSync, mkdirSync, readFileSync, rmSync, symlinkSync } from 'node
 import { dirname, join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { staticBusybox } from '../../../lab/machines/busybox.ts'
-import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL, OLDEST_RELEASE } from '../../../src/core/base/levels.ts'
 import { otherProviderProblem } from '../../../src/host/os/kairos/other-provider.ts'
 import { stagedImageError } from '../../../src/host/os/rollout-step/staged-image-check.ts'
 import { type Shell, systemShell } from '../../../src/host/os/shell.ts'
@@ -24,7 +24,7 @@ const WANTED = 'etc/systemd/system/multi-user.target.wants/muster.service'
 function rootWith(
   script: string | null,
   isStarted = true,
-  version = `{"level": ${MAX_FORMAT_LEVEL}}`,
+  version = `{"version": "${OLDEST_RELEASE}", "level": ${MAX_FORMAT_LEVEL}}`,
 ): string {
   const root = join(directory, 'root')
   rmSync(root, { recursive: true, force: true })
@@ -106,11 +106,13 @@ it('an OS image is rejected if muster is installed in /opt and cannot run in the
 })
 
 it('an OS image is rejected if its muster is older than the previous release, or too old for the cluster’s format level', async () => {
-  const printing = (json: string): string => rootWith('true', true, json)
-  expect(await check(printing('{"version": "0.2.0"}'))).toMatch(/too old for .* level 19/)
-  expect(await check(printing('{"level": 18}'), { level: 18 })).toMatch(/too old for .* level 19/)
-  expect(await check(printing('{"level": 19}'), { level: 18 })).toBeNull()
-  expect(await check(printing('{"level": 19}'), { level: 20 })).toMatch(/too old for .* level 20/)
+  const printing = (version: string, level?: number): string =>
+    rootWith('true', true, JSON.stringify({ version, level }))
+  expect(await check(printing('0.2.0'))).toMatch(/too old for .* level 19/)
+  expect(await check(printing('0.8.0', 18), { level: 18 })).toMatch(/too old for .* level 19/)
+  expect(await check(printing('0.9.0', 19), { level: 19 })).toMatch(/too old for .* release 0.10.0 or later/)
+  expect(await check(printing('0.10.0', 19), { level: 18 })).toBeNull()
+  expect(await check(printing('0.10.0', 19), { level: 20 })).toMatch(/too old for .* level 20/)
 })
 
 describe('the pre-upgrade inspection of an OS image', () => {

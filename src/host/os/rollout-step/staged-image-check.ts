@@ -11,7 +11,7 @@
 import { mkdir } from 'node:fs/promises'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
-import { BASE_FORMAT_LEVEL, levelOf } from '../../../core/base/levels.ts'
+import { BASE_FORMAT_LEVEL, isUnsupportedRelease, OLDEST_RELEASE } from '../../../core/base/levels.ts'
 import { jsonOrNull } from '../../base/files/json.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { namesInUki } from '../images/uki.ts'
@@ -104,7 +104,7 @@ const FINDING_MESSAGES: Readonly<Record<Finding, (detail: string) => string>> = 
   refuses: (key) =>
     `its muster is older, and exits because it does not know ${key}: install a newer muster, or first remove that key from the configuration`,
   older: (level) =>
-    `its muster is too old for the cluster, which needs format level ${level}: install the current muster when you build the image`,
+    `its muster is too old for the cluster, which needs release ${OLDEST_RELEASE} or later and format level ${level}: install the current muster when you build the image`,
   shut: () => 'it cannot unlock an encrypted disk: build it with the current `muster image build`',
   beside: (detail) => detail,
   ends: (detail) => `its muster does not start: install it again when you build the image (${detail})`,
@@ -180,15 +180,19 @@ const parseFindings = (text: string, level: number): ReadonlyMap<Finding, string
   new Map(
     text.split('\n').flatMap((line): readonly (readonly [Finding, string])[] => {
       const [keyword = '', ...detail] = line.trim().split(/\s+/)
-      if (keyword === 'version') return parseLevel(detail.join(' ')) < level ? [['older', String(level)]] : []
+      if (keyword === 'version') return canJoin(detail.join(' '), level) ? [] : [['older', String(level)]]
       if (keyword === 'config') return parseConfigFindings(detail.join(' '))
       return isFinding(keyword) ? [[keyword, detail.join(' ').slice(0, DETAIL_LENGTH_MAX)]] : []
     }),
   )
 
-/** Reads the format level from the output of `muster version --json`. */
-const parseLevel = (text: string): number =>
-  levelOf(z.object({ level: z.number() }).safeParse(jsonOrNull(text)).data)
+const versionSchema = z.object({ version: z.string(), level: z.number() })
+
+/** Whether the output of `muster version --json` names a release that can run in a cluster of this format level. */
+function canJoin(text: string, level: number): boolean {
+  const { data } = versionSchema.safeParse(jsonOrNull(text))
+  return data !== undefined && data.level >= level && !isUnsupportedRelease(data.version)
+}
 
 const isFinding = (keyword: string): keyword is Finding => Object.hasOwn(FINDING_MESSAGES, keyword)
 
