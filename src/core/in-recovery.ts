@@ -24,9 +24,8 @@ export function interceptRecoveryMessage(step: Step, from: NodeId, message: Mess
   const { state, now } = step
   if (isRecoveryBoot(state)) return true
 
-  // In a cluster of format level 15, the recovery system of 0.9.0 sends only the problem's code. @until 19
-  if (message.kind === 'trouble' && (message.inRecovery || message.problem?.code === 'boot.recovery')) {
-    handleSharedProblem(step, from, { ...message, inRecovery: true })
+  if (message.kind === 'trouble' && message.inRecovery) {
+    handleSharedProblem(step, from, message)
     return true
   }
 

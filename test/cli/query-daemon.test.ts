@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { ifTooOld, KEEP_WAITING, queryDaemon, waitFor } from '../../src/cli/framework/query-daemon.ts'
+import { KEEP_WAITING, queryDaemon, waitFor } from '../../src/cli/framework/query-daemon.ts'
 import { connectToDaemon } from '../../src/host/api/client.ts'
 import { DaemonApiError } from '../../src/host/api/errors.ts'
 import { get } from '../../src/host/api/route.ts'
@@ -21,16 +21,6 @@ describe('queryDaemon', () => {
 
   it('throws if the daemon lacks the route', async () => {
     await expect(queryDaemon(unknownRoute)).rejects.toMatchObject({ code: 'MUSTER_E_OLDER' })
-  })
-
-  it('lets `ifTooOld` replace the answer of an unknown route, but no other failure', async () => {
-    const fallback = ifTooOld(() => 'none')
-    expect(await queryDaemon(() => unknownRoute().catch(fallback))).toEqual({
-      kind: 'answered',
-      value: 'none',
-    })
-    const timedOut = failWith('MUSTER_E_API_TIMEOUT')
-    expect(await queryDaemon(() => timedOut().catch(fallback))).toMatchObject({ kind: 'cannot-tell' })
   })
 
   it.each(['MUSTER_E_API_TIMEOUT', 'MUSTER_E_API_INTERNAL', 'MUSTER_E_API_RIGHT', 'MUSTER_E_NO_KUBERNETES'])(

@@ -146,7 +146,14 @@ it('`muster sites` lists clusters that have an unavailable app or an overdue bac
     { kind: 'Deployment', namespace: 'shop', name: 'till', ready: 0, wanted: 1, why: null },
   ] as const
   const backupProblems = [
-    { code: 'volume.not-off-site.shop/till', severity: 'warning', message: 'overdue', hint: '' },
+    {
+      code: 'volume.not-off-site.shop/till',
+      severity: 'warning',
+      since: '2026-01-01T00:00:00.000Z',
+      message: 'overdue',
+      hint: '',
+      node: 'another',
+    },
   ] as const
   for (const [at, { daemon }] of members.entries())
     daemon.healthNow = { ...daemon.healthNow, ...[{}, { apps }, { backupProblems }][at] }

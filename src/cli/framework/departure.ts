@@ -8,7 +8,7 @@ import { hasKubernetes, type StatusDocument, type StatusNode } from '../../core/
 import type { DaemonClient } from '../../host/api/client.ts'
 import { sanitizeText } from '../terminal/sanitize.ts'
 import { CliError } from './errors.ts'
-import { queryDaemon } from './query-daemon.ts'
+import { cannotTellError, queryDaemon } from './query-daemon.ts'
 
 export const ALLOW_UNCHECKED_HELP =
   'continue even if a safety check cannot tell, except the check of volumes and backups'
@@ -22,7 +22,7 @@ is impossible, the command stops and names the data that would be lost. An unrea
 `
 
 const DATA_UNKNOWN =
-  'The daemon cannot tell which data exists only on this machine. Up to muster 0.9.0, it does not save that data either.'
+  'The daemon cannot tell now which data exists only on this machine. It checks again before the machine leaves.'
 
 const WARNINGS_UNKNOWN =
   'The daemon cannot tell whether this leaves an encrypted disk unprotected. If you use disk_encryption, check `muster status` afterwards.'
@@ -48,22 +48,19 @@ export async function previewDeparture(
   { id }: Pick<StatusNode, 'id'>,
   { allowUnchecked, acceptDataLoss }: DataOverrides,
 ): Promise<string[]> {
-  const request = { kind, node: id, allowUnchecked, ...(acceptDataLoss && { acceptDataLoss }) }
-  const reply = await queryDaemon(() => client.checkDeparture(request))
+  const reply = await queryDaemon(() =>
+    client.checkDeparture({ kind, node: id, allowUnchecked, acceptDataLoss }),
+  )
 
-  // A daemon that cannot tell now repeats its own check when it receives the command.
-  const answer = reply.kind === 'answered' ? reply.value : null
-  if (answer?.ok === false) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint ?? '')
-  if (answer?.effects !== undefined) return answer.effects.map((effect) => `- ${sanitizeText(effect)}`)
+  if (reply.kind === 'answered') {
+    const { ok, message, hint, effects } = reply.value
+    if (!ok) throw new CliError('MUSTER_E_REFUSED', message, hint ?? '')
+    return effects.map((effect) => `- ${sanitizeText(effect)}`)
+  }
   if (!hasKubernetes(status)) return []
 
-  // A daemon up to 0.9.0 would erase the machine without saving its data.
-  if (kind === 'erase' && !acceptDataLoss) {
-    throw new CliError(
-      'MUSTER_E_REFUSED',
-      'the daemon cannot tell which data exists only on this machine; nothing was changed',
-      'update muster on the servers and try again, or add --accept-data-loss to give up this data',
-    )
-  }
+  // An erasure cannot be undone, so the user must have seen its effects.
+  if (kind === 'erase' && !acceptDataLoss)
+    throw cannotTellError('some data exists only on this machine', reply.error)
   return [DATA_UNKNOWN]
 }

@@ -22,14 +22,6 @@ export async function queryDaemon<T>(request: () => Promise<T>): Promise<DaemonR
   }
 }
 
-/** Returns an error handler for a request whose route the previous release lacks. It rethrows all other errors. */
-export function ifTooOld<T>(fallback: () => T): (error: unknown) => T {
-  return (error) => {
-    if (isUnknownRoute(error)) return fallback()
-    throw error
-  }
-}
-
 /** The result of a check that does not end the wait. */
 export const KEEP_WAITING = { keepsWaiting: true } as const
 

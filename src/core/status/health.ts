@@ -34,8 +34,7 @@ export type HeavyPods = Inferred<typeof heavyPodsSchema>
 const reportedProblemSchema = z.object({
   code: z.string(),
   severity: z.enum(SEVERITIES),
-  /** 0.9.0 omits it from backup problems. */
-  since: z.iso.datetime().optional(),
+  since: z.iso.datetime(),
   message: z.string(),
   hint: z.string(),
 })
@@ -57,7 +56,7 @@ const departureSchema = z.object({
   text: z.string().max(DEPARTURE_TEXT_MAX),
 })
 export type DepartureProgress = Inferred<typeof departureSchema>
-/** The machine's own drain, and the copying of data that it does for a departure. 0.9.0 reports none. */
+/** The machine's own drain, and the copying of data that it does for a departure. */
 export const departuresSchema = z.array(departureSchema).max(DEPARTURES_MAX).readonly().optional()
 
 const machineSchema = z.object({
@@ -170,7 +169,7 @@ export const healthSchema = z.object({
   /** The cluster's latest datastore backup. Its time (`at`) is null if no backup has been saved yet. */
   backup: z.object({ at: z.string().nullable() }).nullable(),
   /** Overdue or failed backups, each with the ID of the machine that reports it. Absent if there are none. */
-  backupProblems: z.array(reportedProblemSchema.extend({ node: z.string().optional() })).optional(),
+  backupProblems: z.array(reportedProblemSchema.extend({ node: z.string() })).optional(),
 })
 export type ClusterHealth = Inferred<typeof healthSchema>
 

@@ -60,7 +60,7 @@ const nodeSchema = z.object({
   /** The round-trip time to the machine, at least 1 ms. Absent until it has been measured. */
   rttMs: z.number().optional(),
   relay: relaySchema.optional(),
-  /** The machine's muster version, such as 0.9.0+1a2b3c4d. Absent until it has been received by gossip. */
+  /** The machine's muster version, such as 0.10.0+1a2b3c4d. Absent until it has been received by gossip. */
   version: z.string().optional(),
   /** The highest data format level that the machine supports. Absent until its muster version is known. */
   level: z.number().optional(),
@@ -119,9 +119,9 @@ export const osRolloutOf = ({ rollout, beside }: StatusDocument): StatusRollout 
 export const settingsRolloutOf = ({ rollout, otherRollouts = [] }: StatusDocument): StatusRollout | null =>
   [rollout, ...otherRollouts].find((candidate) => candidate?.kind === 'distribution') ?? null
 
-/** Returns a machine's name, or the end of its ID. The ID is absent from some reports of 0.9.0. */
-export const nodeName = ({ nodes }: StatusDocument, id: string | undefined): string =>
-  nodes.find((node) => node.id === id)?.name ?? (id === undefined ? 'another machine' : `…${id.slice(-8)}`)
+/** Returns a machine's name, or the end of its ID. */
+export const nodeName = ({ nodes }: StatusDocument, id: string): string =>
+  nodes.find((node) => node.id === id)?.name ?? `…${id.slice(-8)}`
 
 export const hasKubernetes = ({ distribution }: StatusDocument): boolean =>
   ['k3s', 'k0s'].includes(distribution.kind)

@@ -43,8 +43,7 @@ const FULL_POLL_INTERVAL_MS = 60_000
 
 export const OUTAGES_CALL = peerCall({
   about: 'outages',
-  // 0.9.0 omits the apps that are only at risk (`isRisk`), unless the caller sets `risks`. @until 19
-  request: z.object({ risks: z.boolean().optional() }),
+  request: z.object({}),
   item: outageSchema,
   itemsMax: OUTAGES_MAX,
   timeoutMs: 5_000,
@@ -113,7 +112,7 @@ class OutageTracker {
       // A new leader fetches the app outages that other servers know, because it may have been down when they began.
       const otherServers = liveServers(members(), { except: self.id })
       const outagesByServer = await Promise.all(
-        otherServers.map((id) => itemsFrom(ask, id, OUTAGES_CALL, { risks: true }, signal)),
+        otherServers.map((id) => itemsFrom(ask, id, OUTAGES_CALL, {}, signal)),
       )
       const otherOutages = outagesByServer.flatMap((outages) => outages ?? [])
       this.#resetTo(mergeOutages([...this.#state.outages, ...otherOutages]))
@@ -150,7 +149,7 @@ class OutageTracker {
   }
 
   async #copyFromLeader(leader: string, signal: AbortSignal): Promise<void> {
-    const leaderOutages = await itemsFrom(this.#options.ask, leader, OUTAGES_CALL, { risks: true }, signal)
+    const leaderOutages = await itemsFrom(this.#options.ask, leader, OUTAGES_CALL, {}, signal)
     if (leaderOutages === null) return
 
     // Replace this server's list of app outages with the leader's list. Right after a leader election, merge the two

@@ -154,7 +154,7 @@ export const WORKLOAD_ROUTES = {
     answer: z.object({ kinds: z.array(servedKindSchema) }),
     timeoutMs: COMMAND_TIMEOUT_MS,
   }),
-  /** Lists the ports on which muster listens on this machine. 0.9.0 lacks the route. */
+  /** Lists the ports on which muster listens on this machine. */
   musterPorts: get('/v1/apps/muster-ports', 'read', {
     answer: z.object({
       ports: z.array(z.object({ port: z.string(), user: z.string(), key: z.string().optional() })),

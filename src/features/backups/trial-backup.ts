@@ -4,7 +4,6 @@ import type { Explanation } from '../../core/base/problem.ts'
 import { handleCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
 import { itemFrom } from '../../host/net/rpc/collect.ts'
 import type { NamedNode, QueryPeer } from '../../host/net/rpc/peers.ts'
-import { PeerCallError } from '../../host/net/rpc/protocol.ts'
 import { BackupError } from './backup-errors.ts'
 import { explainFailure } from './guard-commands.ts'
 
@@ -39,23 +38,14 @@ export function serveTrialBackup(
   })
 }
 
-/** Throws unless one of the servers can make a backup, or none of them knows the call. */
+/** Throws unless one of the servers can make a backup. */
 export async function requireTrialBackup(ask: QueryPeer, servers: readonly NamedNode[]): Promise<void> {
   if (servers.length === 0) throw new BackupError('no server is reachable', STATUS_HINT)
 
   let firstError: BackupError | null = null
   for (const { id, name } of servers) {
-    let isOlder = false
-    const askAndNoteRelease: QueryPeer = (...call) =>
-      ask(...call).catch((error: unknown) => {
-        isOlder = error instanceof PeerCallError && error.code === 'MUSTER_E_OLDER'
-        throw error
-      })
-
-    const answer = await itemFrom(askAndNoteRelease, id, TRIAL_BACKUP_CALL, {})
+    const answer = await itemFrom(ask, id, TRIAL_BACKUP_CALL, {})
     if (answer?.failure === null) return
-    // A server with 0.9.0 cannot make the trial, and must not block the rotation. @until 19
-    if (isOlder) continue
 
     const { message, hint } = answer?.failure ?? { message: 'it does not answer', hint: STATUS_HINT }
     firstError ??= new BackupError(`${name}: ${message}`, hint)

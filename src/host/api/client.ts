@@ -7,7 +7,6 @@ import type { Digest } from '../../core/base/ids.ts'
 import { MAX_FORMAT_LEVEL } from '../../core/base/levels.ts'
 import type { ClusterGeneration } from '../../core/generations/generation.ts'
 import type { Command } from '../../core/plan/commands.ts'
-import { DaemonApiError } from './errors.ts'
 import { withReleaseCheck } from './release-check.ts'
 import type { ApiIssuer, DepartureOptions } from './request-schemas.ts'
 import type { RouteTable } from './route.ts'
@@ -56,31 +55,13 @@ export function createDaemonClient(transport: DaemonTransport) {
         basis,
         listsSettings,
         allowUnchecked,
+        acceptDataLoss,
         drain,
       }
-      return withDataLossOverride(acceptDataLoss, (override) =>
-        sendApiRequest(transport, buildApiRequest(route, { ...body, ...override }), route.answer),
-      )
+      return sendApiRequest(transport, buildApiRequest(route, body), route.answer)
     },
     reset: ({ acceptDataLoss, drain, allowUnchecked }: DepartureOptions = {}) =>
-      withDataLossOverride(acceptDataLoss, (override) =>
-        methods.reset({ drain, allowUnchecked, ...override }),
-      ),
-  }
-}
-
-/** Sends a request with `acceptDataLoss`, and again without it if the daemon rejects it. 0.9.0 has no such check. */
-async function withDataLossOverride<T>(
-  acceptDataLoss: boolean | undefined,
-  send: (override: Pick<DepartureOptions, 'acceptDataLoss'>) => Promise<T>,
-): Promise<T> {
-  if (!acceptDataLoss) return await send({})
-
-  try {
-    return await send({ acceptDataLoss })
-  } catch (error) {
-    if (error instanceof DaemonApiError && error.code === 'MUSTER_E_API_BODY') return await send({})
-    throw error
+      methods.reset({ drain, allowUnchecked, acceptDataLoss }),
   }
 }
 

@@ -101,8 +101,8 @@ export const ROUTES = {
       kind: z.enum(DEPARTURE_KINDS),
       node: boundedText(128).transform((id) => id as NodeId),
     }),
-    // `effects` says what becomes of the machine's data. It is absent up to muster 0.9.0.
-    answer: commandAnswerSchema.extend({ effects: z.array(z.string()).optional() }),
+    // `effects` says what becomes of the machine's data.
+    answer: commandAnswerSchema.extend({ effects: z.array(z.string()) }),
   }),
   /** Cancels the drain of a machine that is about to leave, and with it the command that has asked for the drain. */
   cancelDrain: post('/v1/departures/cancel', 'others', {

@@ -41,15 +41,15 @@ const reportSchema = z.discriminatedUnion('state', [
   z.object({
     state: z.literal('running'),
     waiting: reportTextSchema,
-    /** Set if an operator has cancelled the drain. The command must then end. 0.9.0 ignores this. */
+    /** Set if an operator has cancelled the drain. The command must then end. */
     isCancelled: z.literal(true).optional(),
   }),
   z.object({
     state: z.literal('ended'),
     /** Each warning completes a sentence that starts with the machine's name. */
     warnings: z.array(reportTextSchema).max(4),
-    /** Changes whenever the machine has returned to service. 0.9.0 does not send it. */
-    id: z.string().max(64).optional(),
+    /** Changes whenever the machine has returned to service. */
+    id: z.string().max(64),
   }),
 ])
 export type DrainReport = z.infer<typeof reportSchema>

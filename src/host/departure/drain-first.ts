@@ -99,7 +99,7 @@ interface DrainProgress {
   /** What the drain waits for, or null if it has ended. */
   readonly waiting: string | null
   readonly warnings: readonly string[]
-  readonly id?: string | undefined
+  readonly id?: string
   readonly isCancelled?: true | undefined
 }
 

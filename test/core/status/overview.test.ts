@@ -73,7 +73,7 @@ describe('the problems of other machines', () => {
     expect(overviewOf({ nodes }, healthWith({ 0: { problems }, 1: { problems } })).problems).toEqual([])
   })
 
-  it('replace node.stopped, which stays if the machine runs 0.9.0 and does not report its error', () => {
+  it('replace node.stopped, which stays if the machine does not report its error', () => {
     const problems = [problem('node.stopped.rack-2')]
     const health = healthWith({ 1: { problems: [problem('mesh.no-wg', 'error')] } })
     expect(overviewOf({ problems }, health).problems).toMatchObject([{ code: 'mesh.no-wg' }])
@@ -85,14 +85,15 @@ describe('the problems of other machines', () => {
     })
   })
 
-  it('include the backup problems of a 0.9.0 daemon, which have no machine and no start time', () => {
-    const { since: _, ...notCopied } = problem('backup.not-copied.bucket')
-    const health = { ...healthWith(), backupProblems: [notCopied] }
+  it('include the backup problems of other machines', () => {
+    const health = {
+      ...healthWith(),
+      backupProblems: [{ ...problem('backup.not-copied.bucket'), node: node(1).id }],
+    }
     expect(overviewOf({}, health)).toMatchObject({
       verdict: { tone: 'bad', text: 'Data is at risk.' },
-      problems: [{ message: 'another machine: it fails' }],
+      problems: [{ message: 'rack-2: it fails' }],
     })
-    expect(overviewOf({ problems: [problem(notCopied.code)] }, health).problems).toMatchObject([notCopied])
   })
 
   it('are reported worst first, so that many warnings crowd out neither an error nor a backup problem', () => {

@@ -15,12 +15,7 @@ const serving = (tryBackup: () => Promise<void>): Server => [
   serveTrialBackup(tryBackup, (text) => text.replace('hunter2', '[secret]')),
 ]
 const failingWith = (message: string): Server => serving(() => Promise.reject(new Error(message)))
-const [WORKS, FAILS, OLDER, UNREACHABLE] = [
-  serving(async () => undefined),
-  failingWith('disk full'),
-  [],
-  null,
-]
+const [WORKS, FAILS, UNREACHABLE] = [serving(async () => undefined), failingWith('disk full'), null]
 
 function askServers(...servers: Server[]): Promise<void> {
   const ask: QueryPeer = async (id, { about }, _request, signal) => {
@@ -38,13 +33,12 @@ function askServers(...servers: Server[]): Promise<void> {
   )
 }
 
-it('an agent may rotate the token if one server can make a backup, or if no server knows the call', async () => {
-  await expect(askServers(FAILS, UNREACHABLE, OLDER, WORKS)).resolves.toBeUndefined()
-  await expect(askServers(OLDER, OLDER)).resolves.toBeUndefined()
+it('an agent may rotate the token if one server can make a backup', async () => {
+  await expect(askServers(FAILS, UNREACHABLE, WORKS)).resolves.toBeUndefined()
 })
 
 it('an agent may not rotate the token if the trial backups fail, or their result is unknown', async () => {
-  await expect(askServers(OLDER, FAILS)).rejects.toThrow('rack-1: disk full')
+  await expect(askServers(FAILS, UNREACHABLE)).rejects.toThrow('rack-0: disk full')
   await expect(askServers(UNREACHABLE)).rejects.toThrow('rack-0: it does not answer')
   await expect(askServers()).rejects.toThrow('no server is reachable')
 })

@@ -6,6 +6,7 @@ import { renderDashboard } from '../../../src/features/dashboard/render.ts'
 import { node, readyStatus } from '../../host/api/fixtures.ts'
 
 const text = 'hunter2'
+const REPORT = { severity: 'error', since: '2026-01-01T00:00:00.000Z', message: text, hint: text } as const
 const app = { kind: 'Deployment', namespace: text, name: text, ready: 1, wanted: 1, why: text } as const
 const dns = { ...app, namespace: 'kube-system', name: 'coredns', ready: 0 }
 const HEALTH: ClusterHealth = {
@@ -16,14 +17,14 @@ const HEALTH: ClusterHealth = {
       load: 1,
       memory: 0.5,
       disks: [],
-      problems: [{ code: text, severity: 'error', message: text, hint: text }],
+      problems: [{ ...REPORT, code: text }],
       departures: [{ node: 'a', text }],
       heavyPods: { cpu: { pod: text, amount: 1 } },
     },
   ],
   apps: [{ ...app, endpoints: [text] }, dns],
   backup: null,
-  backupProblems: [{ code: `volume.late.${text}`, severity: 'error', message: text, hint: text }],
+  backupProblems: [{ ...REPORT, code: `volume.late.${text}`, node: 'a' }],
   remarks: {
     unanswered: [text],
     risks: [text],
@@ -71,7 +72,7 @@ it.for(['app.job-failed', 'app.cronjob-failing'])('the problem %s names no workl
 })
 
 it('another machine’s problem keeps a code that has no name in it', () => {
-  const problems = [{ code: 'k3s.not-ready', severity: 'warning', message: text, hint: text } as const]
+  const problems = [{ ...REPORT, code: 'k3s.not-ready' }]
   const machines = [{ id: 'a', load: 0, memory: 0, disks: [], problems }]
   expect(publicHealth({ ...HEALTH, machines }, readyStatus()).machines[0]?.problems).toMatchObject([
     { code: 'k3s.not-ready' },

@@ -1,14 +1,11 @@
-/** Tests the API client against daemons that hang, break off or are older. */
+/** Tests the API client against daemons that hang or break off. */
 
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { connect, Socket } from 'node:net'
 import { join } from 'node:path'
-import { json } from 'node:stream/consumers'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { acceptedAnswer } from '../../../src/core/plan/commands.ts'
 import { connectToDaemon, type DaemonClient } from '../../../src/host/api/client.ts'
-import type { ApiIssuer } from '../../../src/host/api/request-schemas.ts'
 import { get } from '../../../src/host/api/route.ts'
 import { startLocalApi } from '../../../src/host/api/server.ts'
 import { joinSockets } from '../../../src/host/api/tunnel.ts'
@@ -16,7 +13,7 @@ import { PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { testDirectory } from '../../directories.ts'
 import { failureOf, startFrozenListener, startHungServer, useFakeClock } from '../base/faults.ts'
-import { FakeDaemon, logEvent, readyStatus } from './fixtures.ts'
+import { FakeDaemon, logEvent } from './fixtures.ts'
 
 async function startDaemon(respond: (response: ServerResponse, request: IncomingMessage) => unknown) {
   const socketPath = join(testDirectory(), 'muster.sock')
@@ -124,43 +121,6 @@ describe('a log that the daemon fetches from another machine', () => {
     const lines = connectToDaemon(fixture().socket).logs({ node: 'rack-2' })
     expect((await lines.next()).value).toEqual(LOG_LINE)
     await expect(lines.next()).rejects.toMatchObject({ message: 'rack-2 is shutting down' })
-  })
-})
-
-describe('a command with --accept-data-loss for a daemon of 0.9.0', () => {
-  const options = { drain: 'poll', allowUnchecked: true, acceptDataLoss: true } as const
-  const issuer = { who: 'root', why: null, operator: null, ...options } as ApiIssuer
-
-  /** Starts a daemon that rejects one field, and records which of the options each command has. */
-  async function startOlderDaemon(unknownField: string, code = 'MUSTER_E_API_BODY') {
-    const requests: string[][] = []
-    const { client } = await startDaemon(async (response, request) => {
-      if (request.method === 'GET') return response.end(JSON.stringify(readyStatus()))
-
-      const fields = Object.keys((await json(request)) as object)
-      requests.push(Object.keys(options).filter((field) => fields.includes(field)))
-      if (!fields.includes(unknownField)) return response.end(JSON.stringify(acceptedAnswer('done')))
-      return response.writeHead(400).end(JSON.stringify({ error: { code, message: 'rejected', hint: '' } }))
-    })
-    return { client, requests }
-  }
-
-  it.each([
-    ['a removal', (client: DaemonClient) => client.order({ verb: 'remove', node: 'rack-2' }, issuer)],
-    ['a reset', (client: DaemonClient) => client.reset(options)],
-  ])('repeats %s with only the other options', async (_, send) => {
-    const { client, requests } = await startOlderDaemon('acceptDataLoss')
-    expect(await send(client)).toEqual(acceptedAnswer('done'))
-    expect(requests).toEqual([Object.keys(options), ['drain', 'allowUnchecked']])
-  })
-
-  it.each([
-    ['MUSTER_E_API_BODY', 2],
-    ['MUSTER_E_API_INTERNAL', 1],
-  ])('fails with %s after %i attempts if the daemon rejects the command itself', async (code, attempts) => {
-    const { client, requests } = await startOlderDaemon('node', code)
-    await expect(client.order({ verb: 'remove', node: 'rack-2' }, issuer)).rejects.toMatchObject({ code })
-    expect(requests).toHaveLength(attempts)
   })
 })
 

@@ -382,7 +382,13 @@ export class FakeDaemon implements DaemonView {
 
   departureWarnings: DaemonView['departureWarnings'] = () => ({ warnings: [] })
 
-  checkDeparture: DaemonView['checkDeparture'] = () => ({ ok: true, message: '', hint: null, later: false })
+  checkDeparture: DaemonView['checkDeparture'] = () => ({
+    ok: true,
+    message: '',
+    hint: null,
+    later: false,
+    effects: [],
+  })
 
   prepareResetOf: Parameters<typeof factoryResetRoutes>[1] = async () => ({ ok: true, way: 'muster' })
 

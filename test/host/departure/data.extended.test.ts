@@ -1,10 +1,12 @@
 /** Tests rule 33 from the CLI to the features' hooks. test/features/volumes/departure.test.ts covers the volumes. */
+
 import { once } from 'node:events'
 import { beforeEach, describe, expect, it, vi } from 'vitest'
 import { previewDeparture } from '../../../src/cli/framework/departure.ts'
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import type { DataOverrides, DepartingData, Departure } from '../../../src/core/membership/departure-data.ts'
 import { refusedAnswer } from '../../../src/core/plan/commands.ts'
+import { DaemonApiError } from '../../../src/host/api/errors.ts'
 import type { Departures } from '../../../src/host/daemon/departures.ts'
 import type { Feature } from '../../../src/host/daemon/feature.ts'
 import { askAboutData } from '../../../src/host/departure/data-call.ts'
@@ -90,13 +92,15 @@ it('a check that fails stops a factory reset even with --allow-unchecked, unless
   expect((await muster('node reset rack-2 --yes --accept-data-loss')).code).toBe(0)
 })
 
-it('a factory reset needs --accept-data-loss if the daemon is too old to check the data', async () => {
+it('a factory reset needs --accept-data-loss if the daemon cannot preview its effects', async () => {
   const { daemon } = lab()
   daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, kind: 'k3s' } }
-  const client = { checkDeparture: async () => ({ ok: true, message: '' }) } as never
+  const client = {
+    checkDeparture: () => Promise.reject(new DaemonApiError('MUSTER_E_API_TIMEOUT', 'timed out', '')),
+  } as never
   const preview = (overrides: DataOverrides) =>
     previewDeparture(client, daemon.current, 'erase', node(1), overrides)
-  await expect(preview({ allowUnchecked: true })).rejects.toThrow('cannot tell which data')
+  await expect(preview({ allowUnchecked: true })).rejects.toThrow('cannot tell whether some data')
   expect(await preview({ acceptDataLoss: true })).toHaveLength(1)
 })
 

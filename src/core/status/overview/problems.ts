@@ -6,10 +6,7 @@ import { type ClusterHealth, REPORTED_PROBLEMS_MAX } from '../health.ts'
 import { nodeName, type StatusDocument, type StatusProblem } from '../status.ts'
 import { byTone, type Tone } from './tone.ts'
 
-interface Problem extends Pick<StatusProblem, 'code' | 'severity' | 'message' | 'hint'> {
-  /** Absent from the backup problems that 0.9.0 reports. */
-  readonly since?: string | undefined
-}
+type Problem = Pick<StatusProblem, 'code' | 'severity' | 'since' | 'message' | 'hint'>
 
 export interface OverviewProblem extends Problem {
   readonly tone: Tone
@@ -42,10 +39,7 @@ export function mergeProblems(
     ...(health?.machines ?? []).flatMap(({ id, problems = [] }) =>
       problems.map((problem) => ({ ...problem, node: id })),
     ),
-    // 0.9.0 does not say which machine has reported a backup problem, so it may be this one.
-    ...(health?.backupProblems ?? []).filter(
-      ({ node, code }) => node || status.problems.every((own) => own.code !== code),
-    ),
+    ...(health?.backupProblems ?? []),
   ].filter(({ node }) => node !== self.id && !nodes.some(({ id, alive }) => id === node && !alive))
 
   // `node.stopped.NAME` only quotes the worst problem of that machine.
@@ -63,7 +57,7 @@ export function mergeProblems(
   return rankProblems([...groups.values()].flatMap((group) => locateProblem(status, group)))
 }
 
-type Report = Problem & { readonly node?: string | undefined }
+type Report = Problem & { readonly node: string }
 
 /** Turns the reports of one problem into a single problem that names its machines. This machine's comes first. */
 function locateProblem(status: StatusDocument, reports: readonly Report[]): Problem[] {

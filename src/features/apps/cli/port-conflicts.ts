@@ -1,7 +1,6 @@
 /** Names the ports that an app would take from muster or Kubernetes, before the app is applied. */
 
 import type { Context } from '../../../cli/framework/context.ts'
-import { ifTooOld } from '../../../cli/framework/query-daemon.ts'
 import { appPortConflicts, appPorts, mayTakePorts } from '../../../config/manifest/app-ports.ts'
 import {
   distributionPorts,
@@ -20,10 +19,7 @@ export async function portWarnings(text: string, client: DaemonClient, context: 
   if (!mayTakePorts(text)) return []
 
   const { settings } = await client.settings()
-  const { ports: ownPorts } = await client
-    .routes(WORKLOAD_ROUTES)
-    .musterPorts()
-    .catch(ifTooOld(() => ({ ports: [] })))
+  const { ports: ownPorts } = await client.routes(WORKLOAD_ROUTES).musterPorts()
 
   const wantedPorts = cachedAppPorts(text, hasServiceLb(settings))
   const describe = (takenPorts: readonly PortUse[]): string[] =>

@@ -1,5 +1,5 @@
 /** Names the workloads that a change restarts, because their pods read a ConfigMap or Secret that it changes. */
-import { ifTooOld, queryDaemon } from '../../../cli/framework/query-daemon.ts'
+import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { WORKLOAD_ROUTES } from '../api.ts'
 import type { AppReport } from '../app-report.ts'
@@ -48,13 +48,7 @@ export async function restartLines(
   const changes = cachedConfigChanges(newText, oldTexts, chart?.release.namespace ?? 'default')
   if (changes.length === 0) return []
 
-  // A daemon without the route restarts nothing.
-  const reply = await queryDaemon(() =>
-    client
-      .routes(WORKLOAD_ROUTES)
-      .configReaders()
-      .catch(ifTooOld(() => ({ readers: [] }))),
-  )
+  const reply = await queryDaemon(() => client.routes(WORKLOAD_ROUTES).configReaders())
   if (reply.kind === 'cannot-tell') return unknownLines
   return reply.value.readers.flatMap((reader) => {
     const ids = changesReadBy(reader, changes).map(({ id }) => id)

@@ -15,9 +15,6 @@ const SEAL_PREFIX = '# muster keeps a copy of this file if it no longer matches 
 export const withSeal = (text: string): string =>
   `${text}${SEAL_PREFIX}${hash('sha256', text).slice(0, 16)}\n`
 
-export const withoutSeal = (sealedText: string): string =>
-  sealedText.slice(0, sealedText.lastIndexOf(SEAL_PREFIX))
-
 export function sealState(text: string): 'intact' | 'broken' | 'missing' {
   const position = text.lastIndexOf(SEAL_PREFIX)
   if (position === -1) return 'missing'

@@ -18,7 +18,7 @@ import {
 } from '../../../core/kubernetes/k3s-conflicts.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { readJsonFile } from '../../base/files/json.ts'
-import { sealState, withoutSeal } from '../../base/files/owner-text.ts'
+import { sealState } from '../../base/files/owner-text.ts'
 import { DatastoreError } from '../datastore-problems.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { readIfExists, writeIfChanged } from '../kubernetes/managed-files.ts'
@@ -52,10 +52,7 @@ export async function approveConfigFiles(
   const { dropIns, isApproved, refusals, tolerated, toleratedIds } = review(spec, machine, paths)
   const ownTexts = await Promise.all([paths.config, lastDropInPath(paths.config)].map(readIfExists))
   const approved = [
-    // After a rollback, 0.9.0 writes the same text without the seal, and a unit must not wait for ever because of that.
-    ...ownTexts.flatMap((text) =>
-      text !== null && sealState(text) === 'intact' ? [text, withoutSeal(text)] : [],
-    ),
+    ...ownTexts.flatMap((text) => (text !== null && sealState(text) === 'intact' ? [text] : [])),
     ...(isApproved ? dropIns.files.map(({ bytes }) => bytes) : []),
   ]
 

@@ -7,16 +7,10 @@ import { releasesWithMissingFeature } from '../../../core/kubernetes/releases.ts
 import { listServerVersions, type StatusDocument } from '../../../core/status/status.ts'
 import { nullIfMissing } from '../../base/files/read.ts'
 
-/** With `none`, manifests stay as they are. With `unknown`, those that need a policy must wait. */
-export type ChartPolicy = 'retry' | 'abort' | 'none' | 'unknown'
+/** With `unknown`, the manifests that need a policy must wait. */
+export type ChartPolicy = 'retry' | 'abort' | 'unknown'
 
 export function chooseChartPolicy(status: StatusDocument): ChartPolicy {
-  // A server with 0.9.0 would keep applying the unedited file, and each change of the policy interrupts and reruns Helm.
-  const hasOldServer = status.nodes.some(
-    ({ role, version = '' }) => role === 'server' && /^0\.9\.0(\+|$)/.test(version),
-  )
-  if (hasOldServer) return 'none'
-
   const [oldestK3s] = listServerVersions(status)
   if (oldestK3s === undefined) return 'unknown'
   // `abort` is safe too, but refuses even a corrected chart after a failure.

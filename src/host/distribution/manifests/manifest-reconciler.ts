@@ -212,8 +212,7 @@ export class ManifestReconciler {
 
     this.#ensureGuard(directory)
     // The trailer begins with a line break, and a second one would become part of a final block scalar.
-    const text =
-      edit === 'unchanged' || policy === 'none' ? null : edit.text.replace(/\n$/, '') + editedTrailer(sha256)
+    const text = edit === 'unchanged' ? null : edit.text.replace(/\n$/, '') + editedTrailer(sha256)
     if (text === null) await installManifest(directory, name, source)
     else await installEditedManifest(directory, name, text)
 

@@ -199,8 +199,6 @@ class ManagedService implements Service {
 
   async enable(launch: Launch): Promise<void> {
     await rm(startPath(this.#runDirectory), { force: true })
-    // The permit of muster 0.9.0 is empty, and so allows any binary.
-    if ((await readIfExists(permitPath(this.#runDirectory))) === '') await this.#writePermit(launch)
     const environment = environmentText(this.#binaryInfo, launch.environment)
     await sealIfUnedited(this.#manager.environmentPath(launch.role), environment)
     await this.#writeUnit(launch)

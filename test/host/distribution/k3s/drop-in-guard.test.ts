@@ -8,7 +8,7 @@ import { k3sSettings } from '../../../../src/core/kubernetes/k3s-settings.ts'
 import { defaultKubernetesSettings } from '../../../../src/core/kubernetes/settings.ts'
 import { temporaryPath } from '../../../../src/host/base/files/durable-file.ts'
 import { runProgram } from '../../../../src/host/base/run-program.ts'
-import { configYaml, k3sArguments, k3sConfig } from '../../../../src/host/distribution/k3s/arguments.ts'
+import { k3sArguments, k3sConfig } from '../../../../src/host/distribution/k3s/arguments.ts'
 import { resetDatastore } from '../../../../src/host/distribution/k3s/cluster-reset.ts'
 import { writeK3sFiles } from '../../../../src/host/distribution/k3s/config-files.ts'
 import {
@@ -175,12 +175,6 @@ it('flannel-iface is neither refused nor approved while the node’s address is 
   expect(await mayStart()).toBe(false)
 
   await poll()
-  expect(await mayStart()).toBe(true)
-})
-
-it('a unit still starts after a rollback to 0.9.0, which rewrites config.yaml without the checksum', async () => {
-  await writeFiles()
-  putFile(paths.config, configYaml(configOf()))
   expect(await mayStart()).toBe(true)
 })
 

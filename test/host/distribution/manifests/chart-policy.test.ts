@@ -2,14 +2,13 @@ import { expect, it } from 'vitest'
 import type { StatusDocument } from '../../../../src/core/status/status.ts'
 import { chooseChartPolicy } from '../../../../src/host/distribution/manifests/chart-policy.ts'
 
-const SELF = { id: 'self', role: 'server', version: '1.0.0', distributionVersion: 'v1.36.5+k3s1' }
+const SELF = { id: 'self', role: 'server', distributionVersion: 'v1.36.5+k3s1' }
 
 it.for([
   ['retry', 'is like this one', {}],
-  ['retry', 'is unreachable', { version: undefined, distributionVersion: undefined }],
-  ['retry', 'is an old agent', { role: 'agent', version: '0.9.0', distributionVersion: 'v1.35.1+k3s1' }],
+  ['retry', 'is unreachable', { distributionVersion: undefined }],
+  ['retry', 'is an old agent', { role: 'agent', distributionVersion: 'v1.35.1+k3s1' }],
   ['abort', 'is a server with an older k3s', { distributionVersion: 'v1.35.1+k3s1' }],
-  ['none', 'is a server with muster 0.9.0', { version: '0.9.0+d6812c60' }],
 ] as const)('the policy for HelmCharts is %s if the other machine %s', ([policy, , other]) => {
   const status = { self: SELF, nodes: [SELF, { ...SELF, id: 'other', ...other }] }
   expect(chooseChartPolicy(status as unknown as StatusDocument)).toBe(policy)

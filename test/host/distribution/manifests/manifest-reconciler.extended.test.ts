@@ -365,15 +365,15 @@ describe('a HelmChart without a failure policy', () => {
   const CHART =
     'apiVersion: helm.cattle.io/v1\nkind: HelmChart\nmetadata: {name: till}\nspec: {chart: till}\n'
 
-  test('waits for the version of k3s, stays unedited beside an old server, and then gets the policy', async () => {
+  test('waits for the version of k3s, and gets the policy that fits it', async () => {
     const { order, seen, charts, logged } = await server('k3s')
     charts.policy = 'unknown'
     await order({ till: CHART, shop: ONE })
     await expect.poll(() => seen('shop')).toBe(ONE)
     expect(seen('till')).toBe('left alone')
 
-    charts.policy = 'none'
-    await expect.poll(() => seen('till')).toBe(CHART)
+    charts.policy = 'abort'
+    await expect.poll(() => seen('till')).toContain('abort')
     charts.policy = 'retry'
     await expect.poll(() => seen('till')).toContain('retry')
     expect(objectsIn(seen('till'))).toMatchObject([{ spec: { chart: 'till', failurePolicy: 'retry' } }])

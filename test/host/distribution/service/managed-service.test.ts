@@ -139,15 +139,6 @@ describe('the k3s system service', () => {
     expect([calls.at(-1), service.isRunning, service.failure]).toEqual(['stop server', false, null])
   })
 
-  it('gets a permit for its binary in place of the empty permit of muster 0.9.0', async () => {
-    await service.start(LAUNCH)
-    const permit = readFileSync(permitPath(run), 'utf8')
-    writeFileSync(permitPath(run), '')
-    await service.enable(LAUNCH)
-    expect(readFileSync(permitPath(run), 'utf8')).toBe(permit)
-    expect(permit).toContain('stat')
-  })
-
   it('has its log file rotated even while k3s is unhealthy', async () => {
     await service.start(LAUNCH)
     expect(calls).not.toContain('rotate')

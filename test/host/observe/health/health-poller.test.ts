@@ -75,7 +75,15 @@ it('the health poller discards one machine’s malformed health report, and keep
 })
 
 it('the health poller’s result includes a backup problem that a remote server reports', async () => {
-  const backupProblems = [{ code: 'backup.not-copied.s3', severity: 'warning', message: 'denied', hint: '' }]
+  const backupProblems = [
+    {
+      code: 'backup.not-copied.s3',
+      severity: 'warning',
+      since: '2026-01-01T00:00:00.000Z',
+      message: 'denied',
+      hint: '',
+    },
+  ]
   const { health } = cluster({ [node(2).id]: { health: [{ ...MACHINE, backupProblems }] } })
   expect(await health.poll()).toMatchObject({ backupProblems })
 })

@@ -80,7 +80,7 @@ export function readSnapshotName(stateDirectory: string): string | null {
   return snapshot !== null && existsSync(snapshot.file) ? snapshot.name : null
 }
 
-/** This record has a file of its own, because 0.9.0 rejects unknown fields in snapshot.json. */
+/** This record has a file of its own, because earlier releases reject unknown fields in snapshot.json. */
 const snapshotVersionSchema = z.object({ version: z.literal(1), name: z.string(), k3s: z.string().max(128) })
 const snapshotVersionPath = (stateDirectory: string): string => join(stateDirectory, 'snapshot-version.json')
 
