@@ -77,7 +77,7 @@ it('`config set address --dry-run` does not save the new shared address in the C
   expect(readFileSync(contexts, 'utf8')).not.toContain('192.0.2.77')
 })
 
-it('`config check` and `config apply --keep` accept a configuration file that sets neither a network token nor a distribution', async () => {
+it('`config check` and `config apply` accept a configuration file that sets neither a network token nor a distribution', async () => {
   const { muster, daemon } = await shop()
   const file = join(lab().directory, 'common.yaml')
   writeFileSync(file, 'muster: {replace_after: 15m}\n')
@@ -85,7 +85,7 @@ it('`config check` and `config apply --keep` accept a configuration file that se
     code: 0,
     stdout: expect.stringContaining('no token'),
   })
-  await muster(`config apply --keep --yes ${file}`)
+  await muster(`config apply --yes ${file}`)
   expect(daemon.orders.map(({ command }) => command)).toEqual([
     { verb: 'config', settings: { replaceAfterMs: 900_000 }, acceptDowntime: false },
   ])

@@ -314,24 +314,17 @@ describe('muster config apply', () => {
     return path
   }
 
-  it.each([[[]], [['--keep']]])(
-    'keeps and lists the settings that the configuration file omits, with the flags %j',
-    async (flags) => {
-      const planned = { ...settings, address: '192.0.2.10' }
-      const { stderr } = await config(['apply', '--yes', ...flags, file(', registry: true')], {}, planned)
-      expect(stderr).toContain(
-        'Kept, because no file sets them: address, distribution.version, distribution.download, distribution.args, distribution.env.DB_PASSWORD, distribution.env.UMASK\n',
-      )
-      expect(ordered()).toEqual({
-        verb: 'config',
-        settings: { k3s: { ...k3s, registry: true } },
-        acceptDowntime: false,
-      })
-    },
-  )
-
-  it('refuses --keep together with --prune', async () => {
-    expect((await config(['apply', '--yes', '--keep', '--prune', file('')])).code).toBe(2)
+  it('keeps and lists the settings that the configuration file omits', async () => {
+    const planned = { ...settings, address: '192.0.2.10' }
+    const { stderr } = await config(['apply', '--yes', file(', registry: true')], {}, planned)
+    expect(stderr).toContain(
+      'Kept, because no file sets them: address, distribution.version, distribution.download, distribution.args, distribution.env.DB_PASSWORD, distribution.env.UMASK\n',
+    )
+    expect(ordered()).toEqual({
+      verb: 'config',
+      settings: { k3s: { ...k3s, registry: true } },
+      acceptDowntime: false,
+    })
   })
 
   it('exits with 2 before showing any prompt if the reason in --why is blank', async () => {
@@ -367,7 +360,7 @@ describe('muster config apply', () => {
   })
 
   it('refuses a configuration file that names an older k3s version, and suggests --allow-downgrade', async () => {
-    const { code, stderr } = await config(['apply', '--yes', '--keep', file(', version: v1.35.0+k3s1')])
+    const { code, stderr } = await config(['apply', '--yes', file(', version: v1.35.0+k3s1')])
     expect([code, stderr, ordered()]).toEqual([1, expect.stringContaining('--allow-downgrade'), undefined])
   })
 
@@ -463,12 +456,8 @@ describe('the cluster setting failover_after', () => {
     },
   )
 
-  it('can be set to "never" with `config apply --keep` without changing any k3s setting', async () => {
-    await config(
-      ['apply', '--keep', '--yes', fileWith('  failover_after: never\n')],
-      undefined,
-      planned(6_000),
-    )
+  it('can be set to "never" with `config apply` without changing any k3s setting', async () => {
+    await config(['apply', '--yes', fileWith('  failover_after: never\n')], undefined, planned(6_000))
     expect(ordered()).toHaveProperty('settings', { failoverAfterMs: 0 })
   })
 

@@ -27,7 +27,6 @@ describe('muster upgrade', () => {
       '--window',
       '02:00-05:00',
       '--accept-downtime',
-      '--snapshot',
       '--yes',
     )
     expect(stderr).toBe('')

@@ -47,7 +47,7 @@ function settingChange(random: Random): Intent {
   return random.pick([
     sets(`config set max_nodes ${number}`, 'maxNodes', `${number}`),
     sets(`config set replace_after ${number}m`, 'replaceAfterMs', `${number * 60_000}`),
-    sets('config apply --keep $FILES/thirty-nodes.yaml', 'maxNodes', '30'),
+    sets('config apply $FILES/thirty-nodes.yaml', 'maxNodes', '30'),
   ])
 }
 
@@ -66,7 +66,7 @@ function appChange(random: Random): Intent {
 const MISTAKES = [
   'config set max_ndoes 25',
   'config set replace_after 20x',
-  'config apply --keep $FILES/foreign-keys.yaml',
+  'config apply $FILES/foreign-keys.yaml',
   'config remove operators $OWN_KEY',
   'operator remove $OWN_KEY',
   'operator add $OWN_KEY --read-only',

@@ -1,6 +1,6 @@
 /** Implements `muster config apply`, which sets the cluster settings from files. */
 
-import { type Command as CliCommand, Option } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import { withDecryption } from '../../config/reading/decrypting.ts'
 import { type ClusterFiles, readClusterFiles } from '../../config.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
@@ -42,7 +42,6 @@ export function addConfigApply(config: CliCommand, context: Context): void {
   const command = withOwnKeyOption(withChangeOptions(config.command('apply')))
   withWaitOptions(withDowngradeOption(withVolumeBackupOption(command)))
     .option('--prune', 'reset the settings and remove the apps that the files omit')
-    .addOption(new Option('--keep', 'keep what the files omit (the default)').conflicts('prune'))
     .summary('apply a configuration file to the whole cluster')
     .description(
       'Applies the cluster settings in the files to all machines, and names the keys that it ignores. Changes to the k3s settings or version are rolled out one machine at a time.',

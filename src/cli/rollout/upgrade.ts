@@ -1,6 +1,6 @@
 /** Implements `muster upgrade`, which rolls out an operating system image to all machines. */
 
-import { type Command as CliCommand, Option } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import { DEFAULT_ROLLOUT_POLICY } from '../../core/plan/os.ts'
 import { COMMAND_HELP, withCommandOptions, withYesOption } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
@@ -107,9 +107,6 @@ export function addUpgrade(program: CliCommand, context: Context): void {
     .option(
       '--with-config',
       'also apply the accounts, keys, time settings, files, commands and network settings from the disk image’s cloud-config',
-    )
-    .addOption(
-      new Option('--snapshot', 'has no effect, because every upgrade saves the datastore').hideHelp(),
     )
     .option('--retry', RETRY_HELP)
     .option('--accept-downtime', DOWNTIME_HELP)

@@ -11,7 +11,7 @@ export const ROLLOUTS_PATH = `/apis/${ROLLOUT_API_VERSION}/${PLURAL}`
 export const CRDS_PATH = '/apis/apiextensions.k8s.io/v1/customresourcedefinitions'
 
 /** The revision of the CRD. Increment it with every change, because muster replaces only CRDs with a lower revision. */
-const REVISION = 6
+const REVISION = 7
 export const CRD_REVISION_ANNOTATION = `${GROUP}/revision`
 
 export const ROLLOUT_CRD = {

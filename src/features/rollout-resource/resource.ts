@@ -61,10 +61,6 @@ export const rolloutSpecSchema = z
     window: maintenanceWindowSchema
       .optional()
       .describe('When machines may go down, by their own clocks, such as 22:30-05:00.'),
-    snapshot: z
-      .boolean()
-      .default(DEFAULT_ROLLOUT_POLICY.snapshot)
-      .describe('Has no effect, because every upgrade backs up the datastore first.'),
     acceptDowntime: z
       .boolean()
       .default(DEFAULT_ROLLOUT_POLICY.acceptDowntime)

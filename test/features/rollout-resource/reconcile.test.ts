@@ -126,11 +126,14 @@ describe('the Rollout controller, given a new Rollout resource,', () => {
     })
   })
 
-  it.each([true, false])('lets the cluster, not the spec, decide on the snapshot (%s)', (takesSnapshot) => {
-    const world = new Fixture({ snapshot: !takesSnapshot })
-    world.seen = { ...world.seen, takesSnapshot }
-    expect(world.settle().next).toMatchObject({ command: { policy: { snapshot: takesSnapshot } } })
-  })
+  it.each([true, false])(
+    'lets the cluster decide on the snapshot, also if a stored spec still has that field (%s)',
+    (takesSnapshot) => {
+      const world = new Fixture({ snapshot: !takesSnapshot })
+      world.seen = { ...world.seen, takesSnapshot }
+      expect(world.settle().next).toMatchObject({ command: { policy: { snapshot: takesSnapshot } } })
+    },
+  )
 
   it('does not request the upgrade again if a previous leader has already started it', () => {
     const world = new Fixture()

@@ -40,7 +40,7 @@ export function osUpgradeError(plan: Plan, { target, policy }: ImageUpgrade): st
   const error = snapshotRestoreError(plan) ?? downtimeError(plan, policy)
   if (error !== null) return error
   if (policy.snapshot && !supportsSnapshots(plan)) {
-    return 'muster cannot take a snapshot of this cluster’s datastore: leave out --snapshot'
+    return 'muster cannot take a snapshot of this cluster’s datastore'
   }
 
   const digests = target.images.map(({ digest }) => digest)
