@@ -165,6 +165,14 @@ export const volumeMutants: readonly VolumeMutant[] = [
     to: '',
   },
   {
+    name: 'volumes: only muster’s commands hold a PVC for its final backup',
+    rule: 33,
+    faults: ['reinstall'],
+    file: `${JOBS}/held-claims.ts`,
+    from: 'await setHeld(api, stored, isHeld)',
+    to: '',
+  },
+  {
     name: 'volumes: a deleted PVC is released although its final backup is known to be damaged',
     rule: 33,
     faults: ['delete', 'damage'],
