@@ -155,16 +155,21 @@ export class Cluster {
     this.site.kubernetes.handle('PATCH', `/api/v1/nodes/${host.name}`, { spec: { unschedulable } })
   }
 
-  /** Cordons a machine and evicts its pods. muster's own drain first waits for the volumes to leave. */
+  /** Cordons a machine and evicts its pods. muster's own drain waits for the volumes before and after that. */
   async drain(host: SiteMachine, by: 'muster' | 'kubectl'): Promise<void> {
     const { site } = this
     const daemon = this.#daemons.get(host)
     const deadline = site.now + DRAIN_TIMEOUT_MS
-    this.cordon(host, true)
-    while (by === 'muster' && daemon && site.now < deadline && !(await daemon.handOver())) {
-      await daemon.clock.sleep(2_000)
+    const waitForVolumes = async (): Promise<void> => {
+      while (by === 'muster' && daemon && site.now < deadline && !(await daemon.handOver())) {
+        await daemon.clock.sleep(2_000)
+      }
     }
+
+    this.cordon(host, true)
+    await waitForVolumes()
     if (site.kubeletReachesApi(host)) for (const app of this.apps) app.evictFrom(host)
+    await waitForVolumes()
   }
 
   /** Runs `muster volume move` or `muster volume restore` on a random server. */

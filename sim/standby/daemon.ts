@@ -30,6 +30,7 @@ import type { WriteLog } from '../../src/host/base/log/log.ts'
 import { firstResponse } from '../../src/host/net/rpc/collect.ts'
 import { simulatedReplicas } from '../volumes/placement-peers.ts'
 import { clockOf, NODE } from '../volumes/server.ts'
+import { pathStateOf } from '../volumes/targets.ts'
 import { Network } from './network.ts'
 import type { Site, SiteMachine } from './site.ts'
 import { Storage } from './storage.ts'
@@ -84,6 +85,7 @@ export class Daemon {
       failoverAfterMs: () => FAILOVER_AFTER_MS,
       lockHolder: () => site.lockHolder?.name ?? null,
       hasAnnotatedClaims: () => this.#hasAnnotatedClaims(),
+      recordFailovers: async () => undefined,
     })
     this.#grants = new Grants(this.storage.list('grants'), clock)
     this.#machine = new PairedMachine({
@@ -101,6 +103,7 @@ export class Daemon {
     this.#handlers = {
       ...this.storage.handlers,
       ...this.#machine.handlers,
+      paths: async ({ paths }) => paths.map(pathStateOf),
       wake: async () => {
         this.#scheduler.expectRequest()
         this.coordinator.wake()

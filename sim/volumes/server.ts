@@ -20,6 +20,7 @@ import { DamagedRepository } from '../../src/features/volumes/restic.ts'
 import type { Clock } from '../../src/host/base/clock.ts'
 import { KubernetesApiError } from '../../src/host/distribution/kubernetes/api-error.ts'
 import { simulatedReplicas } from './placement-peers.ts'
+import { nodeObjectOf, pathStateOf } from './targets.ts'
 import { BUCKET, CLAIM, type Data, type Host, hasData, type StoredSnapshot, type World } from './world.ts'
 
 const EPOCH = Date.UTC(2026, 11, 20)
@@ -182,6 +183,10 @@ export class SimulatedServer {
     await this.#clock.sleep(world.random.between(1, 40))
     if (!world.isApiUp)
       throw new KubernetesApiError('MUSTER_E_KUBERNETES_UNREACHABLE', 'the API is down', null)
+    if (path.startsWith('/api/v1/nodes?'))
+      return JSON.stringify({
+        items: world.hosts.map(({ name, isUp }) => nodeObjectOf({ name, ready: isUp })),
+      })
     const answer = JSON.stringify(world.kubernetes.handle(method, path, body))
     if (changesVolume) world.log(`${this.#host.name} ${method} ${path}`)
     if (changesVolume && method === 'DELETE')
@@ -219,6 +224,7 @@ export class SimulatedServer {
       return null
     }
     return {
+      paths: async ({ paths }) => paths.map(pathStateOf),
       look: async ({ path }) => (host.directories.has(path) ? 'known' : 'missing'),
       async capture({ paths, moment }) {
         for (const path of paths)

@@ -14,6 +14,7 @@ import type { PeerClient } from '../../host/net/rpc/peers.ts'
 import { originSchema, volumeCopySchema } from './core/copies.ts'
 import { backupsSchema } from './core/listing.ts'
 import { primaryReportSchema, revocationSchema, takeoverSchema } from './core/pairing.ts'
+import { pathStateSchema } from './core/path-state.ts'
 import { methodSchema } from './core/policy.ts'
 import {
   claimSchema,
@@ -195,6 +196,11 @@ const CALLS = {
   },
   /** The RPC that makes the target machine of a volume move flush the received data to disk. */
   seal: { asks: transferPassSchema, gives: z.null() },
+  /** Reports the disks behind some paths, which need not exist. See core/targets.ts. */
+  paths: {
+    asks: z.object({ paths: z.array(z.string().startsWith('/').max(4_096)) }),
+    gives: z.array(pathStateSchema),
+  },
   /** The RPC that asks a server to list a PersistentVolumeClaim's backups. */
   backups: { asks: z.object({ claim: claimSchema, isLocal: z.boolean().optional() }), gives: backupsSchema },
   /** Tells a server that a volume's record has changed, or is about to get a request for that server. */
@@ -210,7 +216,10 @@ export type CallHandlers = {
   ) => Promise<VolumeCallResult<N>>
 }
 /** The RPCs that act on a volume's directory. */
-export type DirectoryCallName = Exclude<CallName, keyof typeof REPOSITORY_CALLS | 'backups' | 'wake'>
+export type DirectoryCallName = Exclude<
+  CallName,
+  keyof typeof REPOSITORY_CALLS | 'backups' | 'paths' | 'wake'
+>
 export type CallMachine = <N extends CallName>(
   to: Machine,
   name: N,

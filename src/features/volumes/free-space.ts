@@ -1,4 +1,5 @@
 /** Keeps backups from filling a disk that etcd or an app needs. */
+import type { StatsFs } from 'node:fs'
 import { statfs } from 'node:fs/promises'
 import { formatMebibytes } from '../../host/base/files/free-space.ts'
 import { VolumeError } from './errors.ts'
@@ -17,12 +18,21 @@ export class NoSpaceError extends VolumeError {
   override readonly name = 'NoSpaceError'
 }
 
+/** Returns the bytes that each purpose may still write to a directory's disk. They are negative below the reserve. */
+export async function readRoom(directory: string): Promise<Record<Purpose, number>> {
+  const stats = await statfs(directory)
+  return { backup: roomOf(stats, 'backup'), restore: roomOf(stats, 'restore') }
+}
+
+const roomOf = ({ bavail, blocks, bsize }: StatsFs, purpose: Purpose): number =>
+  (bavail - FREE_SPACE_RESERVES[purpose] * blocks) * bsize
+
 /** Throws NoSpaceError if writing `bytes` would leave less than the required minimum of free disk space or inodes. */
 export async function requireFreeSpace(directory: string, bytes: number, purpose: Purpose): Promise<void> {
-  const { bavail, blocks, bsize, files, ffree } = await statfs(directory)
+  const stats = await statfs(directory)
   const reservedShare = FREE_SPACE_RESERVES[purpose]
-  const missingBytes = bytes - (bavail - reservedShare * blocks) * bsize
-  if (missingBytes <= 0 && ffree >= reservedShare * files) return
+  const missingBytes = bytes - roomOf(stats, purpose)
+  if (missingBytes <= 0 && stats.ffree >= reservedShare * stats.files) return
   throw new NoSpaceError(
     `the disk that holds ${directory} lacks ${missingBytes > 0 ? formatMebibytes(missingBytes) : 'inodes'}, because muster keeps ${Math.round(100 * reservedShare)} % of it free`,
     'free up space on that disk',

@@ -11,13 +11,7 @@ import type { QueryPeer } from '../../host/net/rpc/peers.ts'
 import { persistentVolumeSchema } from '../../host/observe/health/workload-schemas.ts'
 import { copyRequestSchema } from './api.ts'
 import { type BackupServer, requireAliveMachine } from './backup-server/backup-server.ts'
-import {
-  claimedDirectories,
-  copyLister,
-  type MachineCopies,
-  pathsOn,
-  requireCopy,
-} from './backup-server/find-copies.ts'
+import { copyLister, type MachineCopies, pathsOn, requireCopy } from './backup-server/find-copies.ts'
 import { type Directory, QUARANTINE_SUFFIX } from './core/copies.ts'
 import { type NamedReason, namedReasonSchema } from './core/listing.ts'
 import { claimSchema, type Machine, wholeObjectSchema } from './core/record.ts'
@@ -186,7 +180,7 @@ async function discardUnclaimed(
   // Just after a datastore restore, a claim's newest directory can still look unclaimed.
   if (claim !== undefined) await requireSettled(server, claim)
 
-  const claimed = pathsOn(machine, await claimedDirectories(server))
+  const claimed = pathsOn(machine, (await readInventory(api)).directories)
   await server.call(requireAliveMachine(server, machine), 'discardUnclaimed', { path, claimed }, signal)
 
   // A PersistentVolume that is reserved for the claim would keep its app from ever starting again.

@@ -64,6 +64,7 @@ import { execInContainer } from './kubernetes/exec.ts'
 import { type Inventory, readInventory } from './kubernetes/inventory.ts'
 import { hostPaths } from './kubernetes/pods.ts'
 import { clusterKey } from './kubernetes/records.ts'
+import { createPathsHandler } from './machine/disk-state.ts'
 import { VolumeMachine } from './machine/volume-machine.ts'
 import { PlacementController } from './placement/placement-controller.ts'
 import { VolumeFailover } from './standby/volume-failover.ts'
@@ -96,7 +97,7 @@ export class Volumes {
   /** Serializes access to the backup encryption key, because reading it may also create and store it. */
   readonly #keyReads = new SerialQueue()
   readonly #scheduler: Scheduler
-  #lastSeen: (Omit<Inventory, 'skippedVolumes'> & { readonly view: ClusterView }) | null = null
+  #lastSeen: (Pick<Inventory, 'volumes' | 'deleted'> & { readonly view: ClusterView }) | null = null
   /** True if this server has read the volumes from Kubernetes, and last found neither a volume nor a record of one. */
   hadNoVolumes = false
   /** Triggers datastore backups, so that the apps' Kubernetes objects are saved along with their volumes. */
@@ -174,6 +175,7 @@ export class Volumes {
 
     const jobCalls = volumeCallHandlers({
       ...this.machine.handlers,
+      paths: createPathsHandler(),
       ...this.failover.machine.handlers,
       ...storedBackupHandlers({
         localStore,

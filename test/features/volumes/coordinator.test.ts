@@ -18,6 +18,7 @@ it('starts one pass per second while a machine keeps asking about a pairing that
     failoverAfterMs: () => 60_000,
     lockHolder: () => null,
     hasAnnotatedClaims: () => true,
+    recordFailovers: async () => undefined,
   })
   onTestFinished(() => coordinator.stop())
 

@@ -1,10 +1,13 @@
 /** Checks which claims fail over together, and to which machines. */
 import { describe, expect, it } from 'vitest'
 import { parseQuantity } from '../../../src/core/kubernetes/quantity.ts'
+import { findFailoverGroups } from '../../../src/features/volumes/core/failover-groups.ts'
+import { judgeStandbys } from '../../../src/features/volumes/core/pairing-actions.ts'
 import { FAILOVER_ANNOTATION, parseBackupPolicy } from '../../../src/features/volumes/core/policy.ts'
 import type { LocalVolume } from '../../../src/features/volumes/core/record.ts'
-import { readFailoverGroups } from '../../../src/features/volumes/kubernetes/failover-groups.ts'
+import { readPodsAndNodes } from '../../../src/features/volumes/kubernetes/failover-groups.ts'
 import { defined } from '../../defined.ts'
+import { factsOf } from './pairing-fixtures.ts'
 
 const HOSTNAME = 'kubernetes.io/hostname'
 
@@ -65,11 +68,20 @@ const workload = (spec: object, fields: object = {}) => ({
 
 type Objects = Readonly<Record<string, readonly object[]>>
 
-function read(objects: Objects, volumes = [volume('till')]) {
+async function read(objects: Objects, volumes = [volume('till')]) {
   const lists: Objects = { nodes: [node('a'), node('b'), node('c')], pods: [pod('till')], ...objects }
   const request = async (_: string, path: string): Promise<string> =>
     JSON.stringify({ items: lists[/(\w+)\?/.exec(path)?.[1] ?? ''] ?? [] })
-  return readFailoverGroups({ request }, volumes)
+  const { pods, nodes } = await readPodsAndNodes({ request }, volumes)
+  const disk = (path: string) => ({ exists: path !== '/dev/ttyUSB0' })
+  const facts = factsOf({ volumes, pods, nodes, pairings: [], disks: { b: disk } })
+
+  return findFailoverGroups(volumes, pods, nodes).map((group) => {
+    const { usable, obstacle } = group.obstacle
+      ? { usable: [], obstacle: group.obstacle }
+      : judgeStandbys(group, facts)
+    return { ...group, candidates: usable, obstacle }
+  })
 }
 const readOne = async (...input: Parameters<typeof read>) => defined((await read(...input))[0])
 const withB = (fields: Parameters<typeof node>[1]): Objects => ({
@@ -104,21 +116,21 @@ describe('failover groups', () => {
   it('cost no request without an annotated claim', async () => {
     const request = (): Promise<string> => Promise.reject(new Error('unexpected request'))
 
-    expect(await readFailoverGroups({ request }, [volume('till', 'a', 'false')])).toEqual([])
+    expect(await readPodsAndNodes({ request }, [])).toEqual({ pods: [], nodes: [] })
   })
 
   it('join the claims that share pods, also through another claim', async () => {
     const pods = [pod('one', { volumes: mounts('z', 'x') }), pod('two', { volumes: mounts('z', 'w') })]
 
-    const groups = await read({ pods }, [volume('z'), volume('y'), volume('x'), volume('w')])
+    const groups = await read({ pods }, [volume('w'), volume('x'), volume('y'), volume('z')])
 
     expect(groups.map(({ volumes }) => volumes.map(({ name }) => name))).toEqual([
       ['pv-w', 'pv-x', 'pv-z'],
       ['pv-y'],
     ])
     expect(groups).toMatchObject([
-      { machine: 'a', candidates: ['b', 'c'], hasPods: true, hasRunningPod: true, images: ['till:1'] },
-      { candidates: ['b', 'c'], hasPods: false, hasRunningPod: false, images: [] },
+      { machine: 'a', candidates: ['b', 'c'], hasPods: true, hasRunningPod: true },
+      { candidates: ['b', 'c'], hasPods: false, hasRunningPod: false },
     ])
   })
 
@@ -175,6 +187,13 @@ describe('a machine', () => {
   const NOT_B = {
     nodeSelectorTerms: [{ matchExpressions: [{ key: HOSTNAME, operator: 'NotIn', values: ['b'] }] }],
   }
+  const withDevice = (fields: object): Objects => ({
+    pods: [
+      pod('till', {
+        volumes: [...mounts('till'), { name: 'usb', hostPath: { path: '/dev/ttyUSB0', ...fields } }],
+      }),
+    ],
+  })
   const init = (cpu: string, restartPolicy?: string) =>
     container({ restartPolicy, resources: { limits: { cpu } } })
 
@@ -212,6 +231,8 @@ describe('a machine', () => {
         ],
       },
     ],
+    ['lacks a device', withDevice({})],
+    ['lacks a device that has a type', withDevice({ type: 'CharDevice' })],
     ['uses the host port', { pods: [pod('till', HOST_PORT), neighbour(HOST_PORT)] }],
     [
       'runs a pod that the app avoids',
@@ -313,9 +334,8 @@ describe('no failover is possible if', () => {
       { pods: [pod('till', { topologySpreadConstraints: [{ whenUnsatisfiable: 'DoNotSchedule' }] })] },
     ],
     ['has the volume "x"', withHostPath({ path: '/srv' }, [{ name: 'x' }])],
-    ['has the volume "x"', withHostPath({ path: '/dev/ttyUSB0', type: 'CharDevice' }, [])],
     ['b has too little example.com/gpu', { pods: [pod('till', requesting({ 'example.com/gpu': 1 }))] }],
-    ['no other machine can run its pods', { nodes: [node('a')] }],
+    ['no other machine can take the volume', { nodes: [node('a')] }],
   ])('the obstacle says "%s" (%#)', async ([message, objects, otherVolume]) => {
     const group = await readOne(objects, [volume('till'), ...(otherVolume ? [otherVolume] : [])])
 

@@ -1,5 +1,6 @@
 /** The server a of `backup-fixtures.ts` on a fake Kubernetes API. It runs no jobs, so a test sees only its decisions. */
 import { FakeKubernetes } from '../../../sim/volumes/kubernetes.ts'
+import { nodeObjectOf, pathStateOf } from '../../../sim/volumes/targets.ts'
 import type { BackupServer } from '../../../src/features/volumes/backup-server/backup-server.ts'
 import type { FoundBackups } from '../../../src/features/volumes/core/listing.ts'
 import {
@@ -52,6 +53,11 @@ export function idleServer() {
     api: {
       async request(method: string, path: string, body: unknown) {
         state.before(`${method} ${path}`)
+        if (path.startsWith('/api/v1/nodes?')) {
+          return JSON.stringify({
+            items: [...'abcd'].map((name) => nodeObjectOf({ name, ...state.nodes[name] })),
+          })
+        }
         return JSON.stringify(kubernetes.handle(method, path, body))
       },
       nodes: async () =>
@@ -63,8 +69,9 @@ export function idleServer() {
           ...state.nodes[name],
         })),
     },
-    async call(_peer: unknown, name: string) {
+    async call(_peer: unknown, name: string, request: { paths: string[] }) {
       state.before(name)
+      if (name === 'paths') return request.paths.map(pathStateOf)
       if (name === 'directories') return { setAside: [{ path: `${TILL_PATH}.aside` }], unclaimed: [] }
       return name === 'backups' ? state.found : null
     },

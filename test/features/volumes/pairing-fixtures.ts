@@ -1,9 +1,13 @@
 /** The claim shop/till on the agent d of `backup-fixtures.ts`, with a current copy on the server b. */
+import { pathStateOf } from '../../../sim/volumes/targets.ts'
 import type { FailoverGroup } from '../../../src/features/volumes/core/failover-groups.ts'
 import type { Pairing } from '../../../src/features/volumes/core/pairing.ts'
 import type { LeaderFacts } from '../../../src/features/volumes/core/pairing-actions.ts'
+import type { MachinePaths, PathState } from '../../../src/features/volumes/core/path-state.ts'
+import type { GroupPod } from '../../../src/features/volumes/core/pods.ts'
 import { parseBackupPolicy } from '../../../src/features/volumes/core/policy.ts'
 import type { LocalVolume, VolumeRecord } from '../../../src/features/volumes/core/record.ts'
+import { pathsToInspect } from '../../../src/features/volumes/core/targets.ts'
 import { CLAIM, till, viewOf } from './backup-fixtures.ts'
 
 export const PAIRING: Pairing = {
@@ -22,34 +26,88 @@ export const annotated = (machine: string, record: Partial<VolumeRecord> = {}): 
   policy: parseBackupPolicy({ 'muster.dev/failover': 'true' }),
 })
 
-type Changes = Partial<LeaderFacts> & { unreachable?: string; group?: Partial<FailoverGroup> }
+type Changes = Partial<LeaderFacts> & {
+  unreachable?: string
+  /** The machines whose Nodes are cordoned. */
+  cordoned?: string
+  group?: Partial<FailoverGroup>
+  /** Changes to each machine's answer about its paths. Null stands for no answer. */
+  disks?: Record<string, Partial<PathState> | ((path: string) => Partial<PathState>) | null>
+}
 
-/** The machines in `unreachable` count as lost, unless `lost` says otherwise. */
-export function factsOf({ unreachable = '', group, ...changes }: Changes = {}): LeaderFacts {
+export const podOf = (claims: string[], changes: Partial<GroupPod> = {}): GroupPod => ({
+  namespace: 'shop',
+  labels: {},
+  machine: 'd',
+  nodeSelector: {},
+  nodeAffinity: [],
+  tolerations: [],
+  affinity: [],
+  antiAffinity: [],
+  requests: {},
+  hostPorts: [],
+  state: 'active',
+  description: 'the pod',
+  claims,
+  images: [],
+  hostPaths: [],
+  obstacle: null,
+  ...changes,
+})
+
+/** The machines in `unreachable` count as lost, unless `lost` says otherwise. The server a is cordoned by default. */
+export function factsOf({
+  unreachable = '',
+  cordoned = 'a',
+  group,
+  disks = {},
+  ...changes
+}: Changes = {}): LeaderFacts {
   const volumes = changes.volumes ?? [annotated('d')]
-  return {
+  const facts = {
     view: viewOf('a', {}, unreachable),
     epoch: 1,
     failoverAfterMs: 6_000,
     pairings: [PAIRING],
     volumes,
+    directories: volumes,
+    pods: [],
+    nodes: [...'abcd'].map((name) => ({
+      name,
+      labels: { name },
+      isReady: true,
+      isCordoned: cordoned.includes(name),
+      taints: [],
+      allocatable: { memory: 4 },
+      architecture: 'amd64',
+      images: new Set<string>(),
+    })),
     groups: [
       {
         volumes,
         machine: volumes[0]?.machine ?? '',
-        candidates: ['b', 'c'],
         obstacle: null,
         hasPods: true,
         hasRunningPod: true,
         isCordoned: false,
-        images: [],
         ...group,
       },
     ],
     reports: new Map([[PAIRING.id, { id: PAIRING.id, copyAgeMs: 4_000, isProtected: true, error: null }]]),
     lost: new Set(unreachable),
-    abandoned: new Set(),
+    abandoned: new Set<string>(),
     draining: null,
     ...changes,
   }
+
+  const answerOf = (name: string): MachinePaths => {
+    const disk = disks[name]
+    if (disk === null || unreachable.includes(name)) return { error: `${name} does not answer` }
+    const stateOf = (path: string) => ({
+      ...pathStateOf(path),
+      ...(typeof disk === 'function' ? disk(path) : disk),
+    })
+    return new Map(pathsToInspect(volumes, name, facts).map((path) => [path, stateOf(path)]))
+  }
+  return { ...facts, paths: new Map([...'abcd'].map((name) => [name, answerOf(name)])) }
 }

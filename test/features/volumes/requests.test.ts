@@ -134,11 +134,11 @@ describe('a request is refused, and not stored,', () => {
     ['if the target is unknown', { ...MOVE, to: 'x' }, 'no machine is called x'],
     ['if the target is not ready', MOVE, 'c is not ready', withNodes({ c: { ready: false } })],
     ['if no machine can be the target', { kind: 'move' }, 'no other machine', unreachable('abc')],
-    ['if the target is unreachable', MOVE, 'c does not', unreachable('c')],
+    ['if the target is unreachable', MOVE, 'c is unreachable', unreachable('c')],
     [
       'if another volume is moving to the same path',
       MOVE,
-      'already used by',
+      'for the volume of shop/other',
       otherVolume('b', TILL_PATH, 'c'),
     ],
     ['if no backup exists', RESTORE, 'was found', finding({ backups: [] })],
@@ -260,7 +260,7 @@ it('a cancellation revokes the lease of a requested job, or else fences the sche
 
 it.for<[string, Prepare]>([
   ['cordoned', withNodes({ a: { isCordoned: true } })],
-  ['tainted', withNodes({ a: { taints: [{ effect: 'NoSchedule' }] } })],
+  ['tainted', withNodes({ a: { taints: [{ key: 'gpu', effect: 'NoSchedule' }] } })],
   ['not ready', withNodes({ a: { ready: false } })],
   ['unreachable', unreachable('a')],
 ])('a move does not choose a machine that is %s', async ([, step]) => {

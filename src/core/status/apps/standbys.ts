@@ -10,6 +10,8 @@ export const standbyStatusSchema = z.object({
   copyAgeMs: z.number().nullable(),
   /** Why a failover would not succeed now, or null if it would. */
   risk: z.string().max(4_096).nullable(),
+  /** Describes a failover or handover that is expected or under way, as in "is failing over to rack-2". */
+  transition: z.string().max(1_024).optional(),
 })
 export type StandbyStatus = Inferred<typeof standbyStatusSchema>
 
@@ -30,4 +32,7 @@ export function standbyText({ standby, copyAgeMs }: StandbyStatus): string {
 }
 
 export const standbyRisks = (standbys: readonly StandbyStatus[]): string[] =>
-  standbys.flatMap(({ claim, risk }) => (risk === null ? [] : `${claim} would not fail over now: ${risk}`))
+  standbys.flatMap(({ claim, risk, transition }) => {
+    if (transition !== undefined) return `${claim} ${transition}`
+    return risk === null ? [] : `${claim} would not fail over now: ${risk}`
+  })

@@ -3,59 +3,60 @@
 import type { VolumeSet } from '../core/claim-sets.ts'
 import { selectDefaultTarget } from '../core/jobs.ts'
 import type { VolumeRequest } from '../core/listing.ts'
-import { isAlive, machineNamed } from '../core/record.ts'
+import { awaitsRecovery, isAlive, machineNamed } from '../core/record.ts'
+import { findTargetObstacle, judgeTargets, type TargetFacts, type Transfer } from '../core/targets.ts'
 import { VolumeError } from '../errors.ts'
+import { readPodsAndNodes } from '../kubernetes/failover-groups.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
-import { type BackupServer, requireAliveMachine } from './backup-server.ts'
+import { readPairings } from '../kubernetes/pairings.ts'
+import type { BackupServer } from './backup-server.ts'
+import { withMachinePaths } from './observe-targets.ts'
 
+const CALL_TIMEOUT_MS = 15_000
+
+/** A restore stays on the volumes' machine unless that is unreachable. @throws VolumeError if no machine qualifies */
 export async function chooseTarget(
   server: BackupServer,
-  { kind, to }: Pick<VolumeRequest, 'kind' | 'to'>,
-  [volume]: VolumeSet,
-  _signal: AbortSignal,
+  { kind, to, sizes }: Pick<VolumeRequest, 'kind' | 'to'> & Pick<Transfer, 'sizes'>,
+  volumes: VolumeSet,
+  signal: AbortSignal,
 ): Promise<string> {
-  const { volumes: allVolumes } = await readInventory(server.api)
+  const [first] = volumes
   const view = server.view()
-  const readyNodes = (await server.api.nodes()).filter(({ name, ready }) => ready && isAlive(view, name))
-  const schedulableNodes = readyNodes
-    .filter(
-      ({ isCordoned, taints }) => !isCordoned && taints.every(({ effect }) => effect === 'PreferNoSchedule'),
-    )
-    .map(({ name }) => name)
-
-  const staysInPlace = kind === 'restore' && isAlive(view, volume.machine)
-  const target =
-    to ?? (staysInPlace ? volume.machine : selectDefaultTarget(volume, allVolumes, schedulableNodes))
-  if (target === null) {
-    throw new VolumeError('no other machine is ready to run the volume’s pods', 'see `kubectl get nodes`')
+  const hasAll = (name: string): boolean => volumes.every(({ machine }) => machine === name)
+  if (to !== null && machineNamed(view, to) === null) {
+    throw new VolumeError(`no machine is called ${to}`, 'see `muster node list`')
   }
-  if (kind === 'move' && target === volume.machine) {
-    throw new VolumeError(`the volume of ${volume.claim} is already on ${target}`, 'see `muster volume list`')
-  }
-  if (machineNamed(view, target) === null) {
-    throw new VolumeError(`no machine is called ${target}`, 'see `muster node list`')
+  if (kind === 'move' && to !== null && hasAll(to)) {
+    throw new VolumeError(`the volume of ${first.claim} is already on ${to}`, 'see `muster volume list`')
   }
 
-  // Check that no other volume uses the same path on the target machine, as manually created volumes often do.
-  const conflicting = allVolumes.find(
-    (other) =>
-      other.name !== volume.name &&
-      other.path === volume.path &&
-      (other.record?.order?.to ?? other.machine) === target,
-  )
-  if (conflicting !== undefined) {
-    throw new VolumeError(
-      `the path ${volume.path} on ${target} is already used by the volume of ${conflicting.claim}`,
-      'choose another machine',
-    )
+  const facts = await observe(server, volumes)
+  signal.throwIfAborted()
+  const transfer = { volumes, isStandby: false, sizes }
+  const home = kind === 'restore' ? volumes.find(({ machine }) => isAlive(view, machine))?.machine : undefined
+  const target = to ?? home
+  if (target !== undefined) {
+    const obstacle = findTargetObstacle(transfer, target, facts)
+    if (obstacle === null) return target
+    // After a disaster, a machine of the same name has no data of the volume, so any other machine is as good.
+    if (to !== null || !awaitsRecovery(first, view)) throw new VolumeError(obstacle.message, obstacle.hint)
   }
 
-  requireAliveMachine(server, target)
-  if (!readyNodes.some(({ name }) => name === target)) {
-    throw new VolumeError(
-      `the target machine ${target} is not ready for pods`,
-      'check the machine’s state with `kubectl get nodes`, or choose another machine',
-    )
-  }
-  return target
+  const { usable, obstacle } = judgeTargets(volumes, () => transfer, facts)
+  if (obstacle !== null) throw new VolumeError(obstacle.message, obstacle.hint)
+  return selectDefaultTarget(first, facts.volumes, usable) ?? first.machine
+}
+
+async function observe(server: BackupServer, volumes: VolumeSet): Promise<TargetFacts> {
+  const { api } = server
+  const [inventory, { pairings }, podsAndNodes] = await Promise.all([
+    readInventory(api),
+    readPairings(api),
+    readPodsAndNodes(api, volumes),
+  ])
+  const view = server.view()
+  const facts = { ...inventory, ...podsAndNodes, view, pairings, paths: new Map() }
+  const machines = view.machines.map(({ name }) => name)
+  return await withMachinePaths(server, facts, volumes, machines, CALL_TIMEOUT_MS)
 }

@@ -3,9 +3,8 @@
 import { basename, dirname } from 'node:path'
 import * as z from 'zod'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
-import { listObjects, readObject } from '../../../host/distribution/kubernetes/objects.ts'
+import { readObject } from '../../../host/distribution/kubernetes/objects.ts'
 import { stringMap } from '../../../host/distribution/kubernetes/schemas.ts'
-import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
 import {
   claimOfDirectoryName,
   type Directory,
@@ -16,9 +15,8 @@ import {
   type VolumeCopy,
 } from '../core/copies.ts'
 import { type Machine, machineNamed } from '../core/record.ts'
+import type { ClaimedDirectory } from '../core/targets.ts'
 import { VolumeError } from '../errors.ts'
-import { VOLUMES_PATH } from '../kubernetes/binding.ts'
-import { readClaims } from '../kubernetes/claims.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { CONFIG_MAPS } from '../kubernetes/records.ts'
 import { type BackupServer, requireAliveMachine } from './backup-server.ts'
@@ -42,32 +40,12 @@ async function provisionerRoots({ api }: BackupServer): Promise<string[]> {
   return config?.nodePathMap.flatMap(({ paths }) => paths.filter((path) => path.startsWith('/'))) ?? []
 }
 
-interface KnownDirectory {
-  /** Null for storage that all machines share. */
-  readonly machine: string | null
-  readonly path: string | null
-}
-
-export const pathsOn = (name: string, directories: readonly KnownDirectory[]): string[] =>
-  directories.flatMap(({ machine, path }) => ((machine ?? name) === name ? (path ?? []) : []))
-
-/** Lists the directories that claims use, and those that running jobs are filling for them. */
-export async function claimedDirectories({ api }: BackupServer): Promise<KnownDirectory[]> {
-  const { volumes } = await readInventory(api)
-  const objects = await listObjects(api, VOLUMES_PATH, persistentVolumeSchema)
-  const boundNames = new Set((await readClaims(api)).map(({ volumeName }) => volumeName))
-  return [
-    ...objects.filter(({ name }) => boundNames.has(name)),
-    ...volumes.flatMap((volume) => [
-      volume,
-      { ...volume, machine: volume.record?.order?.to ?? volume.machine },
-    ]),
-  ]
-}
+export const pathsOn = (name: string, directories: readonly ClaimedDirectory[]): string[] =>
+  directories.flatMap(({ machine, path }) => ((machine ?? name) === name ? path : []))
 
 /** Reads what the cluster knows about volume directories, and returns a function that lists one machine's copies. */
 export async function copyLister(server: BackupServer): Promise<ListMachineCopies> {
-  const claimed = await claimedDirectories(server)
+  const { directories: claimed } = await readInventory(server.api)
   const known = [...(await server.placements.local()).values()].flatMap((placement) =>
     [placement, ...placement.former].map(({ machine, path }) => ({ machine, path, claim: placement.claim })),
   )

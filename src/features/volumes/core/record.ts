@@ -56,6 +56,8 @@ export const savedSchema = z.object({
    * would not fit the disk.
    */
   isTooSparse: z.boolean().optional(),
+  /** Whether the volume was on an encrypted disk. Backups up to 0.10.0 do not say. */
+  isEncrypted: z.boolean().optional(),
   pausedMs: z.number().min(0),
   /** Why no consistent copy could be made, if the backup fell back to copying the volume while the app was writing. */
   misfit: z.string().max(2_048).nullable(),

@@ -5,7 +5,14 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import type { StandbyStatus } from '../../../core/status/apps/standbys.ts'
 import type { FailoverGroup } from './failover-groups.ts'
 import type { Pairing } from './pairing.ts'
-import { groupOf, isMemberAlive, isPaired, type PairingFacts, usableStandbys } from './pairing-actions.ts'
+import {
+  findStandbyObstacle,
+  groupOf,
+  isMemberAlive,
+  isPaired,
+  judgeStandbys,
+  type PairingFacts,
+} from './pairing-actions.ts'
 import { type ClusterView, isAlive, type LocalVolume, type Reason } from './record.ts'
 
 /** A risk without a hint passes by itself, so it raises no problem. */
@@ -36,7 +43,25 @@ export const standbyStatuses = (facts: PairingFacts): StandbyStatus[] =>
     standby: pairing?.standby.name ?? null,
     copyAgeMs: facts.reports.get(pairing?.id ?? '')?.copyAgeMs ?? null,
     risk: risk?.message ?? null,
+    transition: findTransition(volume, pairing, facts),
   }))
+
+/** Only the leader learns that a standby refuses a failover, so before a failover begins this says what it depends on. */
+function findTransition(
+  volume: LocalVolume,
+  pairing: Pairing | undefined,
+  facts: PairingFacts,
+): string | undefined {
+  if (pairing === undefined || facts.failoverAfterMs === 0) return undefined
+  const { primary, standby, move } = pairing
+  if (move !== null) return `is ${move === 'failover' ? 'failing over' : 'moving'} to ${standby.name}`
+
+  const isExpected =
+    !isMemberAlive(facts.view, primary.id) && whyStillDown(volume, pairing, facts, new Map()) === null
+  return isExpected && !volume.record?.order
+    ? `is waiting to fail over to ${standby.name}, if ${primary.name} stays unreachable and the copy is current`
+    : undefined
+}
 
 function findRisk(group: FailoverGroup, pairing: Pairing | undefined, facts: PairingFacts): Risk | null {
   const { view } = facts
@@ -47,13 +72,8 @@ function findRisk(group: FailoverGroup, pairing: Pairing | undefined, facts: Pai
   if (group.obstacle !== null) return group.obstacle
   if (!isAlive(view, group.machine)) return passing(`${group.machine} is unreachable`)
 
-  const standbys = usableStandbys(group, facts)
-  if (standbys.length === 0) {
-    return {
-      message: 'no other machine can take the volume',
-      hint: 'add a machine on which the pod may run, or bring one back',
-    }
-  }
+  const { obstacle } = judgeStandbys(group, facts)
+  if (obstacle !== null) return obstacle.isUnknown ? passing(obstacle.message) : obstacle
   if (!survivesLossOf(group.machine, view)) {
     return {
       message: `without ${group.machine}, too few servers would be left for a failover`,
@@ -63,9 +83,12 @@ function findRisk(group: FailoverGroup, pairing: Pairing | undefined, facts: Pai
     }
   }
 
-  const isUsable = pairing !== undefined && standbys.some(({ id }) => id === pairing.standby.id)
-  if (!isUsable || groupOf(pairing, facts.groups) === null) return passing('it has no standby yet')
-  return findCopyRisk(pairing, facts)
+  if (pairing === undefined || groupOf(pairing, facts.groups) === null)
+    return passing('it has no standby yet')
+  const standbyObstacle = findStandbyObstacle(group, pairing, facts)
+  return standbyObstacle === null
+    ? findCopyRisk(pairing, facts)
+    : passing(`its standby ${standbyObstacle.message}`)
 }
 
 function findCopyRisk({ id, primary, standby }: Pairing, { reports }: PairingFacts): Risk | null {
@@ -86,7 +109,7 @@ function findCopyRisk({ id, primary, standby }: Pairing, { reports }: PairingFac
   }
 }
 
-function survivesLossOf(machine: string, { machines }: ClusterView): boolean {
+export function survivesLossOf(machine: string, { machines }: ClusterView): boolean {
   const servers = machines.filter(({ isServer }) => isServer)
   return 2 * servers.filter(({ name, alive }) => alive && name !== machine).length > servers.length
 }
@@ -143,7 +166,7 @@ function whyStillDown(
   if (move === 'failover' || volume.record?.order?.kind === 'move') return null
 
   const group = groupOf(pairing, facts.groups)
-  if (group?.obstacle) return group.obstacle.message
-  const mayRun = group !== null && usableStandbys(group, facts).some((machine) => machine.id === standby.id)
-  return mayRun ? null : `its pod cannot run on ${standby.name}`
+  if (group === null) return 'its claims have changed'
+  const obstacle = findStandbyObstacle(group, pairing, facts)
+  return obstacle?.message ?? null
 }

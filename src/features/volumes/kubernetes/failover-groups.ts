@@ -1,4 +1,4 @@
-/** Reads the pods, workloads and Nodes from which core/failover-groups.ts computes the failover groups. */
+/** Reads the pods, workloads and Nodes from which the core finds sets of claims, and machines that can take them. */
 import * as z from 'zod'
 import { fullName } from '../../../core/status/apps/workloads.ts'
 import { STATELESS_VOLUME_FIELDS } from '../../../host/distribution/failover/movable-pods.ts'
@@ -14,12 +14,7 @@ import {
   section,
   stringMap,
 } from '../../../host/distribution/kubernetes/schemas.ts'
-import {
-  type FailoverGroup,
-  findFailoverGroups,
-  type GroupNode,
-  type GroupPod,
-} from '../core/failover-groups.ts'
+import type { GroupNode, GroupPod } from '../core/pods.ts'
 import type { LocalVolume, Reason } from '../core/record.ts'
 import { isHostData } from './pods.ts'
 import {
@@ -30,20 +25,22 @@ import {
   unpredictableRequirement,
 } from './scheduling.ts'
 
-/** Makes no request unless a claim is annotated. */
-export async function readFailoverGroups(
+/** Reads all pods and Nodes, and the pod templates that may use these volumes. Makes no request without a volume. */
+export async function readPodsAndNodes(
   api: ApiRequester,
   volumes: readonly LocalVolume[],
-): Promise<FailoverGroup[]> {
-  const claims = volumes.flatMap(({ claim, policy }) => (policy.hasFailover ? claim : []))
-  if (claims.length === 0) return []
+): Promise<{ pods: GroupPod[]; nodes: GroupNode[] }> {
+  if (volumes.length === 0) return { pods: [], nodes: [] }
 
   const [pods, nodes, templates] = await Promise.all([
     readPods(api),
     listObjects(api, '/api/v1/nodes', groupNodeSchema, { isRequired: true }),
-    readTemplates(api, claims),
+    readTemplates(
+      api,
+      volumes.map(({ claim }) => claim),
+    ),
   ])
-  return findFailoverGroups(volumes, [...pods, ...templates], nodes)
+  return { pods: [...pods, ...templates], nodes }
 }
 
 /** Lists the unfinished pods of one namespace, or of all. */
@@ -102,9 +99,14 @@ function toGroupPod(pod: Pod, scheduling: SchedulingSpec): GroupPod {
       name: image,
       policy: imagePullPolicy,
     })),
+    hostPaths: spec.volumes.flatMap(({ hostPath }) => (hostPath && mustExist(hostPath) ? hostPath.path : [])),
     obstacle: findSpecObstacle(spec, scheduling),
   }
 }
+
+/** With a `type`, the kubelet starts the pod only if the path exists. Without one, the app finds its device missing. */
+const mustExist = ({ path, type }: { readonly path: string; readonly type?: string | undefined }): boolean =>
+  type ? !type.endsWith('OrCreate') : /^\/(dev|sys|run|var\/run)\//.test(path)
 
 function findSpecObstacle(spec: Pod['spec'], scheduling: SchedulingSpec): Reason | null {
   const requirement = unpredictableRequirement(scheduling)
@@ -119,14 +121,13 @@ function findSpecObstacle(spec: Pod['spec'], scheduling: SchedulingSpec): Reason
   if (volume === undefined) return null
   return {
     message: `has the volume "${volume.name}", which another machine may lack`,
-    hint: 'keep the pod’s data in annotated claims, and mount a hostPath only with `readOnly` and without a `type`',
+    hint: 'keep the pod’s data in annotated claims, and mount other host directories with `readOnly`',
   }
 }
 
 function isUsableElsewhere(spec: Pod['spec'], volume: Pod['spec']['volumes'][number]): boolean {
   const { name, hostPath } = volume
-  // With a `type`, the kubelet refuses to start the pod unless the path exists.
-  if (hostPath) return /^$|OrCreate$/.test(hostPath.type ?? '') && !isHostData(spec, name, hostPath.path)
+  if (hostPath) return !isHostData(spec, name, hostPath.path)
 
   return Object.keys(volume).every(
     (field) => STATELESS_VOLUME_FIELDS.has(field) || ['persistentVolumeClaim', 'nfs'].includes(field),

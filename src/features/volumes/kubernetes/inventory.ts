@@ -9,6 +9,7 @@ import type { NamedReason } from '../core/listing.ts'
 import { type BackupPolicy, parseBackupPolicy } from '../core/policy.ts'
 import { type LocalVolume, wholeObjectSchema } from '../core/record.ts'
 import { RESERVED_ANNOTATION } from '../core/reservation.ts'
+import type { ClaimedDirectory } from '../core/targets.ts'
 import { readClaims } from './claims.ts'
 import { readRecords, recordName } from './records.ts'
 
@@ -18,6 +19,8 @@ export interface Inventory {
   readonly skippedVolumes: readonly NamedReason[]
   /** The volumes that still have a stored backup state (a record), but no longer a claim. */
   readonly deleted: readonly DeletedVolume[]
+  /** The directories that claims of any kind use, and those that running jobs are filling for them. */
+  readonly directories: readonly ClaimedDirectory[]
 }
 
 const detailsSchema = z.object({
@@ -96,7 +99,25 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
     configMap: recordName(name),
     isRetained: objects.has(name),
   }))
-  return { volumes: volumes.sort((a, b) => compareText(a.claim, b.claim)), skippedVolumes, deleted }
+
+  const claimOfVolume = new Map(claims.values().map(({ claim, volumeName }) => [volumeName, claim]))
+  const directories = [
+    ...existingObjects.flatMap((object) => {
+      const { name, machine, path } = persistentVolumeSchema.parse(object)
+      const claim = claimOfVolume.get(name)
+      return claim === undefined || path === null ? [] : { claim, machine, path }
+    }),
+    ...volumes.flatMap(({ claim, machine, path, record }) => [
+      { claim, machine, path },
+      { claim, machine: record?.order?.to ?? machine, path },
+    ]),
+  ]
+  return {
+    volumes: volumes.sort((a, b) => compareText(a.claim, b.claim)),
+    skippedVolumes,
+    deleted,
+    directories,
+  }
 }
 
 /** Whether a PersistentVolume is a directory on one machine that muster can back up. */

@@ -32,6 +32,7 @@ import { requireRestic, restoreSnapshot, saveDirectory } from '../restic.ts'
 import { type JobOptions, measureDirectorySize, removeTree, runTool } from '../tools.ts'
 import { missingDumpReason } from './check-dump.ts'
 import { copyConsistently, createPauseWriters, type PauseWriters } from './consistent-copy.ts'
+import { isOnEncryptedDisk } from './encrypted-disk.ts'
 import { dataLocation, realVolumePath, requireUnfenced } from './fenced-path.ts'
 import { requireDisks, requireNoMounts } from './mounted-disks.ts'
 import { readPaths } from './path-list.ts'
@@ -300,7 +301,7 @@ export class VolumeMachine {
     // An old restic would restore sparse files at their full size, which may not fit on this disk.
     const isTooSparse =
       !restoresSparse && bytes > diskBytes && !(await hasFreeSpace(path, bytes - diskBytes, 'restore'))
-    return { ...saved, bytes, diskBytes, isTooSparse }
+    return { ...saved, bytes, diskBytes, isTooSparse, isEncrypted: await isOnEncryptedDisk(path) }
   }
 
   async #capture(request: VolumeCallRequest<'capture'>, signal: AbortSignal): Promise<null> {

@@ -6,7 +6,7 @@ import type { Clock } from '../../../host/base/clock.ts'
 import { ControllerLoop } from '../../../host/base/controller-loop.ts'
 import type { WriteLog } from '../../../host/base/log/log.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
-import { type BackupServer, requireAliveMachine } from '../backup-server/backup-server.ts'
+import type { BackupServer } from '../backup-server/backup-server.ts'
 import { submitStandbyMove } from '../backup-server/submit-request.ts'
 import { mayHaveMixedCopies, type Pairing, TAKEOVER_AFTER_START_MS } from '../core/pairing.ts'
 import {
@@ -15,7 +15,6 @@ import {
   leavingClaims,
   nextPairingActions,
   type PairingAction,
-  pauseLimitOf,
 } from '../core/pairing-actions.ts'
 import type { Machine } from '../core/record.ts'
 import { standbyProblems } from '../core/standby-status.ts'
@@ -29,6 +28,8 @@ const TICK_MS = 1_000
 const IDLE_PASS_INTERVAL_MS = 20_000
 /** The time between passes while a failover or a move is under way. */
 const BUSY_PASS_INTERVAL_MS = 1_000
+/** How long passes stay frequent after a drain has asked, so that volumes follow their evicted pods at once. */
+const DRAIN_WATCH_MS = 30_000
 /** The delay before a move that has failed is submitted again. */
 const MOVE_RETRY_DELAY_MS = 10_000
 
@@ -44,6 +45,8 @@ export interface CoordinatorOptions {
   lockHolder(): string | null
   /** Whether this server last saw a claim with the failover annotation. */
   hasAnnotatedClaims(): boolean
+  /** Adds the failovers that have taken effect to the history. It must see a pairing before that pairing ends. */
+  recordFailovers(facts: Pick<LeaderFacts, 'pairings' | 'volumes'>): Promise<void>
 }
 
 export class Coordinator {
@@ -59,6 +62,7 @@ export class Coordinator {
   readonly #submittedAt = new Map<string, number>()
   #mayHavePairings = false
   #passDueAt = 0
+  #drainAskedAt = Number.NEGATIVE_INFINITY
 
   constructor(options: CoordinatorOptions) {
     this.#options = options
@@ -85,8 +89,9 @@ export class Coordinator {
     if (ended.length > 0) this.#passDueAt = 0
   }
 
-  /** Moves a draining machine's volumes, and returns the claims that have yet to leave. */
+  /** Moves a draining machine's volumes that no pod uses, and returns the claims that the drain must wait for. */
   async handOver(machine: string): Promise<string[]> {
+    this.#drainAskedAt = this.#options.clock.monotonic()
     const facts = await this.#runPass(machine)
     this.#loop.wake()
     return leavingClaims(machine, facts)
@@ -135,9 +140,10 @@ export class Coordinator {
     this.#passDueAt = clock.monotonic() + BUSY_PASS_INTERVAL_MS
     const { version, ...observed } = await observePairings(server, failoverAfterMs())
     const facts = { ...observed, draining, ...this.#lostAndAbandoned(observed.pairings) }
+    await this.#options.recordFailovers(facts)
     const actions = await this.#withoutRefusedFailovers(server, nextPairingActions(facts))
 
-    const pairings = actions.reduce((changed, action) => apply(changed, action, facts), facts.pairings)
+    const pairings = actions.reduce(apply, facts.pairings)
     if (pairings !== facts.pairings) await writePairings(server.api, version, pairings)
     this.#mayHavePairings = pairings.length > 0
 
@@ -149,7 +155,8 @@ export class Coordinator {
 
     const isWaiting = ({ id, primary, move }: Pairing): boolean =>
       (move !== null || facts.lost.has(primary.id)) && !refusals.has(id)
-    const isBusy = pairings !== facts.pairings || pairings.some(isWaiting)
+    const isDraining = clock.monotonic() - this.#drainAskedAt < DRAIN_WATCH_MS
+    const isBusy = isDraining || pairings !== facts.pairings || pairings.some(isWaiting)
     if (!isBusy && this.#passDueAt > 0) this.#passDueAt = clock.monotonic() + IDLE_PASS_INTERVAL_MS
     return facts
   }
@@ -176,15 +183,21 @@ export class Coordinator {
 
   /** A failover begins only once the standby has promised to grant no more leases. */
   async #withoutRefusedFailovers(server: BackupServer, actions: PairingAction[]): Promise<PairingAction[]> {
-    const verdicts = await Promise.all(
-      actions.map((action) => action.kind !== 'failover' || this.#takeOver(server, action.pairing)),
-    )
-    return actions.filter((_, index) => verdicts[index])
+    const judge = async (action: PairingAction): Promise<PairingAction[]> => {
+      if (action.kind !== 'failover' || action.pairing.move === 'failover') return [action]
+      if (!(await this.#takeOver(server, action.pairing))) return []
+
+      const { id, standby } = action.pairing
+      const lostWrites = await callBriefly(server, standby.name, (to, signal) =>
+        server.call(to, 'lostWrites', { pairing: id }, signal),
+      ).catch(() => null)
+      return [{ ...action, lostWrites: lostWrites ?? undefined }]
+    }
+    return (await Promise.all(actions.map(judge))).flat()
   }
 
   async #takeOver(server: BackupServer, pairing: Pairing): Promise<boolean> {
-    const { id, standby, move } = pairing
-    if (move === 'failover') return true
+    const { id, standby } = pairing
 
     const takeover = mayHaveMixedCopies(pairing)
       ? 'outdated'
@@ -202,8 +215,8 @@ export class Coordinator {
   async #carryOut(server: BackupServer, action: PairingAction): Promise<void> {
     const { log, clock } = this.#options
     if (action.kind === 'pair') {
-      const claims = action.group.volumes.map(({ claim }) => claim).join(' ')
-      return log('info', 'volume.paired', { claims, standby: action.standby.name })
+      const claims = action.pairing.volumes.map(({ claim }) => claim).join(' ')
+      return log('info', 'volume.paired', { claims, standby: action.pairing.standby.name })
     }
 
     const { id, standby } = action.pairing
@@ -226,30 +239,15 @@ export class Coordinator {
 }
 
 /** Returns the pairings after an action, or the same array if the action changes none. */
-function apply(pairings: readonly Pairing[], action: PairingAction, facts: LeaderFacts): readonly Pairing[] {
-  if (action.kind === 'pair') return [...pairings, newPairing(action, facts)]
+function apply(pairings: readonly Pairing[], action: PairingAction): readonly Pairing[] {
+  if (action.kind === 'pair') return [...pairings, { ...action.pairing, id: randomUUID() }]
 
   const { kind, pairing: target } = action
   if (kind === 'end') return pairings.filter((pairing) => pairing !== target)
   if (kind === 'move' || target.move === kind) return pairings
-  return pairings.map((pairing) => (pairing === target ? { ...pairing, move: kind } : pairing))
-}
-
-function newPairing(
-  { group, standby }: Extract<PairingAction, { kind: 'pair' }>,
-  { view, epoch }: LeaderFacts,
-): Pairing {
-  const primary = requireAliveMachine({ view: () => view }, group.machine)
-  return {
-    id: randomUUID(),
-    cluster: view.cluster,
-    epoch,
-    primary: { id: primary.id, name: primary.name },
-    standby: { id: standby.id, name: standby.name },
-    volumes: group.volumes.map(({ claim, path }) => ({ claim, path })),
-    pauseMs: pauseLimitOf(group),
-    move: null,
-  }
+  return pairings.map((pairing) =>
+    pairing === target ? { ...pairing, move: kind, lostWrites: action.lostWrites } : pairing,
+  )
 }
 
 /** Tells the machines of each pairing that has ended, or that its primary does not know, to ask about their pairings. */

@@ -2,9 +2,12 @@
 
 import { type BackupServer, requireAliveMachine } from '../backup-server/backup-server.ts'
 import { withDeadline } from '../backup-server/deadlines.ts'
-import type { PairingFacts } from '../core/pairing-actions.ts'
+import { withMachinePaths } from '../backup-server/observe-targets.ts'
+import { findFailoverGroups } from '../core/failover-groups.ts'
+import type { Pairing, PrimaryReport } from '../core/pairing.ts'
+import { needsStandby, type PairingFacts } from '../core/pairing-actions.ts'
 import type { Machine } from '../core/record.ts'
-import { readFailoverGroups } from '../kubernetes/failover-groups.ts'
+import { readPodsAndNodes } from '../kubernetes/failover-groups.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { readPairings } from '../kubernetes/pairings.ts'
 
@@ -30,9 +33,31 @@ export async function observePairings(
   const epoch = placements.epoch()
   // Read the pairings before the volumes. A decision about outdated pairings then fails its compare-and-swap.
   const { pairings, version } = await readPairings(api)
-  const { volumes } = await readInventory(api)
-  const groups = await readFailoverGroups(api, volumes)
+  const inventory = await readInventory(api)
+  const annotated = inventory.volumes.filter(({ policy }) => policy.hasFailover)
+  const { pods, nodes } = await readPodsAndNodes(api, annotated)
+  const groups = findFailoverGroups(inventory.volumes, pods, nodes)
 
+  const known = { ...inventory, view: server.view(), pairings, pods, nodes, paths: new Map() }
+  const involved = [
+    ...annotated.map(({ machine }) => machine),
+    ...pairings.map(({ standby }) => standby.name),
+  ]
+  const [reports, targetFacts] = await Promise.all([
+    readReports(server, pairings),
+    withMachinePaths(server, known, annotated, involved, CALL_TIMEOUT_MS),
+  ])
+  const facts = { ...targetFacts, view: server.view(), epoch, failoverAfterMs, version, groups, reports }
+  if (!groups.some((group) => needsStandby(group, facts))) return facts
+
+  const machines = facts.view.machines.map(({ name }) => name)
+  return await withMachinePaths(server, facts, annotated, machines, CALL_TIMEOUT_MS)
+}
+
+async function readReports(
+  server: BackupServer,
+  pairings: readonly Pairing[],
+): Promise<Map<string, PrimaryReport>> {
   const primaries = [...new Set(pairings.map(({ primary }) => primary.name))]
   const answers = await Promise.all(
     primaries.map((name) =>
@@ -41,6 +66,5 @@ export async function observePairings(
       ),
     ),
   )
-  const reports = new Map(answers.flat().map((report) => [report.id, report]))
-  return { view: server.view(), epoch, failoverAfterMs, pairings, version, volumes, groups, reports }
+  return new Map(answers.flat().map((report) => [report.id, report]))
 }

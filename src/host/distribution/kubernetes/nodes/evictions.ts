@@ -47,8 +47,9 @@ export class Evictions {
   readonly #evictionAttempts = new Map<string, { readonly since: number; readonly refusal: string | null }>()
   readonly #warnings = new Set<string>()
   #cordonedAt: number | null = null
-  #preparingSince: number | null = null
+  #waitingSince: number | null = null
   #isPrepared = false
+  #hasGivenUpOnVolumes = false
   /** The UIDs of the pods to evict, or null until they are listed. */
   #listedPods: ReadonlySet<string> | null = null
 
@@ -64,9 +65,11 @@ export class Evictions {
   /** Returns the number of listed pods that are still on the Node, or 1 while volumes move. @throws PodsRemainError */
   async runPass(api: KubernetesApi, machine: string, signal: AbortSignal): Promise<number> {
     const { guard, timeoutMs } = this.#options
-    if (!(await this.#prepare())) return 1
+    if (!this.#isPrepared && (await this.#waitsForVolumes())) return 1
+    this.#isPrepared = true
 
     const pods = await this.#remainingPods(api, machine)
+    if (pods.length === 0 && (await this.#waitsForVolumes())) return 1
     const passStartedAt = performance.now()
     this.#cordonedAt ??= passStartedAt
     this.#throwIfOverdue(pods, passStartedAt)
@@ -103,21 +106,28 @@ export class Evictions {
     return pods.length
   }
 
-  /** Waits for volumes to move. After the timeout, their pods are evicted anyway, and wait for the machine. */
-  async #prepare(): Promise<boolean> {
+  /**
+   * Waits until volumes are ready to follow their pods, and after the evictions until they have. After the timeout, the
+   * drain goes on, and their pods wait for the machine.
+   */
+  async #waitsForVolumes(): Promise<boolean> {
     const { guard, timeoutMs } = this.#options
-    if (this.#isPrepared) return true
+    if (this.#hasGivenUpOnVolumes) return false
 
-    this.#preparingSince ??= performance.now()
+    this.#waitingSince ??= performance.now()
     const waitReason = (await guard?.prepare()) ?? null
-    this.#isPrepared = waitReason === null || performance.now() - this.#preparingSince >= timeoutMs
-    if (waitReason === null) return true
+
+    if (waitReason === null) {
+      this.#waitingSince = null
+      return false
+    }
 
     this.waiting = waitReason
-    if (this.#isPrepared)
+    this.#hasGivenUpOnVolumes = performance.now() - this.#waitingSince >= timeoutMs
+    if (this.#hasGivenUpOnVolumes)
       this.#report({ waitReason: null, warnings: [`has timed out while it ${waitReason}`] })
     else this.#report({ waitReason, warnings: [] })
-    return this.#isPrepared
+    return !this.#hasGivenUpOnVolumes
   }
 
   async #remainingPods(api: KubernetesApi, machine: string): Promise<Pod[]> {

@@ -236,6 +236,20 @@ describe('draining a Node', () => {
     expect(cluster.calls).toContain('evict web')
   })
 
+  test('ends only once the volumes have followed their evicted pods', async () => {
+    cluster.pods = [pod('web')]
+    const waits = [null, 'waits for till']
+    const guard: DrainGuard = {
+      prepare: async () => waits.shift() ?? null,
+      evictionHolds: async () => ({ state: 'known', value: [] }),
+      setStatusNote: (note) => note !== null && cluster.calls.push(note),
+    }
+
+    await drainer({ guard }).drain(signal)
+
+    expect(cluster.calls).toEqual(['cordon', 'evict web', 'the drain waits for till'])
+  })
+
   test('names a running Job whose pod it evicts, in the status and once in the log', async () => {
     cluster.pods = [pod('import-x7k2p', { controller: { kind: 'Job', name: 'import' } }), pod('web')]
     const notes: (string | null)[] = []
