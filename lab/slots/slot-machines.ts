@@ -37,6 +37,8 @@ export interface SlotMachinesOptions {
 
 export interface SlotMachines {
   start(host: LabHost): Promise<void>
+  /** Starts the daemon of a running machine again, after it was stopped. */
+  startDaemon(host: LabHost): Promise<void>
   cutPower(host: LabHost): Promise<void>
   /** Powers the machine on after {@link cutPower}, and boots it. */
   restorePower(host: LabHost): Promise<void>
@@ -57,13 +59,16 @@ export function slotMachines(options: SlotMachinesOptions): SlotMachines {
   const watches: Promise<void>[] = []
 
   const diskOf = (host: LabHost): string => join(lab.directory, `host-${host.index}`, 'disk')
+  const startDaemon = async (host: LabHost): Promise<void> => {
+    const upArguments = options.upArguments?.(host) ?? host.access.upArguments
+    await host.startDaemon({ upArguments, env: { PATH: `${BIN_PATH}:${process.env.PATH ?? ''}` } })
+  }
   const boot = async (host: LabHost): Promise<SlotBoot> => {
     rmSync(join(diskOf(host), 'reboot'), { force: true })
     const boot = bootSlots(join(diskOf(host), 'slots'), host.name)
     running.set(host, boot.version)
     await installFiles?.(diskOf(host), boot.version, host)
-    const upArguments = options.upArguments?.(host) ?? host.access.upArguments
-    await host.startDaemon({ upArguments, env: { PATH: `${BIN_PATH}:${process.env.PATH ?? ''}` } })
+    await startDaemon(host)
     return boot
   }
   const cutPower = async (host: LabHost): Promise<void> => {
@@ -102,6 +107,7 @@ export function slotMachines(options: SlotMachinesOptions): SlotMachines {
       await boot(host)
       watches.push(watchForReboots(host))
     },
+    startDaemon,
     cutPower,
     restorePower,
     running: (host) => running.get(host) ?? null,

@@ -20,8 +20,8 @@ import { errorText } from '../../src/core/base/error-text.ts'
 import { LEDGER_STEPS, TEST_SEED, TEST_TRACE } from '../options.ts'
 import { cachedProgram } from './cluster.ts'
 
-/** 0.9.0, whose `app rollback` starts the app on an empty volume. */
-const LOSSY_RELEASE = 'd6812c60f'
+/** 0.10.0, which loses rows in each of the cases at the end of this file. */
+const LOSSY_RELEASE = '697caf3a4'
 
 /** Returns the actions whose commands have succeeded. Throws with the transcript if the run fails. */
 async function run(program: MusterProgram, steps: readonly LedgerStep[]): Promise<readonly Action[]> {
@@ -60,16 +60,27 @@ it.for([
     'a second rollback, after a datastore restore has undone the first',
     'app-remove snapshot-save snapshot-save app-rollback snapshot-restore app-rollback',
   ],
+  ['a restore of both claims', 'volume-restore'],
+  ['a clean stop and a clean reboot', 'clean-stop clean-reboot'],
+  ['a cordon and a drain through Kubernetes', 'cordon drain'],
+  ['the loss of the data disk', 'data-disk-loss'],
+  ['the deletion of the claims through Kubernetes', 'claim-delete app-rollback'],
+  ['a failover', 'cordon volume-list/off=volume'],
   ['the loss of a backup server', 'volume-save destroy-and-remove:backup'],
 ] as const)('every row and backup survives %s', async ([, text]) => {
   const steps = parseLedgerSteps(text)
   expect(await run(await cachedProgram(), steps)).toEqual(steps.map(({ action }) => action))
 })
 
-it('the ledger reveals that 0.9.0 loses the rows of a removed app that is rolled back', async () => {
+it.for([
+  ['volume-save volume-restore', /is of two moments/],
+  ['clean-stop', /the app started on.* is outdated/],
+  ['data-disk-loss', /cannot be restored/],
+  ['claim-delete app-rollback', /the app started on.* is outdated/],
+] as const)('the ledger reveals that 0.10.0 loses rows in %s', async ([text, message]) => {
   const { program, directory } = await release(LOSSY_RELEASE)
   onTestFinished(() => rmSync(directory, { recursive: true }))
-  await expect(run(program, parseLedgerSteps('app-remove app-rollback'))).rejects.toMatchObject({
-    cause: { name: 'Violation', message: expect.stringMatching(/the app started on.* is empty/) },
+  await expect(run(program, parseLedgerSteps(text))).rejects.toMatchObject({
+    cause: { name: 'Violation', message: expect.stringMatching(message) },
   })
 })

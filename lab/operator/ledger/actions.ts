@@ -1,35 +1,21 @@
 /** What the operator types for each action. No command gets a flag that accepts a loss or skips a check. */
 import * as z from 'zod'
-import type { Random } from '../../../sim/engine/random.ts'
-import type { StatusDocument } from '../../../src/core/status/status.ts'
-import type { ExecResult, LabHost } from '../../machines/host.ts'
+import type { LabHost } from '../../machines/host.ts'
 import type { LabView } from '../../machines/view.ts'
 import { APP, CLAIM } from './app.ts'
-import type { Audit, Copy } from './audit.ts'
+import type { Copy } from './audit.ts'
+import { undergo } from './incidents.ts'
+import { type Scene, selfOf, type } from './scene.ts'
 import type { Session } from './session.ts'
 import type { Action } from './steps.ts'
-
-export interface Scene {
-  readonly session: Session
-  readonly audit: Audit
-  readonly random: Random
-  /** The status of all machines before the step. */
-  readonly view: LabView
-  /** The server on which the operator types. It is neither the target nor the machine that loses its power. */
-  readonly terminal: LabHost
-  readonly target: LabHost
-  readonly isInstalled: boolean
-  /** The names of the datastore backups that the operator has saved. */
-  readonly snapshots: string[]
-  /** After this time, the operator interrupts the command. */
-  readonly timeoutMs: number
-}
 
 /** Types the action's command, and returns whether it has succeeded. */
 export async function perform(action: Action, scene: Scene): Promise<boolean> {
   const { session, audit, random, target, snapshots } = scene
   const succeeds = async (...words: string[]): Promise<boolean> =>
     (await type(scene, ...words)).exitCode === 0
+  const departs = async (...words: string[]): Promise<boolean> =>
+    (await succeeds(...words)) || ((await discardSetAside(scene)) && succeeds(...words))
   const { name } = selfOf(scene, target)
   const others = session.site.hosts.filter((host) => host !== target)
   const agents = others.filter((host) => selfOf(scene, host).role === 'agent')
@@ -37,12 +23,10 @@ export async function perform(action: Action, scene: Scene): Promise<boolean> {
   switch (action) {
     case 'node-remove':
     case 'node-demote':
-      return succeeds(...action.split('-'), name, '--yes')
     case 'node-reset':
-      if (await succeeds('node', 'reset', name, '--yes')) return true
-      return (await discardSetAside(scene)) && succeeds('node', 'reset', name, '--yes')
+      return departs(...action.split('-'), name, '--yes')
     case 'node-replace':
-      return succeeds('node', 'replace', name, selfOf(scene, agents[0] ?? random.pick(others)).name, '--yes')
+      return departs('node', 'replace', name, selfOf(scene, agents[0] ?? random.pick(others)).name, '--yes')
     case 'node-promote':
       return succeeds('node', 'promote', selfOf(scene, agents[0] ?? target).name, '--yes')
     case 'reset':
@@ -61,6 +45,7 @@ export async function perform(action: Action, scene: Scene): Promise<boolean> {
     case 'volume-restore-older': {
       const { flags, rows } = await pickCopy(scene)
       if (scene.isInstalled) session.record({ kind: 'rewind-allowed', keeps: rows })
+      if (flags.includes('--from')) session.record({ kind: 'restored-alone', rows })
       return succeeds('volume', 'restore', CLAIM, ...flags, '--yes')
     }
     case 'volume-get':
@@ -91,16 +76,10 @@ export async function perform(action: Action, scene: Scene): Promise<boolean> {
       return succeeds('k3s', 'upgrade', await session.site.nextK3s(), '--yes')
     case 'os-upgrade':
       return succeeds('upgrade', ...(await session.site.nextImage()), '--yes')
+
+    default:
+      return undergo(action, scene)
   }
-}
-
-const type = ({ session, terminal, timeoutMs }: Scene, ...words: string[]): Promise<ExecResult> =>
-  session.type(terminal, words, timeoutMs)
-
-export function selfOf({ view }: Pick<Scene, 'view'>, host: LabHost): StatusDocument['self'] {
-  const status = view.get(host.index)
-  if (status === undefined) throw new Error(`${host.name} did not answer before the step`)
-  return status.self
 }
 
 export const pinnedToken = async (session: Session): Promise<string> =>
@@ -123,12 +102,12 @@ async function saveVolume(scene: Scene): Promise<boolean> {
 
 /** Picks one of the newest backups, or a set-aside directory. */
 async function pickCopy({ audit, random }: Scene): Promise<Copy> {
-  const directories = await audit.setAside()
+  const directories = await audit.setAside(CLAIM)
   return random.pick(directories.length > 0 && random.perMille(500) ? directories : audit.retainedBackups())
 }
 
 /**
- * Discards the target's set-aside copies, because they block a factory reset. While the app is installed, the last audit
+ * Discards the target's set-aside copies, because they may block its departure. While the app is installed, the last audit
  * has shown that its own volume has all rows. Returns whether there were any copies.
  */
 async function discardSetAside(scene: Scene): Promise<boolean> {
@@ -144,13 +123,14 @@ export function recordLoss({ session, target }: Scene): void {
   const { saved } = session.ledger
   session.transcript.note(`the disk of ${target.name} is lost`)
   if (session.writer === target) session.record({ kind: 'rewind-allowed', keeps: saved })
+  session.record({ kind: 'disk-lost' })
 }
 
 /** Follows "Remove or replace a machine" in docs/machines.md. */
 async function destroy(scene: Scene, isReplaced: boolean): Promise<boolean> {
   const { session, target } = scene
   const token = await pinnedToken(session)
-  await session.site.powerOff(target)
+  await session.cutPower(target)
   recordLoss(scene)
   await untilUnreachable(scene, target)
 

@@ -14,8 +14,10 @@ import type { Session } from './session.ts'
 
 /** How long the status may lag behind the backups. Servers read the volumes' records in intervals. */
 const STATUS_LAG_MS = 90_000
+/** How long a claim may take to get a current standby copy. */
+const PROTECTION_MS = 180_000
 
-// These schemas have only the documented fields that every release since 0.9.0 prints.
+// These schemas have only the documented fields that the previous release prints too.
 const Apps = z.object({ apps: z.array(z.object({ name: z.string() })) })
 const Backups = z.object({
   backups: z.array(z.object({ at: z.number(), place: z.string() })),
@@ -26,9 +28,12 @@ const Listed = z.object({
   machine: z.string(),
   path: z.string(),
   order: z.unknown().nullable(),
+  failover: z.object({ standby: z.string().nullable(), risk: z.string().nullable() }).optional(),
 })
 const Volumes = z.object({ volumes: z.array(Listed) })
-const SetAside = z.object({ copies: z.array(z.object({ machine: z.string(), path: z.string() })) })
+const SetAside = z.object({
+  copies: z.array(z.object({ machine: z.string(), path: z.string(), claim: z.string().default('') })),
+})
 const Saved = z.object({ oldest: z.array(z.object({ claim: z.string(), at: z.number() })) })
 const Health = z.object({ remarks: z.object({ saved: Saved.optional() }).optional() })
 
@@ -72,6 +77,39 @@ export class Audit {
     return { isBusy: listed.order !== null, directory }
   }
 
+  /** Waits until the claim would fail over, and returns its standby. Returns null if that does not happen. */
+  protectingStandby(): Promise<string | null> {
+    const findStandby = async (): Promise<string | null> => {
+      const { failover } =
+        (await this.#ask(Volumes, 'volume', 'list')).volumes.find(({ claim }) => claim === CLAIM) ?? {}
+      return failover?.risk === null ? failover.standby : null
+    }
+    return this.#session
+      .until('the claim is protected', findStandby, PROTECTION_MS)
+      .catch((error: unknown) => {
+        if (error instanceof WaitTimeoutError) return null
+        throw error
+      })
+  }
+
+  /** Checks that the rows which a failover has lacked are in a set-aside directory. All machines must be running. */
+  async checkSetAside(): Promise<void> {
+    const session = this.#session
+    let violations: string[] = []
+    const hasAll = async (): Promise<boolean> => {
+      const { setAside } = session.ledger
+      const found = setAside.length === 0 ? [] : (await this.setAside(CLAIM)).flatMap(({ rows }) => rows)
+      violations = missingRows('the data that was set aside', setAside, found)
+      return violations.length === 0
+    }
+    await session
+      .until('the rows that the failover lacked are set aside', hasAll, STATUS_LAG_MS)
+      .catch((error: unknown) => {
+        if (!(error instanceof WaitTimeoutError) || violations.length === 0) throw error
+      })
+    session.check(violations)
+  }
+
   /** Checks the directory itself, because an app that has not restarted may be writing to another copy. */
   checkDirectory(directory: string): void {
     const session = this.#session
@@ -112,14 +150,14 @@ export class Audit {
     }))
   }
 
-  /** Lists the set-aside directories of the machines that answer. */
-  async setAside(): Promise<(Copy & { readonly machine: string; readonly path: string })[]> {
+  /** Lists the set-aside directories of the machines that answer, for one claim or for all. */
+  async setAside(onlyClaim?: string): Promise<(Copy & z.infer<typeof SetAside>['copies'][number])[]> {
     const { copies } = await this.#ask(SetAside, 'volume', 'list', '--set-aside')
     const view = await this.#session.site.view()
-    return copies.flatMap(({ machine, path }) => {
+    return copies.flatMap(({ machine, path, claim }) => {
       const directory = this.#directoryOn(view, machine, path)
-      if (directory === null) return []
-      return { machine, path, flags: ['--from', `${machine}:${path}`], rows: rowsIn(directory) }
+      if (directory === null || claim !== (onlyClaim ?? claim)) return []
+      return { machine, path, claim, flags: ['--from', `${machine}:${path}`], rows: rowsIn(directory) }
     })
   }
 

@@ -9,11 +9,22 @@ export type LedgerEvent =
   /** The app has synced this row to its volume. */
   | { readonly kind: 'acknowledged'; readonly row: Row }
   /** The app has started on a copy with these rows, or the test has read them where Kubernetes says the volume is. */
-  | { readonly kind: 'read'; readonly where: string; readonly rows: readonly Row[] }
+  | {
+      readonly kind: 'read'
+      readonly where: string
+      readonly rows: readonly Row[]
+      readonly journal?: readonly Row[]
+    }
   /** A command has reported that these rows are backed up. */
   | { readonly kind: 'saved'; readonly rows: readonly Row[] }
   /** A command has asked for older data, or the volume's machine was destroyed. Only `keeps` must survive that. */
   | { readonly kind: 'rewind-allowed'; readonly keeps: readonly Row[] }
+  /** The volumes' machine has lost its power. A failover may lack these rows, which must then be set aside. */
+  | { readonly kind: 'failover-allowed'; readonly mayLack: readonly Row[] }
+  /** A machine's disk is lost, with any rows that were set aside on it. */
+  | { readonly kind: 'disk-lost' }
+  /** A command restores a directory with these rows into the first claim only, so the journal may differ from them. */
+  | { readonly kind: 'restored-alone'; readonly rows: readonly Row[] }
   /** The app runs again after a step, so a rewind that has not happened is no longer allowed. */
   | { readonly kind: 'settled' }
 
@@ -24,32 +35,81 @@ export interface Ledger {
   readonly saved: readonly Row[]
   /** The rows that must survive the allowed rewind, or null if no rewind is allowed. */
   readonly rewindKeeps: readonly Row[] | null
+  /** The rows that the allowed failover may lack. */
+  readonly failoverMayLack: readonly Row[]
+  /** The rows that a failover in this step has lacked, which a set-aside directory must contain. */
+  readonly setAside: readonly Row[]
+  /** The last rows of the directories that were restored without their journals. */
+  readonly restoredAlone: readonly (Row | undefined)[]
   readonly violations: readonly string[]
 }
 
-export const EMPTY_LEDGER: Ledger = { rows: [], saved: [], rewindKeeps: null, violations: [] }
+export const EMPTY_LEDGER: Ledger = {
+  rows: [],
+  saved: [],
+  rewindKeeps: null,
+  failoverMayLack: [],
+  setAside: [],
+  restoredAlone: [],
+  violations: [],
+}
 
 export function record(ledger: Ledger, event: LedgerEvent): Ledger {
   switch (event.kind) {
     case 'acknowledged':
       return { ...ledger, rows: [...ledger.rows, event.row] }
     case 'read':
-      return judgeCopy(ledger, event.where, event.rows)
+      return judgeCopy(judgeJournal(ledger, event), event.where, event.rows)
     case 'saved':
       return { ...ledger, saved: within(event.rows, ledger.rows) }
     case 'rewind-allowed':
       return { ...ledger, rewindKeeps: within(event.keeps, ledger.rewindKeeps ?? event.keeps) }
+    case 'failover-allowed':
+      return { ...ledger, failoverMayLack: event.mayLack }
+    case 'disk-lost':
+      return {
+        ...ledger,
+        setAside: [],
+        failoverMayLack: ledger.rewindKeeps === null ? ledger.failoverMayLack : [],
+      }
+    case 'restored-alone':
+      return { ...ledger, restoredAlone: [...ledger.restoredAlone, event.rows.at(-1)] }
     case 'settled':
-      return { ...ledger, rewindKeeps: null }
+      return { ...ledger, rewindKeeps: null, failoverMayLack: [], setAside: [] }
   }
+}
+
+/** Both volumes must be of one moment, at which the journal lacks at most the newest row. */
+function judgeJournal(
+  ledger: Ledger,
+  { where, rows, journal }: Extract<LedgerEvent, { kind: 'read' }>,
+): Ledger {
+  if (journal === undefined || ledger.restoredAlone.includes(rows.at(-1))) return ledger
+  if (without(rows, journal).length <= 1 && without(journal, rows).length <= 1) return ledger
+
+  const violation = `${where} is of two moments: it has ${rows.length} rows, and its journal has ${journal.length}`
+  return { ...ledger, violations: [...ledger.violations, violation] }
 }
 
 /** A copy that lacks rows uses up the allowed rewind. Its own rows must then survive like any others. */
 function judgeCopy(ledger: Ledger, where: string, found: readonly Row[]): Ledger {
-  if (without(ledger.rows, found).length === 0) return ledger
+  const lacking = without(ledger.rows, found)
+  if (lacking.length === 0) return ledger
+
+  if (without(lacking, ledger.failoverMayLack).length === 0) {
+    return {
+      ...ledger,
+      rows: without(ledger.rows, lacking),
+      saved: without(ledger.saved, lacking),
+      rewindKeeps: ledger.rewindKeeps && without(ledger.rewindKeeps, lacking),
+      failoverMayLack: [],
+      setAside: [...ledger.setAside, ...lacking],
+    }
+  }
 
   const violations = missingRows(where, ledger.rewindKeeps ?? ledger.rows, found)
   return {
+    ...ledger,
     rows: within([...new Set([...(ledger.rewindKeeps ?? []), ...ledger.rows])], found),
     saved: within(ledger.saved, found),
     rewindKeeps: null,

@@ -8,18 +8,10 @@ import type { LabHost } from '../../machines/host.ts'
 import { WaitTimeoutError } from '../../machines/until.ts'
 import type { LabView } from '../../machines/view.ts'
 import { hintsFor, isHealthy, isIdle } from '../clean-up.ts'
-import {
-  isMember,
-  perform,
-  pinnedToken,
-  recordLoss,
-  replaceFormerSelf,
-  type Scene,
-  selfOf,
-  untilUnreachable,
-} from './actions.ts'
+import { isMember, perform, pinnedToken, recordLoss, replaceFormerSelf, untilUnreachable } from './actions.ts'
 import { APP, CLAIM, MANIFEST } from './app.ts'
 import { Audit } from './audit.ts'
+import { type Scene, selfOf } from './scene.ts'
 import { Session, TIMEOUT_MS } from './session.ts'
 import type { LedgerSite } from './site.ts'
 import { type Action, type LedgerStep, ledgerStepText, needsThreeServers, type Role } from './steps.ts'
@@ -150,7 +142,7 @@ export class LedgerOperator {
     const cutPower = async (afterMs: number): Promise<void> => {
       await sleep(afterMs)
       session.transcript.note(`${victim.name} loses its power`)
-      await session.site.powerOff(victim)
+      await session.cutPower(victim)
     }
 
     if (outage?.kind === 'off') {
@@ -253,6 +245,7 @@ export class LedgerOperator {
       }
       return hasWritten && volume?.isBusy === false && volume.directory
     })
+    await this.#audit.checkSetAside()
     this.#audit.checkDirectory(directory)
   }
 }

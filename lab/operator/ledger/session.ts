@@ -7,12 +7,14 @@ import { describeView } from '../../machines/watch.ts'
 import { BUG, loggedFailures } from '../bugs.ts'
 import { Transcript } from '../transcript.ts'
 import { AppLog } from './app.ts'
-import { EMPTY_LEDGER, type Ledger, type LedgerEvent, record } from './oracle.ts'
+import { EMPTY_LEDGER, type Ledger, type LedgerEvent, type Row, record } from './oracle.ts'
 import type { LedgerSite } from './site.ts'
 
 /** The timeout of each wait and command, which is generous even for a busy host. */
 export const TIMEOUT_MS = 600_000
 const LOG_POLL_MS = 200
+/** The rows that the app writes at most in the 30 seconds that a failover may lack after a power cut. */
+const FAILOVER_ROWS_MAX = 60
 
 /** The cluster has broken a promise. Any other error, such as a timeout, means that the run could not continue. */
 export class Violation extends Error {
@@ -46,6 +48,19 @@ export class Session {
   get ledger(): Ledger {
     this.#readLogs()
     return this.#ledger
+  }
+
+  /** The rows that a current standby copy contains. */
+  get rowsInStandbyCopy(): readonly Row[] {
+    return this.ledger.rows.slice(0, -FAILOVER_ROWS_MAX)
+  }
+
+  /** Cuts a machine's power without a warning. If the app runs there, it may fail over. */
+  async cutPower(host: LabHost): Promise<void> {
+    await this.site.powerOff(host)
+    const { rows } = this.ledger
+    if (this.writer === host)
+      this.record({ kind: 'failover-allowed', mayLack: rows.slice(-FAILOVER_ROWS_MAX) })
   }
 
   record(event: LedgerEvent): void {

@@ -2,7 +2,7 @@
  * The machines of a ledger run: real daemons with the fake k3s, A/B slots, and the layout that a factory reset expects of
  * muster's OS image. They have no route out of the lab and no name server, and this computer's root is read-only for them.
  */
-import { existsSync, globSync, rmSync } from 'node:fs'
+import { existsSync, globSync, readdirSync, rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { stringify } from 'yaml'
 import { installK3s } from '../../k3s/install.ts'
@@ -51,6 +51,8 @@ const ERASED = [
   'own/_var_{lib,log}/upper/*',
   'own/_etc/upper/{rancher,muster/.muster-state-disk}',
 ]
+
+const STORAGE = 'own/_var_lib/upper/rancher/k3s/storage'
 
 const k3sVersion = (patch: number): string => `v1.33.${10 + patch}+k3s1`
 
@@ -129,6 +131,17 @@ export class LedgerSite {
 
   async powerOn(host: LabHost): Promise<void> {
     if (this.#poweredOff.delete(host)) await this.#machines.restorePower(host)
+  }
+
+  /** Starts the daemon again after a stop. */
+  startDaemon(host: LabHost): Promise<void> {
+    return this.#machines.startDaemon(host)
+  }
+
+  /** Erases the volumes of a machine that is off, with muster's files beside them. */
+  eraseVolumes(host: LabHost): void {
+    const storage = join(this.lab.directory, `host-${host.index}`, STORAGE)
+    for (const name of readdirSync(storage)) rmSync(join(storage, name), { recursive: true })
   }
 
   /** Reboots the machine with an empty disk, so that it joins as a new machine. */

@@ -14,9 +14,14 @@ const DEPARTURES = ['node-remove', 'node-replace', 'node-demote', 'node-reset', 
 /** These actions erase a machine's disk without a warning, and then remove or replace its membership. */
 const DESTRUCTIONS = ['destroy-and-remove', 'destroy-and-replace'] as const
 
+/** These happen to the app while it has a standby, without a command of muster's. See incidents.ts. */
+const INCIDENTS = ['clean-stop', 'clean-reboot', 'cordon', 'drain', 'data-disk-loss', 'claim-delete'] as const
+export type Incident = (typeof INCIDENTS)[number]
+
 export const ACTIONS = [
   ...DEPARTURES,
   ...DESTRUCTIONS,
+  ...INCIDENTS,
   'node-promote',
   'volume-save',
   'volume-move',
@@ -57,7 +62,7 @@ const isOneOf = (actions: readonly Action[], action: Action): boolean => actions
 
 /** Whether a machine leaves or fails in this step, which only a cluster with three servers tolerates. */
 export const needsThreeServers = ({ action, outage }: LedgerStep): boolean =>
-  outage !== undefined || isOneOf([...DEPARTURES, ...DESTRUCTIONS], action)
+  outage !== undefined || isOneOf([...DEPARTURES, ...DESTRUCTIONS, ...INCIDENTS], action)
 
 /** Each round has every action. `app-rollback` comes at most two steps after `app-remove`, so the app mostly runs. */
 export function drawLedgerSteps(seed: number, rounds: number): LedgerStep[] {
@@ -77,6 +82,7 @@ function drawStep(action: Action, random: Random): LedgerStep {
   const drawRole = (): Role => random.pick(['volume', 'volume', 'backup', 'backup', 'other'])
   // A second failure beside a destroyed machine would cost the quorum.
   if (isOneOf(DESTRUCTIONS, action)) return { action, target: drawRole() }
+  if (isOneOf(INCIDENTS, action)) return { action }
 
   return {
     action,

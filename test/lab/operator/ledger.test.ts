@@ -75,6 +75,32 @@ describe('the ledger’s oracle', () => {
     expect(replay(writes('abc'), mayRewindTo('a'), mayRewindTo('ab'), reads('a')).violations).toEqual([])
   })
 
+  it('lets one failover lack only the newest rows, which must then be set aside', () => {
+    const cut = [...writes('abc'), { kind: 'failover-allowed', mayLack: [...'bc'] } as const]
+    expect(replay(cut, reads('ab'))).toMatchObject({ rows: ['a', 'b'], setAside: ['c'], violations: [] })
+    expect(replay(cut, reads('')).violations).toHaveLength(1)
+    expect(replay(cut, reads('ab'), reads('a')).violations).toHaveLength(1)
+  })
+
+  it('keeps a restore allowed after a failover', () => {
+    const cut: LedgerEvent = { kind: 'failover-allowed', mayLack: ['c'] }
+    expect(replay(writes('abc'), mayRewindTo('a'), cut, reads('ab'), reads('a')).violations).toEqual([])
+  })
+
+  it('reports volumes of two moments, unless the operator has restored one of them alone', () => {
+    const readsBoth = (journal: string): LedgerEvent => ({
+      kind: 'read',
+      where: 'the copy',
+      rows: [...'abc'],
+      journal: [...journal],
+    })
+    expect(replay(readsBoth('ab')).violations).toEqual([])
+    expect(replay(readsBoth('a')).violations).toEqual([
+      'the copy is of two moments: it has 3 rows, and its journal has 1',
+    ])
+    expect(replay({ kind: 'restored-alone', rows: [...'abc'] }, readsBoth('a')).violations).toEqual([])
+  })
+
   it('no longer expects rows in the newest backup that a rewind has dropped', () => {
     expect(replay(writes('abc'), saves('ab')).saved).toEqual(['a', 'b'])
     expect(replay(writes('abc'), saves('ab'), mayRewindTo('a'), reads('a')).saved).toEqual(['a'])
@@ -94,8 +120,12 @@ describe('the ledger’s oracle', () => {
 
 describe('the ledger’s log', () => {
   it('ignores the incomplete line of a killed pod', () => {
-    const log = '\nread  .\nacknowledged a .\n\nread a \nread a b  .\n'
-    expect(parseLog(log, 'node-1')).toMatchObject([{ rows: [] }, { row: 'a' }, { rows: ['a', 'b'] }])
+    const log = '\nread  |  .\nacknowledged a .\n\nread a \nread a b  | a  .\n'
+    expect(parseLog(log, 'node-1')).toMatchObject([
+      { rows: [] },
+      { row: 'a' },
+      { rows: ['a', 'b'], journal: ['a'] },
+    ])
   })
 })
 
