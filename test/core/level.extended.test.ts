@@ -251,7 +251,8 @@ describe('a cluster of format level 15', () => {
       settings: { k3s: k3s && { ...k3s, version } },
       acceptDowntime: false,
     } as const
-    expect(resultOf(world, command, `changed: distribution.version to ${version}`)).toBe('ok')
+    const why = `changed: distribution.version to ${version}`
+    expect(runCommand(world, leaderOf(world), command, { why, listsSettings: true }).ok).toBe(true)
     resultOf(world, { verb: 'rollout', to: 'pause' })
     install(world, [leaderOf(world)])
     const [orders, settings] = [world.actors.map(orderOf), settingsOf(planOf(world))]

@@ -65,6 +65,26 @@ it('the current release can read the metadata and restore the files of a volume 
   expect(readFileSync(join(root, 'out/pvc-1_default_till/books'), 'utf8')).toBe('monday\n')
 })
 
+it.for(['node-3', 'node-2'])(
+  'the current release restores the volume backups that muster 0.10.0 stored on %s',
+  async (server) => {
+    cpSync(join(FIXTURE, '../0.10.0', server), root, { recursive: true })
+    const pace = { signal, isUrgent: true }
+    const key = readFileSync(join(root, 'volumes/key'), 'utf8')
+    const store = directoryStore('server', root, () => server)
+    const repository = (await store.find(key, 'default/till')) ?? expect.fail('the repository was not found')
+    const snapshots = (await listSnapshots(repository, pace)).toSorted((a, b) => a.at - b.at)
+    expect(snapshots).toMatchObject([{ machine: 'node-1' }, { machine: 'node-2', at: 1_799_581_366_000 }])
+
+    for (const [i, { id }] of snapshots.entries()) {
+      await restoreSnapshot(repository, id, join(root, id), pace)
+      expect(readFileSync(join(root, id, 'pvc-1_default_till/books'), 'utf8')).toBe(
+        ['monday\n', 'tuesday\n'][i],
+      )
+    }
+  },
+)
+
 it('a disk encrypted by muster 0.3.0 can still be unlocked with its recovery key or through an unlock server', async () => {
   const places = encryptedDiskPaths(root)
   cpSync(join(FIXTURE, 'disk/tang'), places.tang, { recursive: true })
