@@ -3,7 +3,7 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { PREVIOUS_RELEASE, release } from '../machines/released.ts'
+import { LEVEL_19_RELEASE, release } from '../machines/released.ts'
 import { until } from '../machines/until.ts'
 
 /** Emulated machines answer slowly. */
@@ -39,9 +39,9 @@ export class RemoteOperator {
     return this.#runWith(this.#muster, args)
   }
 
-  /** Talks to the machines with the previous release's CLI, because the current CLI refuses daemons older than that. */
+  /** Talks to the machines with the CLI of 0.9.0, the last one that accepts the daemons of all earlier releases. */
   async useOlderCli(cleanup: AsyncDisposableStack): Promise<void> {
-    const { program, directory } = await release(PREVIOUS_RELEASE)
+    const { program, directory } = await release(LEVEL_19_RELEASE)
     cleanup.defer(() => rmSync(directory, { recursive: true }))
     this.#clusterMuster = program.argv
   }

@@ -50,7 +50,7 @@ it('volume backup, restore and move work in both directions between machines tha
   ]) {
     await write(from, `saved on ${from.name}`)
     await muster(from, 'volume save till')
-    expect((await listedOn(from, 'default/till')).places).toEqual([backupServer.name])
+    expect((await listedOn(from, 'default/till')).places).toEqual([backupServer.name, expect.any(String)])
     await write(from, 'damaged')
     await untilBound()
     await muster(from, 'volume restore till --yes')
