@@ -4,6 +4,7 @@
  */
 import { mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
 import { execa } from 'execa'
 import { beforeEach, expect, it, onTestFinished } from 'vitest'
 import { Disk, unmountDisksIn } from '../../lab/machines/disk.ts'
@@ -117,7 +118,7 @@ it('`muster volume` backs up and restores a volume, and can still extract files 
 
   const aside = await sh(`echo ${directory}/till.aside-*`)
   expect(await succeeds('list --set-aside')).toMatch(
-    new RegExp(`^a +9\\d\\d kB +${aside} +set aside +default/till$`, 'm'),
+    new RegExp(`^a +9\\d\\d kB +${aside} +set aside +default/till +replaced by .* exist nowhere else$`, 'm'),
   )
   expect(await succeeds('list')).toContain(aside)
 
@@ -165,6 +166,71 @@ it('`muster volume` backs up and restores a volume, and can still extract files 
   expect(
     await sh('diff -r --no-dereference till/pics/* out/pics; cat out/books; ls -A out; find out -perm -4000'),
   ).toBe('monday\nbooks\npics')
+})
+
+it('`muster volume get` brings an SQLite database with the rows in its write-ahead log', async () => {
+  const kubernetes = new FakeKubernetes()
+  const volume = localVolume('till', 'a', 'default')
+  volume.spec.local.path = `${directory}/till`
+  kubernetes.put('persistentvolumes', volume)
+  kubernetes.put('persistentvolumeclaims', { metadata: { name: 'till', namespace: 'default' } })
+  await sh('mkdir a b out till app')
+  {
+    // Closing the database would move the rows into its main file, so the files are copied as after a power cut.
+    using database = new DatabaseSync(`${directory}/app/till.db`)
+    database.exec('PRAGMA journal_mode = WAL; CREATE TABLE sales (item); INSERT INTO sales VALUES (1), (2)')
+    await sh('cp app/* till')
+  }
+  await startServers(kubernetes)
+  await succeeds('save till')
+  await succeeds('restore till --yes')
+  const aside = await sh(`echo ${directory}/till.aside-*`)
+
+  for (const [name, flags] of Object.entries({ backup: '', aside: ` --from a:${aside}` })) {
+    const output = `${directory}/out/${name}`
+    expect(await succeeds(`get till till.db --output ${output}${flags}`)).toContain(`${output}-wal`)
+    using copy = new DatabaseSync(output)
+    expect(copy.prepare('SELECT item FROM sales').all()).toEqual([{ item: 1 }, { item: 2 }])
+  }
+
+  // SQLite would apply another database's journal to the download.
+  await sh('rm out/*; touch out/old-journal')
+  await fails(
+    `get till till.db --from a:${aside} --output ${directory}/out/old`,
+    'old-journal already exists',
+  )
+  expect(await sh('ls -A out')).toBe('old-journal')
+})
+
+it('`muster volume list` and the problems name each annotated claim that muster cannot protect', async () => {
+  const kubernetes = new FakeKubernetes()
+  const putClaim = (name: string, key: string, source?: object): void => {
+    const metadata = { name, namespace: 'default', annotations: { [key]: 'true' } }
+    kubernetes.put('persistentvolumeclaims', { metadata })
+    const volume = localVolume(name, 'a', 'default')
+    if (source) kubernetes.put('persistentvolumes', { ...volume, spec: { ...volume.spec, ...source } })
+  }
+  putClaim('block', 'muster.dev/failover', { volumeMode: 'Block' })
+  putClaim('csi', 'muster.dev/failover', { local: undefined, csi: { driver: 'nfs.csi.k8s.io' } })
+  putClaim('host', 'muster.dev/failover', { local: undefined, hostPath: { path: '/srv/host' } })
+  putClaim('unbound', 'muster.dev/failover')
+  putClaim('typo', 'muster.dev/fail-over', {})
+  putClaim('unbound-typo', 'muster.dev/fail-over')
+  const feature = await startServers(kubernetes)
+
+  expect((await succeeds('list')).match(/^at risk: .*$/gm)).toEqual([
+    expect.stringMatching(/default\/block would not fail over now: .* a block device$/),
+    expect.stringMatching(/default\/csi would not fail over now: .* the driver nfs.csi.k8s.io$/),
+    expect.stringMatching(/default\/host would not fail over now: .* a hostPath$/),
+    expect.stringMatching(/default\/unbound would not fail over now: it is not bound to a volume$/),
+  ])
+  expect(await feature.standbys?.()).toHaveLength(4)
+  expect(feature.problems?.().map(({ code }) => code)).toEqual(
+    expect.arrayContaining([
+      ...['block', 'csi', 'host', 'unbound'].map((name) => `volume.no-failover.default/${name}`),
+      ...['typo', 'unbound-typo'].map((name) => `volume.annotation.default/${name}`),
+    ]),
+  )
 })
 
 it('`muster volume list` prints "does not run Kubernetes" on a cluster that runs only etcd', async () => {

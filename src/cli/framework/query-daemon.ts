@@ -92,7 +92,7 @@ const isUnknownRoute = (error: unknown): boolean =>
   error instanceof DaemonApiError && error.code === 'MUSTER_E_API_NOT_FOUND'
 
 /** @param task completes "the daemon is too old to …" */
-export const tooOldError = (task: string): CliError =>
+const tooOldError = (task: string): CliError =>
   new CliError('MUSTER_E_OLDER', `the daemon is too old to ${task}`, 'update muster on the machines')
 
 /** @param question completes "cannot tell whether …" */

@@ -4,6 +4,7 @@ import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { describeNonTextFile } from '../reading/config-files.ts'
 import { findPasteArtifact, pasteMistakeHint } from '../reading/pasted-text.ts'
 import { ciphertextError, embeddedFileWarnings, listScalars } from './ciphertext.ts'
+import { keyWarnings } from './key-checks.ts'
 import { type ManifestIssue, storedDocuments, yamlDocuments } from './kubernetes-yaml.ts'
 import { objectWarnings, valueAtPath } from './object-checks.ts'
 
@@ -80,6 +81,7 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
 
       objects.push(object)
       warnings.push(...embeddedFileWarnings(item, file))
+      warnings.push(...keyWarnings(item, object, file).slice(0, MANIFEST_WARNINGS_MAX))
       // Put HelmChart warnings first, because they can be about data loss and only the first MANIFEST_WARNINGS_MAX warnings are
       // shown.
       if (object.apiVersion === 'helm.cattle.io/v1') warnings.unshift(...objectWarnings(item, object, file))

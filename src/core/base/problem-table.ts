@@ -651,7 +651,9 @@ export const PROBLEMS = {
   }),
   'token.refused': error('Other machines reject this one, because it has an old token or was revoked.'),
 
-  'volume.annotation.NAME': warning('A backup annotation on the PersistentVolumeClaim NAME is invalid.'),
+  'volume.annotation.NAME': warning(
+    'A `muster.dev/` key on the PersistentVolumeClaim NAME is unknown, or has an invalid value.',
+  ),
   'volume.damaged.NAME': warning('Backups of the volume NAME cannot be read back.', {
     scope: 'shared',
     alert: 'always',
@@ -697,7 +699,7 @@ export const PROBLEMS = {
     'The newest backup of the volume NAME is on the same machine as the volume.',
   ),
   'volume.set-aside.NAME': info(
-    'A restore or move set the previous data of a volume aside at the time NAME.',
+    'A restore, move or failover set the previous data of a volume aside at the time NAME. The message says whether it may have writes that exist nowhere else.',
     { alert: 'always' },
   ),
   'volume.shrunk.NAME': warning('The volume NAME has suddenly become almost empty.', {

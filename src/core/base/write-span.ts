@@ -10,6 +10,9 @@ const timeSchema = z.int().min(0).max(253_402_300_799_999)
 export const writeSpanSchema = z.object({ from: timeSchema, to: timeSchema })
 export type WriteSpan = Inferred<typeof writeSpanSchema>
 
+/** The span is empty if the primary has sent its last writes before it shut down. */
+export const isEmptySpan = ({ from, to }: WriteSpan): boolean => from === to
+
 /** Returns a text such as "from 2026-12-20 09:32:01 to 09:32:34 UTC". Both times are rounded outwards. */
 export function writeSpanText({ from, to }: WriteSpan): string {
   const [fromDay, fromTime] = new Date(from).toISOString().split(/[T.]/)

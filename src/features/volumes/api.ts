@@ -7,6 +7,7 @@ import { boundedText, COMMAND_TIMEOUT_MS, get, post, queryFlag } from '../../hos
 import { buildOutcomeSchema } from '../../host/base/outcome.ts'
 import { claimStateSchema } from './core/claims.ts'
 import { volumeCopySchema } from './core/copies.ts'
+import { journalsSchema } from './core/journals.ts'
 import {
   backupsSchema,
   listingSchema,
@@ -28,6 +29,8 @@ const fileLineSchema = z.union([
     backup: locatedSnapshotSchema.nullable(),
     warnings: z.array(z.string()),
     tarDepth: z.int().nullable(),
+    /** The suffixes of the journals that lie beside a file. Absent if that is unknown. */
+    journals: journalsSchema.optional(),
   }),
 ])
 export type FileLine = Inferred<typeof fileLineSchema>
@@ -59,7 +62,8 @@ export const VOLUME_ROUTES = {
   /**
    * Downloads a file or folder from a volume backup, as a header line followed by base64 chunks. A folder is sent as a
    * tar archive, and the header's `tarDepth` says how many leading path components to strip. With `from`, the source is
-   * a set-aside or unclaimed directory, and the header's `backup` is null.
+   * a set-aside or unclaimed directory, and the header's `backup` is null. A client must also download the files that
+   * the header's `journals` names, because a database is incomplete without them.
    */
   volumeFile: post('/v1/volumes/file', 'datastore', {
     request: fileRequestSchema,

@@ -1,6 +1,7 @@
 /** Backs up local volumes with restic, restores them, and moves them between machines. */
 
 import { sealedIdOf } from '../../core/plan/sealed-settings.ts'
+import type { StandbyStatus } from '../../core/status/apps/standbys.ts'
 import type { VolumeAge } from '../../core/status/apps/volumes.ts'
 import { bindRoutes, jsonLines } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
@@ -17,6 +18,7 @@ import { CLAIMS_CALL, FinalBackups } from './final-backups.ts'
 import { getFile, serveRepositoryHandler } from './get-file.ts'
 import { deletedClaims, discardCopy, leftoverHandlers, listQuarantinedCopies } from './leftovers.ts'
 import { previewVolumes, type VolumePreviewer } from './recovery-preview.ts'
+import { SkippedClaims } from './skipped-claims.ts'
 import { removeFences } from './standby/fence.ts'
 import { Volumes, type VolumesOptions } from './volumes.ts'
 
@@ -39,6 +41,9 @@ export function volumesFeature(
   })
   const { ask } = context
   const finalBackups = new FinalBackups(context, volumes)
+  const skippedClaims = new SkippedClaims(context, volumes)
+  const standbys = async (): Promise<StandbyStatus[]> =>
+    skippedClaims.withUnprotected(await volumes.standbys())
 
   const claimRoutes = bindRoutes(CLAIM_ROUTES, {
     async claims() {
@@ -58,6 +63,7 @@ export function volumesFeature(
     stop() {
       volumes.stop()
       finalBackups.stop()
+      skippedClaims.stop()
     },
     previewVolumes: (index, signal) => volumes.withServer((server) => previewVolumes(server, index, signal)),
     ...departingVolumes(context, volumes),
@@ -69,15 +75,17 @@ export function volumesFeature(
     problems: () => [
       ...volumes.problems(),
       ...volumes.failover.problems(),
+      ...skippedClaims.problems(),
       ...finalBackups.problems,
       ...volumes.machine.quarantined.problems(),
     ],
     routes: bindRoutes(VOLUME_ROUTES, {
       localVolumes: ({ brief }) =>
         volumeAnswer(
-          volumes
-            .list(brief === '1')
-            .then(async (listing) => withStandbys(listing, await volumes.standbys())),
+          volumes.list(brief === '1').then(async (listing) => {
+            await skippedClaims.refresh()
+            return withStandbys(listing, await standbys())
+          }),
         ),
       volumeBackups: ({ claim }, signal) => volumeAnswer(volumes.backups(claim, signal)),
       volumeFile: (request, signal) => jsonLines(getFile(volumes, ask, request, signal)),
@@ -97,7 +105,7 @@ export function volumesFeature(
     ],
     metrics: () => [...listGauges(volumes.ages())],
     volumeAges: () => volumes.loadAges(),
-    standbys: () => volumes.standbys(),
+    standbys,
     historyEntries: () => volumes.failover.log.historyEntries(),
   }
 }

@@ -1,6 +1,6 @@
 /** Streams a file or directory of a backup or of an unused copy to the API client. The app is not affected. */
 import { once } from 'node:events'
-import { join } from 'node:path'
+import { resolve as resolvePath } from 'node:path'
 import * as z from 'zod'
 import { handleCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
 import type { QueryPeer } from '../../host/net/rpc/peers.ts'
@@ -11,6 +11,7 @@ import { otherClaimWarnings, requireCopy } from './backup-server/find-copies.ts'
 import { serveRepository } from './backup-server/rest-server.ts'
 import { repositorySchema, volumePathSchema } from './calls.ts'
 import type { Directory } from './core/copies.ts'
+import { JOURNAL_SUFFIXES, type JournalSuffix, journalsSchema } from './core/journals.ts'
 import { claimSchema } from './core/record.ts'
 import {
   alternativesTo,
@@ -42,7 +43,10 @@ const SERVE_REPOSITORY_CALL = peerCall({
 const READ_COPY_CALL = peerCall({
   about: 'volume-copy-file',
   request: z.object({ directory: volumePathSchema, path: z.string(), follow: z.literal(true) }),
-  item: z.union([z.object({ data: z.string() }), z.object({ isFolder: z.boolean() })]),
+  item: z.union([
+    z.object({ data: z.string() }),
+    z.object({ isFolder: z.boolean(), journals: journalsSchema.optional() }),
+  ]),
   isForServers: true,
 })
 /** A chunk of this size fits a frame of a peer RPC after base64 encoding. */
@@ -52,8 +56,8 @@ export const readCopyHandler: PeerCallHandler = handleCall(
   READ_COPY_CALL,
   async function* ({ directory, path }, signal) {
     try {
-      const { isFolder, chunks } = await openInCopy(directory, path, signal)
-      yield { isFolder }
+      const { isFolder, journals, chunks } = await openInCopy(directory, path, signal)
+      yield { isFolder, journals }
       for await (const chunk of chunks) {
         for (let at = 0; at < chunk.length; at += CHUNK_BYTES) {
           yield { data: Buffer.from(chunk.subarray(at, at + CHUNK_BYTES)).toString('base64') }
@@ -80,7 +84,9 @@ async function* readCopy(
     signal,
   )) {
     const item = READ_COPY_CALL.item.parse(raw)
-    yield 'data' in item ? item : { backup: null, warnings, tarDepth: item.isFolder ? 1 : null }
+    yield 'data' in item
+      ? item
+      : { backup: null, warnings, tarDepth: item.isFolder ? 1 : null, journals: item.journals }
   }
   signal.throwIfAborted()
 }
@@ -170,7 +176,9 @@ export async function* getFile(
     const { repository, backup, warnings } = await volumes.withServer((server) =>
       openBackup(server, ask, request, jobOptions.signal),
     )
-    const node = await findInSnapshot(repository, backup.id, join('/', request.path), jobOptions)
+    const path = resolvePath('/', request.path)
+    const find = (suffix: string) => findInSnapshot(repository, backup.id, path + suffix, jobOptions)
+    const node = await find('')
     if (node?.type !== 'file' && node?.type !== 'dir') {
       throw new VolumeError(
         node === null
@@ -180,7 +188,14 @@ export async function* getFile(
       )
     }
 
-    yield { backup, warnings, tarDepth: node.type === 'dir' ? node.path.split('/').length - 1 : null }
+    const journals: JournalSuffix[] = []
+    for (const suffix of node.type === 'file' ? JOURNAL_SUFFIXES : []) {
+      const sibling = await find(suffix)
+      if (sibling !== null && sibling.type !== 'dir') journals.push(suffix)
+    }
+
+    const tarDepth = node.type === 'dir' ? node.path.split('/').length - 1 : null
+    yield { backup, warnings, tarDepth, journals }
     for await (const chunk of readFromSnapshot(repository, backup.id, node.path, jobOptions)) {
       yield { data: Buffer.from(chunk).toString('base64') }
     }

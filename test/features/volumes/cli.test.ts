@@ -149,7 +149,7 @@ describe('`volume get` leaves no partial file', () => {
   } as const
 
   /** Downloads five bytes into an empty directory. The daemon calls `afterData` before it ends the response. */
-  async function get(tarDepth: number | null, afterData: (output: string) => void, flags = '') {
+  async function get(tarDepth: number | null, afterData: (output: string) => void) {
     const directory = testDirectory()
     const output = join(directory, 'books')
     async function* lines(): AsyncGenerator<FileLine> {
@@ -158,15 +158,10 @@ describe('`volume get` leaves no partial file', () => {
       afterData(output)
     }
     lab().daemon.volumeFile = () => jsonLines(lines())
-    const { code, stderr } = await muster(`volume get shop/till books --output ${output}${flags}`)
+    const { code, stderr } = await muster(`volume get shop/till books --output ${output}`)
     expect(code).toBe(1)
     return { stderr, output, files: readdirSync(directory) }
   }
-
-  it('if an older daemon sends a backup instead of the directory that was asked for', async () => {
-    const result = await get(null, () => undefined, ' --from rack-1:/data/till')
-    expect(result).toMatchObject({ files: [], stderr: expect.stringContaining('too old') })
-  })
 
   it('if the server fails during the download', async () => {
     const result = await get(null, () => forwardError(new Error('restic failed')))
@@ -182,6 +177,24 @@ describe('`volume get` leaves no partial file', () => {
     expect(stderr).toContain('already exists')
     expect([files, readFileSync(output, 'utf8')]).toEqual([['books'], 'mine'])
   })
+})
+
+it('`volume get` refuses an SQLite database if an older daemon does not say whether it has a journal', async () => {
+  const directory = testDirectory()
+  async function* lines(): AsyncGenerator<FileLine> {
+    yield { backup: null, warnings: [], tarDepth: null }
+    yield { data: btoa('SQLite format 3\0') }
+  }
+  lab().daemon.volumeFile = () => jsonLines(lines())
+
+  const { code, stderr } = await muster(`volume get shop/till db/till.db --output ${directory}/till.db`)
+  expect([code, readdirSync(directory)]).toEqual([1, []])
+  expect(stderr).toMatch(/whole folder: repeat the command with the path db$/m)
+})
+
+it.for(['-', '/dev/null'])('`volume get` refuses the stream %s as its output', async (output) => {
+  const { code, stderr } = await muster(`volume get shop/till till.db --output ${output}`)
+  expect([code, stderr]).toEqual([2, expect.stringContaining('cannot be a stream')])
 })
 
 it('`volume run` warns of two writers, and lifts the lease only after a confirmation', async () => {

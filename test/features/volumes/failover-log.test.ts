@@ -15,12 +15,12 @@ const LOST_WRITES = {
   from: Date.UTC(2026, 11, 20, 9, 32, 1, 900),
   to: Date.UTC(2026, 11, 20, 9, 32, 33, 100),
 }
-const FAILOVER = {
+const FAILOVER: Pairing = {
   ...PAIRING,
   volumes: [...PAIRING.volumes, { claim: 'shop/wal', path: '/storage/wal' }],
   move: 'failover',
   lostWrites: LOST_WRITES,
-} as Pairing
+}
 const FAILED_OVER = { pairings: [FAILOVER], volumes: [annotated('b')] }
 const TEXT =
   'shop/till, shop/wal failed over to b; the writes from 2026-12-20 09:32:01 to 09:32:34 UTC may be only on d'
@@ -78,6 +78,12 @@ it('the entry says so if the span of the lost writes is unknown', async () => {
   expect(texts('a')).toEqual([
     'shop/till failed over to b; the last writes may be only on d, and muster cannot tell since when',
   ])
+})
+
+it('the entry says that no write was lost if the primary had shut down cleanly', async () => {
+  const { logOf, texts } = startCluster()
+  await logOf('a').record({ ...FAILED_OVER, pairings: [{ ...FAILOVER, lostWrites: { from: 5, to: 5 } }] })
+  expect(texts('a')).toEqual([expect.stringMatching(/; d had shut down cleanly, and no write was lost$/)])
 })
 
 it('a leader that has missed a failover learns of it from a server, and tells a machine that returns', async () => {

@@ -1,5 +1,5 @@
 /** Implements `muster volume get`. */
-import { lstat, mkdir, mkdtempDisposable, rename, writeFile } from 'node:fs/promises'
+import { lstat, mkdir, mkdtempDisposable, open, rename, stat, writeFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { Readable } from 'node:stream'
 import type { Command } from 'commander'
@@ -10,13 +10,13 @@ import {
   withJson,
   withSocket,
 } from '../../../cli/framework/context.ts'
-import { CliError } from '../../../cli/framework/errors.ts'
-import { tooOldError } from '../../../cli/framework/query-daemon.ts'
+import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { HintedError } from '../../../core/base/hinted-error.ts'
 import { runProgram } from '../../../host/base/run-program.ts'
-import { type FileLine, VOLUME_ROUTES } from '../api.ts'
+import { type FileLine, type FileRequest, VOLUME_ROUTES } from '../api.ts'
+import { JOURNAL_SUFFIXES } from '../core/journals.ts'
 import {
   type BackupOptions,
   CLAIM_HELP,
@@ -32,11 +32,14 @@ interface Options extends JsonOption, SocketOption, BackupOptions {
   readonly output?: string
 }
 
-const HELP = `
-Nothing is overwritten, and only you can read the copy. The claim may have been deleted.
+const SQLITE_MAGIC = 'SQLite format 3\0'
 
-Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"ok": true, "output", "backup"}.
-With --from, "backup" is null.
+const HELP = `
+Nothing is overwritten, and only you can read the copy. The claim may have been deleted. A database file
+comes with its journal or write-ahead log, such as till.db-wal. Keep these files together.
+
+Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"ok": true, "output",
+"journals": […], "backup"}. With --from, "backup" is null.
 
 Examples:
   muster volume get default/till till.db
@@ -59,55 +62,88 @@ export function addVolumeGet(volume: Command, context: Context): void {
     .action(async (claimArg: string, path: string, options: Options) => {
       const claim = parseClaim(claimArg)
       const at = options.at === undefined ? null : parseTime(options.at, context.io.now())
+      if (options.output === '-') throw streamError()
       const output = resolve(options.output ?? (basename(join('/', path)) || basename(claim)))
 
       const signal = context.io.stopSignal()
-      const lines = context
-        .connect(options)
-        .routes(VOLUME_ROUTES)
-        .volumeFile({ claim, path, at, live: options.live === true, ...parseFrom(options) }, signal)
-      const { backup, warnings } = await download(lines, output, options, signal)
+      const api = context.connect(options).routes(VOLUME_ROUTES)
+      const request = { claim, path, at, live: options.live === true, ...parseFrom(options) }
+      const {
+        backup,
+        warnings,
+        journals = [],
+      } = await download(request, (fileRequest) => api.volumeFile(fileRequest, signal), output, signal)
 
       for (const warning of warnings) context.printNote(`warning: ${warning}`)
+      const journalPaths = journals.map((suffix) => output + suffix)
       if (options.json) {
-        context.printJson({ ok: true, output, backup })
+        context.printJson({ ok: true, output, journals: journalPaths, backup })
       } else {
         const origin = backup && `the backup of ${timeText(backup.at)} (${COPY_KIND_TEXT[backup.kind]})`
-        context.print(sanitizeText(`wrote ${output} from ${origin ?? options.from}`))
+        context.print(
+          sanitizeText(`wrote ${[output, ...journalPaths].join(' and ')} from ${origin ?? options.from}`),
+        )
+        if (journals.length > 0)
+          context.printNote('keep these files together: the database is incomplete without its journal')
       }
     })
 }
 
-async function requireAbsent(path: string): Promise<void> {
-  if (await lstat(path).catch(() => null)) throw new Error('it already exists')
+const streamError = (): UsageError =>
+  new UsageError(
+    '--output cannot be a stream or a device, because a database can consist of several files',
+    'give --output the path of a file or folder that does not exist yet',
+  )
+
+async function requireAbsent(paths: readonly string[]): Promise<void> {
+  for (const path of paths) {
+    if (await lstat(path).catch(() => null))
+      throw new Error(`${path === paths[0] ? 'it' : path} already exists`)
+  }
 }
 
-/** Downloads under a temporary name, so that `output` is either complete or absent. */
+async function requireNoStream(path: string): Promise<void> {
+  const stats = await stat(path).catch(() => null)
+  if (stats !== null && !stats.isFile() && !stats.isDirectory()) throw streamError()
+}
+
+type ReadFile = (request: FileRequest) => AsyncGenerator<FileLine, void>
+type Header = Exclude<FileLine, { data: string }>
+
+/** Downloads under temporary names, so that `output` is either absent, or complete and beside its journals. */
 async function download(
-  lines: AsyncGenerator<FileLine, void>,
+  request: FileRequest,
+  read: ReadFile,
   output: string,
-  { from }: Options,
   signal: AbortSignal,
-) {
+): Promise<Header> {
   try {
-    await requireAbsent(output)
+    await requireNoStream(output)
+    await requireAbsent([output])
     await using scratch = await mkdtempDisposable(join(dirname(output), '.muster-get-'))
     const partialPath = join(scratch.path, 'part')
+    const header = await save(read(request), partialPath, signal)
+    const { backup, tarDepth, journals = [] } = header
 
-    const { value: header } = await lines.next()
-    if (!header || 'data' in header) throw new Error('the download did not start')
-    // muster 0.9.0 ignores `from`, and sends a backup.
-    if (from !== undefined && header.backup !== null)
-      throw tooOldError('read a set-aside or unclaimed directory')
-    const input = Readable.from(lines).flatMap((line: FileLine) =>
-      'data' in line ? [Buffer.from(line.data, 'base64')] : [],
-    )
-    await writeFile(partialPath, input, { mode: 0o600 })
-    signal.throwIfAborted()
+    const isDatabase = tarDepth === null && (journals.length > 0 || (await isSqlite(partialPath)))
+    if (isDatabase && header.journals === undefined) {
+      throw incompleteError(request, 'a machine with an older muster cannot tell whether it has a journal')
+    }
+    for (const suffix of journals) {
+      const path = resolve('/', request.path) + suffix
+      const journal = await save(
+        read({ ...request, path, at: backup?.at ?? null }),
+        partialPath + suffix,
+        signal,
+      )
+      if (journal.backup?.at !== backup?.at)
+        throw incompleteError(request, 'its backup has just been deleted')
+    }
 
-    const completePath = header.tarDepth === null ? partialPath : await extract(partialPath, header.tarDepth)
-    // Another command may have created the output during the download.
-    await requireAbsent(output)
+    const completePath = tarDepth === null ? partialPath : await extract(partialPath, tarDepth)
+    // Another command may have created the output during the download. Another database's journal would corrupt it.
+    await requireAbsent([output, ...(isDatabase ? JOURNAL_SUFFIXES : []).map((suffix) => output + suffix)])
+    for (const suffix of journals) await rename(partialPath + suffix, output + suffix)
     await rename(completePath, output)
     return header
   } catch (error) {
@@ -118,6 +154,31 @@ async function download(
       'choose another path with --output',
     )
   }
+}
+
+const incompleteError = ({ path }: FileRequest, reason: string): CliError =>
+  new CliError(
+    'MUSTER_E_FILE',
+    `the database ${path} would be incomplete: ${reason}`,
+    `download its whole folder: repeat the command with the path ${dirname(path)}`,
+  )
+
+async function save(lines: ReturnType<ReadFile>, path: string, signal: AbortSignal): Promise<Header> {
+  const { value: header } = await lines.next()
+  if (!header || 'data' in header) throw new Error('the download did not start')
+
+  const input = Readable.from(lines).flatMap((line: FileLine) =>
+    'data' in line ? [Buffer.from(line.data, 'base64')] : [],
+  )
+  await writeFile(path, input, { mode: 0o600 })
+  signal.throwIfAborted()
+  return header
+}
+
+async function isSqlite(path: string): Promise<boolean> {
+  await using file = await open(path)
+  const { buffer } = await file.read(Buffer.alloc(SQLITE_MAGIC.length))
+  return buffer.toString('latin1') === SQLITE_MAGIC
 }
 
 /** Extracts a tar archive without its file owners and setuid bits, because an app's data is untrusted. */

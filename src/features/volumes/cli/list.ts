@@ -31,9 +31,10 @@ unclaimed directories. Only the original of a completed move is known to have no
 \`muster volume restore\` and \`muster volume get\` read these directories with --from.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"ok", "volumes": […], "unsaved": […],
-"copies": […], "unclaimed": […], "silent": […]}, without the first two lists for --set-aside. For one claim it is
-{"ok", "backups": […], "silent": […]}, and with --deleted, "claims" replaces "backups". "silent" names the machines
-and stores that could not be listed. Each of the "copies" has "isHarmless" and "origin": {"reason", "lostWrites"}.`
+"unprotected": […], "copies": […], "unclaimed": […], "silent": […]}, without the first three lists for --set-aside. For
+one claim it is {"ok", "backups": […], "silent": […]}, and with --deleted, "claims" replaces "backups". "silent" names
+the machines and stores that could not be listed. "unprotected" has the claims with the failover annotation whose
+volumes muster cannot copy. Each of the "copies" has "isHarmless" and "origin": {"reason", "lostWrites"}.`
 
 export function addVolumeList(volume: Command, context: Context): void {
   withSocket(withJson(volume.command('list')))
@@ -143,7 +144,10 @@ const backupText = (backup: ListedVolume['backup'], now: number): string =>
 const offSiteText = (offSite: ListedVolume['offSite'], now: number): string =>
   offSite ? agoText(now - offSite.at) : 'no'
 
-function volumeLines({ volumes, unsaved, notCopied = [] }: VolumeListing, now: number): string[] {
+function volumeLines(
+  { volumes, unsaved, unprotected = [], notCopied = [] }: VolumeListing,
+  now: number,
+): string[] {
   const row = ({
     claim,
     machine,
@@ -175,7 +179,9 @@ function volumeLines({ volumes, unsaved, notCopied = [] }: VolumeListing, now: n
           ['volume', 'machine', 'standby', 'size', 'backup', 'copy', 'on', 'off site with app', 'now'],
           volumes.map(row),
         )),
-    ...standbyRisks(volumes.flatMap(({ failover }) => failover ?? [])).map((risk) => `at risk: ${risk}`),
+    ...standbyRisks([...volumes.flatMap(({ failover }) => failover ?? []), ...unprotected]).map(
+      (risk) => `at risk: ${risk}`,
+    ),
     ...unsaved.map(({ name, why: reason }) => `not saved: ${name}: ${reason}`),
     ...warnings.flatMap(({ message, hint }) => [`warning: ${message}`, `  hint: ${hint}`]),
   ]

@@ -2,7 +2,7 @@
 
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
-import { writeSpanSchema, writeSpanText } from '../../../core/base/write-span.ts'
+import { isEmptySpan, writeSpanSchema, writeSpanText } from '../../../core/base/write-span.ts'
 
 /** The name that the local-path provisioner gives a directory: `VOLUME_NAMESPACE_CLAIM`. */
 const PROVISIONED_NAME = /^pvc-[^_/]+_([a-z0-9-]+)_([a-z0-9.-]+)$/
@@ -24,7 +24,7 @@ export const originSchema = z.object({
       'failover',
       /** The data that a restore has replaced, or that was at the target path of a move. */
       'replaced',
-      /** A standby's last copy of a volume whose machine was unreachable. */
+      /** A standby's copy, or the original of a handover, for which no newer copy was confirmed. */
       'standby',
       'unknown',
     ])
@@ -42,13 +42,17 @@ const ORIGIN_TEXT: Readonly<Record<Origin['reason'], string>> = {
   move: 'original of a completed move',
   failover: 'left by a failover',
   replaced: 'replaced by a restore or move',
-  standby: 'last copy of a standby',
+  standby: 'last copy on a standby',
   unknown: 'reason unknown',
 }
 
 export function originText(origin: Origin): string {
   const { reason, lostWrites } = origin
   if (isHarmless(origin)) return `${ORIGIN_TEXT[reason]}; no write was lost`
+  // Only the directory's machine could have known whether an operator has run the app there since.
+  if (lostWrites !== undefined && isEmptySpan(lostWrites)) {
+    return `${ORIGIN_TEXT[reason]}; no write was lost, unless \`muster volume run\` has let the app write to it`
+  }
   const writes = lostWrites === undefined ? 'writes' : `writes ${writeSpanText(lostWrites)}`
   return `${ORIGIN_TEXT[reason]}; may have ${writes} that exist nowhere else`
 }

@@ -3,7 +3,7 @@
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
-import { writeSpanSchema, writeSpanText } from '../../../core/base/write-span.ts'
+import { isEmptySpan, writeSpanSchema, writeSpanText } from '../../../core/base/write-span.ts'
 import { HISTORY_MAX } from '../../../core/plan/plan.ts'
 import { FAILOVER_CAUSE, type FeatureHistoryEntry } from '../../../core/status/feature-history.ts'
 import type { Pairing } from './pairing.ts'
@@ -39,7 +39,7 @@ export const toFailover = (pairing: Pairing, index: number, at: number): Failove
   claims: joinNames(pairing.volumes.map(({ claim }) => claim)),
   primary: pairing.primary,
   standby: pairing.standby.name,
-  lostWrites: (pairing as Partial<Pick<Failover, 'lostWrites'>>).lostWrites,
+  lostWrites: pairing.lostWrites,
 })
 
 /** Returns the newest failovers of both lists, in an order on which all machines agree. */
@@ -50,12 +50,16 @@ export function mergeFailovers(known: readonly Failover[], received: readonly Fa
     .slice(-HISTORY_MAX)
 }
 
+function lossText({ primary: { name }, lostWrites }: Failover): string {
+  if (lostWrites === undefined)
+    return `the last writes may be only on ${name}, and muster cannot tell since when`
+  return isEmptySpan(lostWrites)
+    ? `${name} had shut down cleanly, and no write was lost`
+    : `the writes ${writeSpanText(lostWrites)} may be only on ${name}`
+}
+
 export function toHistoryEntry(failover: Failover): FeatureHistoryEntry {
-  const { id, index, at, claims, primary, standby, lostWrites } = failover
-  const loss =
-    lostWrites === undefined
-      ? `the last writes may be only on ${primary.name}, and muster cannot tell since when`
-      : `the writes ${writeSpanText(lostWrites)} may be only on ${primary.name}`
+  const { id, index, at, claims, primary, standby } = failover
   return {
     id,
     index,
@@ -63,7 +67,7 @@ export function toHistoryEntry(failover: Failover): FeatureHistoryEntry {
     cause: FAILOVER_CAUSE,
     node: primary.id,
     name: primary.name,
-    text: `${claims} failed over to ${standby}; ${loss}`,
+    text: `${claims} failed over to ${standby}; ${lossText(failover)}`,
     by: null,
   }
 }

@@ -64,6 +64,8 @@ export const listingSchema = z.object({
   volumes: z.array(listedSchema),
   /** The volumes that muster does not back up, each with the reason. */
   unsaved: z.array(namedReasonSchema),
+  /** The claims that have the failover annotation, but none of the `volumes`. */
+  unprotected: z.array(standbyStatusSchema).optional(),
   /** The deleted claims whose last backup is missing from an off-site location. */
   notCopied: z.array(z.object({ claim: z.string(), message: z.string(), hint: z.string() })).optional(),
 })
@@ -132,6 +134,7 @@ export const withStandbys = (listing: VolumeListing, standbys: readonly StandbyS
     const failover = standbys.find(({ claim }) => claim === volume.claim)
     return failover === undefined ? volume : { ...volume, failover }
   }),
+  unprotected: standbys.filter(({ claim }) => !listing.volumes.some((volume) => volume.claim === claim)),
 })
 
 export function toListedVolume(volume: LocalVolume, view: ClusterView): ListedVolume {

@@ -2,6 +2,7 @@
 import * as z from 'zod'
 import { parseDurationMs } from '../../../core/base/duration.ts'
 import type { Inferred } from '../../../core/base/inferred.ts'
+import { findIneffectiveKeys } from '../../../core/kubernetes/known-keys.ts'
 
 export const BACKUP_ANNOTATION = 'muster.dev/backup'
 export const PAUSE_ANNOTATION = 'muster.dev/backup-pause'
@@ -43,7 +44,14 @@ export interface BackupPolicy {
   readonly annotationError: string | null
 }
 
-export function parseBackupPolicy(annotations: Readonly<Record<string, string>>): BackupPolicy {
+export function parseBackupPolicy(
+  annotations: Readonly<Record<string, string>>,
+  labels: Readonly<Record<string, string>> = {},
+): BackupPolicy {
+  const [keyError = null] = findIneffectiveKeys('PersistentVolumeClaim', {
+    annotations: Object.keys(annotations),
+    labels: Object.keys(labels),
+  }).map(({ subject, reason }) => `${subject} has no effect: ${reason}`)
   const { method, annotationError } = parseCopyPolicy(annotations)
   const failover = annotations[FAILOVER_ANNOTATION]?.trim().toLowerCase() ?? 'false'
   const failoverError = ['true', 'false'].includes(failover)
@@ -53,7 +61,7 @@ export function parseBackupPolicy(annotations: Readonly<Record<string, string>>)
     method,
     hasFailover: failover === 'true',
     ...(failover === 'true' && { standbyPauseMs: parsePauseMs(annotations) ?? DEFAULT_PAUSE_DURATION_MS }),
-    annotationError: failoverError ?? annotationError,
+    annotationError: failoverError ?? annotationError ?? keyError,
   }
 
   const [command, container, file] = [COMMAND_ANNOTATION, CONTAINER_ANNOTATION, DUMP_FILE_ANNOTATION].map(

@@ -60,6 +60,12 @@ const annotateCommand = (claim: string): string =>
 
 const saveCommand = (claim: string): string => `\`muster volume save ${claim}\``
 
+export const annotationProblem = (claim: string, error: string): HostProblem => ({
+  code: `volume.annotation.${claim}`,
+  message: `muster ignores an annotation of ${claim}: ${error}`,
+  hint: `correct the claim’s manifest, or set the annotation with \`${annotateCommand(claim)} KEY=VALUE\`, and remove a wrong key with KEY-`,
+})
+
 export function problemsOfVolume(volume: LocalVolume, view: ClusterView): HostProblem[] {
   const { claim, record, policy } = volume
   const problems: HostProblem[] = []
@@ -74,13 +80,7 @@ export function problemsOfVolume(volume: LocalVolume, view: ClusterView): HostPr
     return problems
   }
 
-  if (policy.annotationError !== null) {
-    warn(
-      `volume.annotation.${claim}`,
-      `muster ignores an annotation of ${claim}: ${policy.annotationError}`,
-      `correct the annotation with \`${annotateCommand(claim)} KEY=VALUE\``,
-    )
-  }
+  if (policy.annotationError !== null) problems.push(annotationProblem(claim, policy.annotationError))
 
   if (record === null || policy.method === null) return problems
   checkLastAttempt(volume, record, view, warn)

@@ -1,8 +1,9 @@
 /** Reads a file or folder of a set-aside or unclaimed volume directory. */
 import { createReadStream } from 'node:fs'
-import { lstat, realpath } from 'node:fs/promises'
+import { lstat, readdir, realpath } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { errorCode } from '../../../core/base/error-text.ts'
+import { JOURNAL_SUFFIXES, type JournalSuffix } from '../core/journals.ts'
 import { VolumeError } from '../errors.ts'
 import { streamTool } from '../tools.ts'
 
@@ -13,7 +14,7 @@ export async function openInCopy(
   directory: string,
   relativePath: string,
   signal: AbortSignal,
-): Promise<{ isFolder: boolean; chunks: AsyncIterable<Uint8Array> }> {
+): Promise<{ isFolder: boolean; journals: JournalSuffix[]; chunks: AsyncIterable<Uint8Array> }> {
   const path = resolve(join(await realpath(directory), join('/', relativePath)))
   const realPath = await realpath(path).catch((error: unknown) => {
     if (errorCode(error) !== 'ENOENT' && errorCode(error) !== 'ENOTDIR') throw error
@@ -29,7 +30,14 @@ export async function openInCopy(
     )
   }
 
-  if (stats.isFile()) return { isFolder: false, chunks: createReadStream(path, { signal }) }
+  if (stats.isFile()) {
+    const siblings = await readdir(dirname(path), { withFileTypes: true })
+    const journals = JOURNAL_SUFFIXES.filter((suffix) =>
+      siblings.some((entry) => entry.name === basename(path) + suffix && !entry.isDirectory()),
+    )
+    return { isFolder: false, journals, chunks: createReadStream(path, { signal }) }
+  }
+
   const args = ['-c', '-f', '-', '-C', dirname(path), '--', basename(path)]
-  return { isFolder: true, chunks: streamTool('tar', args, { signal, isUrgent: true }) }
+  return { isFolder: true, journals: [], chunks: streamTool('tar', args, { signal, isUrgent: true }) }
 }

@@ -162,7 +162,9 @@ async function originAfterJob({ api }: BackupServer, { record }: LocalVolume): P
 
   const pairing = (await readPairings(api)).pairings.find(({ id }) => id === job.pairing)
   if (pairing?.move === 'handover') return { reason: 'move' }
-  return pairing?.move === 'failover' ? { reason: 'failover' } : UNKNOWN_ORIGIN
+  return pairing?.move === 'failover'
+    ? { reason: 'failover', lostWrites: pairing.lostWrites }
+    : UNKNOWN_ORIGIN
 }
 
 /** Returns why the volume's directory on `machine` is outdated, for the call `retire`. */
