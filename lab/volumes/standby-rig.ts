@@ -97,7 +97,7 @@ export async function createStandbyRig(options: Parameters<typeof createRig>[0] 
     /** Puts a volume's standby copy in place as a failover does, and returns its directory. */
     async takeOver(path = rig.path): Promise<string> {
       const request = { path: onStandby(path), order: randomUUID() }
-      await pair.standby.copies.stage(pair.pairing, request.path, request.order, PACE.signal)
+      await pair.standby.copies.store.stage(pair.pairing, request.path, request.order, PACE.signal)
       await pair.standby.machine.handlers.swap(request, PACE.signal)
       return request.path
     },

@@ -52,6 +52,15 @@ export class App {
     })
   }
 
+  /** The disk with the volumes dies. The app then starts on empty directories, as with a `hostPath` volume. */
+  loseDirectories(host: SiteMachine): void {
+    this.ledger.forgetWrites()
+    host.containers = host.containers.filter(({ app }) => app !== this.name)
+    for (const path of this.paths) {
+      host.disk.directories.set(path, { head: { kind: 'empty', at: this.#site.now, previous: null } })
+    }
+  }
+
   evictFrom(host: SiteMachine): void {
     for (const { metadata } of this.#pods().filter(({ spec }) => spec?.nodeName === host.name)) {
       this.#site.kubernetes.handle('DELETE', `/api/v1/pods/${metadata.name}`, null)

@@ -2,6 +2,7 @@
 import { errorText } from '../../src/core/base/error-text.ts'
 import { submitVolumeRequest } from '../../src/features/volumes/backup-server/submit-request.ts'
 import { requestSchema } from '../../src/features/volumes/core/listing.ts'
+import { PREPARE_STOP_TIMEOUT_MS } from '../../src/host/daemon/exit.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { Objects } from '../volumes/kubernetes.ts'
 import { App, runNodeController } from './app.ts'
@@ -95,6 +96,28 @@ export class Cluster {
     if (this.site.leader === host) this.site.beginElection()
   }
 
+  /** Sends SIGTERM to the daemon. It never resolves if the daemon is killed in the meantime. */
+  async stopDaemon(host: SiteMachine, isShuttingDown = false): Promise<void> {
+    const daemon = this.#daemons.get(host)
+    if (daemon === undefined) return
+    await Promise.race([daemon.prepareStop(isShuttingDown), daemon.clock.sleep(PREPARE_STOP_TIMEOUT_MS)])
+    if (this.#daemons.get(host) === daemon) this.killDaemon(host)
+  }
+
+  /** Powers a machine off as systemd does. The kubelet stops first, and the pods end independently of the daemon. */
+  async shutDown(host: SiteMachine, podsEndMs: number): Promise<void> {
+    const { site } = this
+    const { containers } = host
+    host.faultUntil.kubelet = Number.POSITIVE_INFINITY
+    site.after(podsEndMs, () => {
+      host.containers = host.containers.filter((container) => !containers.includes(container))
+    })
+
+    await this.stopDaemon(host, true)
+    this.cutPower(host)
+    host.faultUntil.kubelet = 0
+  }
+
   cutPower(host: SiteMachine): void {
     const { site } = this
     this.killDaemon(host)
@@ -111,10 +134,17 @@ export class Cluster {
   }
 
   isolate(host: SiteMachine): void {
-    for (const other of this.site.hosts.filter((each) => each !== host)) {
-      other.cutFrom.add(host)
-      host.cutFrom.add(other)
-    }
+    for (const other of this.site.hosts.filter((each) => each !== host)) this.disconnect(host, other)
+  }
+
+  disconnect(a: SiteMachine, b: SiteMachine): void {
+    a.cutFrom.add(b)
+    b.cutFrom.add(a)
+  }
+
+  reconnect(a: SiteMachine, b: SiteMachine): void {
+    a.cutFrom.delete(b)
+    b.cutFrom.delete(a)
   }
 
   /** Begins a new epoch, stops the API, and starts it again with the objects of a snapshot. */

@@ -16,6 +16,7 @@ import { answerSync } from '../../src/features/volumes/standby/answer-sync.ts'
 import {
   HANDOVER_CALL,
   RENEW_CALL,
+  SUCCESSORS_CALL,
   SYNC_CALL,
   type SyncAnswer,
   type SyncRequest,
@@ -24,6 +25,7 @@ import { Coordinator } from '../../src/features/volumes/standby/coordinator.ts'
 import { Grants } from '../../src/features/volumes/standby/grants.ts'
 import { observePairings } from '../../src/features/volumes/standby/observe.ts'
 import { PairedMachine } from '../../src/features/volumes/standby/paired-machine.ts'
+import { findSuccessors } from '../../src/features/volumes/standby/successors.ts'
 import type { Clock } from '../../src/host/base/clock.ts'
 import { ControllerLoop } from '../../src/host/base/controller-loop.ts'
 import type { WriteLog } from '../../src/host/base/log/log.ts'
@@ -99,6 +101,8 @@ export class Daemon {
       renew: (standby, renewal) =>
         this.#network.call(standby, RENEW_CALL.timeoutMs, (peer) => peer.#machine.renew(renewal, host.name)),
       sync: (request) => this.#sync(request),
+      findSuccessors: (paths) =>
+        this.#askServers(SUCCESSORS_CALL.timeoutMs, ({ server }) => findSuccessors(server, paths)),
     })
     this.#handlers = {
       ...this.storage.handlers,
@@ -134,6 +138,10 @@ export class Daemon {
     const leaving =
       leader && (await this.#network.call(leader.name, HANDOVER_CALL.timeoutMs, ask).catch(() => null))
     return leaving === null ? !this.#machine.isPrimary : leaving.length === 0
+  }
+
+  prepareStop(isShuttingDown: boolean): Promise<void> {
+    return this.#machine.prepareStop(async () => isShuttingDown)
   }
 
   #hasAnnotatedClaims(): boolean {
@@ -178,20 +186,23 @@ export class Daemon {
     return this.#placedState === null ? BUSY_POLL_INTERVAL_MS : 1_000
   }
 
-  async #sync(request: SyncRequest): Promise<SyncAnswer> {
+  #sync(request: SyncRequest): Promise<SyncAnswer> {
+    return this.#askServers(SYNC_CALL.timeoutMs, async ({ server, coordinator }) => {
+      const answer = await answerSync(server, request, this.host.name)
+      coordinator.noteSync(answer)
+      return answer
+    })
+  }
+
+  async #askServers<T>(timeoutMs: number, respond: (peer: Daemon) => Promise<T>): Promise<T> {
     const site = this.#site
     const servers = site
       .membersSeenBy(this.host)
       .flatMap(({ name, isServer, alive }) => (isServer && alive ? name : []))
       .sort((a, b) => Number(b === site.leader?.name) - Number(a === site.leader?.name))
 
-    const respond = async ({ server, coordinator }: Daemon): Promise<SyncAnswer> => {
-      const answer = await answerSync(server, request, this.host.name)
-      coordinator.noteSync(answer)
-      return answer
-    }
     const answer = await firstResponse(servers, (name) =>
-      this.#network.call(name, SYNC_CALL.timeoutMs, respond).catch(() => null),
+      this.#network.call(name, timeoutMs, respond).catch(() => null),
     )
     if (answer === null) throw new Error('no server can read the pairings')
     return answer

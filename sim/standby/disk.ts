@@ -1,20 +1,27 @@
 /** What a simulated machine keeps through a power cut. */
+import type { WriteSpan } from '../../src/core/base/write-span.ts'
 import type { Grant, Tenure } from '../../src/features/volumes/core/pairing.ts'
 
 /** One step in the history of some data. Only the oracles read the steps that are not an app's writes. */
 export interface Step {
-  readonly kind: 'write' | 'failover' | 'move' | 'restore'
+  readonly kind: 'write' | 'failover' | 'move' | 'restore' | 'empty'
   readonly at: number
+  /** For a failover: the writes that muster reports as possibly lost, in virtual time. */
+  readonly reported?: WriteSpan | undefined
   readonly previous: Step | null
 }
 
 /** A container that has mounted a directory keeps writing to it, wherever the directory is renamed. */
 export interface Directory {
   head: Step
+  /** The sources from which the data descends. A directory without any has never been part of a pairing. */
+  ancestry?: readonly string[]
 }
 
 export interface StandbyCopy {
-  readonly pairing: string
+  /** Null for a seed. */
+  readonly pairing: string | null
+  readonly source: string
   readonly takenAt: number
   readonly directory: Directory
   isStaged: boolean
@@ -30,8 +37,8 @@ export class Disk {
     string,
     { readonly order: string; readonly source: Pick<StandbyCopy, 'directory' | 'hasData'> }
   >()
-  /** The standby copies by path. A seed is null, because nobody can use its data. */
-  readonly copies = new Map<string, StandbyCopy | null>()
+  /** The standby copies and seeds, by path. */
+  readonly copies = new Map<string, StandbyCopy>()
   /** The fences by ID. `closesAt` is in virtual time. */
   readonly fences = new Map<string, { readonly paths: readonly string[]; closesAt: number }>()
   tenures: readonly Tenure[] = []

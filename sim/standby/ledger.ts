@@ -12,12 +12,14 @@ export class Ledger {
   writtenAt = 0
   /** The time from the first to the last write that the newest failover lacked. */
   lostMs = 0
+  /** The number of writes that all failovers together have lacked. */
+  lostWrites = 0
   readonly #site: Site
   readonly #app: string
   /** The directory with the newest data of each volume, by path. */
   readonly #current = new Map<string, Directory>()
-  /** The directories that the app has left. The value is true if an operator's restore made it leave. */
-  readonly #left = new Map<Directory, boolean>()
+  /** The directories that the app has left. */
+  readonly #left = new Set<Directory>()
   readonly #writes: Step[] = []
 
   constructor(site: Site, app: string, paths: readonly string[], host: SiteMachine) {
@@ -36,26 +38,28 @@ export class Ledger {
 
   write(host: SiteMachine, mounts: ReadonlyMap<string, Directory>): void {
     const site = this.#site
-    const stale = [...mounts.values()].filter((directory) => this.#left.has(directory))
-    if (stale.length > 0) {
-      const isExempt = stale.some((directory) => this.#left.get(directory))
-      site.require(
-        40,
-        isExempt,
-        `${this.#app} writes on ${host.name} after it has started on ${this.writer.name}`,
-      )
-      site.events.add('restore beside a running primary')
-    } else {
-      if ([...mounts].some(([path, directory]) => directory !== this.#current.get(path)))
-        this.#change(host, mounts)
-      this.writer = host
-      this.writtenAt = site.now
-    }
+    const isStale = mounts.values().some((directory) => this.#left.has(directory))
+    site.require(
+      40,
+      !isStale,
+      `${this.#app} writes on ${host.name} after it has started on ${this.writer.name}`,
+    )
+    if (isStale) return
+
+    if ([...mounts].some(([path, directory]) => directory !== this.#current.get(path)))
+      this.#change(host, mounts)
+    this.writer = host
+    this.writtenAt = site.now
 
     for (const directory of mounts.values()) {
       directory.head = { kind: 'write', at: site.now, previous: directory.head }
       this.#writes.push(directory.head)
     }
+  }
+
+  /** No rule keeps the writes that were only on a disk that has died. */
+  forgetWrites(): void {
+    this.#writes.length = 0
   }
 
   /** Returns the time of a write that is neither in a volume nor in a set-aside directory, or null. */
@@ -82,9 +86,9 @@ export class Ledger {
     for (const { path, directory, kinds, lastWrite } of histories) {
       const previous = this.#current.get(path)
       if (previous === undefined || previous === directory) continue
-      this.#left.set(previous, isRestored)
+      this.#left.add(previous)
       this.#current.set(path, directory)
-      if (kinds.includes('restore')) continue
+      if (kinds.includes('restore') || kinds.includes('empty')) continue
 
       const writes = [...stepsOf(previous.head)].filter(({ kind }) => kind === 'write')
       const lostCount = lastWrite === null ? -1 : writes.indexOf(lastWrite)
@@ -92,6 +96,15 @@ export class Ledger {
         this.lostMs = (writes[0]?.at ?? 0) - (writes[lostCount - 1]?.at ?? writes[0]?.at ?? 0)
         site.require(41, lostCount >= 0, `${start} with a copy of other data than ${path}`)
         site.require(41, this.lostMs <= LOSS_MAX_MS, `${start} without the writes of ${this.lostMs} ms`)
+        this.lostWrites += lostCount
+        const reported = stepsOf(directory.head).find(({ kind }) => kind === 'failover')?.reported
+        const isReported = ({ at }: Step): boolean =>
+          reported === undefined || (reported.from < at && at < reported.to)
+        site.require(
+          41,
+          writes.slice(0, lostCount).every(isReported),
+          `${start}, and muster reports too short a loss`,
+        )
         site.events.add('failed over')
       } else {
         site.require(42, lostCount === 0, `${start} without the last writes to ${path}`)

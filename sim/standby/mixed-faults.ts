@@ -1,4 +1,5 @@
 /** Injects overlapping faults and commands, often at the steps of a move, and then checks that the cluster recovers. */
+import { PREPARE_STOP_TIMEOUT_MS } from '../../src/host/daemon/exit.ts'
 import type { Objects } from '../volumes/kubernetes.ts'
 import { MINUTE } from '../volumes/world.ts'
 import type { App } from './app.ts'
@@ -46,6 +47,13 @@ const FAULTS = {
   kill({ cluster, host, until }) {
     cluster.killDaemon(host)
     until(() => cluster.startDaemon(host))
+  },
+  stop({ cluster, host, until }) {
+    void cluster.stopDaemon(host).then(() => until(() => cluster.startDaemon(host)))
+  },
+  reboot({ cluster, site, host, until }) {
+    if (!host.hasDaemon) return
+    void cluster.shutDown(host, site.random.pick(DURATIONS_MS)).then(() => until(() => cluster.powerOn(host)))
   },
   hang({ site, host, ms }) {
     if (host.hasDaemon) host.frozenUntil = Math.max(host.frozenUntil, site.now + ms)
@@ -124,10 +132,12 @@ export async function runMixedFaults(seed: number, chosen?: readonly MixedFault[
   const { site } = cluster
   const { random } = site
   // Most seeds have few kinds of fault, and all have one that moves volumes.
-  const faults = chosen ?? [
+  const drawn = chosen ?? [
     random.pick(['power', 'isolate', 'drain'] as const),
     ...MIXED_FAULTS.filter(() => random.perMille(250)),
   ]
+  // Rule 40 does not cover a restore of a claim without the annotation.
+  const faults = drawn.filter((fault) => fault !== 'annotation' || !drawn.includes('restore'))
   const snapshots = [new Map(site.kubernetes.objects)]
   const takeSnapshot = (): void => {
     if (!faults.includes('rewind') || site.isRestoring) return
@@ -176,6 +186,8 @@ export async function runMixedFaults(seed: number, chosen?: readonly MixedFault[
 async function requireRecovery(cluster: Cluster): Promise<void> {
   const { site, apps } = cluster
   const [app] = apps
+  // A daemon may still be stopping.
+  await site.run(PREPARE_STOP_TIMEOUT_MS + 2_000)
 
   // A machine that is off may stay off. Its app must then fail over, or be reported.
   const lost = app.boundTo.find((host) => host?.isUp === false)

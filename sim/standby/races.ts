@@ -1,7 +1,6 @@
 /** Injects a second fault at the worst moment of a failover or a handover. Random faults rarely hit these moments. */
 import { MINUTE } from '../volumes/world.ts'
 import type { Setting } from './cluster.ts'
-import type { SiteMachine } from './site.ts'
 
 export const RACES = {
   async 'standby-restarts'(setting) {
@@ -40,7 +39,7 @@ export const RACES = {
     await cluster.runUntil(MINUTE, () => standby.disk.grants.some(({ isTaken }) => isTaken))
 
     const others = site.hosts.filter((host) => host !== standby)
-    for (const host of site.random.pick([[standby], others, site.hosts])) reconnect(primary, host)
+    for (const host of site.random.pick([[standby], others, site.hosts])) cluster.reconnect(primary, host)
     await site.run(8_000)
     if (site.random.perMille(500)) cluster.isolate(primary)
     await site.run(MINUTE)
@@ -55,7 +54,7 @@ export const RACES = {
 
     cluster.cutPower(primary)
     cluster.restoreDatastore(snapshot)
-    for (const host of site.hosts) reconnect(standby, host)
+    for (const host of site.hosts) cluster.reconnect(standby, host)
     await cluster.requireRunningOrStranded(app, 2 * MINUTE)
   },
 
@@ -84,9 +83,4 @@ async function cutPrimaryOff({ cluster, primary }: Setting, waitMs: number): Pro
   cluster.isolate(primary)
   primary.faultUntil.kubelet = Number.POSITIVE_INFINITY
   await cluster.site.run(waitMs)
-}
-
-function reconnect(a: SiteMachine, b: SiteMachine): void {
-  a.cutFrom.delete(b)
-  b.cutFrom.delete(a)
 }

@@ -2,11 +2,15 @@
 import { MINUTE } from '../volumes/world.ts'
 import { Cluster, type Setting } from './cluster.ts'
 import { RACES } from './races.ts'
+import { RESTORES } from './restores.ts'
+import { STOPS } from './stops.ts'
 
 const EPISODES_PER_SEED = 3
 
 const EPISODES = {
   ...RACES,
+  ...RESTORES,
+  ...STOPS,
 
   async 'primary-lost'(setting) {
     setting.cluster.cutPower(setting.primary)

@@ -3,11 +3,12 @@
  * have their own tests with real files.
  */
 import type { CallHandlers } from '../../src/features/volumes/calls.ts'
+import { supersedes } from '../../src/features/volumes/core/standby-copies.ts'
 import type { CopyJob } from '../../src/features/volumes/standby/copies.ts'
 import type { PairedMachineOptions } from '../../src/features/volumes/standby/paired-machine.ts'
 import type { StoredList } from '../../src/features/volumes/standby/stored-list.ts'
 import type { Clock } from '../../src/host/base/clock.ts'
-import { type Directory, type Disk, isSetAside, type Step } from './disk.ts'
+import { type Directory, type Disk, isSetAside, type StandbyCopy, type Step, stepsOf } from './disk.ts'
 import type { Endpoint, Network } from './network.ts'
 import type { Site, SiteMachine } from './site.ts'
 
@@ -101,34 +102,30 @@ export class Storage {
       await this.#clock.sleep(1)
       for (const path of job.paths) this.#requireUnused(path)
     },
-    stage: async (pairing, path, order, signal) => {
-      // The standby may first have to apply a committed pass.
-      const isSlow = this.#site.has(this.#host, 'copies')
-      await this.#clock.sleep(isSlow ? 10_000 : this.#site.random.pick([0, 0, 3_000]), signal)
-      await this.#write(() => this.#stage(pairing, path, order))
-    },
     keepAsSeed: (path) =>
       this.#write(() => {
         this.#requireUnused(path)
-        if (this.#disk.directories.delete(path) && !this.#disk.copies.has(path))
-          this.#disk.copies.set(path, null)
+        this.#keepAsSeed(path)
       }),
-    setAside: (path) =>
-      this.#write(() => {
-        const copy = this.#disk.copies.get(path)
-        if (!copy?.hasData) return null
-        copy.hasData = false
-        this.#site.events.add('standby copy set aside')
-        return this.#disk.keepAside(path, copy.directory, this.#clock.now())
-      }),
-    list: async () => [...this.#disk.copies.keys()],
-    discard: (path) =>
-      this.#write(() => {
-        const { copies, incoming } = this.#disk
-        if (incoming.get(path)?.source === copies.get(path)) incoming.delete(path)
-        copies.delete(path)
-        this.#log(`discards its copy of ${path}`)
-      }),
+    store: {
+      stage: async (pairing, path, order, signal) => {
+        // The standby may first have to apply a committed pass.
+        const isSlow = this.#site.has(this.#host, 'copies')
+        await this.#clock.sleep(isSlow ? 10_000 : this.#site.random.pick([0, 0, 3_000]), signal)
+        await this.#write(() => this.#stage(pairing, path, order))
+      },
+      keepAsSeed: (path) => this.#write(() => this.#keepAsSeed(path)),
+      confirmAncestry: (path) => this.#write(() => this.#disk.directories.get(path)?.ancestry ?? []),
+      list: async () => [...this.#disk.copies].map(([path, { source }]) => ({ path, source })),
+      setAside: ({ path, source }) =>
+        this.#write(() => (this.#disk.copies.get(path)?.source === source ? this.#setCopyAside(path) : null)),
+      discard: ({ path, source }) =>
+        this.#write(() => {
+          if (this.#disk.copies.get(path)?.source !== source) return
+          this.#replaceCopy(path, null)
+          this.#log(`discards its copy of ${path}`)
+        }),
+    },
   }
 
   readonly handlers: DirectoryHandlers = {
@@ -174,28 +171,79 @@ export class Storage {
     if (site.has(this.#host, 'copies')) throw new Error('the changes cannot be copied in the pause')
 
     const takenAt = this.#clock.monotonic()
-    const copies = new Map(
-      paths.map((path) => {
-        const directory = { head: this.#read(path).head }
-        return [path, { pairing, directory, takenAt: site.now, isStaged: false, hasData: true }]
-      }),
-    )
+    const passes = paths.map((path) => {
+      const volume = this.#read(path)
+      const proven = volume.ancestry ?? []
+      const source = proven.findLast((entry) => entry.startsWith(pairing)) ?? `${pairing} ${site.now}`
+      const directory = { head: volume.head, ancestry: [...new Set([...proven, source])] }
+      const copy = { pairing, source, directory, takenAt: site.now, isStaged: false, hasData: true }
+      return { path, proven, copy, volume }
+    })
+    // The real sender stores the new source between its two calls.
+    for (const { volume, copy } of passes) volume.ancestry = copy.directory.ancestry
     await this.#clock.sleep(site.random.between(20, 2_500), signal)
 
     const commit = (peer: StoragePeer, abandoned: AbortSignal): Promise<void> =>
       peer.storage.#write(() => {
         abandoned.throwIfAborted()
-        const stored = peer.host.disk.copies
         const accepted = peer.acceptedPaths(pairing, this.#host.name)
-        for (const [path, copy] of copies) {
-          const old = stored.get(path)
-          const isRefused = old?.pairing === pairing && (old.isStaged || old.takenAt > copy.takenAt)
+        for (const { path, proven, copy } of passes) {
+          const old = peer.host.disk.copies.get(path)
+          const isOther = old?.hasData === true && !supersedes(proven, old.source)
+          const isRefused =
+            old?.pairing === pairing && (old.isStaged || old.takenAt > copy.takenAt || isOther)
           if (isRefused || !accepted?.includes(path)) throw new Error(`no copy of ${path} is accepted`)
         }
-        for (const [path, copy] of copies) stored.set(path, copy)
+        for (const { path, proven, copy } of passes) peer.storage.#storeCopy(path, copy, proven)
       })
     await this.#network.call(to.name, COPY_TIMEOUT_MS, commit, signal)
     return { takenAt, pausedMs: 0 }
+  }
+
+  #keepAsSeed(path: string): void {
+    const directory = this.#disk.directories.get(path)
+    if (directory === undefined) return
+
+    const { ancestry = [] } = directory
+    const source = ancestry.at(-1) ?? 'unknown'
+    this.#disk.directories.delete(path)
+    this.#storeCopy(
+      path,
+      { pairing: null, source, directory, takenAt: 0, isStaged: false, hasData: true },
+      ancestry,
+    )
+  }
+
+  #storeCopy(path: string, copy: StandbyCopy, ancestry: readonly string[]): void {
+    if (!supersedes(ancestry, this.#disk.copies.get(path)?.source ?? null)) this.#setCopyAside(path)
+    this.#replaceCopy(path, copy)
+  }
+
+  #setCopyAside(path: string): string | null {
+    const copy = this.#disk.copies.get(path)
+    const aside = copy?.hasData ? this.#disk.keepAside(path, copy.directory, this.#clock.now()) : null
+    if (aside !== null) this.#site.events.add('standby copy set aside')
+    this.#replaceCopy(path, null)
+    return aside
+  }
+
+  /** Every copy is deleted or overwritten here, which rule 41 allows only if its newest write exists elsewhere. */
+  #replaceCopy(path: string, copy: StandbyCopy | null): void {
+    const { copies, incoming } = this.#disk
+    const old = copies.get(path)
+    if (incoming.get(path)?.source === old) incoming.delete(path)
+    if (copy === null) copies.delete(path)
+    else copies.set(path, copy)
+    if (!old?.hasData) return
+
+    const newest = stepsOf(old.directory.head).find(({ kind }) => kind === 'write')
+    const others = this.#site.hosts.flatMap(({ disk }) => [
+      ...disk.directories.values(),
+      ...disk.copies.values().flatMap(({ hasData, directory }) => (hasData ? [directory] : [])),
+    ])
+    const isKept =
+      newest === undefined || others.some(({ head }) => stepsOf(head).some((step) => step === newest))
+    this.#site.require(41, isKept, `${this.#host.name} destroys the only copy of ${path}`)
   }
 
   #stage(pairing: string, path: string, order: string): void {
@@ -205,8 +253,11 @@ export class Storage {
       throw new Error(`there is no complete standby copy of ${path}`)
     }
 
-    const isFailover = this.#site.pairings.find(({ id }) => id === pairing)?.move !== 'handover'
-    if (isFailover) copy.directory.head = this.#marked('failover', copy.directory.head)
+    const { move, lostWrites } = this.#site.pairings.find(({ id }) => id === pairing) ?? {}
+    const toVirtual = (at: number): number => this.#site.now + at - this.#clock.now()
+    const reported = lostWrites && { from: toVirtual(lostWrites.from), to: toVirtual(lostWrites.to) }
+    if (move !== 'handover')
+      copy.directory.head = { ...this.#marked('failover', copy.directory.head), reported }
     copy.isStaged = true
     incoming.set(path, { order, source: copy })
   }

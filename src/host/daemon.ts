@@ -110,6 +110,9 @@ async function startDaemon(options: DaemonOptions): Promise<Daemon> {
     const tookMs = Math.round(performance.now())
     log.write('info', 'daemon.started', { id: identity.id, stateDirectory, socket: socketPath, tookMs })
     return {
+      async prepareStop() {
+        await Promise.all(context.features.map((feature) => feature.beforeStop?.()))
+      },
       async stop(exit) {
         keepServices.isOn = keepServices.isOn && !stopsServices(exit)
         await cleanup.disposeAsync().finally(api.close)

@@ -8,7 +8,9 @@ import { changes, describeAfter, sampleUnbiased } from '../../lab/volumes/random
 import { PACE } from '../../lab/volumes/rig.ts'
 import { sqliteOf } from '../../lab/volumes/sqlite.ts'
 import { CLOCK_AHEAD, createStandbyRig, type StandbyRig } from '../../lab/volumes/standby-rig.ts'
+import { type StoredCopy, supersedes } from '../../src/features/volumes/core/standby-copies.ts'
 import { findWritingProcesses } from '../../src/features/volumes/machine/writers.ts'
+import { inheritAncestry } from '../../src/features/volumes/standby/ancestry.ts'
 import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
 import { TEST_SEED } from '../options.ts'
 
@@ -294,7 +296,7 @@ describe('a pass', () => {
     await started(rig)
     await expect(rig.sender.copies.send({ ...rig.job(), pauseMs: 1 }, signal)).rejects.toThrow('pause of 1ms')
     await expect(rig.sender.copies.sendFinal(rig.job(), signal)).rejects.toThrow('a pod still uses')
-    expect(await rig.standby.copies.list()).toEqual([])
+    expect(await rig.standby.copies.store.list()).toEqual([])
   })
 
   it('changes nothing outside the copy if its list of changes names a path behind a symlink', async () => {
@@ -331,7 +333,7 @@ describe('staging', () => {
     await using rig = await createStandbyRig(SMALL)
     const path = rig.onStandby(rig.path)
     const stage = (pairing: string): Promise<void> =>
-      rig.standby.copies.stage(pairing, path, randomUUID(), signal)
+      rig.standby.copies.store.stage(pairing, path, randomUUID(), signal)
     await rig.sh('echo 1 >books', rig.path)
     await rig.sender.copies.sendFinal(rig.job(), signal)
     await expect(stage('another')).rejects.toThrow('there is no complete standby copy')
@@ -369,38 +371,140 @@ describe('staging', () => {
   })
 })
 
-it('a retired volume becomes a seed, which is no copy but is replaced by the next one', async () => {
-  await using rig = await createStandbyRig(SMALL)
-  const path = rig.onStandby(rig.path)
-  const { copies } = rig.standby
-  await rig.sh(
-    `head -c 1M /dev/urandom >disk/till/large; mkdir server/apps; cp -a disk/till ${path}; touch ${path}/old`,
-  )
-  for (const _ of [1, 2]) await copies.keepAsSeed(path, true)
-  expect(await rig.sh(`cat ${path}`)).toContain('This volume was moved')
-  expect([await copies.list(), await copies.setAside(path)]).toEqual([[path], null])
-  await expect(rig.takeOver()).rejects.toThrow('there is no complete standby copy')
+describe('a copy or seed', () => {
+  const onlyCopyOf = async ({ standby }: StandbyRig): Promise<StoredCopy> => {
+    const [copy, ...others] = await standby.copies.store.list()
+    if (copy === undefined || others.length > 0) throw new Error('the standby does not have exactly one copy')
+    return copy
+  }
+  const readSetAside = async (rig: StandbyRig): Promise<string[]> =>
+    await Array.fromAsync(await rig.standby.machine.quarantined.scan(), (path) => rig.sh('cat books', path))
 
-  await edit(rig, 5)
-  await rig.pass()
-  await expectEqualCopy(rig)
-  expect(await rig.sh('ls server/apps/.muster/till/standby | wc -l')).toBe('1')
+  /** Moves the volume to the standby and back, so that the standby has its former directory as a seed. */
+  async function seedStandby(rig: StandbyRig): Promise<void> {
+    await rig.pass()
+    const path = await rig.takeOver()
+    await rig.sh('cp server/apps/.muster/till/paired run/ancestry')
+    for (const _ of [1, 2]) await rig.standby.copies.keepAsSeed(path, true)
+    await inheritAncestry(rig.path, rig.path, (await rig.sh('cat run/ancestry')).split('\n'))
+    rig.newPairing()
+  }
 
-  await copies.discard(path)
-  expect([await copies.list(), await rig.sh('ls -A server/apps/.muster')]).toEqual([[], ''])
-})
+  it('is replaced in a new pairing by the directory that it came from', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    await rig.sh('echo 1 >books', rig.path)
+    await rig.pass()
+    const older = await onlyCopyOf(rig)
 
-it('a standby copy can be set aside, which leaves the volume’s path alone', async () => {
-  await using rig = await createStandbyRig(SMALL)
-  const path = rig.onStandby(rig.path)
-  await rig.sh('echo 1 >books', rig.path)
-  await rig.pass()
-  await rig.sh(`mkdir ${path}`)
+    rig.newPairing()
+    await rig.sh('echo 2 >books', rig.path)
+    await rig.pass()
+    await rig.standby.copies.store.discard(older)
+    expect([await readCopy(rig), await readSetAside(rig)]).toEqual(['2', []])
+  })
 
-  const aside = await rig.standby.copies.setAside(path)
-  expect(await rig.standby.machine.quarantined.scan()).toEqual([aside])
-  expect(await rig.sh(`cat ${aside}/books; ls ${path}`)).toBe('1')
-  await expect(rig.takeOver()).rejects.toThrow('there is no complete standby copy')
+  it.each([
+    ['a lost disk', 'rm -r disk/till disk/.muster; mkdir disk/till'],
+    ['a deleted directory', 'rm -r disk/till; mkdir disk/till'],
+  ])('is set aside when a new pairing sends the empty replacement of %s', async (_, script) => {
+    await using rig = await createStandbyRig(SMALL)
+    await rig.sh('echo 1 >books', rig.path)
+    await rig.pass()
+    const { source } = await onlyCopyOf(rig)
+    const isSuperseded = async (): Promise<boolean> =>
+      supersedes(await rig.sender.copies.store.confirmAncestry(rig.path, false), source)
+    expect(await isSuperseded()).toBe(true)
+
+    await rig.sh(script)
+    rig.newPairing()
+    await rig.pass()
+    expect([await isSuperseded(), await readSetAside(rig)]).toEqual([false, ['1']])
+  })
+
+  it('is superseded by a directory that is gone only if its claim was deleted', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    await rig.pass()
+    const { source } = await onlyCopyOf(rig)
+    await rig.sh('rm -r disk/till')
+
+    const { store } = rig.sender.copies
+    expect(await store.confirmAncestry(rig.path, false)).toEqual([])
+    expect(await store.confirmAncestry(rig.path, true)).toEqual([source])
+  })
+
+  it('passes its ancestry on in a failover', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    await rig.pass()
+    const { source } = await onlyCopyOf(rig)
+    expect(await rig.standby.copies.store.confirmAncestry(await rig.takeOver(), false)).toContain(source)
+  })
+
+  it('from a handover cannot fail over, and is replaced by the next copy', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    await rig.sh('head -c 1M /dev/urandom >large; touch old', rig.path)
+    await seedStandby(rig)
+    expect(await rig.sh(`cat ${rig.onStandby(rig.path)}`)).toContain('This volume was moved')
+    await expect(rig.takeOver()).rejects.toThrow('there is no complete standby copy')
+
+    await edit(rig, 5)
+    await rig.sh('rm old', rig.path)
+    await rig.pass()
+    await expectEqualCopy(rig)
+    expect([await rig.sh('ls server/apps/.muster/till/standby | wc -l'), await readSetAside(rig)]).toEqual([
+      '1',
+      [],
+    ])
+
+    await rig.standby.copies.store.discard(await onlyCopyOf(rig))
+    expect(await rig.standby.copies.store.list()).toEqual([])
+    expect(await rig.sh('ls server/apps/.muster/till')).not.toContain('standby')
+  })
+
+  it('from a handover is set aside if the volume’s new disk is lost', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    await rig.sh('echo 1 >books', rig.path)
+    await seedStandby(rig)
+    await rig.sh('rm -r disk/till disk/.muster; mkdir disk/till')
+    await rig.pass()
+    expect(await readSetAside(rig)).toEqual(['1'])
+  })
+
+  it('can be set aside, which leaves the volume’s path alone and fails a swap that was staged', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    const request = { path: rig.onStandby(rig.path), order: randomUUID() }
+    const { copies, machine } = rig.standby
+    await rig.sh('echo 1 >books', rig.path)
+    await rig.pass()
+    await rig.sh(`mkdir ${request.path}`)
+    await copies.store.stage(rig.pairing, request.path, request.order, signal)
+
+    await copies.store.setAside(await onlyCopyOf(rig))
+    expect([await readSetAside(rig), await rig.sh(`ls ${request.path}`)]).toEqual([['1'], ''])
+    await expect(machine.handlers.swap(request, signal)).rejects.toThrow('ENOENT')
+    await expect(rig.takeOver()).rejects.toThrow('there is no complete standby copy')
+  })
+
+  it('is refused on a file system in memory', async () => {
+    await using rig = await createStandbyRig(SMALL)
+    await rig.sh('mkdir server/apps; mount -t tmpfs memory server/apps')
+    await expect(rig.pass().finally(() => rig.sh('umount server/apps'))).rejects.toThrow(
+      'a reboot would erase',
+    )
+  })
+
+  it('gets a full pass if the changes do not fit beside it', async () => {
+    await using rig = await createStandbyRig({ size: '128M', clock: CLOCK_AHEAD })
+    await rig.sh('mkdir new; head -c 20M /dev/urandom >new/large', rig.path)
+    await rig.pass()
+    await rig.sh(
+      'sync -f .; fallocate -l $(($(df -m --output=avail . | tail -1) - 27))M other',
+      `${rig.scratch}/server`,
+    )
+
+    await rig.sh('rm -r new; head -c 20M /dev/urandom >other', rig.path)
+    expect(await uploadsOfPass(rig)).toContain('full')
+    await expectEqualCopy(rig)
+  })
 })
 
 it('an outgoing mirror is deleted once no pass has used it for half an hour, also after a restart', async () => {

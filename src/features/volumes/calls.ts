@@ -25,6 +25,7 @@ import {
   templateSchema,
 } from './core/record.ts'
 import { locatedSnapshotSchema, snapshotIdSchema, snapshotSchema } from './core/snapshots.ts'
+import { ancestrySchema, storedCopySchema } from './core/standby-copies.ts'
 import { toErrorReason, VolumeError } from './errors.ts'
 
 export const volumePathSchema = z
@@ -67,6 +68,10 @@ const STANDBY_CALLS = {
   },
   /** Makes the standby's copy the data that `swap` puts in place. */
   stage: { asks: pairingRequestSchema.extend({ path: volumePathSchema, order: z.uuid() }), gives: z.null() },
+  /** Returns the ancestry of a volume's directory. See core/standby-copies.ts. */
+  ancestry: { asks: pathRequestSchema.extend({ isDeleted: z.boolean() }), gives: ancestrySchema },
+  /** Lists the machine's standby copies, and the originals that it has kept after handovers. */
+  standbyCopies: { asks: z.null(), gives: z.array(storedCopySchema).max(4_096) },
   /** Like `retire` for a volume that has moved with all its writes. A later standby copy starts from its directory. */
   keepAsSeed: { asks: pathRequestSchema.extend({ isCreatedOnMount: z.boolean() }), gives: z.null() },
 }

@@ -8,6 +8,7 @@ import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { handleCall } from '../../host/net/rpc/call.ts'
 import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
 import type { FeatureGauge } from '../../host/observe/metrics/state-metrics.ts'
+import { isShuttingDown } from '../../host/os/guarded-commands/watch.ts'
 import { CLAIM_ROUTES, VOLUME_ROUTES } from './api.ts'
 import type { DatastoreBackups } from './backup-server/app-backups.ts'
 import { reserveVolume } from './backup-server/reserve-volume.ts'
@@ -60,6 +61,7 @@ export function volumesFeature(
   })
 
   return {
+    beforeStop: () => volumes.failover.machine.prepareStop(isShuttingDown),
     stop() {
       volumes.stop()
       finalBackups.stop()

@@ -14,11 +14,15 @@ export const stopsServices = (exit: DaemonExit): boolean =>
   exit === 'interrupted' || exit === 'state-replaced'
 
 export interface Daemon {
+  /** Runs before `stop` if a signal has stopped the daemon, which may then stay away. */
+  prepareStop?(): Promise<void>
   stop(exit: DaemonExit): Promise<void>
 }
 
 /** The daemon's stop timeout. It allows for handing the virtual IP to another server and finishing a disk write. */
 export const DAEMON_STOP_TIMEOUT_MS = 6_000
+/** The time for `prepareStop`. With the stop timeout, it stays below the 30 s that the init system allows. */
+export const PREPARE_STOP_TIMEOUT_MS = 22_000
 /** The stop timeout is longer if the datastore stops too. */
 const FULL_STOP_TIMEOUT_MS = KUBERNETES_STOP_GRACE_MS + DAEMON_STOP_TIMEOUT_MS
 
@@ -32,12 +36,18 @@ export async function runUntilExit(
   log: Log,
   onStarted: () => unknown,
 ): Promise<number> {
-  const exitAfterStart = starting.then(() => {
+  let started: Daemon | undefined
+  const exitAfterStart = starting.then((daemon) => {
+    started = daemon
     onStarted()
     return exitRequested
   })
   const exit = await Promise.race([exitRequested, exitAfterStart])
   log.write('info', 'daemon.ending', { how: exit })
+
+  if (exit === 'terminated' || exit === 'interrupted') {
+    await closeWithTimeout(PREPARE_STOP_TIMEOUT_MS, log, async () => await started?.prepareStop?.())
+  }
 
   const timeoutMs = stopsServices(exit) ? FULL_STOP_TIMEOUT_MS : DAEMON_STOP_TIMEOUT_MS
   const isClosed = await closeWithTimeout(timeoutMs, log, async () => (await starting).stop(exit))

@@ -106,6 +106,8 @@ interface FeatureHooks {
   departureWarnings?(leaving: readonly string[]): Promise<string[]>
   /** Called before this machine's rollout step, so that a feature can make a backup. A DatastoreError stops the step. */
   beforeRollout?(kind: RolloutKind): Promise<void>
+  /** Called when a signal stops the daemon, while all components still run. See exit.ts for the time limit. */
+  beforeStop?(): Promise<void>
   /** Called in a reset, after the features and Kubernetes have stopped and before the state is moved aside. */
   beforeReset?(): Promise<void>
   /** Called repeatedly on a cordoned machine, before its pods are evicted. Returns what the drain waits for, or null. */

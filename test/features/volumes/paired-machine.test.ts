@@ -95,6 +95,46 @@ describe('on fake timers', () => {
       expect(store.initial).toMatchObject([{ isCurrent: false }])
     })
 
+    it('promises a restore that the lease has ended, but does not fail over to an outdated copy afterwards', async () => {
+      const { grants, restart } = await startStandby(false)
+      await grants.renew({ id, isCurrent: false, hasFence: true }, 'd')
+      await pass(34)
+      expect(await grants.revoke(id, false)).toBe('leased')
+      await pass(1)
+      expect([await grants.revoke(id, true), grants.acceptedPaths(id, 'd')]).toEqual(['revoked', [PATH]])
+
+      expect(await grants.revoke(id, false)).toBe('revoked')
+      expect(await restart().renew({ id, isCurrent: true }, 'd')).toBe(false)
+      expect(await restart().takeOver(id)).toBe('outdated')
+    })
+
+    it('promises a restore nothing if the primary has not reported a fence', async () => {
+      const { grants } = await startStandby(false)
+      await pass(60)
+      expect(await grants.revoke(id, false)).toBe('unfenced')
+    })
+
+    it.each([
+      ['from the copy to the end of the lease', { copyAgeMs: 6_000 }, -11_000, 35_000],
+      ['empty after a clean shutdown', { isFinal: true }, 0, 0],
+    ])('stores the span of lost writes, which is %s', async (_, renewal, from, to) => {
+      const { grants, restart } = await startStandby(true)
+      const grantedAt = Date.now()
+      await grants.renew({ id, isCurrent: true, ...renewal }, 'd')
+      await pass(50)
+      await grants.takeOver(id)
+      expect(restart().lostWrites(id)).toEqual({ from: grantedAt + from, to: grantedAt + to })
+    })
+
+    it('still fails over after its own reboot if the primary was lost before', async () => {
+      const { grants, restart } = await startStandby(true)
+      await pass(10)
+      await grants.prepareShutdown()
+      const restarted = restart()
+      await pass(300)
+      expect(await restarted.takeOver(id)).toBe('taken')
+    })
+
     it('accepts renewals and copies only from the primary', async () => {
       const { grants } = await startStandby(true)
       expect(await grants.renew({ id, isCurrent: true }, 'c')).toBe(false)
@@ -111,6 +151,8 @@ describe('on fake timers', () => {
         fence: 'works' as 'works' | 'hangs',
         answer: null as SyncAnswer | null,
         renewals: [] as boolean[],
+        /** When each copy began, in monotonic milliseconds. */
+        copies: [] as number[],
         syncs: [] as SyncRequest[],
         events: [] as string[],
         warnings: [] as unknown[],
@@ -139,8 +181,9 @@ describe('on fake timers', () => {
           },
         },
         copies: {
-          list: async () => [],
+          store: { list: async () => [] },
           async send() {
+            world.copies.push(SYSTEM_CLOCK.monotonic())
             if (!world.canCopy) throw new Error('the disk is full')
             return { takenAt: SYSTEM_CLOCK.monotonic(), pausedMs: 0 }
           },
@@ -154,6 +197,7 @@ describe('on fake timers', () => {
           world.renewals.push(isCurrent)
           return true
         },
+        findSuccessors: async () => [],
         async sync(request) {
           world.syncs.push(request)
           if (world.answer === null) throw new Error('no quorum')
@@ -182,6 +226,34 @@ describe('on fake timers', () => {
       expect(world.renewals.at(-1)).toBe(false)
     })
 
+    it('pauses the app less and less often while its copies fail', async () => {
+      const { world } = startPrimary()
+      world.canCopy = false
+      await pass(450)
+      const gaps = world.copies
+        .slice(1)
+        .map((at, index) => Math.round((at - (world.copies[index] ?? 0)) / 1_000))
+      expect(gaps).toEqual([6, 13, 25, 50, 101, 120, 120])
+    })
+
+    it.each([5, 10, 15, 20, 30, 60])(
+      'never has three consecutive probes, %i s apart, time out in pauses of 5 s',
+      async (periodSeconds) => {
+        const { world } = startPrimary()
+        await pass(200)
+        const [first = 0] = world.copies
+        // A probe times out if the pause lasts for another second.
+        const timesOut = (at: number): boolean =>
+          world.copies.some((start) => start <= at && at <= start + 4_000)
+
+        const offsets = Array.from({ length: 300 }, (_, index) => first + 100 * index)
+        const failing = offsets.filter((at) =>
+          [0, 1, 2].every((probe) => timesOut(at + 1_000 * periodSeconds * probe)),
+        )
+        expect(failing).toEqual([])
+      },
+    )
+
     it('reports no protection once the standby may have been told that its copy is outdated', async () => {
       const { world, machine } = startPrimary()
       await pass(5)
@@ -189,7 +261,7 @@ describe('on fake timers', () => {
       await pass(21)
       world.isStandbyUp = false
       world.canCopy = true
-      await pass(5)
+      await pass(6)
 
       const [report] = await machine.handlers.primaryReports(null, new AbortController().signal)
       expect(report).toMatchObject({ error: null, isProtected: false })

@@ -83,7 +83,7 @@ it.for([
       else rig.restartStandby()
 
       for (const path of rig.paths) {
-        await rig.standby.copies.stage(rig.pairing, rig.onStandby(path), 'order', AbortSignal.any([]))
+        await rig.standby.copies.store.stage(rig.pairing, rig.onStandby(path), 'order', AbortSignal.any([]))
       }
       const copies = await describeAll(rig.paths.map((path) => rig.stagedCopyOf(path, 'order')))
       expect([before, after], `after ${steps} steps`).toContainEqual(copies)

@@ -12,6 +12,9 @@ it.each([
   ['planned-drain', 'handed over'],
   ['lost-in-handover', 'volume.handover'],
   ['fence-unsupported', 'volume.paired'],
+  ['clean-stop', 'volume.unpaired'],
+  ['clean-shutdown', 'failed over'],
+  ['data-disk-lost', 'standby copy set aside'],
 ] as const)('a simulated app gets what the manual promises for the fault %s', async (fault, event) => {
   const site = await runSingleFaults(1, [fault])
   expect(site.violation).toBeNull()
@@ -19,9 +22,14 @@ it.each([
 })
 
 it('a simulated app has one writer and keeps its writes under mixed faults', async () => {
-  const site = await runMixedFaults(1, ['power', 'isolate', 'drain', 'delay'])
-  expect(site.violation).toBeNull()
-  expect(site.events).toContain('volume.failover')
+  // Any change to the code changes what a seed does, so the test takes seeds until one has a failover.
+  let hasFailedOver = false
+  for (let seed = 1; seed <= 10 && !hasFailedOver; seed++) {
+    const site = await runMixedFaults(seed, ['power', 'isolate', 'drain', 'delay'])
+    expect(site.violation).toBeNull()
+    hasFailedOver = site.events.has('volume.failover')
+  }
+  expect(hasFailedOver).toBe(true)
 })
 
 it.each(standbyMutants.map((mutant) => [mutant.name, mutant] as const))(

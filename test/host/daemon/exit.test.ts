@@ -4,6 +4,7 @@ import {
   DAEMON_STOP_TIMEOUT_MS,
   type Daemon,
   type DaemonExit,
+  PREPARE_STOP_TIMEOUT_MS,
   runUntilExit,
 } from '../../../src/host/daemon/exit.ts'
 
@@ -54,6 +55,26 @@ it.each([...CODES, ['interrupted', 1] as const])(
       code,
     )
     expect(lines.join('')).toMatch(/events planted.*mesh planted/s)
+  },
+)
+
+it.each([
+  ['terminated', ['prepare', 'stop']],
+  ['reset', ['stop']],
+] as const)(
+  'the daemon, when stopping for the reason "%s", takes the steps %j even if one hangs',
+  async (ending, expected) => {
+    const steps: string[] = []
+    const daemon: Daemon = {
+      prepareStop() {
+        steps.push('prepare')
+        return never
+      },
+      stop: async () => void steps.push('stop'),
+    }
+    const ended = run(Promise.resolve(daemon), Promise.resolve(ending))
+    await vi.advanceTimersByTimeAsync(PREPARE_STOP_TIMEOUT_MS)
+    expect([await ended, steps]).toEqual([0, expected])
   },
 )
 

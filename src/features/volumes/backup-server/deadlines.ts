@@ -28,7 +28,7 @@ async function withWatchdog<T>(signal: AbortSignal, watch: Task<Error>, task: Ta
 }
 
 export function withDeadline<T>(
-  { clock }: BackupServer,
+  { clock }: Pick<BackupServer, 'clock'>,
   timeoutMs: number,
   signal: AbortSignal,
   task: Task<T>,

@@ -23,7 +23,11 @@ export const TAKEOVER_AFTER_MS = LEASE_MS + 5_000
 export const TAKEOVER_AFTER_START_MS = 5 * 60_000
 /** How long the primary goes without a grant before it asks the servers to end the pairing. */
 export const END_AFTER_MS = 10_000
-export const COPY_INTERVAL_MS = 10_000
+/**
+ * The interval shares no rhythm with probes every 5, 10, 15, 20, 30 or 60 seconds. Three consecutive probes then span at
+ * least 4.8 s of the cycle, so a pause of up to 5 s never fails them all.
+ */
+export const COPY_INTERVAL_MS = 12_600
 /** With the time until the next renewal, this limits the writes that a failover lacks to 30 seconds. */
 export const COPY_AGE_MAX_MS = 27_000
 

@@ -8,6 +8,7 @@ import { volumePathSchema } from '../calls.ts'
 import { originSchema } from '../core/copies.ts'
 import { pairingSchema, RENEW_TIMEOUT_MS, type Renewal, renewalSchema } from '../core/pairing.ts'
 import { claimSchema } from '../core/record.ts'
+import { type Successor, successorSchema } from '../core/standby-copies.ts'
 
 const LIMITS = { codec: jsonCodec({ frameBytesMax: 1024 ** 2 }), streamsMax: 64 }
 const SERVER_RATE = { perSecond: 2, burst: 20 }
@@ -40,6 +41,7 @@ const endedPairingSchema = z.object({
       origin: originSchema.optional(),
     }),
   ),
+  /** Only muster 0.10.0 reads this field, and requires it. */
   isPrimaryAlive: z.boolean(),
 })
 export type EndedPairing = Inferred<typeof endedPairingSchema>
@@ -49,7 +51,7 @@ const syncAnswerSchema = z.object({
   pairings: z.array(pairingSchema),
   /** The known pairings that have ended for certain. */
   ended: z.array(endedPairingSchema),
-  /** The volume paths for which the caller's standby copy may still be of use. */
+  /** The volume paths whose standby copies muster 0.10.0 keeps. It requires this field. */
   wanted: z.array(z.string()),
 })
 export type SyncAnswer = Inferred<typeof syncAnswerSchema>
@@ -62,6 +64,16 @@ export const SYNC_CALL: DedicatedCall<SyncRequest, SyncAnswer | null> = {
   response: syncAnswerSchema.nullable(),
   rate: SERVER_RATE,
   timeoutMs: 6_000,
+}
+
+/** A machine asks a server for the successors of its standby copies at these paths. The answer has the same order. */
+export const SUCCESSORS_CALL: DedicatedCall<{ paths: readonly string[] }, Successor[][] | null> = {
+  ...LIMITS,
+  protocol: '/muster/volume-standby/successors/1',
+  request: z.object({ paths: z.array(volumePathSchema).max(4_096) }),
+  response: z.array(z.array(successorSchema)).nullable(),
+  rate: SERVER_RATE,
+  timeoutMs: 10_000,
 }
 
 /** A draining machine asks the leader to move its volumes. The answer lists those that have yet to leave. */

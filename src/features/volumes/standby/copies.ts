@@ -7,10 +7,8 @@
  * See outgoing-mirror.ts for the sender's files, and copy-store.ts for the standby's.
  */
 import { randomUUID } from 'node:crypto'
-import { lstat, readFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { makeDirectoryDurably, writeDurably } from '../../../host/base/files/durable-file.ts'
-import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import type { PeerCallHandler } from '../../../host/net/rpc/call.ts'
 import type { PeerClient } from '../../../host/net/rpc/peers.ts'
@@ -25,6 +23,7 @@ import type { Tree } from '../machine/tree.ts'
 import { resolveVolumePath, workPathOf } from '../machine/volume-machine.ts'
 import { mappedInodes } from '../machine/writers.ts'
 import { type JobOptions, removeTree } from '../tools.ts'
+import { extendAncestry } from './ancestry.ts'
 import {
   COMMIT_CALL,
   handleCopyCall,
@@ -66,8 +65,9 @@ const UNUSED_MIRROR_TTL_MS = 30 * 60_000
 
 export class StandbyCopies {
   readonly peerCalls: readonly PeerCallHandler[]
+  /** The copies that this machine keeps as a standby. */
+  readonly store: CopyStore
   readonly #options: StandbyCopiesOptions
-  readonly #store: CopyStore
   readonly #outgoing = new Map<string, Outgoing>()
   readonly #queues = new PathQueues()
   /** This file lists the paths of the volumes that have an outgoing mirror, one per line. */
@@ -77,12 +77,12 @@ export class StandbyCopies {
 
   constructor(options: StandbyCopiesOptions) {
     this.#options = options
-    this.#store = new CopyStore(options)
+    this.store = new CopyStore(options)
     this.#mirrorsFile = join(options.machine.directory, 'outgoing-mirrors')
     this.#startedAt = options.clock.monotonic()
     this.peerCalls = [
-      handleCopyCall(RECEIVE_CALL, (...call) => this.#store.receive(...call)),
-      handleCopyCall(COMMIT_CALL, (...call) => this.#store.commit(...call)),
+      handleCopyCall(RECEIVE_CALL, (...call) => this.store.receive(...call)),
+      handleCopyCall(COMMIT_CALL, (...call) => this.store.commit(...call)),
     ]
   }
 
@@ -124,22 +124,11 @@ export class StandbyCopies {
     await requireUnused()
   }
 
-  /**
-   * Prepares the call `swap` to put the standby copy in place, and refuses this pairing's later passes for the path.
-   * Throws unless the copies from this pairing are complete. It can be repeated, also after the swap.
-   */
-  stage(pairing: string, path: string, order: string, signal: AbortSignal): Promise<void> {
-    return this.#store.stage(pairing, path, order, signal)
-  }
-
   /** Retires a volume that has moved away with all its data. Its directory becomes the seed of a later standby copy. */
   async keepAsSeed(path: string, isCreatedOnMount: boolean): Promise<void> {
     const { machine } = this.#options
     await this.#queues.run([path], async () => {
-      await machine.whileUnused(path, async (directory) => {
-        if ((await nullIfMissing(lstat(directory)))?.isDirectory())
-          await this.#store.keepAsSeed(path, directory)
-      })
+      await machine.whileUnused(path, (directory) => this.store.keepAsSeed(path, directory))
       this.#outgoing.delete(path)
       // The app is waiting, so the later job `retire` deletes the mirrors.
       await machine.handlers.retire(
@@ -147,20 +136,6 @@ export class StandbyCopies {
         new AbortController().signal,
       )
     })
-  }
-
-  /** Renames a complete standby copy to DIR.aside-TIME, and returns that path. Returns null if there is no such copy. */
-  setAside(path: string): Promise<string | null> {
-    return this.#store.setAside(path)
-  }
-
-  /** Returns the paths of the volumes for which this machine has a standby copy or a seed. */
-  list(): Promise<string[]> {
-    return this.#store.list()
-  }
-
-  discard(path: string): Promise<void> {
-    return this.#store.discard(path)
   }
 
   /** Deletes the outgoing mirrors that no pass uses any more. */
@@ -283,10 +258,7 @@ export class StandbyCopies {
     volume.pass = since === null ? newSeries() : { ...volume.pass, number: volume.pass.number + 1 }
     const { input, ...packed } = since === null ? mirror.packAll() : await mirror.packChanges(signal)
 
-    // This file is on the volume's disk. Without it, an empty directory on the mount point of an unmounted disk could
-    // replace the standby copy.
-    const pairingFile = workPathOf(mirror.volume, 'paired')
-    const hasSentBefore = (await nullIfMissing(readFile(pairingFile, 'utf8'))) === pairing
+    const ancestry = await extendAncestry(mirror.volume, pairing)
     const request = {
       ...packed,
       pairing,
@@ -294,11 +266,11 @@ export class StandbyCopies {
       name: basename(mirror.volume),
       pass: volume.pass,
       since,
-      hasSentBefore,
+      ...ancestry.fields,
     }
     const receiver = await sendCopyCall(this.#options.send, to, RECEIVE_CALL, request, signal)
     if (receiver === null) return false
-    if (!hasSentBefore) await writeDurably(pairingFile, pairing)
+    await ancestry.store()
 
     const args =
       since === null

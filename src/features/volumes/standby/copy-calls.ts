@@ -8,6 +8,7 @@ import { isUnsupportedCall } from '../../../host/net/rpc/dedicated.ts'
 import type { PeerClient } from '../../../host/net/rpc/peers.ts'
 import { NoResponseError, OlderReleaseError, volumePathSchema } from '../calls.ts'
 import { type Machine, reasonSchema } from '../core/record.ts'
+import { ancestrySchema } from '../core/standby-copies.ts'
 import { toErrorReason, VolumeError } from '../errors.ts'
 import type { Entry } from '../machine/tree.ts'
 
@@ -46,6 +47,8 @@ const receiveSchema = z.object({
   since: z.int().nonnegative().nullable(),
   /** Whether the sender's disk shows that it has sent a pass of this pairing before. */
   hasSentBefore: z.boolean(),
+  /** The ancestry of the sender's directory. Its last entry is the source of this pass. */
+  ancestry: ancestrySchema.min(1).optional(),
   /** The disk space that the pass needs. */
   bytes: bytesSchema,
   /** The paths and sizes of the patched files. */

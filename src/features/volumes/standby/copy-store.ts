@@ -5,10 +5,12 @@
  *     PASS/            the complete copy after that pass; its only entry is the volume's directory
  *     PASS.part/data/  the pass as rsync has received it
  *     PASS.applying/   the previous copy, while the pass is applied to it
- *     seed/            an outdated directory of the volume, which only shortens a full pass
+ *     seed/            the volume's directory from before a handover, which shortens a full pass
  *
  * One index file names the committed pass of each volume. Replacing that file commits the passes of several volumes
  * together, even if the volumes are on different disks. Every later step is repeated after a crash.
+ *
+ * Only data that supersedes a copy or a seed may replace it (core/standby-copies.ts). Otherwise it is set aside first.
  */
 import { existsSync } from 'node:fs'
 import { lstat, mkdir, open, readdir, readFile, rename, rm, rmdir, symlink } from 'node:fs/promises'
@@ -19,14 +21,17 @@ import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../host
 import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
+import { type Ancestry, ancestrySchema, type StoredCopy, supersedes } from '../core/standby-copies.ts'
 import { VolumeError } from '../errors.ts'
 import { hasFreeSpace, requireFreeSpace } from '../free-space.ts'
+import { findDiskError } from '../machine/disk-state.ts'
 import { computeDiskBytes } from '../machine/mirror.ts'
 import { requireNoMounts } from '../machine/mounted-disks.ts'
 import { Transfers } from '../machine/transfer.ts'
 import { joinRawPath } from '../machine/tree.ts'
 import { resolveVolumePath, type VolumeMachine, workPathOf } from '../machine/volume-machine.ts'
 import { type JobOptions, removeTree, runTool } from '../tools.ts'
+import { confirmAncestry, inheritAncestry, readAncestry } from './ancestry.ts'
 import {
   type CommitRequest,
   digestTree,
@@ -56,20 +61,35 @@ const commitSchema = z.object({
   base: passIdSchema.nullable(),
   /** The inode of the volume's directory, once the copy has been staged for a swap. */
   stagedInode: z.string().nullable(),
+  /** The ancestry of the directory from which the pass came. Its last entry is the copy's source. */
+  ancestry: ancestrySchema.readonly().optional(),
 })
 type Commit = Readonly<z.infer<typeof commitSchema>>
 
 /** The index has an entry for each volume with a standby folder. `folder` is where the first pass or seed has put it. */
 const indexSchema = z.object({
-  volumes: z.array(z.object({ path: z.string(), folder: z.string(), commit: commitSchema.nullable() })),
+  volumes: z.array(
+    z.object({
+      path: z.string(),
+      folder: z.string(),
+      commit: commitSchema.nullable(),
+      /** The source of the seed. A seed of muster 0.10.0 has none, and counts as a leftover. */
+      seedSource: z.string().optional(),
+    }),
+  ),
 })
 type Stored = Readonly<z.infer<typeof indexSchema>['volumes'][number]>
 
 const SEED = 'seed'
+/** No ancestry has this source, so such a seed is never deleted. */
+const UNKNOWN_SOURCE = 'unknown'
 /** The options for the steps after a commit, which must not stop when their caller gives up. */
 const TO_THE_END: JobOptions = { signal: new AbortController().signal, isUrgent: true }
 
 const nameOf = ({ series, number }: PassId): string => `${series}.${number}`
+const ancestryOf = ({ pairing, ancestry = [pairing] }: Commit): Ancestry => ancestry
+const storedSourceOf = ({ commit, seedSource }: Stored): string | null =>
+  (commit === null ? seedSource : ancestryOf(commit).at(-1)) ?? null
 const receivedPathOf = (folder: string, pass: PassId): string => join(folder, `${nameOf(pass)}.part`, 'data')
 
 export class CopyStore {
@@ -88,16 +108,21 @@ export class CopyStore {
   }
 
   async receive(request: ReceiveRequest, from: string, signal: AbortSignal): Promise<Receiver | null> {
-    const { pairing, path, pass, since } = request
+    const { pairing, path, pass, since, ancestry = [pairing] } = request
     this.#requireAccepted(pairing, [path], from)
 
     return await this.#queues.run([path], async () => {
       signal.throwIfAborted()
       this.#requireAccepted(pairing, [path], from)
+      requireUsableDisk(await resolveVolumePath(path))
       const stored = (await this.#find(path)) ?? (await this.#add(path))
       const { folder, commit } = stored
       requireUnstaged(stored, pairing)
-      if (commit?.pairing === pairing && !request.hasSentBefore) {
+
+      // The last entry is new, and so proves nothing, if the sender's directory has not sent a pass of this pairing yet.
+      const proven = request.hasSentBefore ? ancestry : ancestry.slice(0, -1)
+      const isSuperseded = supersedes(proven, await findSource(stored))
+      if (!isSuperseded && commit?.pairing === pairing) {
         throw new VolumeError(
           `the standby copy of ${path} is kept, because the volume’s machine now has another directory at that path`,
           'check that the volume’s disk is mounted on its machine',
@@ -106,6 +131,7 @@ export class CopyStore {
       await requireNoMounts(path, 'unmount it, so that the standby copy can take its place')
 
       await this.#stopReceiving(stored)
+      if (!isSuperseded) await this.#setAside(stored)
       await makeDirectoryDurably(folder)
       const copy = await recover(stored)
       await removeLeftovers(folder, copy ?? join(folder, SEED))
@@ -118,12 +144,13 @@ export class CopyStore {
         const current = copy !== null && commit?.pairing === pairing ? commit.pass : null
         if (current?.series !== pass.series || current.number < since || current.number >= pass.number)
           return null
-        await requireFreeSpace(folder, request.bytes, 'backup')
+        // A full pass can reuse the copy's files, or its space.
+        if (!(await hasFreeSpace(folder, request.bytes, 'backup'))) return null
         await createStubs(root, request.patched)
       }
 
       const base = since === null ? null : (commit?.pass ?? null)
-      this.#receiving.set(path, { pairing, pass, base, stagedInode: null })
+      this.#receiving.set(path, { pairing, pass, base, stagedInode: null, ancestry })
       return await this.#transfers.receive(
         folder,
         { order: nameOf(pass), host: this.#options.host() },
@@ -150,7 +177,7 @@ export class CopyStore {
         if (stored !== undefined && isThisPass(commit)) {
           await this.#stopReceiving(stored)
           const isValid = (await digestAfter(stored.folder, commit, { signal, isUrgent: true })) === digest
-          if (isValid) committed.push({ ...stored, commit })
+          if (isValid) committed.push({ path, folder: stored.folder, commit })
           else outdated.push(path)
         } else if (stored === undefined || !isThisPass(stored.commit) || (await recover(stored)) === null) {
           outdated.push(path)
@@ -172,6 +199,10 @@ export class CopyStore {
     })
   }
 
+  /**
+   * Prepares the call `swap` to put the standby copy in place, and refuses this pairing's later passes for the path.
+   * Throws unless the copies from this pairing are complete. It can be repeated, also after the swap.
+   */
   async stage(pairing: string, path: string, order: string, signal: AbortSignal): Promise<void> {
     const noCopy = (missing: string): VolumeError =>
       new VolumeError(
@@ -203,6 +234,7 @@ export class CopyStore {
 
       await this.#stopReceiving(stored)
       await this.#write([{ ...stored, commit: { ...commit, stagedInode: inode } }])
+      if (root !== null) await inheritAncestry(realPath, root, ancestryOf(commit))
 
       // `swap` takes the volume out of this folder. It is a symlink, so that `clear` does not delete the copy.
       const incoming = workPathOf(realPath, 'incoming', order)
@@ -214,46 +246,77 @@ export class CopyStore {
     })
   }
 
-  /** Makes `directory` the seed of the volume at `path`. */
+  /** Makes `directory`, which has the data of the volume at `path`, that volume's seed. It can be repeated. */
   keepAsSeed(path: string, directory: string): Promise<void> {
     return this.#queues.run([path], async () => {
-      const seed = join(((await this.#find(path)) ?? (await this.#add(path))).folder, SEED)
-      await removeTree(seed)
+      if (!(await nullIfMissing(lstat(directory)))?.isDirectory()) return
+
+      const stored = (await this.#find(path)) ?? (await this.#add(path))
+      const { folder } = stored
+      const ancestry = await readAncestry(await resolveVolumePath(path))
+      await this.#stopReceiving(stored)
+      if (!supersedes(ancestry, await findSource(stored))) await this.#setAside(stored)
+
+      await this.#write([{ path, folder, commit: null }])
+      await removeTree(folder)
+      await this.#write([{ path, folder, commit: null, seedSource: ancestry.at(-1) ?? UNKNOWN_SOURCE }])
+
+      const seed = join(folder, SEED)
       await makeDirectoryDurably(seed)
-      await rename(directory, join(seed, basename(directory)))
+      await rename(directory, join(seed, basename(path)))
       await syncDirectory(seed)
       await syncDirectory(dirname(directory))
     })
   }
 
-  setAside(path: string): Promise<string | null> {
-    return this.#queues.run([path], async () => {
-      const stored = await this.#find(path)
-      const copy = stored === undefined ? null : await recover(stored)
-      const root = copy === null ? null : await findRoot(copy)
-      if (stored === undefined || root === null) return null
-
-      await this.#stopReceiving(stored)
-      const { machine, clock } = this.#options
-      return await machine.quarantined.addFrom(root, await resolveVolumePath(path), clock.now())
-    })
+  /** Returns the ancestry of a volume that this machine has, or has had until its claim was deleted. */
+  async confirmAncestry(path: string, isDeleted: boolean): Promise<Ancestry> {
+    return await confirmAncestry(await resolveVolumePath(path), isDeleted)
   }
 
-  async list(): Promise<string[]> {
-    return (await this.#read()).map(({ path }) => path)
+  /** Lists the copies and seeds that the index names, without waiting for their disks. Some may be gone. */
+  async list(): Promise<StoredCopy[]> {
+    return (await this.#read()).map((stored) => ({ path: stored.path, source: storedSourceOf(stored) }))
   }
 
-  discard(path: string): Promise<void> {
-    return this.#queues.run([path], async () => {
-      const stored = await this.#find(path)
-      if (stored === undefined) return
+  /** Renames a copy or seed to DIR.aside-TIME, and returns that path. Returns null if it is gone or has been replaced. */
+  setAside(copy: StoredCopy): Promise<string | null> {
+    return this.#unlessReplaced(copy, (stored) => this.#setAside(stored))
+  }
 
-      await this.#stopReceiving(stored)
-      await this.#write([{ ...stored, commit: null }])
-      await removeTree(stored.folder)
-      await rmdir(dirname(stored.folder)).catch(() => undefined)
+  /** Deletes a copy or seed, unless it has been replaced. */
+  async discard(copy: StoredCopy): Promise<void> {
+    await this.#unlessReplaced(copy, async ({ path, folder }) => {
+      await this.#write([{ path, folder, commit: null }])
+      await removeTree(folder)
+      await rmdir(dirname(folder)).catch(() => undefined)
       await this.#write([], path)
     })
+  }
+
+  #unlessReplaced<T>({ path, source }: StoredCopy, job: (stored: Stored) => Promise<T>): Promise<T | null> {
+    return this.#queues.run([path], async () => {
+      const stored = await this.#find(path)
+      if (stored === undefined || storedSourceOf(stored) !== source) return null
+      await this.#stopReceiving(stored)
+      return await job(stored)
+    })
+  }
+
+  async #setAside(stored: Stored): Promise<string | null> {
+    const { machine, clock } = this.#options
+    const { path, folder } = stored
+    const data = await findData(stored)
+    const volume = await resolveVolumePath(path)
+    // On a disk that is not mounted, the copy only seems to be gone.
+    if (data === null) requireUsableDisk(volume)
+
+    const aside =
+      data && (await machine.quarantined.addFrom(data.root, volume, clock.now(), { reason: 'standby' }))
+    // `swap` would take the empty folder of a staged copy as proof that it has already put the data in place.
+    if (data !== null) await rmdir(dirname(data.root))
+    await this.#write([{ path, folder, commit: null }])
+    return aside
   }
 
   #requireAccepted(pairing: string, paths: readonly string[], from: string): void {
@@ -300,9 +363,24 @@ function requireUnstaged({ path, commit }: Stored, pairing: string): void {
   if (commit?.pairing === pairing && commit.stagedInode !== null) throw notStandbyError(path)
 }
 
+function requireUsableDisk(volume: string): void {
+  const error = findDiskError(volume)
+  if (error !== null) throw new VolumeError(error.message, error.hint)
+}
+
 async function syncFileSystem(path: string): Promise<void> {
   await runTool('sync', ['--file-system', path], TO_THE_END)
 }
+
+/** Returns the directory and the source of a volume's complete copy or seed, or null if it has neither. */
+async function findData(stored: Stored): Promise<{ root: string; source: string } | null> {
+  const source = storedSourceOf(stored)
+  const parent = stored.commit === null ? join(stored.folder, SEED) : await recover(stored)
+  const root = parent === null ? null : await findRoot(parent)
+  return root === null || source === null ? null : { root, source }
+}
+
+const findSource = async (stored: Stored): Promise<string | null> => (await findData(stored))?.source ?? null
 
 /** Finishes a volume's committed pass. Returns the folder with the complete copy, or null if there is none. */
 async function recover({ folder, commit }: Stored): Promise<string | null> {
@@ -356,14 +434,14 @@ async function digestAfter(
   if (listing === null || base === null) return listing && digestTree(listing.tree)
 
   const changePass = await readChangePass(received, listing, jobOptions)
-  if (changePass === null) return null
-  await requireFreeSpace(folder, changePass.blockBytes, 'restore')
+  if (changePass === null || !(await hasFreeSpace(folder, changePass.blockBytes, 'restore'))) return null
   return digestTree(predictTree(listing, changePass))
 }
 
 /**
  * Hard-links the files of an older copy into `root`, so that rsync transfers only their differences. rsync writes new
- * files, so the older copy stays intact. It is deleted only if the disk has room for one copy, but not for two.
+ * files, so the older copy stays intact. It is deleted only if the disk has room for one copy, but not for two. The
+ * sender has just read the newer data that supersedes it.
  */
 async function prepareFullPass(
   older: string,

@@ -4,6 +4,7 @@ import type { WriteSpan } from '../../../core/base/write-span.ts'
 import type { Clock } from '../../../host/base/clock.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import {
+  END_AFTER_MS,
   type Grant,
   type GrantAge,
   judgeRevocation,
@@ -28,6 +29,7 @@ export class Grants {
   #grants: readonly Grant[]
   /** False after a failed write, which may have changed the file nevertheless. */
   #isStored = true
+  #isShuttingDown = false
 
   constructor(store: StoredList<Grant>, clock: Clock) {
     this.#store = store
@@ -38,6 +40,10 @@ export class Grants {
 
   pairings(): Pairing[] {
     return this.#grants.map(({ pairing }) => pairing)
+  }
+
+  ofPath(path: string): Grant | null {
+    return this.#grants.find(({ pairing }) => pathsOf(pairing).includes(path)) ?? null
   }
 
   /** Returns the paths that the machine `from` may update for a pairing, or null. */
@@ -61,8 +67,9 @@ export class Grants {
   }
 
   renew(renewal: Renewal, from: string): Promise<boolean> {
-    const { id, isCurrent, hasFence = isCurrent, isFinal = false } = renewal
+    const { id, hasFence = renewal.isCurrent, isFinal = false } = renewal
     return this.#decisions.run(async () => {
+      const isCurrent = renewal.isCurrent && (isFinal || !this.#isShuttingDown)
       const grant = this.#find(id)
       if (grant === undefined || grant.isTaken || grant.pairing.primary.id !== from) return false
 
@@ -70,6 +77,21 @@ export class Grants {
       if (!isSame || !this.#isStored) await this.#replace({ ...grant, isCurrent, hasFence, isFinal })
       this.#granted.set(id, { renewal, at: this.#clock.monotonic() })
       return true
+    })
+  }
+
+  /**
+   * Stores that the copies of running primaries are outdated, because this machine is shutting down. If the whole site is
+   * powered off, a primary's last writes no longer arrive, so its app must wait for it.
+   */
+  prepareShutdown(): Promise<void> {
+    this.#isShuttingDown = true
+    return this.#decisions.run(async () => {
+      for (const grant of this.#grants.filter(({ isCurrent, isFinal }) => isCurrent && !isFinal)) {
+        const { sinceGrantMs } = this.#ageOf(grant.pairing.id)
+        if (sinceGrantMs !== null && sinceGrantMs < END_AFTER_MS)
+          await this.#replace({ ...grant, isCurrent: false })
+      }
     })
   }
 
@@ -110,7 +132,7 @@ export class Grants {
     const renewal = this.#granted.get(id)?.renewal ?? (isFinal ? { id, isCurrent, isFinal } : null)
     const { sinceGrantMs, sinceStartMs } = this.#ageOf(id)
     const grantedAt = this.#clock.now() - (sinceGrantMs ?? sinceStartMs)
-    const lostWrites = renewal?.isCurrent ? lostWritesAfter(renewal, grantedAt) : undefined
+    const lostWrites = renewal !== null && isCurrent ? lostWritesAfter(renewal, grantedAt) : undefined
     await this.#replace({ ...grant, isTaken: true, lostWrites })
   }
 

@@ -3,15 +3,19 @@
  * server, one request at a time, so a delayed message cannot bring back a pairing that has ended.
  */
 
+import { joinNames } from '../../../core/base/join-names.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { ControllerLoop } from '../../../host/base/controller-loop.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
+import { withDeadline } from '../backup-server/deadlines.ts'
 import type { CallHandlers, StandbyCallName } from '../calls.ts'
 import { type Pairing, pathsOf, type Renewal, type Tenure } from '../core/pairing.ts'
 import { toErrorReason, VolumeError } from '../errors.ts'
 import type { VolumeMachine } from '../machine/volume-machine.ts'
 import type { EndedPairing, SyncAnswer, SyncRequest } from './calls.ts'
 import type { StandbyCopies } from './copies.ts'
+import { CopyCleaner, type CopyCleanerOptions } from './copy-cleaner.ts'
+import type { CopyStore } from './copy-store.ts'
 import type { Fence } from './fence.ts'
 import type { Grants } from './grants.ts'
 import { Primary, type PrimaryOptions } from './primary.ts'
@@ -19,18 +23,27 @@ import type { StoredList } from './stored-list.ts'
 
 const SYNC_INTERVAL_MS = 60_000
 const RETRY_DELAY_MS = 2_000
-/** A machine without pairings or copies only syncs when a server tells it to. */
+/** How long a machine that is shutting down waits for its pods to end and for their last writes to be sent. */
+const LAST_WRITES_TIMEOUT_MS = 15_000
+/** How long a daemon that is stopping waits for the servers to end its pairings. */
+const END_TIMEOUT_MS = 5_000
+const POLL_INTERVAL_MS = 100
+/** A machine without pairings only syncs when a server tells it to. */
 const NO_SYNC_MS = 2 ** 30
 
-export interface PairedMachineOptions extends Omit<PrimaryOptions, 'fence' | 'copies' | 'wakeSync'> {
+export interface PairedMachineOptions
+  extends Omit<PrimaryOptions, 'fence' | 'copies' | 'wakeSync'>,
+    Pick<CopyCleanerOptions, 'findSuccessors'> {
   readonly self: string
   readonly tenures: StoredList<Tenure>
   readonly grants: Grants
   readonly fence: Pick<Fence, 'permit' | 'release' | 'evict' | 'list'>
-  readonly copies: Pick<
-    StandbyCopies,
-    'send' | 'sendFinal' | 'stage' | 'keepAsSeed' | 'setAside' | 'list' | 'discard'
-  >
+  readonly copies: Pick<StandbyCopies, 'send' | 'sendFinal' | 'keepAsSeed'> & {
+    readonly store: Pick<
+      CopyStore,
+      'stage' | 'keepAsSeed' | 'confirmAncestry' | 'list' | 'setAside' | 'discard'
+    >
+  }
   readonly machine: Pick<VolumeMachine, 'withdraw' | 'whileUnused'>
   /** Asks the servers in turn, and throws if none can answer. */
   sync(request: SyncRequest): Promise<SyncAnswer>
@@ -50,12 +63,15 @@ export class PairedMachine {
   readonly #endings = new Map<string, Ending>()
   readonly #writes = new SerialQueue()
   readonly #loop: ControllerLoop
+  readonly #cleaner: CopyCleaner
   #isSyncRequested = false
+  #isStopping = false
 
   constructor(options: PairedMachineOptions) {
     this.#options = options
     for (const tenure of options.tenures.initial) this.#startPrimary(tenure)
 
+    this.#cleaner = new CopyCleaner({ ...options, store: options.copies.store })
     this.#loop = new ControllerLoop({
       clock: options.clock,
       reconcile: () => this.#sync(),
@@ -87,13 +103,16 @@ export class PairedMachine {
       return null
     },
     stage: async ({ pairing, path, order }, signal) => {
-      await this.#options.copies.stage(pairing, path, order, signal)
+      await this.#options.copies.store.stage(pairing, path, order, signal)
       return null
     },
     keepAsSeed: async ({ path, isCreatedOnMount }) => {
       await this.#options.copies.keepAsSeed(path, isCreatedOnMount)
+      this.#cleaner.wake()
       return null
     },
+    ancestry: ({ path, isDeleted }) => this.#options.copies.store.confirmAncestry(path, isDeleted),
+    standbyCopies: () => this.#options.copies.store.list(),
   }
 
   get isPrimary(): boolean {
@@ -134,10 +153,62 @@ export class PairedMachine {
     })
   }
 
-  /** Leaves the fences as they are, so that the pods outlast a restart of the daemon, but not its loss. */
+  /**
+   * Keeps a clean stop of the daemon from costing writes. On a running system, the pairings end, and the pods keep running.
+   * On a system that is shutting down, the standby gets the last writes instead, if that is possible in time.
+   */
+  async prepareStop(isShuttingDown: () => Promise<boolean>): Promise<void> {
+    const { log, grants } = this.#options
+    this.#isStopping = true
+    if (this.#knownPairings().length === 0) return
+
+    const primaries = [...this.#primaries.values()]
+    for (const primary of primaries) primary.beginStop()
+
+    const isShutdown = await isShuttingDown()
+    const steps = primaries.map((primary) => this.#stopPrimary(primary, isShutdown))
+    for (const result of await Promise.allSettled(
+      isShutdown ? [grants.prepareShutdown(), ...steps] : steps,
+    )) {
+      if (result.status === 'rejected')
+        log('warn', 'volume.standby-failed', { message: toErrorReason(result.reason).message })
+    }
+  }
+
+  /** Leaves any fences as they are, so that their pods outlast a restart of the daemon, but not its loss. */
   stop(): void {
+    this.#cleaner.stop()
     void this.#loop.stop()
     for (const primary of this.#primaries.values()) void primary.stop()
+  }
+
+  async #stopPrimary(primary: Primary, isShutdown: boolean): Promise<void> {
+    const { clock } = this.#options
+    const { id, volumes } = primary.pairing
+    if (isShutdown) {
+      const isFlushed = await withDeadline(
+        this.#options,
+        LAST_WRITES_TIMEOUT_MS,
+        new AbortController().signal,
+        (signal) => primary.sendLastWrites(signal),
+      ).then(
+        () => true,
+        () => false,
+      )
+      if (isFlushed) return
+    }
+
+    primary.requestEnd()
+    const deadline = clock.monotonic() + END_TIMEOUT_MS
+    while (this.#primaries.has(id)) {
+      if (clock.monotonic() >= deadline) {
+        const claims = joinNames(volumes.map(({ claim }) => claim))
+        throw new Error(
+          `no server has ended the pairing of ${claims}, so its pods stop unless muster starts again soon`,
+        )
+      }
+      await clock.sleep(POLL_INTERVAL_MS)
+    }
   }
 
   #requestSync(): void {
@@ -146,16 +217,15 @@ export class PairedMachine {
   }
 
   async #sync(): Promise<number> {
-    const { self, grants, copies, fence, sync } = this.#options
+    const { self, grants, fence, sync } = this.#options
     const primaries = [...this.#primaries.values()]
     const known = this.#knownPairings()
-    const copiedPaths = await copies.list()
-    const hasState = known.length + copiedPaths.length + fence.list().length > 0
+    const hasState = known.length + fence.list().length > 0
     if (!hasState && !this.#isSyncRequested) return NO_SYNC_MS
     this.#isSyncRequested = false
 
     const ending = primaries.filter(({ wantsToEnd }) => wantsToEnd).map(({ pairing }) => pairing.id)
-    const { pairings, ended, wanted } = await sync({ known, ending })
+    const { pairings, ended } = await sync({ known, ending })
 
     // The list is read again, because this machine may have finished ending a pairing during the request.
     for (const pairing of this.#knownPairings()) {
@@ -168,14 +238,13 @@ export class PairedMachine {
     for (const pairing of pairings) {
       if (pathsOf(pairing).some((path) => openPaths.includes(path))) continue
       if (pairing.standby.id === self) await grants.add(pairing)
-      else await this.#addPrimary(pairing)
+      else if (!this.#isStopping) await this.#addPrimary(pairing)
     }
 
     // A fence has no pairing only if the file with the pairings was lost.
     for (const id of fence.list().filter((id) => !this.#primaries.has(id))) await fence.release(id)
 
-    const keptPaths = [...wanted, ...openPaths, ...pairings.flatMap(pathsOf)]
-    for (const path of copiedPaths.filter((path) => !keptPaths.includes(path))) await copies.discard(path)
+    this.#cleaner.wake()
 
     const isUndecided = known.some(({ id }) => !pairings.some((stored) => stored.id === id))
     return isUndecided ? RETRY_DELAY_MS : SYNC_INTERVAL_MS
@@ -192,7 +261,7 @@ export class PairedMachine {
 
   /** Runs in the background, so that a disk that fails or hangs does not keep the other pairings' pods fenced. */
   async #tryToEnd(pairing: Pairing, end: EndedPairing): Promise<void> {
-    const { self, log } = this.#options
+    const { self, log, grants } = this.#options
     const ending = this.#endings.get(pairing.id) ?? {
       hasOutdatedDirectory: false,
       isRunning: false,
@@ -205,7 +274,7 @@ export class PairedMachine {
 
     try {
       if (pairing.primary.id === self) await this.#endAsPrimary(pairing, end)
-      else await this.#endAsStandby(pairing, end)
+      else await grants.remove(pairing.id)
       this.#endings.delete(pairing.id)
       this.#requestSync()
     } catch (error) {
@@ -217,11 +286,17 @@ export class PairedMachine {
   }
 
   async #endAsPrimary({ id }: Pairing, { outdated }: EndedPairing): Promise<void> {
-    const { fence, machine, log } = this.#options
-    await this.#primaries.get(id)?.stop()
+    const { fence, machine, copies, log } = this.#options
+    const primary = this.#primaries.get(id)
+    await primary?.stop()
 
     for (const obsolete of outdated) {
-      await fence.evict(id, [obsolete.path], async () => {
+      await fence.evict(id, [obsolete.path], async (path, location) => {
+        // After a clean shutdown, the failover has lost no write, unless `muster volume run` has let the pods run since.
+        const lostWrites = obsolete.origin?.lostWrites
+        const isHandedOver = lostWrites !== undefined && lostWrites.from === lostWrites.to
+        if (isHandedOver && primary?.tenure.isForced === false) await copies.store.keepAsSeed(path, location)
+
         const aside = await machine.withdraw(obsolete)
         if (aside !== null) log('info', 'volume.moved-aside', { aside })
       })
@@ -230,16 +305,6 @@ export class PairedMachine {
 
     this.#primaries.delete(id)
     await this.#saveTenures()
-  }
-
-  async #endAsStandby(pairing: Pairing, { isPrimaryAlive }: EndedPairing): Promise<void> {
-    const { copies, grants, log } = this.#options
-    // Without its primary, even an outdated copy may be the newest data that is left (rule 41).
-    for (const path of isPrimaryAlive ? [] : pathsOf(pairing)) {
-      const aside = await copies.setAside(path)
-      if (aside !== null) log('info', 'volume.moved-aside', { aside })
-    }
-    await grants.remove(pairing.id)
   }
 
   #startPrimary(tenure: Tenure): void {
@@ -266,7 +331,7 @@ function fenceProblem(claim: string, standby: string, ending: Ending | undefined
     return {
       code,
       message: `the pods of ${claim} are stopped, because neither its standby ${standby} nor a quorum of servers confirms that this machine may write`,
-      hint: `reconnect the machines, and the pods resume. If you are sure that the app runs nowhere else, run \`muster volume run ${claim}\` on this machine`,
+      hint: `reconnect the machines, and the pods restart. If you are sure that the app runs nowhere else, run \`muster volume run ${claim}\` on this machine`,
     }
   }
 

@@ -1,5 +1,6 @@
 /** The primary's side of one pairing: it updates the standby's copy, and renews the lease that holds the fence open. */
 
+import { backOffMs } from '../../../core/base/back-off.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { Clock } from '../../../host/base/clock.ts'
 import { ControllerLoop } from '../../../host/base/controller-loop.ts'
@@ -24,6 +25,18 @@ import type { Fence } from './fence.ts'
 /** The least time between two copies, in which the app can catch up after its pause. */
 const COPY_GAP_MIN_MS = 2_000
 const RETRY_DELAY_MS = 1_000
+/** The first retry of a copy comes early, while the previous copy is still current. Each attempt may pause the app. */
+const COPY_RETRY_MIN_MS = COPY_INTERVAL_MS / 2
+const COPY_RETRY_MAX_MS = 2 * 60_000
+const POD_POLL_INTERVAL_MS = 500
+
+/**
+ * How far the primary has prepared for the daemon's exit. From `stopping` on, the standby is told that its copy is outdated.
+ *
+ *     running ──▶ stopping ──▶ flushed    the standby has every write, and may take over
+ *                     └──────▶ ending     the servers are asked to end the pairing
+ */
+type Stage = 'running' | 'stopping' | 'flushed' | 'ending'
 
 export interface PrimaryOptions {
   readonly clock: Clock
@@ -45,11 +58,13 @@ export class Primary {
   readonly #transfers = new SerialQueue()
   readonly #startedAt: number
   #isForced: boolean
+  #stage: Stage = 'running'
   /** The last renewal that was granted, and for which the fence was set. */
   #lease: { readonly sentAt: number; readonly isCurrent: boolean } | null = null
   /** When the standby's copy last equalled the volumes. */
   #copiedAt: number | null = null
   #copyError: string | null = null
+  #copyFailures = 0
   #leaseError: string | null = null
 
   constructor({ pairing, isForced }: Tenure, options: PrimaryOptions) {
@@ -71,6 +86,7 @@ export class Primary {
    * pairing that has never had a fence stops no pod. It stays, so that the status can report why it does not work.
    */
   get wantsToEnd(): boolean {
+    if (this.#stage !== 'running') return this.#stage === 'ending'
     return this.#lacksLease() && (this.#isForced || this.#hasFence())
   }
 
@@ -99,6 +115,45 @@ export class Primary {
     this.#renewals.wake()
   }
 
+  /** Stops the copies, and tells the standby that its copy is outdated, so that no failover to that copy follows. */
+  beginStop(): void {
+    this.#stage = 'stopping'
+    void this.#passes.stop()
+    this.#renewals.wake()
+  }
+
+  /**
+   * Waits until the system's shutdown has ended the pods, sends their last writes, and lets the standby take over. The pods
+   * are not killed, because an app may still have to save what it has acknowledged.
+   */
+  async sendLastWrites(signal: AbortSignal): Promise<void> {
+    const { clock, fence, renew } = this.#options
+    const { id, standby } = this.pairing
+    const paths = pathsOf(this.pairing)
+    if (this.#lease === null || this.#isForced) throw new Error('the volumes have no fence')
+
+    const tryToFlush = (): Promise<boolean> =>
+      this.flush(paths, signal).then(
+        () => true,
+        () => false,
+      )
+    while (!(await tryToFlush())) await clock.sleep(POD_POLL_INTERVAL_MS, signal)
+
+    await this.#renewals.stop()
+    signal.throwIfAborted()
+    // A deadline that has passed closes the fence, so that no container can start and write.
+    await fence.permit(id, paths, clock.monotonic() - LEASE_MS)
+    const isGranted = await renew(standby.id, { id, isCurrent: true, hasFence: true, isFinal: true })
+    if (!isGranted) throw new Error('the standby has refused the lease')
+    this.#stage = 'flushed'
+  }
+
+  /** Makes the next sync ask the servers to end the pairing. */
+  requestEnd(): void {
+    this.#stage = 'ending'
+    this.#options.wakeSync()
+  }
+
   /** Resolves once no renewal can set the fence any more. A running copy is aborted. */
   async stop(): Promise<void> {
     void this.#passes.stop()
@@ -119,7 +174,8 @@ export class Primary {
 
   /** A failover is only safe if the fence is set, so the first renewal never calls the copy current. */
   #isCurrent(): boolean {
-    if (this.#lease === null || this.#copiedAt === null || this.#isForced) return false
+    if (this.#lease === null || this.#copiedAt === null || this.#isForced || this.#stage !== 'running')
+      return false
     return this.#options.clock.monotonic() - this.#copiedAt <= COPY_AGE_MAX_MS
   }
 
@@ -163,11 +219,14 @@ export class Primary {
       log('debug', 'volume.standby-copied', { pairing: job.pairing, pausedMs })
       this.#copiedAt = takenAt
       this.#copyError = null
+      this.#copyFailures = 0
       if (this.#lease?.isCurrent === false) this.#renewals.wake()
     } catch (error) {
       const message = errorText(error)
       if (message !== this.#copyError && !stopped.aborted) log('warn', 'volume.standby-failed', { message })
       this.#copyError = message
+      this.#copyFailures += 1
+      return backOffMs(this.#copyFailures, COPY_RETRY_MIN_MS, COPY_RETRY_MAX_MS)
     }
     return Math.max(COPY_GAP_MIN_MS, startedAt + COPY_INTERVAL_MS - clock.monotonic())
   }

@@ -1,7 +1,7 @@
 /**
  * Connects the parts of volume failover to the daemon (rules 40 to 42 of docs/protocol.md).
  *
- *     primary ──copy every 10 s, lease every 3 s──▶ standby
+ *     primary ──copy every 13 s, lease every 3 s──▶ standby
  *        └──────── sync ──▶ a server ◀── sync ────────┘        the leader pairs them, and begins the moves
  *                              ▼ pairings, in Kubernetes
  */
@@ -20,7 +20,7 @@ import { standbyStatuses } from '../core/standby-status.ts'
 import { VolumeError } from '../errors.ts'
 import type { VolumeMachine } from '../machine/volume-machine.ts'
 import { answerSync } from './answer-sync.ts'
-import { HANDOVER_CALL, RENEW_CALL, SYNC_CALL, type SyncAnswer, type SyncRequest } from './calls.ts'
+import { HANDOVER_CALL, RENEW_CALL, SUCCESSORS_CALL, SYNC_CALL } from './calls.ts'
 import { Coordinator, type CoordinatorOptions } from './coordinator.ts'
 import { StandbyCopies } from './copies.ts'
 import { FailoverLog } from './failover-log.ts'
@@ -29,6 +29,7 @@ import { Grants } from './grants.ts'
 import { observePairings } from './observe.ts'
 import { PairedMachine } from './paired-machine.ts'
 import { listFile } from './stored-list.ts'
+import { findSuccessors } from './successors.ts'
 
 export interface VolumeFailoverOptions
   extends Omit<CoordinatorOptions, 'recordFailovers'>,
@@ -70,7 +71,8 @@ export class VolumeFailover {
       tenures: listFile(join(directory, 'tenures.json'), tenureSchema),
       fence: new Fence(join(stateDirectory, FENCES_DIRECTORY), cgroups, clock),
       renew: async (standby, renewal) => (await this.#call(standby, RENEW_CALL, renewal)).isGranted,
-      sync: (request) => this.#sync(request),
+      sync: (request) => this.#askServers(SYNC_CALL, request),
+      findSuccessors: (paths) => this.#askServers(SUCCESSORS_CALL, { paths }),
     })
 
     this.peerCalls = [
@@ -84,6 +86,9 @@ export class VolumeFailover {
         if (answer !== null) this.coordinator.noteSync(answer)
         return answer
       }),
+      handleDedicated(SUCCESSORS_CALL, ({ paths }) =>
+        withServer((server) => findSuccessors(server, paths)).catch(() => null),
+      ),
       handleDedicated(HANDOVER_CALL, async (_request, _, from) => {
         const name = options.machines().find(({ id }) => id === from)?.name
         if (name === undefined || !options.isInCharge()) return null
@@ -126,10 +131,13 @@ export class VolumeFailover {
     this.log.stop()
   }
 
-  async #sync(request: SyncRequest): Promise<SyncAnswer> {
+  async #askServers<Request, Response>(
+    call: DedicatedCall<Request, Response | null>,
+    request: Request,
+  ): Promise<Response> {
     const { members, status } = this.#options
     const servers = liveServers(members(), { first: status().cluster.leader })
-    const answer = await firstResponse(servers, (id) => this.#call(id, SYNC_CALL, request).catch(() => null))
+    const answer = await firstResponse(servers, (id) => this.#call(id, call, request).catch(() => null))
     if (answer === null) throw new Error('no server can read the pairings')
     return answer
   }
