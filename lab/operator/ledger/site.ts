@@ -20,7 +20,7 @@ import { MACHINES, OWN_FILE } from '../samples.ts'
 
 /**
  * Switches to a root that can have /oem, and adds the marks of muster's image. The daemon then keeps its state in
- * /usr/local. $1 is the checkout, which contains Node.
+ * /usr/local. The arguments are the directories that must stay visible: the checkout, and that of the daemon's Node.
  */
 const BOOT = `
 mount -t tmpfs tmpfs /mnt
@@ -36,7 +36,9 @@ mount --bind ${DISK_PATH}/oem /mnt/oem
 mount --bind ${DISK_PATH}/local /mnt/usr/local
 mount -t tmpfs tmpfs /mnt/tmp
 for path in /mnt/usr /mnt/root /mnt/var; do mount -o remount,bind,ro $path; done
-case $1 in /mnt/* | /tmp/*) mkdir -p "/mnt$1" && mount --bind "$1" "/mnt$1" ;; esac
+for path; do
+  case $path in /mnt/* | /tmp/*) mkdir -p "/mnt$path" && mount --bind "$path" "/mnt$path" ;; esac
+done
 pivot_root /mnt /mnt/old
 umount -l /old
 mkdir -p /run/cos /etc/initramfs-tools/scripts /etc/muster
@@ -61,6 +63,7 @@ export class LedgerSite {
   /** The cluster's machines, excluding the web server. */
   readonly hosts: readonly LabHost[]
   readonly #machines: SlotMachines
+  readonly #visiblePaths: readonly string[]
   /** The machines that boot with an empty disk, and the token that each then has. */
   readonly #installing = new Map<LabHost, string>()
   readonly #poweredOff = new Set<LabHost>()
@@ -69,8 +72,9 @@ export class LedgerSite {
   #origin: OriginServer | null = null
   #releases = 0
 
-  private constructor(lab: Lab) {
+  private constructor(lab: Lab, program: MusterProgram) {
     this.lab = lab
+    this.#visiblePaths = [join(import.meta.dirname, '../../..'), dirname(program.argv[0])]
     this.hosts = [...lab.hosts]
     this.#machines = slotMachines({
       lab,
@@ -86,7 +90,7 @@ export class LedgerSite {
   static async create(program: MusterProgram): Promise<LedgerSite> {
     const ownDirectories = ['/etc', '/var/lib', '/var/log']
     const lab = await createLab({ name: 'ledger', hosts: MACHINES, config: '', program, ownDirectories })
-    const site = new LedgerSite(lab)
+    const site = new LedgerSite(lab, program)
     try {
       await installK3s(join(lab.directory, 'shared/bin/k3s'), { version: k3sVersion(0) })
       const token = await newToken(program, MACHINES)
@@ -181,7 +185,7 @@ export class LedgerSite {
       await this.lab.sync(host)
     }
 
-    await succeeded(host.exec(['sh', '-ec', BOOT, 'boot', join(import.meta.dirname, '../../..')]))
+    await succeeded(host.exec(['sh', '-ec', BOOT, 'boot', ...this.#visiblePaths]))
 
     if (token !== undefined) await this.configure(host, token)
   }
