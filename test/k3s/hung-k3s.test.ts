@@ -144,3 +144,27 @@ describeNeeds(['fake'], 'if k3s hangs,', () => {
     await expect.poll(async () => (await statusOf(agent)).self.stage, SOON).toBe('ready')
   })
 })
+
+describeNeeds(['fake'], 'if muster restarts k3s,', () => {
+  let cluster: Cluster
+
+  beforeAll(async () => {
+    cluster = await createK3sCluster({ name: 'k3s-restarted', hosts: 2 })
+    await installK3s(join(cluster.lab.directory, 'shared/k3s'), { version: FIRST_VERSION, timeScale: 1 })
+    await startAll(cluster.lab.hosts)
+  })
+  afterAll(() => cluster?.lab.destroy())
+
+  it('it sends the Node’s heartbeats meanwhile', async () => {
+    const { hosts } = cluster.lab
+    const server = defined((await serversOf(cluster, hosts))[0]).host
+    const agent = defined(hosts.find((host) => host !== server))
+    await callAs(server, ADMINS.k3s, 'POST', LEASES, { metadata: { name: agent.name }, spec: {} })
+
+    await server.muster(['config', 'add', 'distribution.args', '--kubelet-arg=max-pods=99', '--yes'])
+    await expect
+      .poll(() => logged(agent, 'datastore.ending'), SOON)
+      .toMatchObject([{ why: 'its settings have changed' }])
+    await expect.poll(() => logged(agent, 'node.heartbeat-sent').length, SOON).toBeGreaterThan(0)
+  })
+})

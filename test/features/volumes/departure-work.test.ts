@@ -25,6 +25,7 @@ function serverWithPeers(replies: Record<string, (peer: Machine) => unknown> = {
   const cluster = idleServer()
   const defaults: Record<string, unknown> = {
     repositories: [],
+    directories: { setAside: [], unclaimed: [] },
     snapshots: [],
     backups: { backups: [], silent: [] },
     replicate: { snapshots: [], copy: null, failure: null },
@@ -104,9 +105,7 @@ it.for([
   ['its primary is reachable', 'b', 'erase', '', 0],
   ['another machine leaves', 'c', 'erase', 'd', 0],
 ] as const)('a standby copy counts accordingly if %s', async ([, name, kind, unreachable, count]) => {
-  const { server, putClaim, setUnreachable } = serverWithPeers({
-    directories: () => ({ setAside: [], unclaimed: [] }),
-  })
+  const { server, putClaim, setUnreachable } = serverWithPeers()
   putClaim('till', { annotations: { 'muster.dev/failover': 'true' } })
   await writePairings(server.api, null, [PAIRING])
   setUnreachable(unreachable)
@@ -114,6 +113,31 @@ it.for([
   const data = await describeDepartingVolumes(server, leaving(name, kind), signal)
   expect(data.map(({ state, message }) => `${state}: ${message}`)).toEqual(
     Array(count).fill(`at-risk: b has the standby copy of ${CLAIM}, whose machine d is unreachable`),
+  )
+})
+
+it.for([
+  ['remove', true],
+  ['replace', true],
+  ['reset', true],
+  ['erase', true],
+  ['demote', false],
+] as const)('%s stops for directories that may be the only copy: %s', async ([kind, stops]) => {
+  const { server } = serverWithPeers({
+    directories: () => ({
+      setAside: [
+        { path: '/failover', origin: { reason: 'failover' } },
+        { path: '/moved', origin: { reason: 'move' } },
+        { path: '/old' },
+      ],
+      unclaimed: [{ path: '/unclaimed' }],
+    }),
+  })
+  const data = await describeDepartingVolumes(server, leaving('c', kind), signal)
+  expect(data.map(({ state, message }) => `${state}: ${message.split(' (')[0]}`)).toEqual(
+    (stops ? ['/failover', '/old', '/unclaimed'] : []).map(
+      (path) => `at-risk: only c has the directory ${path}`,
+    ),
   )
 })
 

@@ -10,7 +10,11 @@ import {
   NO_WORK,
   planDeparture,
 } from '../../../src/features/volumes/core/departure.ts'
-import { BACKUP_ANNOTATION, parseBackupPolicy } from '../../../src/features/volumes/core/policy.ts'
+import {
+  BACKUP_ANNOTATION,
+  FAILOVER_ANNOTATION,
+  parseBackupPolicy,
+} from '../../../src/features/volumes/core/policy.ts'
 import type {
   ClusterView,
   LocalVolume,
@@ -248,15 +252,24 @@ it('data that muster cannot back up is at risk', () => {
   expect(verdict({ unsupported: [{ name: 'pvc-0', why: 'no claim uses it' }] })).toMatch(
     /^at-risk: only a has the volume pvc-0/,
   )
-  expect(verdict({ directories: ['/till.aside-1'] })).toMatch(
-    /^at-risk: the reset would erase \/till.aside-1/,
-  )
   expect(verdict({ directories: FAILURE })).toMatch(/^unknown: muster cannot list the set-aside directories/)
 })
 
-it('`volume discard` is recommended only for a set-aside directory, because it refuses an unclaimed one', () => {
-  const { data } = plan({ directories: ['/till.aside-20261220T073018.000Z', '/till'] })
-  expect(data.map(({ hint }) => hint.includes('volume discard'))).toEqual([true, false])
+describe('the claims that cannot fail over afterwards', () => {
+  const policy = parseBackupPolicy({ [FAILOVER_ANNOTATION]: 'true' })
+  const viewWith = (ids: string) =>
+    viewOf('b', { machines: viewOf('b').machines.filter(({ id }) => ids.includes(id)) })
+
+  it.for([
+    ['are named if two servers stay', 'b', 'abc', 'remove', true],
+    ['are named if a server is demoted', 'b', 'abc', 'demote', true],
+    ['include a claim that the drain moves to a server', 'a', 'abc', 'remove', true],
+    ['do not include a claim on an agent', 'd', 'abcd', 'remove', false],
+    ['are not named if another machine takes over', 'b', 'abc', 'replace', false],
+  ] as const)('%s', ([, machine, ids, kind, isNamed]) => {
+    const text = verdict({ kind, view: viewWith(ids), volumes: [{ ...till(machine), policy }] })
+    expect(text.includes('safe: afterwards, shop/till cannot fail over')).toBe(isNamed)
+  })
 })
 
 describe('an unreachable machine', () => {

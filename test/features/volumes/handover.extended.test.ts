@@ -353,20 +353,6 @@ describe('before a machine leaves, muster', () => {
     expect((await Promise.race([attempt, null]))?.refusal?.message).toMatch(/^muster cannot list .*timed out/)
   })
 
-  it('names an unclaimed directory only if the machine is erased', async () => {
-    const { server, describe } = await startCluster()
-    const { call } = server
-    const directories = {
-      setAside: [{ path: '/storage/till.aside-1' }],
-      unclaimed: [{ path: '/storage/old' }],
-    }
-    Object.assign(server, {
-      call: (...args: Parameters<typeof call>) => (args[1] === 'directories' ? directories : call(...args)),
-    })
-    expect(await describe('c')).toEqual([])
-    expect((await describe('c', 'erase')).join()).toMatch(/^at-risk.*till.aside-1.*at-risk.*\/storage\/old/)
-  })
-
   it.each([
     ['retained after its claim was deleted', 'c', 'Released', 'Retain', true, 1],
     ['reserved for a claim', 'c', 'Available', 'Delete', true, 1],

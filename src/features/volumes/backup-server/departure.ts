@@ -8,7 +8,7 @@ import type { DepartingData, Departure } from '../../../core/membership/departur
 import { listObjects } from '../../../host/distribution/kubernetes/objects.ts'
 import { section, text } from '../../../host/distribution/kubernetes/schemas.ts'
 import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
-import { OlderReleaseError } from '../calls.ts'
+import type { VolumeCopy } from '../core/copies.ts'
 import {
   type DepartureState,
   type Handover,
@@ -33,7 +33,7 @@ import { VOLUMES_PATH } from '../kubernetes/binding.ts'
 import { type Inventory, readInventory } from '../kubernetes/inventory.ts'
 import { readPairings } from '../kubernetes/pairings.ts'
 import { podsUsing, scheduledPodNames } from '../kubernetes/pods.ts'
-import { changeRecord, existingKey, readRecords } from '../kubernetes/records.ts'
+import { changeRecord, readRecords } from '../kubernetes/records.ts'
 import { type BackupServer, type JobContext, requireAliveMachine, wakeServers } from './backup-server.ts'
 import { transferTimeoutMs, withDeadline } from './deadlines.ts'
 import { findBackups } from './find-backups.ts'
@@ -92,21 +92,18 @@ async function readState(
   const listRepositories = (leaving: Machine): Promise<readonly string[] | Reason> =>
     withDeadline(server, LIST_TIMEOUT_MS, signal, (deadline) =>
       server.call(leaving, 'repositories', null, deadline),
-    ).catch(async (error: unknown) =>
-      // A cluster that has never had a backup key has no repositories.
-      error instanceof OlderReleaseError && (await existingKey(api)) === null ? [] : toErrorReason(error),
-    )
+    ).catch(toErrorReason)
 
-  const listDirectories = async (leaving: Machine): Promise<string[]> => {
+  const listDirectories = async (leaving: Machine): Promise<VolumeCopy[]> => {
     const listCopies = await copyLister(server)
     const { copies, unclaimed } = await withDeadline(server, LIST_TIMEOUT_MS, signal, (deadline) =>
       listCopies(leaving, true, deadline),
     )
-    return [...copies, ...unclaimed].map(({ path }) => path)
+    return [...copies, ...unclaimed]
   }
 
   const repositories = machine ? await listRepositories(machine) : []
-  const directories = machine && kind === 'erase' ? await listDirectories(machine).catch(toErrorReason) : []
+  const directories = machine && kind !== 'demote' ? await listDirectories(machine).catch(toErrorReason) : []
   const inventory = await readInventory(api)
 
   const pods = new Map<string, string>()

@@ -4,7 +4,7 @@
  */
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { DepartingData, Departure } from '../../../core/membership/departure-data.ts'
-import { QUARANTINE_SUFFIX } from './copies.ts'
+import { originText, type VolumeCopy } from './copies.ts'
 import type { DeletedVolume } from './deleted-volumes.ts'
 import { jobsNeedingDisk } from './jobs.ts'
 import type { NamedReason } from './listing.ts'
@@ -22,6 +22,7 @@ import {
 } from './record.ts'
 import { backupKey, retainedBackups, serversWithNewestBackup } from './server-copies.ts'
 import type { LocatedSnapshot, Snapshot } from './snapshots.ts'
+import { survivesLossOf } from './standby-status.ts'
 
 export interface DepartureState {
   readonly departure: Departure
@@ -34,8 +35,8 @@ export interface DepartureState {
   readonly pods: ReadonlyMap<string, string>
   /** The claims that have a repository on the machine, or why they are unknown. */
   readonly repositories: readonly string[] | Reason
-  /** The set-aside and unclaimed directories that the departure would erase, or why they are unknown. */
-  readonly directories: readonly string[] | Reason
+  /** The set-aside and unclaimed directories on the machine, or why they are unknown. */
+  readonly directories: readonly VolumeCopy[] | Reason
   readonly pairings: readonly Pairing[]
 }
 
@@ -83,7 +84,10 @@ export function planDeparture(state: DepartureState, work: DepartureWork): Depar
   // A demoted server stays in the cluster with its volumes.
   const keepsVolumes = departure.kind === 'demote'
   const ownVolumes = keepsVolumes ? [] : volumes.filter(({ machine }) => machine === departure.name)
-  const otherData = keepsVolumes ? [] : [...describeStandbyCopies(state), ...describeOtherData(state)]
+  const otherData = [
+    ...(keepsVolumes ? [] : [...describeStandbyCopies(state), ...describeOtherData(state)]),
+    ...describeLostFailover(state),
+  ]
   if (!departure.isReachable) {
     return { data: [...describeUnreachable(state, ownVolumes), ...otherData], toBackUp: [], toHandOver: [] }
   }
@@ -307,13 +311,38 @@ function describeStandbyCopies({ departure, view, volumes, pairings }: Departure
     )
 }
 
+/** Names the claims for whose failover too few machines or servers stay. That does not stop the departure. */
+function describeLostFailover({
+  departure: { kind, node, name },
+  view,
+  volumes,
+}: DepartureState): DepartingData[] {
+  if (kind === 'replace') return []
+
+  const machines = view.machines.flatMap((machine) => {
+    if (machine.id !== node) return machine
+    return kind === 'demote' ? { ...machine, isServer: false } : []
+  })
+  const canFailOverFrom = (machine: string): boolean =>
+    machines.length > 1 && survivesLossOf(machine, { ...view, machines })
+  const claims = volumes.flatMap(({ claim, machine, policy }) => {
+    // The drain can move a volume of the leaving machine to any other one.
+    const hosts = machine === name && kind !== 'demote' ? machines.map((other) => other.name) : [machine]
+    return policy.hasFailover && !hosts.some(canFailOverFrom) ? claim : []
+  })
+  if (claims.length === 0 || machines.length === 0) return []
+
+  const message = `afterwards, ${joinNames(claims)} cannot fail over until three servers are running`
+  return [{ state: 'safe', message, hint: '' }]
+}
+
 /** Describes the data on the machine that muster cannot back up. */
 function describeOtherData({
   departure: { name },
   unsupported,
   directories,
 }: DepartureState): DepartingData[] {
-  const erased = 'message' in directories ? [] : directories
+  const onlyCopies = 'message' in directories ? [] : directories.filter(({ isHarmless }) => !isHarmless)
   return [
     ...unsupported.map(({ name: volume, why }) =>
       atRisk(
@@ -321,19 +350,17 @@ function describeOtherData({
         'copy its data yourself, and delete its PersistentVolume',
       ),
     ),
-    ...erased.map((path) =>
+    ...onlyCopies.map(({ path, origin }) =>
       atRisk(
-        `the reset would erase ${path} on ${name}, which may have data that was never backed up`,
-        QUARANTINE_SUFFIX.test(path)
-          ? `see \`muster volume list --set-aside\`, and delete it with \`muster volume discard ${name} ${path}\``
-          : `copy what you need with \`muster volume restore CLAIM --from ${name}:${path}\`, and delete the directory on ${name}`,
+        `only ${name} has the directory ${path} (${origin ? originText(origin) : 'no claim uses it'})`,
+        `get what you need with \`muster volume get CLAIM . --from ${name}:${path}\`, and then run \`muster volume discard ${name} ${path}\``,
       ),
     ),
     ...describeUnknown(`the set-aside directories on ${name}`, directories),
   ]
 }
 
-const describeUnknown = (what: string, listing: readonly string[] | Reason): DepartingData[] =>
+const describeUnknown = (what: string, listing: readonly unknown[] | Reason): DepartingData[] =>
   'message' in listing
     ? [{ state: 'unknown', message: `muster cannot list ${what}: ${listing.message}`, hint: listing.hint }]
     : []
