@@ -194,7 +194,7 @@ function newFailoverEvents(
       event: 'volume.failover',
       severity: 'warning',
       message: text,
-      hint: `keep the disk of ${name}. Once that machine is back, \`muster volume list --set-aside\` shows the directory with those writes; see docs/volume-failover.md#recover-the-lost-writes`,
+      hint: `once ${name} is back, \`muster volume list --set-aside\` shows its old directory. If writes were lost, the app may issue their IDs again; see docs/volume-failover.md#get-back-the-last-writes`,
       isShared: true,
     }))
 }

@@ -22,14 +22,14 @@ export function addVolumeDiscard(volume: Command, context: Context): void {
     .argument('<path>', 'the path that `muster volume list --set-aside` shows')
     .summary('delete a set-aside or unclaimed volume directory')
     .description(
-      'Deletes a directory that a restore or move set aside, or a volume directory that no claim uses.',
+      'Deletes a directory that a restore, move or failover set aside, or a volume directory that no claim uses.',
     )
     .addHelpText('after', HELP)
     .action(async (machine: string, path: string, options: JsonOption & SocketOption & { yes?: true }) => {
       if (!options.yes) {
         requireTerminalOrYes(context.io)
         await confirm(
-          `This permanently deletes ${path} on ${machine}. It may contain data that was never backed up.`,
+          `This permanently deletes ${path} on ${machine}. It may contain writes that exist nowhere else.`,
           context.io,
         )
       }
