@@ -12,6 +12,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'export RESTIC_',
     'restic ',
   ],
+  'it needs the pod of the example till': ['tar -c old.db', 'kubectl exec -i deploy/till'],
   'test/cloud/cluster.test.ts runs these rules': ['ufw '],
   'test/boot/dockerfile.test.ts runs it': ['scripts/muster ', 'truncate ', 'docker load ', 'docker build '],
   'it needs Docker: test/boot/dracut.test.ts saves an image': ['docker save '],

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import type { Origin } from '../../../src/features/volumes/core/copies.ts'
 import type { PairingMove } from '../../../src/features/volumes/core/pairing.ts'
-import { afterRewind, obsoletePaths } from '../../../src/features/volumes/core/placement.ts'
+import { afterRewind, obsoletePaths, type Placement } from '../../../src/features/volumes/core/placement.ts'
 import { readInventory } from '../../../src/features/volumes/kubernetes/inventory.ts'
 import { writePairings } from '../../../src/features/volumes/kubernetes/pairings.ts'
 import { QuarantinedCopies } from '../../../src/features/volumes/machine/quarantined-copies.ts'
@@ -22,9 +22,10 @@ async function originsAfter(job: Parameters<typeof orderOf>[0], move?: PairingMo
   putRecord({ order: orderOf({ ...job, to: 'b' }) })
   if (move !== undefined) await writePairings(server.api, null, [{ ...PAIRING, move, lostWrites }])
   const volume = defined((await readInventory(server.api)).volumes[0])
+  const placements: Placement[] = []
+  Object.assign(server.placements, { publish: async (placement: Placement) => placements.push(placement) })
   await commitPlacement(server, volume, 'b', async () => undefined)
 
-  const placements = await server.placements.collect()
   return {
     retired: await readOrigin(server, volume, 'd'),
     withdrawn: obsoletePaths(placements, 'd')[0]?.origin,
