@@ -14,6 +14,7 @@ const DATA = '/var/lib/fence-test'
 const SOURCE = join(import.meta.dirname, '../../src')
 const FENCE = `
   const { Fence } = await import('${SOURCE}/features/volumes/standby/fence.ts')
+  const { renameVolume } = await import('${SOURCE}/features/volumes/machine/fenced-path.ts')
   const { cgroupRoot } = await import('${SOURCE}/host/base/cgroups.ts')
   const { SYSTEM_CLOCK } = await import('${SOURCE}/host/base/clock.ts')
   const fence = new Fence('${DATA}/fences', cgroupRoot('freezer'), SYSTEM_CLOCK)
@@ -68,19 +69,12 @@ describeNeeds(['containerd', 'images'], 'a fence', () => {
     })
   }
 
-  function createPod(
-    name: string,
-    claimName: string,
-    { subPath = '', hasProbe = false } = {},
-  ): Promise<void> {
+  function createPod(name: string, claimName: string, { subPath = '' } = {}): Promise<void> {
     const container = {
       name: 'till',
       image: 'docker.io/library/busybox:1.37.0',
       command: ['busybox', 'sh', '-c', WRITER, name],
       volumeMounts: [{ name: 'data', mountPath: '/data', subPath }],
-      ...(hasProbe && {
-        livenessProbe: { exec: { command: ['busybox', 'true'] }, periodSeconds: 3, timeoutSeconds: 5 },
-      }),
     }
     const volumes = [{ name: 'data', persistentVolumeClaim: { claimName } }]
     return create(`${NAMESPACE}/pods`, {
@@ -114,29 +108,30 @@ describeNeeds(['containerd', 'images'], 'a fence', () => {
     await createClaim('local', { local: { path: `${DATA}/local` } })
     await createClaim('host', { hostPath: { path: `${DATA}/host`, type: 'DirectoryOrCreate' } })
     await createClaim('other', { hostPath: { path: `${DATA}/other`, type: 'DirectoryOrCreate' } })
-    await createPod('crashing', 'local')
-    await createPod('probed', 'local', { hasProbe: true })
+    await createPod('plain', 'local')
+    await createPod('doomed', 'local', { subPath: 'menu' })
     await createPod('sub-path', 'host', { subPath: 'books' })
+    await createPod('local-sub-path', 'local', { subPath: 'books' })
     await createPod('bystander', 'other')
-    await untilWrites('crashing', 'probed', 'sub-path', 'bystander')
+    await untilWrites('plain', 'doomed', 'sub-path', 'local-sub-path', 'bystander')
   })
 
-  it('lets no running, restarted, new or deleted pod write, and lets them all go on once it opens', async () => {
+  it('lets no running, restarted, new or deleted pod write, and lets them all start once it opens', async () => {
     await runFence('await permit(0)')
     const before = await contents()
 
-    await sh('kill -KILL $(pgrep --full "[d]one crashing$")')
     await createPod('new-local', 'local')
     await createPod('new-host', 'host')
     for (const pod of ['new-local', 'new-host']) await untilRefused(pod, /too many levels of symbolic links/)
-    await untilRefused('crashing', /OCI runtime create failed/)
-    await deletePods('probed')
+    await untilRefused('plain', /OCI runtime create failed/)
+    await untilRefused('local-sub-path', /subPath/)
+    await deletePods('doomed')
     await untilWrites('bystander')
     expect(await contents()).toBe(before)
 
     await runFence('await permit(3_600_000)')
-    await untilWrites('crashing', 'sub-path', 'new-local', 'new-host')
-    expect((await get('pods/sub-path')).status.containerStatuses[0].restartCount).toBe(0)
+    await untilWrites('plain', 'sub-path', 'local-sub-path', 'new-local', 'new-host')
+    expect((await get('pods/bystander')).status.containerStatuses[0].restartCount).toBe(0)
   })
 
   it('is closed after a power cut', async () => {
@@ -152,17 +147,17 @@ describeNeeds(['containerd', 'images'], 'a fence', () => {
     expect(await contents()).toBe(before)
 
     await runFence('await permit(3_600_000)')
-    await untilWrites('crashing', 'sub-path')
+    await untilWrites('plain', 'sub-path')
   })
 
   it('keeps evicted pods from writing until Kubernetes has deleted them, and then leaves no process', async () => {
     await runFence(
-      `await fence.evict('till', paths, (path, location) => fs.promises.rename(location, path + '.aside'))`,
+      `await fence.evict('till', paths, (path, location) => renameVolume(location, path + '.aside'))`,
     )
     const before = await contents()
     await runFence(`await fence.release('till')`)
 
-    await deletePods('crashing', 'sub-path', 'new-local', 'new-host')
+    await deletePods('plain', 'sub-path', 'local-sub-path', 'new-local', 'new-host')
     await expect.poll(() => sh('pgrep --full "[v]olume-fence$"'), SOON).toBe('')
     expect(await contents()).toBe(before)
   })

@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
-import { existsSync, mkdirSync, readFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { createFenceRig, freezerHierarchies, pidsIn } from '../../../lab/volumes/fence-rig.ts'
 import { PACE } from '../../../lab/volumes/rig.ts'
@@ -50,7 +50,7 @@ describe.each(freezerHierarchies())('a fence on cgroup $version', ({ hierarchy }
 
       await rig.restart().permit(rig.id, [rig.path], fromNow(HOUR_MS))
       expect(await rig.sh('echo disk/till*')).toBe('disk/till disk/till2')
-      await writer.writesAgain()
+      await rig.writer()
     },
   )
 
@@ -84,73 +84,95 @@ describe.each(freezerHierarchies())('a fence on cgroup $version', ({ hierarchy }
     await fence.permit(rig.id, [rig.path], clock.monotonic() + HOUR_MS / 2)
     await rig.untilClosed(writer)
     await fence.permit(rig.id, [rig.path], clock.monotonic() + HOUR_MS / 2)
-    await writer.writesAgain()
+    await rig.writer()
   })
 
   it('closes if its guard is terminated, and restarts a guard that was killed', async () => {
     await using rig = await createFenceRig(hierarchy)
     const writer = await rig.writer()
     await rig.fence.permit(rig.id, [rig.path], fromNow(HOUR_MS))
-    const changedAt = await rig.sh('stat -c %z disk/till')
-
-    for (const name of ['SIGTERM', 'SIGKILL']) {
+    async function signalGuard(name: NodeJS.Signals): Promise<void> {
       const guard = rig.guard()
       process.kill(-Number.parseInt(guard, 10), name)
       await eventually(() => expect(rig.guard() !== guard && isProcessAlive(rig.guard())).toBe(true))
-      await writer.writesAgain()
     }
-    expect(await rig.sh('stat -c %z disk/till')).not.toBe(changedAt)
+
+    await signalGuard('SIGKILL')
+    await writer.writesAgain()
+
+    await signalGuard('SIGTERM')
+    expect(await writer.ended).toBe('SIGKILL')
+    await eventually(() => expect(existsSync(rig.path)).toBe(true))
   })
 
   it('stops subPath mounts, restarted containers and new pods, but no pod that only sees the kubelet’s mounts', async () => {
     await using rig = await createFenceRig(hierarchy)
+    await rig.sh('echo sold >disk/till/books')
     const subPath = await rig.writer({ mounts: `${rig.path}/sub dir` })
     const uid = randomUUID()
-    const kubeletMount = await rig.mountForPod(uid)
+    const mounts = await rig.mountForPod(uid)
+    const fileMount = await rig.mountForPod(uid, 'books')
     const monitor = await rig.writer({ mounts: `${rig.path}2` })
 
     await rig.fence.permit(rig.id, [rig.path], fromNow(-1))
-    await rig.untilClosed(subPath)
+    expect(await subPath.ended).toBe('SIGKILL')
     await monitor.writesAgain()
     await expect(rig.sh('mount --bind disk/till data')).rejects.toThrow()
     await expect(rig.sh('mkdir -p disk/till')).rejects.toThrow()
-    const restarted = rig.startWriter({ mounts: kubeletMount, uid })
-    await eventually(() => expect(restarted.pids()).not.toEqual([]))
-    await rig.untilClosed(restarted)
+    await expect(rig.sh(`touch file; unshare --mount mount --bind '${fileMount}' file`)).rejects.toThrow()
+    expect(await rig.sh('cat disk/till.FENCED/books')).toBe('sold')
+
+    // The covers need no guard.
+    process.kill(-Number.parseInt(rig.guard(), 10), 'SIGSTOP')
+    const restarted = rig.startWriter({ mounts, uid })
+    await restarted.ended
     expect(restarted.lastWrite()).toBeNaN()
 
     await rig.fence.release(rig.id)
-    for (const pod of [subPath, restarted]) await pod.writesAgain()
+    expect(await rig.sh(`cat '${mounts}/books' '${fileMount}'`)).toBe('sold\nsold')
+    await rig.writer({ mounts, uid })
   })
 
-  it('stays closed when a pause for a copy ends, and lets a killed pod end without a write', async () => {
+  it('kills a container that has copied the kubelet’s mounts, but has not yet mounted the volume', async () => {
     await using rig = await createFenceRig(hierarchy)
-    const writer = await rig.writer()
-    let lastWrite = 0
-    await whilePaused([writer.cgroup], HOUR_MS, `${rig.scratch}/paused`, SYSTEM_CLOCK, async () => {
-      lastWrite = writer.lastWrite()
-      await rig.fence.permit(rig.id, [rig.path], fromNow(-1))
-    })
-    expect(writer.isFrozen()).toBe(true)
-
-    for (const pid of writer.pids()) process.kill(pid, 'SIGKILL')
-    await eventually(() => expect(writer.pids()).toEqual([]))
-    expect(writer.lastWrite()).toBe(lastWrite)
-  })
-
-  it('makes runc fail instead of hang in a frozen pod, also after an eviction', async () => {
-    await using rig = await createFenceRig(hierarchy)
-    const writer = await rig.writer()
-    putFile(`${rig.scratch}/init`, `echo 0 >${writer.cgroup}/cgroup.procs`)
-    const startContainer = () => once(spawn('sh', ['init'], { argv0: 'runc', cwd: rig.scratch }), 'exit')
+    const uid = randomUUID()
+    const script = `touch ${rig.scratch}/run/unshared; sleep 3600`
+    const starting = rig.startWriter({ mounts: await rig.mountForPod(uid), uid, script })
+    await eventually(() => expect(existsSync(`${rig.scratch}/run/unshared`)).toBe(true))
 
     await rig.fence.permit(rig.id, [rig.path], fromNow(-1))
-    expect(await startContainer()).toEqual([null, 'SIGKILL'])
-    expect(writer.pids()).not.toEqual([])
+    expect(await starting.ended).toBe('SIGKILL')
+  })
 
-    await rig.fence.evict(rig.id, [], async () => undefined)
-    await rig.fence.release(rig.id)
-    expect(await startContainer()).toEqual([null, 'SIGKILL'])
+  it('kills a pod that is paused for a copy, which writes nothing more', async () => {
+    await using rig = await createFenceRig(hierarchy)
+    const writer = await rig.writer()
+    await whilePaused([writer.cgroup], HOUR_MS, `${rig.scratch}/paused`, SYSTEM_CLOCK, async () => {
+      const lastWrite = writer.lastWrite()
+      await rig.fence.permit(rig.id, [rig.path], fromNow(-1))
+      expect([await writer.ended, writer.lastWrite()]).toEqual(['SIGKILL', lastWrite])
+    })
+  })
+
+  it('thaws the pods that the guard of 0.10.0 froze, once they cannot write or may write', async () => {
+    await using rig = await createFenceRig(hierarchy)
+    const uid = randomUUID()
+    const writer = await rig.writer({ uid })
+    const marker = `${writer.cgroup}/muster-fence-of-${rig.id}`
+    function freeze(): void {
+      mkdirSync(marker)
+      if (existsSync(`${marker}/freezer.state`)) writeFileSync(`${writer.cgroup}/freezer.state`, 'FROZEN')
+      else writeFileSync(`${writer.cgroup}/cgroup.freeze`, '1')
+    }
+
+    freeze()
+    await rig.fence.permit(rig.id, [rig.path], fromNow(HOUR_MS))
+    await writer.writesAgain()
+
+    freeze()
+    await rig.fence.permit(rig.id, [rig.path], fromNow(-1))
+    expect([await writer.ended, existsSync(marker)]).toEqual(['SIGKILL', false])
+    await rig.writer({ uid, mounts: `${rig.path}2` })
   })
 
   it('evicts the pods, sets the data aside, and keeps their containers from restarting on it', async () => {
@@ -162,27 +184,26 @@ describe.each(freezerHierarchies())('a fence on cgroup $version', ({ hierarchy }
     await rig.fence.evict(rig.id, [rig.path], (path) =>
       rig.machine.withdraw({ path, isOutdated: true, isCreatedOnMount: true }),
     )
-    expect(writer.pids()).toEqual([])
-    const guard = rig.guard()
+    expect(await writer.ended).toBe('SIGKILL')
     await rig.fence.release(rig.id)
-    expect(await rig.sh('stat -c %F disk/till; ls disk/till.*')).toMatch(/^regular file\nwrites-/)
     expect(await rig.machine.quarantined.scan()).toEqual([expect.stringContaining('/till.aside-')])
 
     const restarted = rig.startWriter({ mounts, uid })
-    await eventually(() => expect(restarted.pids()).not.toEqual([]))
-    await rig.removePod(writer.cgroup)
+    await restarted.ended
     expect(restarted.lastWrite()).toBeNaN()
-    await eventually(() => expect(isProcessAlive(guard)).toBe(false))
+
+    await rig.unmountForPod(mounts)
+    expect(await rig.sh('stat -c %F disk/till; ls disk/till.*/')).toMatch(/^regular file\nwrites-/)
+    await eventually(() => expect(rig.guardPids()).toEqual([]))
   })
 
   it('is removed by a reset, which kills its pods and puts the directory back', async () => {
     await using rig = await createFenceRig(hierarchy)
     const writer = await rig.writer()
-    await rig.fence.permit(rig.id, [rig.path], fromNow(-1))
-    const lastWrite = writer.lastWrite()
+    await rig.fence.permit(rig.id, [rig.path], fromNow(HOUR_MS))
 
     await removeFences(`${rig.scratch}/state`, rig.cgroups)
-    expect([writer.pids(), writer.lastWrite(), writer.isFrozen()]).toEqual([[], lastWrite, false])
+    expect(await writer.ended).toBe('SIGKILL')
     expect(await rig.sh(`echo disk/till*; ls ${rig.directory}`)).toBe('disk/till')
     await eventually(() => expect(rig.guardPids()).toEqual([]))
     expect(rig.runDirectory()).toBeUndefined()
@@ -241,13 +262,43 @@ describe('a fence', () => {
     }
   })
 
-  it('puts back a directory that it no longer covers', async () => {
+  it('stops the pods on a disk that is mounted after the last lease, or once the fence is closed', async () => {
     await using rig = await createFenceRig()
-    await rig.sh('mkdir disk/menu')
-    await rig.fence.permit(rig.id, [rig.path, `${rig.scratch}/disk/menu`], fromNow(-1))
+    const [disk, path] = [`${rig.scratch}/late`, `${rig.scratch}/late/till`]
+    await rig.sh('mkdir late')
+    await rig.fence.permit(rig.id, [path], fromNow(HOUR_MS))
+    await using mounts = new AsyncDisposableStack()
+    async function mountDisk(name: string) {
+      await rig.sh(`mkdir -p ${name}/till`)
+      const writer = await rig.writer({ mounts: `${rig.scratch}/${name}/till` })
+      await rig.sh(`mount --make-private ${name}; mount --bind ${name} ${disk}`)
+      mounts.defer(async () => void (await rig.sh(`umount --lazy ${disk}`)))
+      return writer
+    }
+
+    const first = await mountDisk('disk')
+    await rig.fence.permit(rig.id, [path], fromNow(HOUR_MS))
+    writeFileSync(`${rig.runDirectory()}/deadline`, '0\n')
+    expect(await first.ended).toBe('SIGKILL')
+
+    const second = await mountDisk('server')
+    expect(await second.ended).toBe('SIGKILL')
+    await eventually(() => expect(existsSync(`${path}.FENCED`)).toBe(true))
+  })
+
+  it('lets the kubelet delete a pod while it is closed', async () => {
+    await using rig = await createFenceRig()
+    await rig.sh('echo sold >disk/till/books')
+    const mountPoint = await rig.mountForPod(randomUUID())
     await rig.fence.permit(rig.id, [rig.path], fromNow(-1))
-    expect(await rig.sh('echo disk/menu* disk/till*')).toBe('disk/menu disk/till disk/till.FENCED')
-    expect(readFileSync(`${rig.directory}/${rig.id}`, 'utf8')).toBe(rig.path)
+
+    await rig.sh(`umount '${mountPoint}'`)
+    // The kubelet's next attempt comes after the guard has made a whole round, which ends by killing these writers.
+    for (const _ of [1, 2]) await rig.startWriter({ mounts: `${rig.path}.FENCED` }).ended
+    expect(await rig.sh(`cat '${mountPoint}/books'`)).toBe('sold')
+
+    await rig.unmountForPod(mountPoint)
+    expect(await rig.sh('cat disk/till.FENCED/books')).toBe('sold')
   })
 
   it('closes the fences that an earlier release stored', async () => {
@@ -290,12 +341,9 @@ describe('a fence', () => {
 
   it('refuses what it cannot enforce, and stores nothing then', async () => {
     await using rig = await createFenceRig()
-    const permit = (path: string, fence = rig.fence) => fence.permit(rig.id, [path], fromNow(HOUR_MS))
+    const permit = (path: string) => rig.fence.permit(rig.id, [path], fromNow(HOUR_MS))
 
     await expect(permit(`${rig.scratch}/disk`)).rejects.toThrow('it is a mount point')
-    await expect(permit(rig.path, new Fence(rig.directory, rig.scratch, SYSTEM_CLOCK))).rejects.toThrow(
-      'cannot freeze',
-    )
     await rig.sh('mkdir disk/till.FENCED')
     await expect(permit(rig.path)).rejects.toThrow('till.FENCED exists')
     expect(existsSync(rig.directory)).toBe(false)

@@ -3,14 +3,34 @@
  * Every access then fails with ELOOP, so the kubelet can neither mount the path nor create an empty directory there.
  */
 import { existsSync, lstatSync, readlinkSync } from 'node:fs'
-import { realpath } from 'node:fs/promises'
+import { realpath, rename } from 'node:fs/promises'
 import { basename } from 'node:path'
+import { errorCode } from '../../../core/base/error-text.ts'
 import { resolveSymlinks } from '../../../host/base/files/mounts.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
+import { runProgram } from '../../../host/base/run-program.ts'
 import { VolumeError } from '../errors.ts'
 
 /** It is in capitals, which no claim's name has, so that the directory never looks like another claim's volume. */
 export const FENCED_SUFFIX = '.FENCED'
+
+/**
+ * A script for `unshare -m`, which renames $1 to $2. Linux refuses to rename a directory while one of its bind mounts has
+ * a fence's cover (standby/fence-guard.ts) in the caller's mount namespace, so the script unmounts its own copies of them.
+ */
+export const RENAME_COVERED = `
+awk '$4 ~ "/cover//deleted$" { gsub("%", "%%", $5); print $5 }' /proc/self/mountinfo |
+  while read -r point; do umount -l "$(printf "$point")"; done
+mv -T "$1" "$2"`
+
+/** Renames a volume's directory, even if its fence is closed. */
+export async function renameVolume(from: string, to: string): Promise<void> {
+  await rename(from, to).catch(async (error: unknown) => {
+    if (errorCode(error) !== 'EBUSY') throw error
+    const { ok } = await runProgram('unshare', ['-m', 'sh', '-c', RENAME_COVERED, 'rename', from, to])
+    if (!ok) throw error
+  })
+}
 
 /** Returns where a volume's data is now, which is `path` unless its fence is closed. */
 export function dataLocation(path: string): string {

@@ -2,12 +2,11 @@
  * Pauses pods with the cgroup freezer. A separate shell process, the guard, freezes and thaws the pods, so that they
  * resume on time even if the daemon is killed or hangs.
  */
-import { existsSync, writeFileSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { exactDurationText } from '../../../core/base/setting-keys.ts'
 import type { Clock } from '../../../host/base/clock.ts'
-import { readDirectoryOrEmpty } from '../../../host/base/files/read.ts'
 import { startProgram } from '../../../host/base/start-program.ts'
 import { InconsistentCopy } from '../errors.ts'
 import { readPaths } from './path-list.ts'
@@ -31,17 +30,6 @@ const CGROUP_V2_FREEZER = {
   frozen: 'frozen 1',
 }
 
-/**
- * A fence (standby/fence.ts) marks each pod that it freezes with an empty child cgroup whose name starts with this text.
- * The end of a pause does not thaw a marked pod.
- */
-export const FENCE_MARKER_PREFIX = 'muster-fence-'
-
-const isFenced = (pod: string): boolean =>
-  readDirectoryOrEmpty(pod).some((name) => name.startsWith(FENCE_MARKER_PREFIX))
-
-export const canFreeze = (cgroup: string): boolean => existsSync(join(cgroup, detectFreezer(cgroup).control))
-
 const detectFreezer = (pod: string) =>
   existsSync(join(pod, CGROUP_V1_FREEZER.control)) ? CGROUP_V1_FREEZER : CGROUP_V2_FREEZER
 
@@ -53,10 +41,7 @@ const GUARD_SCRIPT = `
 seconds=$1 on=$2 off=$3; shift 3
 trap : HUP INT TERM
 timeout "$seconds" sh -c 'while read -r _; do for file; do echo "$0" > "$file"; done; done' "$on" "$@"
-for file; do
-  for marker in "\${file%/*}"/${FENCE_MARKER_PREFIX}*; do [ ! -e "$marker" ] || continue 2; done
-  echo "$off" > "$file"
-done`
+for file; do echo "$off" > "$file"; done`
 
 /**
  * Frozen pods are thawed after this fraction of the maximum allowed pause. The margin is needed because freezing and
@@ -119,16 +104,10 @@ export async function whilePaused(
 
 /** Thaws pods that an interrupted backup left frozen. `recordFile` is the path of the file that lists their cgroups. */
 export async function thawRecordedPods(recordFile: string): Promise<void> {
-  for (const pod of await readPaths(recordFile)) thawUnlessFenced(pod)
-  await rm(recordFile, { force: true })
-}
-
-/** If a fence closes between the check and the write, it freezes the pod again within a second. */
-export function thawUnlessFenced(pod: string): void {
-  const { control, off } = detectFreezer(pod)
-  try {
-    if (!isFenced(pod)) writeFileSync(join(pod, control), off, { flag: 'r+' })
-  } catch {
-    // The pod has been deleted.
+  for (const pod of await readPaths(recordFile)) {
+    const { control, off } = detectFreezer(pod)
+    // The pod may have been deleted.
+    await writeFile(join(pod, control), off, { flag: 'r+' }).catch(() => undefined)
   }
+  await rm(recordFile, { force: true })
 }

@@ -17,7 +17,7 @@ import {
   UNKNOWN_ORIGIN,
 } from '../core/copies.ts'
 import { VolumeError } from '../errors.ts'
-import { dataLocation } from './fenced-path.ts'
+import { dataLocation, renameVolume } from './fenced-path.ts'
 import { isMountPoint } from './mounted-disks.ts'
 import { addPaths, readPaths } from './path-list.ts'
 import { isPlaceholder } from './placeholder.ts'
@@ -72,7 +72,7 @@ export class QuarantinedCopies {
     await this.track([volume])
 
     const asidePath = `${volume}.aside-${new Date(now).toISOString().replaceAll(/[-:]/g, '')}`
-    await rename(location, asidePath).catch((error: unknown) => {
+    await renameVolume(location, asidePath).catch((error: unknown) => {
       if (errorCode(error) === 'EBUSY') this.#mountPoints.add(volume)
       throw error
     })

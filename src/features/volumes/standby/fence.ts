@@ -4,22 +4,20 @@
  * is closed after a reboot.
  */
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
-import { mkdir, rm, rmdir } from 'node:fs/promises'
+import { rm } from 'node:fs/promises'
 import { uptime } from 'node:os'
 import { dirname, join, resolve } from 'node:path'
-import { cgroupRoot, podCgroups } from '../../../host/base/cgroups.ts'
+import { cgroupRoot } from '../../../host/base/cgroups.ts'
 import { type Clock, SYSTEM_CLOCK } from '../../../host/base/clock.ts'
 import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../host/base/files/durable-file.ts'
 import { resolveSymlinks } from '../../../host/base/files/mounts.ts'
 import { nullIfMissing, readTextOrNull } from '../../../host/base/files/read.ts'
-import { isProcessAlive, signalIfRunning } from '../../../host/base/processes.ts'
+import { isProcessAlive } from '../../../host/base/processes.ts'
 import type { StartedProgram } from '../../../host/base/start-program.ts'
 import { VolumeError } from '../errors.ts'
 import { dataLocation, FENCED_SUFFIX } from '../machine/fenced-path.ts'
 import { isMountPoint } from '../machine/mounted-disks.ts'
-import { canFreeze, thawUnlessFenced } from '../machine/pause.ts'
-import { listProcesses } from '../machine/writers.ts'
-import { EVICTED_MARKER, GUARD_FILES, markerOf, RELEASED, startGuard } from './fence-guard.ts'
+import { GUARD_FILES, RELEASED, startGuard } from './fence-guard.ts'
 import { PathQueues } from './path-queues.ts'
 
 /** The fences' directory, relative to the state directory. It has one file per fence, which lists the paths. */
@@ -31,11 +29,11 @@ const POLL_INTERVAL_MS = 20
 const GUARD_RESTART_DELAY_MS = 200
 
 interface FenceState {
-  /** The paths without symlinks, as stored. */
+  /** The paths without symlinks, as stored. A path stays until the release, because a pod may still have it mounted. */
   paths: readonly string[]
   guard: StartedProgram | null
-  /** The last successful `permit`, with its deadline in milliseconds of uptime. */
-  permitted: { readonly paths: string; readonly deadline: number } | null
+  /** The deadline of the last successful `permit`, in milliseconds of uptime. It is 0 while the guard is replaced. */
+  permittedUntil: number
   /** The uptime minus the monotonic time, at the previous `permit`. It grows while the machine is suspended. */
   clockOffset: number
 }
@@ -74,8 +72,9 @@ export class Fence {
   }
 
   /**
-   * Lets pods use `paths` until the monotonic time `until`, and resumes them if they were stopped. Any time in which the
-   * machine was suspended since the previous call is deducted, because the caller's clock does not count it.
+   * Lets pods use `paths` until the monotonic time `until`. The kubelet restarts any containers that the fence has killed.
+   * Any time in which the machine was suspended since the previous call is deducted, because the caller's clock does not
+   * count it.
    * @throws VolumeError if the fence cannot be enforced
    */
   permit(id: string, paths: readonly string[], until: number): Promise<void> {
@@ -83,34 +82,33 @@ export class Fence {
       const known = this.#fences.get(id)
       const deadline = until + (known?.clockOffset ?? this.#initialClockOffset)
       const clockOffset = this.#readClockOffset()
-      const permitted = { paths: paths.join('\n'), deadline }
 
-      if (known?.permitted?.paths === permitted.paths) {
+      // A disk that was mounted since the previous call can change where a path leads.
+      const realPaths = paths.map((path) => resolveSymlinks(path))
+      const newPaths = realPaths.filter((path) => !known?.paths.includes(path))
+      await requireRenamable(realPaths, newPaths)
+
+      if (known !== undefined && newPaths.length === 0) {
         this.#writeDeadline(id, deadline)
-        const hasStayedOpen = readUptime() + POLL_INTERVAL_MS < Math.min(deadline, known.permitted.deadline)
+        const hasStayedOpen = readUptime() + POLL_INTERVAL_MS < Math.min(deadline, known.permittedUntil)
         if (hasStayedOpen && known.guard?.exit() === null) {
-          Object.assign(known, { permitted, clockOffset })
+          Object.assign(known, { permittedUntil: deadline, clockOffset })
           return
         }
       }
 
-      const realPaths = paths.map((path) => resolveSymlinks(path))
-      await this.#requireEnforceable(
-        id,
-        realPaths.filter((path) => !known?.paths.includes(path)),
-      )
       const fence = await this.#enforce(id, realPaths, deadline)
-      Object.assign(fence, { permitted, clockOffset })
+      Object.assign(fence, { permittedUntil: deadline, clockOffset })
     })
   }
 
-  /** Removes the fence. Its pods resume, unless they were evicted. */
+  /** Removes the fence. Containers can start again, except on a directory that was set aside. */
   release(id: string): Promise<void> {
     return this.#queues.run([id], async () => {
       const fence = this.#fences.get(id)
       if (fence === undefined) return
 
-      await this.#enforce(id, fence.paths, RELEASED)
+      await this.#enforce(id, [], RELEASED)
       await syncParents(fence.paths)
       await rm(join(this.#directory, id), { force: true })
       await syncDirectory(this.#directory)
@@ -120,8 +118,8 @@ export class Fence {
   }
 
   /**
-   * Closes the fence, kills its pods, and calls `setAside` for each path with the location of its data. The pods stay
-   * frozen even after `release`, because the kubelet would restart their containers on the directory that was set aside.
+   * Closes the fence, and calls `setAside` for each path with the location of its data. The kubelet's mounts of a
+   * directory that was set aside stay covered even after `release`, so that no container restarts on it.
    */
   async evict(
     id: string,
@@ -130,52 +128,35 @@ export class Fence {
   ): Promise<void> {
     await this.#queues.run([id], async () => {
       const realPaths = paths.map((path) => resolveSymlinks(path))
-      await this.#enforce(id, [...new Set([...(this.#fences.get(id)?.paths ?? []), ...realPaths])], 0)
-
-      const pods = await podsMarked(this.#cgroups, markerOf(id))
-      for (const marker of pods.map((pod) => join(pod, EVICTED_MARKER))) {
-        if (!existsSync(marker)) await nullIfMissing(mkdir(marker))
-      }
-      await waitFor('the fenced pods did not end', async () => {
-        const pids = (await Promise.all(pods.map(listProcesses))).flat(2)
-        for (const pid of pids) signalIfRunning(Number(pid), 'SIGKILL')
-        return pids.length === 0
-      })
-
+      await this.#enforce(id, realPaths, 0)
       for (const path of paths) await setAside(path, dataLocation(path))
     })
   }
 
-  /** Stores the paths and the deadline, and waits until a new guard has opened or closed the fence accordingly. */
+  /** Adds the paths, stores the deadline, and waits until a new guard has opened or closed the fence accordingly. */
   async #enforce(
     id: string,
-    paths: readonly string[],
+    addedPaths: readonly string[],
     deadline: number | typeof RELEASED,
   ): Promise<FenceState> {
-    if (!FENCE_ID.test(id) || !paths.every((path) => /^\/.+$/.test(path))) {
-      throw new Error(`cannot fence ${JSON.stringify(paths)} under the ID ${JSON.stringify(id)}`)
+    if (!FENCE_ID.test(id) || !addedPaths.every((path) => /^\/.+$/.test(path))) {
+      throw new Error(`cannot fence ${JSON.stringify(addedPaths)} under the ID ${JSON.stringify(id)}`)
     }
     const storedPaths = this.#fences.get(id)?.paths ?? []
-    const formerPaths = storedPaths.filter((path) => !paths.includes(path))
+    const paths = [...new Set([...storedPaths, ...addedPaths])]
+    if (paths.length > storedPaths.length) await this.#store(id, paths)
 
-    // The former paths stay stored until their directories are back in place.
-    if (!paths.every((path) => storedPaths.includes(path))) await this.#store(id, [...paths, ...formerPaths])
     const fence = this.#fences.get(id) ?? this.#add(id, paths)
     // A previous guard that has not yet recorded its identity could not be replaced.
     await this.#waitForIdentity(id, fence)
 
-    Object.assign(fence, { paths, permitted: null })
+    Object.assign(fence, { paths, permittedUntil: 0 })
     this.#writeDeadline(id, deadline)
-    const { pid } = this.#replaceGuard(id, fence, formerPaths)
+    const { pid } = this.#replaceGuard(id, fence)
     await waitFor(
       `cannot open or close the fence of ${paths.join(', ')}`,
       () => Number(readTextOrNull(this.#runPath(id, GUARD_FILES.ready)) ?? undefined) === pid,
     )
-
-    if (formerPaths.length > 0) {
-      await syncParents(formerPaths)
-      await this.#store(id, paths)
-    }
     return fence
   }
 
@@ -186,14 +167,13 @@ export class Fence {
     )
   }
 
-  #replaceGuard(id: string, fence: FenceState, formerPaths: readonly string[] = []): StartedProgram {
+  #replaceGuard(id: string, fence: FenceState): StartedProgram {
     const runDirectory = this.#runPath(id)
     mkdirSync(runDirectory, { recursive: true, mode: 0o700 })
     const predecessor = this.#runningGuard(id)
     const guard = startGuard({
       id,
       paths: fence.paths,
-      formerPaths,
       cgroups: this.#cgroups,
       runDirectory,
       storedFile: resolve(this.#directory, id),
@@ -225,38 +205,8 @@ export class Fence {
     return readIdentity() === identity ? null : this.#runningGuard(id)
   }
 
-  async #requireEnforceable(id: string, newPaths: readonly string[]): Promise<void> {
-    for (const path of newPaths) {
-      if (await isMountPoint(path)) {
-        throw new VolumeError(
-          `cannot fence ${path}, because it is a mount point`,
-          'point the PersistentVolume at a subdirectory of that disk',
-        )
-      }
-      if (existsSync(path) && existsSync(path + FENCED_SUFFIX)) {
-        throw new VolumeError(
-          `cannot fence ${path}, because ${path}${FENCED_SUFFIX} exists`,
-          'rename the latter',
-        )
-      }
-    }
-    if (newPaths.length === 0) return
-
-    // The root cgroup has no freezer files.
-    const trialCgroup = join(this.#cgroups, `muster-freezer-check-${encodeURIComponent(id)}`)
-    await mkdir(trialCgroup).catch(() => undefined)
-    const hasFreezer = canFreeze(trialCgroup)
-    await rmdir(trialCgroup).catch(() => undefined)
-    if (!hasFreezer) {
-      throw new VolumeError(
-        'cannot fence a volume, because the kernel cannot freeze pods',
-        'use a kernel with the cgroup freezer',
-      )
-    }
-  }
-
   #add(id: string, paths: readonly string[]): FenceState {
-    const fence = { paths, guard: null, permitted: null, clockOffset: this.#initialClockOffset }
+    const fence = { paths, guard: null, permittedUntil: 0, clockOffset: this.#initialClockOffset }
     this.#fences.set(id, fence)
     return fence
   }
@@ -285,8 +235,8 @@ export class Fence {
 }
 
 /**
- * Removes all fences for a reset, once Kubernetes has stopped. It kills their pods, because another machine may run the
- * app by now. The directories return to their paths.
+ * Removes all fences for a reset, once Kubernetes has stopped. It kills their containers, because another machine may run
+ * the app by now. The directories return to their paths.
  */
 export async function removeFences(stateDirectory: string, cgroups = cgroupRoot('freezer')): Promise<void> {
   const directory = join(stateDirectory, FENCES_DIRECTORY)
@@ -297,17 +247,26 @@ export async function removeFences(stateDirectory: string, cgroups = cgroupRoot(
     await fences.evict(id, [], async () => undefined)
     await fences.release(id)
   }
-
-  // Without a kubelet, nothing would remove the cgroups of evicted pods, for which a released guard waits.
-  for (const pod of await podsMarked(cgroups, EVICTED_MARKER)) {
-    for (const pid of (await listProcesses(pod)).flat()) signalIfRunning(Number(pid), 'SIGKILL')
-    await nullIfMissing(rmdir(join(pod, EVICTED_MARKER)))
-    thawUnlessFenced(pod)
-  }
 }
 
-const podsMarked = async (cgroups: string, marker: string): Promise<string[]> =>
-  (await podCgroups(cgroups)).filter((pod) => existsSync(join(pod, marker)))
+async function requireRenamable(paths: readonly string[], newPaths: readonly string[]): Promise<void> {
+  for (const path of paths) {
+    if (await isMountPoint(path)) {
+      throw new VolumeError(
+        `cannot fence ${path}, because it is a mount point`,
+        'point the PersistentVolume at a subdirectory of that disk',
+      )
+    }
+  }
+
+  const blocked = newPaths.find((path) => existsSync(path) && existsSync(path + FENCED_SUFFIX))
+  if (blocked !== undefined) {
+    throw new VolumeError(
+      `cannot fence ${blocked}, because ${blocked}${FENCED_SUFFIX} exists`,
+      'rename the latter',
+    )
+  }
+}
 
 /** Makes the guard's renames durable. */
 async function syncParents(paths: readonly string[]): Promise<void> {
@@ -315,9 +274,9 @@ async function syncParents(paths: readonly string[]): Promise<void> {
 }
 
 /** Waits for another process, and so uses the system's clock. */
-async function waitFor(failure: string, condition: () => boolean | Promise<boolean>): Promise<void> {
+async function waitFor(failure: string, condition: () => boolean): Promise<void> {
   const startedAt = SYSTEM_CLOCK.monotonic()
-  while (!(await condition())) {
+  while (!condition()) {
     if (SYSTEM_CLOCK.monotonic() - startedAt > WAIT_TIMEOUT_MS) {
       throw new VolumeError(failure, 'check that the volume’s disk works and is writable')
     }
