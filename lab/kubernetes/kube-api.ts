@@ -208,7 +208,7 @@ async function remove(
   const isAtOnce =
     request.url?.endsWith('?gracePeriodSeconds=0') === true ||
     JSON.parse(body || '{}').gracePeriodSeconds === 0
-  if (kind !== PODS) return state.objects.delete(kind, namespace, name)
+  if (kind !== PODS) return state.objects.requestDeletion(kind, namespace, name)
   const pod = await state.objects.get(kind, namespace, name).catch(() => null)
   if (pod?.metadata.finalizers?.length) return state.objects.markForDeletion(name, kind, namespace)
   if (isAtOnce) return state.objects.delete(kind, namespace, name)

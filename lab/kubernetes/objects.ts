@@ -230,12 +230,21 @@ export class Objects {
     throw conflict(kind, name)
   }
 
+  /** Deletes an object as a client does: one with finalizers only becomes terminating. */
+  async requestDeletion(kind: ResourceKind, namespace: string, name: string): Promise<Kube> {
+    const { metadata } = await this.get(kind, namespace, name)
+    return metadata.finalizers?.length
+      ? this.markForDeletion(name, kind, namespace)
+      : this.delete(kind, namespace, name)
+  }
+
   async delete(kind: ResourceKind, namespace: string, name: string): Promise<Kube> {
     const old = await this.get(kind, namespace, name)
     await this.#etcd.deleteIf(keyOf(kind, namespace, name), old.metadata.resourceVersion ?? '0')
     if (kind !== NAMESPACES) return old
     for (const inner of KINDS.filter(({ isNamespaced }) => isNamespaced))
-      for (const { metadata } of await this.list(inner, name)) await this.delete(inner, name, metadata.name)
+      for (const { metadata } of await this.list(inner, name))
+        await this.requestDeletion(inner, name, metadata.name)
     return old
   }
 }
