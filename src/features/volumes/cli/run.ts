@@ -24,7 +24,7 @@ export function addVolumeRun(volume: Command, context: Context): void {
     .argument('<claim>', CLAIM_HELP)
     .summary('run an app that muster has stopped for lack of a quorum')
     .description(
-      'Resumes the pods of a claim with the annotation muster.dev/failover on a disconnected machine.',
+      'Lets the pods of a claim with the annotation muster.dev/failover restart on a disconnected machine.',
     )
     .addHelpText('after', HELP)
     .action(async (claimArg: string, options: JsonOption & SocketOption & { yes?: true }) => {
