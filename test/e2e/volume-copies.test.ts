@@ -15,11 +15,6 @@ import { parseMountInfo } from '../../src/host/base/files/mounts.ts'
 const soon = { timeout: 120_000, interval: 100 }
 const started = (rig: Rig) =>
   expect.poll(() => findWritingProcesses(rig.path, rig.cgroups), soon).toHaveLength(1)
-/** Waits until the files are old enough that a backup relies on their timestamps to detect changes. */
-const settled = (rig: Rig) =>
-  expect
-    .poll(() => rig.sh('find . -newerct "4 seconds ago"', rig.path), { ...soon, interval: 1_000 })
-    .toBe('')
 const DESCRIBE = `{ find . -printf '%p %y %m %U %G %l\\n' -type f -printf '%p %n %T@\\n' -exec md5sum {} +; } | sort | cat -v`
 
 describe('a volume backup', () => {
@@ -32,7 +27,6 @@ describe('a volume backup', () => {
       ln linked a/link; ln -s ${rig.scratch}/run was-link; mkfifo pipe; head -c 9M /dev/urandom > a/large`,
         rig.path,
       )
-      await settled(rig)
       await rig.save()
       const ofMirror = () => rig.sh('stat -c "%i %z" disk/.muster/till/mirror/of/till/a/b/same')
       const unchanged = await ofMirror()
@@ -71,7 +65,6 @@ while True: memory[:] = open('../run/input', 'rb').read() or memory[:]"`)
       await expect.poll(() => rig.sh('cat disk/till/mapped'), soon).toBe(digit)
     }
     await write('1')
-    await settled(rig)
     await rig.save()
     await write('2')
     expect(await rig.sh('cat mapped', await rig.restore((await rig.save()).snapshot))).toBe('2')

@@ -28,7 +28,6 @@ it.each(SEEDS.flatMap((seed) => Object.entries(CP).map(([name, cp]) => [seed, na
       ...PACE,
       clock,
       volumes: [{ volume: rig.path, directory: `${rig.scratch}/disk/.muster/till/mirror` }],
-      cgroups: rig.cgroups,
       pauseMs: 1,
       pauseWriters: rig.machine.pauseWriters,
     }

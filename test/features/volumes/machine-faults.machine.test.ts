@@ -13,6 +13,7 @@ import { VolumeMachine } from '../../../src/features/volumes/machine/volume-mach
 import { findWritingProcesses } from '../../../src/features/volumes/machine/writers.ts'
 import { listSnapshots, readFromSnapshot, saveDirectory } from '../../../src/features/volumes/restic.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
+import { bootId } from '../../../src/host/state/identity/fingerprint.ts'
 import { defined } from '../../defined.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
@@ -153,7 +154,7 @@ it('the old directory of a moved volume is reported while it is a mount point, a
 })
 
 it('a move continues after a pass that missed some files, but its last pass must be complete', async () => {
-  await using rig = await createRig({ ...SMALL, clock: { ...SYSTEM_CLOCK, now: () => Date.now() + 60_000 } })
+  await using rig = await createRig(SMALL)
   const { receive, send, seal, swap } = rig.machine.handlers
   const target = { path: `${rig.scratch}/server/till`, order: randomUUID(), host: '127.0.0.1' }
   const pass = async (isFinal: boolean): Promise<void> => {
@@ -200,7 +201,6 @@ describe('the staging copy of a volume', () => {
       ...PACE,
       clock: { ...SYSTEM_CLOCK, sleep: async () => undefined },
       volumes: [{ volume: rig.path, directory: `${rig.scratch}/disk/.muster/till/mirror` }],
-      cgroups: rig.cgroups,
       pauseMs: 1,
       pauseWriters: rig.machine.pauseWriters,
     }).then(({ paths: [path = ''] }) => ({ path }))
@@ -216,15 +216,24 @@ describe('the staging copy of a volume', () => {
     expect(await rig.sh('cat books', rig.path)).toBe('late\nmore\nmore')
   })
 
-  it('is updated with neither GNU’s cp nor rsync', async () => {
+  it('needs GNU’s cp or rsync', async () => {
     await using rig = await createRig(SMALL)
     replaceProgram(rig, 'cp', '[ "$1" = --version ] || real "$@"')
     replaceProgram(rig, 'rsync', 'exit 127')
-    await rig.sh('echo old | tee books gone', rig.path)
-    await copy(rig)
+    await expect(copy(rig)).rejects.toThrow('rsync is not installed')
+  })
 
-    await rig.sh('rm gone; echo new >books; touch -d @1 books', rig.path)
-    expect(await rig.sh('ls; cat books', (await copy(rig)).path)).toBe('books\nnew')
+  it('does not trust the stamps that 0.10.0 has stored', async () => {
+    await using rig = await createRig(SMALL)
+    await rig.sh('echo new >books', rig.path)
+    const mirror = (await copy(rig)).path
+    const { stamp } = defined((await readTree(rig.path, PACE)).get('books'))
+    await rig.sh('echo old >books', mirror)
+    const index = JSON.stringify({ boot: bootId(), stamps: [['books', stamp]] })
+    putFile(join(rig.scratch, 'disk/.muster/till/mirror/stamps.json'), index)
+
+    await copy(rig)
+    expect(await rig.sh('cat books', mirror)).toBe('new')
   })
 
   it('gets a whole new copy of a large file that is replaced just before it would be patched', async () => {

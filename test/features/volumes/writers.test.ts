@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { expect, it } from 'vitest'
-import { findWritingProcesses, mappedInodes } from '../../../src/features/volumes/machine/writers.ts'
+import { findSilentWrites, findWritingProcesses } from '../../../src/features/volumes/machine/writers.ts'
 import { findMount, parseMountInfo } from '../../../src/host/base/files/mounts.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 
@@ -41,7 +41,10 @@ it.for<[string, { name?: string; mode?: string; at?: string; isOtherDisk?: true 
   },
 )
 
-it('only a shared, writable mapping can change a file without changing its timestamps', async () => {
+it('any shared mapping can change a file without changing its timestamps, even if it is read-only now', async () => {
   const maps = ['rw-s', 'r--s', 'rw-p'].map((mode, inode) => `1000-2000 ${mode} 0 08:01 ${inode} /data/file`)
-  expect(await mappedInodes([podWith(testDirectory(), 'maps', maps.join('\n'))])).toEqual(new Set(['0']))
+  const root = testDirectory()
+  const jobOptions = { signal: new AbortController().signal, isUrgent: true }
+  const { mapped } = await findSilentWrites(root, [podWith(root, 'maps', maps.join('\n'))], jobOptions)
+  expect(mapped).toEqual(new Set(['0', '1']))
 })

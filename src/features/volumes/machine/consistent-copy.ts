@@ -1,18 +1,20 @@
 /** Makes a crash-consistent copy of volumes: copies while the app runs, then pauses the pods and copies the rest. */
+import { dirname } from 'node:path'
 import type { Clock } from '../../../host/base/clock.ts'
+import { makeDirectoryDurably } from '../../../host/base/files/durable-file.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import { InconsistentCopy } from '../errors.ts'
 import type { JobOptions } from '../tools.ts'
 import { Mirror } from './mirror.ts'
 import { thawRecordedPods, whilePaused } from './pause.ts'
 import { isSameTree, readTree, type Tree } from './tree.ts'
-import { findWritingProcesses, mappedInodes } from './writers.ts'
+import type { Writers } from './unchanged.ts'
+import { findWritingProcesses } from './writers.ts'
 
 export interface CopyOptions extends JobOptions {
   /** Each volume's `directory` holds its mirror, which is the local copy that restic reads. */
   readonly volumes: readonly { readonly volume: string; readonly directory: string }[]
   readonly pauseMs: number
-  readonly cgroups: string
   readonly pauseWriters: PauseWriters
   readonly clock: Clock
 }
@@ -60,17 +62,17 @@ export async function copyConsistently(options: CopyOptions): Promise<{ paths: s
  */
 async function attemptCopy(
   mirrors: ReadonlyMap<string, Mirror>,
-  { cgroups, pauseMs, pauseWriters, signal, isUrgent, clock }: CopyOptions,
+  { pauseMs, pauseWriters, signal, isUrgent, clock }: CopyOptions,
 ): Promise<number> {
   const jobOptions = { signal, isUrgent }
 
   const precopy = async (): Promise<void> => {
     for (const [volume, mirror] of mirrors) {
-      await mirror.update(
-        await readTree(mirror.path, jobOptions),
-        async () => mappedInodes(await findWritingProcesses(volume, cgroups)),
-        jobOptions,
-      )
+      const writers: Writers = {
+        kind: 'running',
+        pause: (job) => pauseWriters([volume], pauseMs, jobOptions, job),
+      }
+      await mirror.update(await readTree(mirror.path, jobOptions), writers, jobOptions)
     }
   }
 
@@ -78,21 +80,20 @@ async function attemptCopy(
   await precopy()
   if (clock.monotonic() - startedAt > SECOND_PASS_AFTER_MS) await precopy()
 
-  const listed = await Array.fromAsync(mirrors, async ([volume, mirror]) => ({
-    volume,
+  const listed = await Array.fromAsync(mirrors.values(), async (mirror) => ({
     mirror,
     mirrorTree: await readTree(mirror.path, jobOptions),
   }))
   return await pauseWriters([...mirrors.keys()], pauseMs, jobOptions, async (pods, passOptions) => {
-    const copiedTrees = new Map<string, Tree>()
-    for (const { volume, mirror, mirrorTree } of listed) {
-      const copied = await mirror.update(mirrorTree, () => mappedInodes(pods), passOptions)
+    const copiedTrees = new Map<Mirror, Tree>()
+    for (const { mirror, mirrorTree } of listed) {
+      const copied = await mirror.update(mirrorTree, { kind: 'frozen', pods }, passOptions)
       await mirror.removeStaleAttributes(copied, passOptions)
-      copiedTrees.set(volume, copied)
+      copiedTrees.set(mirror, copied)
     }
 
     // The volumes are checked only after all copies, so that no volume can have changed while another one was copied.
-    for (const [volume, copied] of copiedTrees) requireUnchanged(copied, await readTree(volume, passOptions))
+    for (const [mirror, copied] of copiedTrees) requireUnchanged(copied, await mirror.readVolume(passOptions))
   })
 }
 
@@ -122,6 +123,7 @@ export function createPauseWriters(cgroups: string, recordFile: string, clock: C
       jobOptions.signal.throwIfAborted()
       const pods = await findWritersOfAll(volumes, cgroups)
       if (pods.length === 0) return null
+      await makeDirectoryDurably(dirname(recordFile))
       return await whilePaused(pods, limitMs, recordFile, clock, (paused) =>
         job(pods, { signal: AbortSignal.any([jobOptions.signal, paused]), isUrgent: true }),
       )
@@ -131,7 +133,7 @@ export function createPauseWriters(cgroups: string, recordFile: string, clock: C
   }
 }
 
-export async function findWritersOfAll(volumes: readonly string[], cgroups: string): Promise<string[]> {
+async function findWritersOfAll(volumes: readonly string[], cgroups: string): Promise<string[]> {
   const writers = await Array.fromAsync(volumes, (volume) => findWritingProcesses(volume, cgroups))
   return [...new Set(writers.flat())]
 }

@@ -1,14 +1,14 @@
 /**
  * Maintains a mirror: a local copy of a volume that is kept between backups. An update deletes or patches the mirror's
- * outdated files, and then runs cp or rsync to add the missing files.
+ * outdated files, and then runs cp or rsync to add the missing files. unchanged.ts decides which files are outdated.
  *
- * A file counts as unchanged if its stamp (inode, size and ctime) is the same as when it was copied. Files that had
- * just been modified or were memory-mapped for writing at that time are always copied again, because they can change
- * without a new ctime. Mappings created after the copy are safe, because their first write updates ctime.
+ * restic skips a file whose timestamps are as in the previous backup. That is safe for the mirror, because each update of
+ * a file gives it a new ctime, and no update runs while restic reads.
  */
 import { constants } from 'node:fs'
 import { copyFile, mkdir, readFile, rm, utimes, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
 import * as z from 'zod'
 import type { Clock } from '../../../host/base/clock.ts'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
@@ -19,13 +19,9 @@ import { NoSpaceError, requireFreeSpace } from '../free-space.ts'
 import { type JobOptions, runTool } from '../tools.ts'
 import { foreignMirrorLimit } from './mounted-disks.ts'
 import { patchBuffers, patchFile } from './patch-file.ts'
-import { type Entry, joinRawPath, readTree, type Tree } from './tree.ts'
+import { ENTRIES_PER_SLICE, type Entry, filterInSlices, joinRawPath, readTree, type Tree } from './tree.ts'
+import { CopiedFiles, type Writers } from './unchanged.ts'
 
-/**
- * A file that was modified less than this long before being copied is always copied again. A write may still have been
- * in progress, and ctime is too coarse to reveal that.
- */
-export const SETTLED_AFTER_MS = 3_000
 const PATCHED_MIN_BYTES = 4 * 1024 ** 2
 /**
  * After a file's copy has been updated block by block, its mtime is set this far into the future. This keeps the
@@ -34,24 +30,19 @@ const PATCHED_MIN_BYTES = 4 * 1024 ** 2
 const FUTURE_MTIME_OFFSET_MS = 86_400_000
 
 /**
- * The index of the files that are up to date in a volume's local copy. The index is valid only until the next reboot,
- * because the copied files are not synced to disk and a power cut may have corrupted them.
+ * The first line of the index of the mirror's up-to-date files. An index with another first line is ignored: after a
+ * reboot, because the copied files are not synced to disk, and from 0.10.0, whose stamps were not reliable.
  */
-const stampsSchema = z.object({
-  boot: z.string().refine((boot) => boot === bootId()),
-  stamps: z.array(z.tuple([z.string(), z.string()])),
-})
-
-type Copier = 'gnu-cp' | 'rsync' | 'other-cp'
+const indexHeader = (): string => JSON.stringify({ format: 2, boot: bootId() })
+/** Each further line of the index has some of the paths, with their stamps. */
+const stampsSchema = z.array(z.tuple([z.string(), z.string()]))
 
 /**
- * Prefers GNU's cp, which can use reflinks. The cp of the Rust coreutils copies every file again if it is given
- * `--remove-destination`. Without that flag it still changes every ctime, so that restic reads all files again.
+ * GNU's cp is preferred to rsync, because it can use reflinks. The cp of the Rust coreutils copies every file again if it
+ * is given `--remove-destination`. Without that flag it still changes every ctime, so that restic reads all files again.
  */
-async function chooseCopier(): Promise<Copier> {
-  if ((await runProgram('cp', ['--version'])).stdout.includes('GNU coreutils')) return 'gnu-cp'
-  return (await runProgram('rsync', ['--version'])).ok ? 'rsync' : 'other-cp'
-}
+const hasGnuCp = async (): Promise<boolean> =>
+  (await runProgram('cp', ['--version'])).stdout.includes('GNU coreutils')
 
 export class Mirror {
   readonly path: string
@@ -59,24 +50,31 @@ export class Mirror {
   readonly #stampsFile: string
   readonly #clock: Clock
   readonly #buffers = patchBuffers()
-  #upToDateStamps = new Map<string, string>()
+  readonly #copied: CopiedFiles
+  #volumeTree: Tree | undefined
   /** Whether the file system supports reflinks, as XFS and btrfs do. */
   #usesReflinks = false
-  #copier: Copier = 'gnu-cp'
+  #usesCp = true
   /** The size limit of the copy, or null if there is none. It applies only if another disk is mounted in the volume. */
   #bytesMax: number | null = null
 
   constructor(volume: string, directory: string, clock: Clock) {
     this.#clock = clock
     this.#volume = volume
+    this.#copied = new CopiedFiles(volume)
     this.path = join(directory, 'of', basename(volume))
     this.#stampsFile = join(directory, 'stamps.json')
   }
 
   async open(): Promise<void> {
     await mkdir(this.path, { recursive: true, mode: 0o700 })
-    const text = await readFile(this.#stampsFile, 'utf8').catch(() => '')
-    this.#upToDateStamps = new Map(stampsSchema.safeParse(jsonOrNull(text)).data?.stamps)
+    const [header, ...lines] = (await readFile(this.#stampsFile, 'utf8').catch(() => '')).split('\n')
+    for (const line of header === indexHeader() ? lines : []) {
+      for (const [path, stamp] of stampsSchema.safeParse(jsonOrNull(line)).data ?? []) {
+        this.#copied.stamps.set(path, stamp)
+      }
+      await setImmediate()
+    }
 
     // Clear the on-disk index of up-to-date files before changing the volume's local copy. Otherwise, after a crash,
     // the index could list a partly written file as up to date.
@@ -84,60 +82,64 @@ export class Mirror {
 
     const probePath = `${this.#stampsFile}.clone`
     this.#bytesMax = await foreignMirrorLimit(this.#volume)
-    this.#copier = await chooseCopier()
+    this.#usesCp = await hasGnuCp()
     this.#usesReflinks = await copyFile(this.#stampsFile, probePath, constants.COPYFILE_FICLONE_FORCE).then(
-      () => this.#bytesMax === null && this.#copier !== 'rsync',
+      () => this.#bytesMax === null && this.#usesCp,
       () => false,
     )
     await rm(probePath, { force: true })
   }
 
   async close(): Promise<void> {
-    await writeFile(this.#stampsFile, JSON.stringify({ boot: bootId(), stamps: [...this.#upToDateStamps] }))
+    await writeFile(this.#stampsFile, this.#indexLines())
+  }
+
+  *#indexLines(): Generator<string> {
+    yield indexHeader()
+    const stamps = [...this.#copied.stamps]
+    for (let start = 0; start < stamps.length; start += ENTRIES_PER_SLICE) {
+      yield `\n${JSON.stringify(stamps.slice(start, start + ENTRIES_PER_SLICE))}`
+    }
+  }
+
+  async readVolume(jobOptions: JobOptions): Promise<Tree> {
+    this.#volumeTree = await readTree(this.#volume, jobOptions, { previous: this.#volumeTree })
+    return this.#volumeTree
   }
 
   /**
    * Updates the volume's local copy, and returns the list of the volume's files from before the update.
    * @param mirrorTree the files that the copy has now, which the caller lists before it pauses the pods
-   * @param findMapped returns the inodes that are memory-mapped for writing
    */
-  async update(
-    mirrorTree: Tree,
-    findMapped: () => Promise<ReadonlySet<string>>,
-    jobOptions: JobOptions,
-  ): Promise<Tree> {
-    const settledAt = this.#clock.now() - SETTLED_AFTER_MS
-    const mapped = await findMapped()
-    const volumeTree = await readTree(this.#volume, jobOptions)
+  async update(mirrorTree: Tree, writers: Writers, jobOptions: JobOptions): Promise<Tree> {
+    const volumeTree = await this.readVolume(jobOptions)
     requireMirrorLimit(volumeTree, this.#bytesMax)
     if (!this.#usesReflinks) {
       await requireFreeSpace(this.path, computeDiskBytes(volumeTree) - computeDiskBytes(mirrorTree), 'backup')
     }
 
-    const previousStamps = this.#upToDateStamps
-    this.#upToDateStamps = new Map()
-    const outdated: string[] = []
-    for (const [path, copy] of mirrorTree) {
+    const changed = await filterInSlices(
+      volumeTree.values(),
+      (entry) => entry.type !== mirrorTree.get(entry.path)?.type || !this.#copied.isUnchanged(entry),
+    )
+    const outdated = await filterInSlices(mirrorTree.values(), ({ path, type }) => {
       const entry = volumeTree.get(path)
-      if (entry?.type !== copy.type) outdated.push(path)
-      else if (entry.stamp === previousStamps.get(path)) this.#upToDateStamps.set(path, entry.stamp)
-      else if (entry.type !== 'd') outdated.push(path)
-    }
+      return entry?.type !== type || (type !== 'd' && !this.#copied.isUnchanged(entry))
+    })
 
-    const patched: string[] = []
-    const deleted: string[] = []
-    for (const path of outdated) {
-      const isPatched = await this.#patch(path, volumeTree.get(path), mirrorTree.get(path), jobOptions.signal)
-      if (isPatched) patched.push(path)
-      else deleted.push(path)
-    }
+    await this.#copied.update(changed, writers, jobOptions, async () => {
+      const patched: string[] = []
+      const deleted: string[] = []
+      for (const copy of outdated) {
+        const { path } = copy
+        this.#copied.forget(path)
+        if (await this.#patch(path, volumeTree.get(path), copy, jobOptions.signal)) patched.push(path)
+        else deleted.push(path)
+      }
 
-    await runOnPaths(deleted, this.path, ['rm', '-rf'], jobOptions)
-    await this.#copyMissing(patched, jobOptions)
-
-    for (const [path, { stamp, inode, changedAt }] of volumeTree) {
-      if (changedAt < settledAt && !mapped.has(inode)) this.#upToDateStamps.set(path, stamp)
-    }
+      await runOnPaths(deleted, this.path, ['rm', '-rf'], jobOptions)
+      await this.#copyMissing(patched, jobOptions)
+    })
     return volumeTree
   }
 
@@ -146,10 +148,8 @@ export class Mirror {
    * directories, or from files that were updated in place.
    */
   async removeStaleAttributes(volume: Tree, jobOptions: JobOptions): Promise<void> {
-    const inPlacePaths = [...volume].flatMap(([path, entry]) =>
-      entry.type === 'd' || isLargeFile(entry) ? `./${path}` : [],
-    )
-    const input = Buffer.from(['.', ...inPlacePaths].join('\0'), 'latin1')
+    const inPlace = await filterInSlices(volume.values(), (entry) => entry.type === 'd' || isLargeFile(entry))
+    const input = Buffer.from(['.', ...inPlace.map(({ path }) => `./${path}`)].join('\0'), 'latin1')
     const args = [
       '--xattrs',
       '--existing',
@@ -169,16 +169,15 @@ export class Mirror {
   /** Adds the missing files, and sets the attributes of directories and of the `patched` files. */
   async #copyMissing(patched: readonly string[], jobOptions: JobOptions): Promise<void> {
     const liveOptions = { ...jobOptions, isLive: true }
-    if (this.#copier === 'rsync') {
+    if (!this.#usesCp) {
       const flags = ['-aHAXS', '--numeric-ids', '--modify-window=-1', '--size-only', '--force']
       await runTool('rsync', [...flags, `${this.#volume}/`, this.path], liveOptions)
       return
     }
 
-    const replaceFlags = this.#copier === 'gnu-cp' ? ['--remove-destination'] : []
     await runTool(
       'cp',
-      ['-a', '--update', ...replaceFlags, '--reflink=auto', '-T', this.#volume, this.path],
+      ['-a', '--update', '--remove-destination', '--reflink=auto', '-T', this.#volume, this.path],
       liveOptions,
     )
     await runOnPaths(
@@ -190,12 +189,7 @@ export class Mirror {
   }
 
   /** Updates the copy of a large file in place. Returns false if the file must be deleted and copied again instead. */
-  async #patch(
-    path: string,
-    entry: Entry | undefined,
-    copy: Entry | undefined,
-    signal: AbortSignal,
-  ): Promise<boolean> {
+  async #patch(path: string, entry: Entry | undefined, copy: Entry, signal: AbortSignal): Promise<boolean> {
     if (this.#usesReflinks || !isLargeFile(entry) || !isLargeFile(copy)) return false
     const target = joinRawPath(this.path, path)
     if (!(await patchFile(joinRawPath(this.#volume, path), target, entry, this.#buffers, signal))) {
@@ -227,10 +221,16 @@ export function requireMirrorLimit(volumeTree: Tree, bytesMax: number | null): v
 
 /** Estimates the disk space needed to copy a directory tree. Hard links count once, and preallocation is ignored. */
 export function computeDiskBytes(tree: Tree): number {
-  const sizes = new Map(
-    tree.values().map(({ stamp, size, diskBytes }) => [stamp, Math.min(diskBytes, size + 4_096)]),
-  )
-  return sizes.values().reduce((sum, bytes) => sum + bytes, 0)
+  const linkedInodes = new Set<string>()
+  let bytes = 0
+  for (const entry of tree.values()) {
+    if (entry.type !== 'd' && entry.links > 1) {
+      if (linkedInodes.has(entry.inode)) continue
+      linkedInodes.add(entry.inode)
+    }
+    bytes += Math.min(entry.diskBytes, entry.size + 4_096)
+  }
+  return bytes
 }
 
 /**

@@ -7,16 +7,15 @@ import { once } from 'node:events'
 import { rename, writeFile } from 'node:fs/promises'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
-import type { Clock } from '../../../host/base/clock.ts'
 import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
 import { startProgram } from '../../../host/base/start-program.ts'
 import { refuseOutsider } from '../../../host/net/mesh/outsiders.ts'
 import type { VolumeCallRequest, VolumeCallResult } from '../calls.ts'
 import { withFreeSpaceGuard } from '../free-space.ts'
 import { runTool, ToolError, type ToolOptions } from '../tools.ts'
-import { SETTLED_AFTER_MS } from './mirror.ts'
-import { readTree, type Tree } from './tree.ts'
-import { findWritingProcesses, mappedInodes } from './writers.ts'
+import type { PauseWriters } from './consistent-copy.ts'
+import { filterInSlices, forEachInSlices, readTree, type Tree } from './tree.ts'
+import { CopiedFiles, type Writers } from './unchanged.ts'
 
 const DAEMON_CONFIG = `log file = /dev/null
 reverse lookup = no
@@ -37,6 +36,10 @@ const FILE_LIST_FLAGS = ['--from0', '--files-from=-', '--ignore-missing-args', '
 /** rsync's exit codes for files that could not be read or have vanished, which is normal while the app runs. */
 const PARTIAL_EXIT_CODES: readonly unknown[] = [23, 24]
 const CONNECTIONS_MAX = 8
+/** rsync sends the holes of a sparse file as zeros, which the fastest compression reduces to almost nothing. */
+const NETWORK_FLAGS = ['--compress', '--compress-level=1', '--contimeout=10', '--timeout=300']
+/** The longest pause for the barrier of a pass (see unchanged.ts), which usually takes some milliseconds. */
+const BARRIER_LIMIT_MS = 2_000
 
 /** Formats paths for rsync's `--from0 --files-from=-`. The prefix keeps a name from being read as a comment. */
 export const rsyncFileList = (paths: readonly string[]): Buffer =>
@@ -49,27 +52,20 @@ export async function rsyncTo(
   options: ToolOptions,
 ): Promise<void> {
   const url = `rsync://muster@${host.includes(':') ? `[${host}]` : host}:${port}/volume/`
-  await runTool('rsync', [...RSYNC_FLAGS, '--contimeout=10', '--timeout=300', ...args, url], {
+  await runTool('rsync', [...RSYNC_FLAGS, ...NETWORK_FLAGS, ...args, url], {
     ...options,
     env: { RSYNC_PASSWORD: secret },
   })
 }
 
 export class Transfers {
-  readonly #cgroups: string
-  readonly #clock: Clock
   /** The functions that stop the rsync daemons, by the directory that they write to. */
   readonly #receivers = new Map<string, () => Promise<unknown>>()
-  /**
-   * For each volume being moved, the ID of the move request (`order`) and the files that rsync last sent. A file with
-   * an empty `stamp` must be sent again.
-   */
-  readonly #sent = new Map<string, { readonly order: string; readonly tree: Tree }>()
-
-  constructor(cgroups: string, clock: Clock) {
-    this.#cgroups = cgroups
-    this.#clock = clock
-  }
+  /** For each volume being moved, the ID of the move request (`order`), and the files that the target has. */
+  readonly #sent = new Map<
+    string,
+    { readonly order: string; readonly tree: Tree; readonly copied: CopiedFiles }
+  >()
 
   /** Starts accepting one pass into the staging directory `incoming`. Returns the port and the one-time password. */
   async receive(
@@ -135,12 +131,12 @@ export class Transfers {
   }
 
   /**
-   * Sends a volume's changes to the target machine with rsync. rsync compares only size and mtime, which misses some
-   * writes. A file is therefore also resent if its ctime has changed, or if it was memory-mapped or being written
-   * during the previous transfer.
+   * Sends a volume's changes to the target machine. rsync compares only size and mtime, which misses some writes, so it
+   * is told which files have changed.
    */
   async send(
     { path, order: requestId, to, isFinal }: VolumeCallRequest<'send'>,
+    pauseWriters: PauseWriters,
     signal: AbortSignal,
   ): Promise<null> {
     const jobOptions = { signal, isUrgent: true }
@@ -157,28 +153,58 @@ export class Transfers {
       })
     }
 
-    const settledAt = this.#clock.now() - SETTLED_AFTER_MS
-    const mapped = await mappedInodes(await findWritingProcesses(path, this.#cgroups))
-    const tree = new Map(await readTree(path, jobOptions))
     const lastSent = this.#sent.get(path)
-    const previousTree = lastSent?.order === requestId ? lastSent.tree : undefined
+    const previous = lastSent?.order === requestId ? lastSent : undefined
     this.#sent.delete(path)
+    const copied = previous?.copied ?? new CopiedFiles(path)
+    const tree = await readTree(path, jobOptions, { previous: previous?.tree })
+    const changed = await filterInSlices(
+      tree.values(),
+      (entry) => entry.type === 'f' && !copied.isUnchanged(entry),
+    )
 
-    const patched: string[] = []
-    const replaced: string[] = []
-    for (const [file, entry] of tree) {
-      if (entry.changedAt >= settledAt || mapped.has(entry.inode)) tree.set(file, { ...entry, stamp: '' })
-      const previous = previousTree?.get(file)
-      if (entry.type !== 'f' || entry.stamp === previous?.stamp) continue
-      // Update a file in place only if it has no other hard links, because their content would change too.
-      if (entry.inode === previous?.inode && entry.links === 1 && previous.links === 1) patched.push(file)
-      else if (previousTree !== undefined || isFinal) replaced.push(file)
+    const sendChanges = async (): Promise<void> => {
+      // The target may have files from before a restart of this daemon.
+      if (previous === undefined) return await rsync(['--delete', '--ignore-times'])
+
+      const patched: string[] = []
+      const replaced: string[] = []
+      await forEachInSlices(changed, ({ path: file, inode, links }) => {
+        // Update a file in place only if it has no other hard links, because their content would change too.
+        const sent = previous.tree.get(file)
+        if (inode === sent?.inode && links === 1 && sent.links === 1) patched.push(file)
+        else replaced.push(file)
+      })
+      await forEachInSlices(
+        previous.tree.keys(),
+        (file) => tree.get(file)?.type !== 'f' && copied.forget(file),
+      )
+
+      await rsync([...FILE_LIST_FLAGS, '--inplace'], patched)
+      await rsync(FILE_LIST_FLAGS, replaced)
+      await rsync(['--delete'])
     }
 
-    await rsync([...FILE_LIST_FLAGS, '--inplace'], patched)
-    await rsync(FILE_LIST_FLAGS, replaced)
-    await rsync(['--delete'])
-    if (!isFinal) this.#sent.set(path, { order: requestId, tree: isComplete ? tree : (previousTree ?? tree) })
+    if (isFinal) {
+      await sendChanges()
+      return null
+    }
+
+    // A move also works without a barrier, for example from a full disk. Its last pass then compares the files again.
+    const writers: Writers = {
+      kind: 'running',
+      pause: (job) =>
+        pauseWriters([path], BARRIER_LIMIT_MS, jobOptions, job).catch(() => signal.throwIfAborted()),
+    }
+    await copied.update(changed, writers, jobOptions, sendChanges)
+
+    // A file that rsync has skipped keeps its outdated copy. After a first pass it has none, so rsync sends it later.
+    if (isComplete || previous === undefined) {
+      this.#sent.set(path, { order: requestId, tree, copied })
+    } else {
+      await forEachInSlices(changed, (entry) => copied.forget(entry.path))
+      this.#sent.set(path, previous)
+    }
     return null
   }
 }

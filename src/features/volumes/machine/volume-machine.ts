@@ -81,7 +81,7 @@ export class VolumeMachine {
 
   constructor(directory: string, cgroups: string, clock: Clock) {
     this.#clock = clock
-    this.#transfers = new Transfers(cgroups, clock)
+    this.#transfers = new Transfers()
     this.directory = directory
     this.#cgroups = cgroups
     this.pauseWriters = createPauseWriters(cgroups, join(directory, 'paused'), clock)
@@ -110,7 +110,7 @@ export class VolumeMachine {
     send: this.#queued(async (request, signal) => {
       await requireDisks(request.path, workPathOf(request.path, 'mounts'))
       if (request.isFinal) await this.requireUnused(request.path)
-      return await this.#transfers.send(request, signal)
+      return await this.#transfers.send(request, this.pauseWriters, signal)
     }),
     seal: this.#queued((request, signal) =>
       this.#transfers.seal(workPathOf(request.path, 'incoming'), request, signal),
@@ -336,7 +336,6 @@ export class VolumeMachine {
       volumes,
       pauseMs,
       pauseWriters,
-      cgroups: this.#cgroups,
       clock: this.#clock,
     }
     const copyWithinRoom = (

@@ -1,9 +1,12 @@
 /** Finds the pods that can write to a volume. It reads /proc and cgroups, because the Kubernetes API may be stale. */
-import { readFile } from 'node:fs/promises'
-import { join, relative } from 'node:path'
+import { constants } from 'node:fs'
+import { readFile, realpath } from 'node:fs/promises'
+import { basename, join, relative } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { errorCode } from '../../../core/base/error-text.ts'
 import { childCgroups, podCgroups } from '../../../host/base/cgroups.ts'
-import { findMount, type Mount, parseMountInfo } from '../../../host/base/files/mounts.ts'
+import { findMount, isWithin, type Mount, parseMountInfo } from '../../../host/base/files/mounts.ts'
+import { type JobOptions, runTool } from '../tools.ts'
 
 /**
  * The errors that mean that a file describes no process: the process or cgroup has ended, the process is a zombie
@@ -60,15 +63,77 @@ export async function findWritingProcesses(path: string, cgroups: string): Promi
   return writers
 }
 
-/** Returns the inodes that the pods have memory-mapped for writing. Such writes may not update any timestamp. */
-export async function mappedInodes(pods: readonly string[]): Promise<Set<string>> {
-  const inodes = new Set<string>()
+/** The inodes of the files that frozen pods can still change without a new ctime. */
+export interface SilentWrites {
+  /** The files with a shared mapping. A read-only mapping counts too, because `mprotect` can make it writable. */
+  readonly mapped: ReadonlySet<string>
+  /** The files to which an asynchronous direct write may still be in progress. */
+  readonly inFlight: ReadonlySet<string>
+}
+
+const SHARED_MAPPING_PATTERN = /^\S+ ...s \S+ \S+ (\d+)/gm
+/** Matches the ring buffers of Linux AIO and io_uring in a process's mappings. */
+const ASYNC_IO_PATTERN = /\[(aio|io_uring)\]/
+/** A disk is checked this many times for a moment without writes. The limit only keeps the pause short. */
+const DISK_CHECKS_MAX = 50
+const DISK_CHECK_INTERVAL_MS = 2
+
+export async function findSilentWrites(
+  volume: string,
+  pods: readonly string[],
+  jobOptions: JobOptions,
+): Promise<SilentWrites> {
+  const mapped = new Set<string>()
+  const direct = new Set<string>()
   for (const pid of (await Promise.all(pods.map(listProcesses))).flat(2)) {
-    for (const [, inode = ''] of (await readProcessFile(`/proc/${pid}/maps`)).matchAll(
-      /^\S+ .w.s \S+ \S+ (\d+)/gm,
-    )) {
-      inodes.add(inode)
+    const maps = await readProcessFile(`/proc/${pid}/maps`)
+    for (const [, inode = ''] of maps.matchAll(SHARED_MAPPING_PATTERN)) mapped.add(inode)
+    if (!ASYNC_IO_PATTERN.test(maps)) continue
+    for (const inode of await findDirectFiles(pid, jobOptions)) direct.add(inode)
+  }
+
+  if (direct.size > 0 && (await finishesWrites(volume))) direct.clear()
+  return { mapped, inFlight: direct }
+}
+
+/** Returns the inodes of the files that a process has opened for writing with O_DIRECT. */
+async function findDirectFiles(pid: string, jobOptions: JobOptions): Promise<string[]> {
+  // find skips the sockets and pipes, of which a server can have thousands. Following the links yields the inodes.
+  const args = ['-L', `/proc/${pid}/fd`, '-maxdepth', '1', '-type', 'f', '-printf', '%f %i\\n']
+  const files = await runTool('find', args, { ...jobOptions, isLive: true })
+
+  const inodes = await Promise.all(
+    files.matchAll(/^(\d+) (\d+)$/gm).map(async ([, descriptor, inode = '']) => {
+      const [, octal = '0'] =
+        /^flags:\s*(\d+)/m.exec(await readProcessFile(`/proc/${pid}/fdinfo/${descriptor}`)) ?? []
+      const flags = Number.parseInt(octal, 8)
+      return flags & constants.O_DIRECT && flags & (constants.O_WRONLY | constants.O_RDWR) ? [inode] : []
+    }),
+  )
+  return inodes.flat()
+}
+
+/** Whether each disk of a volume is seen without a write in progress. False if a disk does not report that. */
+async function finishesWrites(volume: string): Promise<boolean> {
+  const mounts = await mountsOfAny(['self'])
+  const disks = [
+    findMount(mounts, volume),
+    ...mounts.filter(({ mountPoint }) => isWithin(mountPoint, volume)),
+  ]
+
+  for (const disk of disks) {
+    if (disk === null) return false
+    // btrfs has device numbers of its own, so its disk is found by name.
+    const name = basename(await realpath(disk.source).catch(() => disk.source))
+    const directory = disk.type === 'btrfs' ? `/sys/class/block/${name}` : `/sys/dev/block/${disk.device}`
+
+    for (let checks = 1; ; checks++) {
+      // The file has the numbers of reads and of writes in progress.
+      const counts = await readFile(join(directory, 'inflight'), 'utf8').catch(() => null)
+      if (counts?.endsWith(' 0\n')) break
+      if (counts === null || checks === DISK_CHECKS_MAX) return false
+      await sleep(DISK_CHECK_INTERVAL_MS)
     }
   }
-  return inodes
+  return true
 }

@@ -15,13 +15,12 @@ import type { PeerClient } from '../../../host/net/rpc/peers.ts'
 import type { Machine } from '../core/record.ts'
 import { VolumeError } from '../errors.ts'
 import { NoSpaceError, withFreeSpaceGuard } from '../free-space.ts'
-import { findWritersOfAll, requireUnchanged, SECOND_PASS_AFTER_MS } from '../machine/consistent-copy.ts'
+import { SECOND_PASS_AFTER_MS } from '../machine/consistent-copy.ts'
 import { requireDisks } from '../machine/mounted-disks.ts'
 import { addPaths, readPaths } from '../machine/path-list.ts'
 import { rsyncTo } from '../machine/transfer.ts'
-import type { Tree } from '../machine/tree.ts'
+import type { Writers } from '../machine/unchanged.ts'
 import { resolveVolumePath, workPathOf } from '../machine/volume-machine.ts'
-import { mappedInodes } from '../machine/writers.ts'
 import { type JobOptions, removeTree } from '../tools.ts'
 import { extendAncestry } from './ancestry.ts'
 import {
@@ -180,7 +179,7 @@ export class StandbyCopies {
     pauseMs: number,
     jobOptions: JobOptions,
   ): Promise<{ takenAt: number; pausedMs: number }> {
-    const { machine, clock, cgroups } = this.#options
+    const { machine, clock } = this.#options
     const volumes = mirrors.map(({ volume }) => volume)
     const requireAllDisks = async (): Promise<void> => {
       for (const volume of volumes) await requireDisks(volume, workPathOf(volume, 'mounts'))
@@ -188,35 +187,38 @@ export class StandbyCopies {
 
     let takenAt = clock.monotonic()
     await requireAllDisks()
-    const areCurrent = await Array.fromAsync(mirrors, (mirror) => mirror.isCurrent(jobOptions))
-    if (!areCurrent.includes(false)) {
+    const areCurrent = async (): Promise<boolean> =>
+      !(await Array.fromAsync(mirrors, (mirror) => mirror.isCurrent(jobOptions))).includes(false)
+    if (await areCurrent()) {
       await requireAllDisks()
       return { takenAt, pausedMs: 0 }
     }
 
-    const findMapped = async (): Promise<Set<string>> =>
-      mappedInodes(await findWritersOfAll(volumes, cgroups))
+    const writers: Writers = {
+      kind: 'running',
+      pause: (job) => machine.pauseWriters(volumes, pauseMs, jobOptions, job),
+    }
     const precopy = async (): Promise<void> => {
       for (const mirror of mirrors) {
         await makeDirectoryDurably(mirror.directory)
         await withFreeSpaceGuard(mirror.directory, 'backup', jobOptions.signal, (signal) =>
-          mirror.precopy(findMapped, { ...jobOptions, signal }),
+          mirror.precopy(writers, { ...jobOptions, signal }),
         )
       }
     }
     await precopy()
-    if (clock.monotonic() - takenAt > SECOND_PASS_AFTER_MS) await precopy()
+    if (clock.monotonic() - takenAt > SECOND_PASS_AFTER_MS && !(await areCurrent())) await precopy()
 
-    const copied = new Map<OutgoingMirror, Tree>()
     const pausedMs = await machine.pauseWriters(volumes, pauseMs, jobOptions, async (pods, pausedOptions) => {
       takenAt = clock.monotonic()
-      const mapped = await mappedInodes(pods)
-      for (const mirror of mirrors) copied.set(mirror, await mirror.copyRemaining(mapped, pausedOptions))
-      for (const [mirror, tree] of copied) requireUnchanged(tree, await mirror.readVolume(pausedOptions))
+      const haveCopied = await Array.fromAsync(mirrors, (mirror) => mirror.copyRemaining(pods, pausedOptions))
+      // If nothing was copied, the listings have already shown that the mirrors equal the volumes.
+      if (haveCopied.includes(true))
+        for (const mirror of mirrors) await mirror.requireUnchanged(pausedOptions)
     })
 
     await requireAllDisks()
-    for (const [mirror, tree] of copied) await mirror.finish(tree, jobOptions)
+    for (const mirror of mirrors) await mirror.finish(jobOptions)
     return { takenAt, pausedMs }
   }
 
@@ -256,7 +258,8 @@ export class StandbyCopies {
     const { path, mirror } = volume
     if (since === null) volume.acknowledged = null
     volume.pass = since === null ? newSeries() : { ...volume.pass, number: volume.pass.number + 1 }
-    const { input, ...packed } = since === null ? mirror.packAll() : await mirror.packChanges(signal)
+    const { input, ...packed } =
+      since === null ? await mirror.packAll({ signal, isUrgent: true }) : await mirror.packChanges(signal)
 
     const ancestry = await extendAncestry(mirror.volume, pairing)
     const request = {

@@ -1,7 +1,7 @@
 /** Defines the RPCs and the files with which a volume's machine sends a pass to its standby. */
+import { createHash } from 'node:crypto'
 import * as z from 'zod'
 import type { DeepReadonly } from '../../../core/base/inferred.ts'
-import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { jsonCodec } from '../../../host/net/p2p/streams/typed-stream.ts'
 import { type DedicatedCall, handleDedicated, type PeerCallHandler } from '../../../host/net/rpc/call.ts'
 import { isUnsupportedCall } from '../../../host/net/rpc/dedicated.ts'
@@ -10,7 +10,7 @@ import { NoResponseError, OlderReleaseError, volumePathSchema } from '../calls.t
 import { type Machine, reasonSchema } from '../core/record.ts'
 import { ancestrySchema } from '../core/standby-copies.ts'
 import { toErrorReason, VolumeError } from '../errors.ts'
-import type { Entry } from '../machine/tree.ts'
+import { ENTRIES_PER_SLICE, type Entry, forEachInSlices } from '../machine/tree.ts'
 
 /** The names in a pass: the directory that holds the volume's changed files, and two files that describe the rest. */
 export const PASS_FILES = { files: 'of', changes: 'changes.json', blocks: 'blocks' } as const
@@ -124,8 +124,48 @@ export async function sendCopyCall<Request, Result>(
   return reply.result
 }
 
-/** Hashes the names, types and sizes of a volume's files, so that the standby can check the result of a pass. */
-export function digestTree(tree: ReadonlyMap<string, Entry>): string {
-  const lines = [...tree].map(([path, { type, size }]) => `${type} ${type === 'f' ? size : 0} ${path}`)
-  return sha256Hex(lines.sort().join('\0'))
+/**
+ * Hashes the names, types and sizes of a volume's files, so that the standby can check the result of a pass. The hashed
+ * text is the sorted lines `TYPE SIZE PATH`, separated by NUL.
+ */
+export async function digestTree(tree: Iterable<readonly [path: string, Entry]>): Promise<string> {
+  // Grouping the paths by the start of their line gives the same order, and needs no string for each line.
+  const groups = new Map<string, string[]>()
+  await forEachInSlices(tree, ([path, { type, size }]) => {
+    const prefix = `${type} ${type === 'f' ? size : 0} `
+    const paths = groups.get(prefix)
+    if (paths === undefined) groups.set(prefix, [path])
+    else paths.push(path)
+  })
+
+  const hash = createHash('sha256')
+  let separator = ''
+  await forEachInSlices(sortedLines(groups), (line) => {
+    hash.update(separator + line)
+    separator = '\0'
+  })
+  return hash.digest('hex')
+}
+
+function* sortedLines(groups: ReadonlyMap<string, string[]>): Generator<string> {
+  for (const prefix of sortLazily([...groups.keys()])) {
+    for (const path of sortLazily(groups.get(prefix) ?? [])) yield prefix + path
+  }
+}
+
+/** Sorts distinct texts bit by bit as they are read, because one long sort would block the event loop. */
+function* sortLazily(texts: string[]): Generator<string> {
+  const parts = [texts]
+  for (let part = parts.pop(); part !== undefined; part = parts.pop()) {
+    if (part.length <= ENTRIES_PER_SLICE) {
+      yield* part.sort()
+      continue
+    }
+
+    // Split the part at the median of a sample, which leaves texts on both sides.
+    const step = Math.floor(part.length / 15)
+    const pivot = part.filter((_, index) => index % step === 0).sort()[7] ?? ''
+    const { before = [], after = [] } = Object.groupBy(part, (text) => (text < pivot ? 'before' : 'after'))
+    parts.push(after, before)
+  }
 }

@@ -103,7 +103,7 @@ export class CopyStore {
 
   constructor(options: CopyStoreOptions) {
     this.#options = options
-    this.#transfers = new Transfers(options.cgroups, options.clock)
+    this.#transfers = new Transfers()
     this.#indexFile = join(options.machine.directory, 'standby-copies.json')
   }
 

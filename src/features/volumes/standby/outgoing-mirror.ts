@@ -4,19 +4,32 @@
  *
  * Each change is noted before it is made, so an update may be interrupted at any point. The notes are only in memory: a
  * new daemon trusts no file in the mirror, and starts with a full pass.
+ *
+ * Listing a large volume is the main cost of a pass. The volume is listed once to find changes, once in the pause, and a
+ * third time only if the pause has copied something. The mirror's listing is updated from the changes.
  */
 import { existsSync } from 'node:fs'
-import { lstat, mkdir, open, statfs, writeFile } from 'node:fs/promises'
+import { lstat, mkdir, open, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import type { Clock } from '../../../host/base/clock.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { InconsistentCopy, VolumeError } from '../errors.ts'
 import { requireFreeSpace } from '../free-space.ts'
-import { computeDiskBytes, requireMirrorLimit, runOnPaths, SETTLED_AFTER_MS } from '../machine/mirror.ts'
+import { requireUnchanged } from '../machine/consistent-copy.ts'
+import { computeDiskBytes, requireMirrorLimit, runOnPaths } from '../machine/mirror.ts'
 import { foreignMirrorLimit } from '../machine/mounted-disks.ts'
 import { BLOCK_BYTES, patchBuffers, patchFile, SAFE_READ_FLAGS } from '../machine/patch-file.ts'
 import { RSYNC_FLAGS, rsyncFileList } from '../machine/transfer.ts'
-import { type Entry, joinRawPath, readTree, type Tree } from '../machine/tree.ts'
+import {
+  type Entry,
+  filterInSlices,
+  forEachInSlices,
+  joinRawPath,
+  readEntry,
+  readTree,
+  type Tree,
+} from '../machine/tree.ts'
+import { CopiedFiles, type Writers } from '../machine/unchanged.ts'
 import { type JobOptions, runTool } from '../tools.ts'
 import { type Changes, digestTree, PASS_FILES, PATCHED_FILES_MAX } from './copy-calls.ts'
 
@@ -25,10 +38,12 @@ const PATCHED_MIN_BYTES = 128 * 1024
 const PATCHED_SPARSE_BYTES_MAX = 1024 ** 3
 const RANGE_BYTES_MAX = 4 * 1024 ** 2
 /**
- * The `statfs` types of ext4, XFS and btrfs. They write-protect the mapped pages of a file when they flush it, and the
- * next write to such a page updates the file's ctime.
+ * A file that the last pause had to copy, and that has changed again this recently, is probably being written all the
+ * time. This only decides when the file is read.
  */
-const MAPPED_WRITES_TRACKED_BY: readonly number[] = [0xef53, 0x58465342, 0x9123683e]
+const BUSY_WITHIN_MS = 3_000
+/** If more paths have changed in the mirror, listing all of it is faster than looking at each path. */
+const RELISTED_PATHS_MAX = 2_000
 
 /** The changed blocks of a file, which are valid as long as the mirror's file has this inode. */
 interface Patch {
@@ -48,14 +63,19 @@ export class OutgoingMirror {
   readonly directory: string
   readonly #path: string
   readonly #clock: Clock
-  /** The stamps of the volume's files that cannot differ from their copies as long as they keep those stamps. */
-  readonly #trusted = new Map<string, string>()
+  readonly #copied: CopiedFiles
   /** The paths that have changed in the mirror. Null means that the file was added, replaced or removed. */
   readonly #changes = new Map<string, Patch | null>()
   /** The patched files whose owner, mode, times and extended attributes have not been copied yet. */
   readonly #unfinished = new Set<string>()
   readonly #buffers = patchBuffers()
-  #tree: Tree = new Map()
+  /** The newest listing of the volume. */
+  #volumeTree: Tree = new Map()
+  /** The listing of the mirror. */
+  #tree = new Map<string, Entry>()
+  /** The paths for which `#tree` is outdated, or null if any path may be. */
+  #unlisted: Set<string> | null = null
+  #copiedInPause: ReadonlySet<string> = new Set()
   #digest = ''
   /** Whether the mirror equals the volume as of one moment. */
   #isConsistent = false
@@ -65,6 +85,7 @@ export class OutgoingMirror {
     this.directory = directory
     this.#path = join(directory, PASS_FILES.files, basename(volume))
     this.#clock = clock
+    this.#copied = new CopiedFiles(volume)
   }
 
   get digest(): string {
@@ -75,85 +96,65 @@ export class OutgoingMirror {
     return this.#changes.size > 0
   }
 
-  /** Lists the volume's files. The empty path is the volume's own directory. */
-  async readVolume(jobOptions: JobOptions): Promise<Tree> {
-    if (!(await nullIfMissing(lstat(this.volume)))?.isDirectory()) {
-      throw new VolumeError(
-        `the volume’s directory ${this.volume} is missing`,
-        'check that its disk is mounted, and see `muster volume list`',
-      )
-    }
-    return await readTree(this.volume, jobOptions, { includesRoot: true })
-  }
-
-  /** Whether the mirror equals the volume, judging by a listing of the volume alone. */
+  /** Lists the volume, and returns whether the mirror equals it. */
   async isCurrent(jobOptions: JobOptions): Promise<boolean> {
-    const volumeTree = await this.readVolume(jobOptions)
-    return (
-      this.#isConsistent &&
-      existsSync(this.#path) &&
-      volumeTree.size === this.#tree.size &&
-      volumeTree.entries().every(([path, { stamp }]) => this.#trusted.get(path) === stamp)
-    )
+    await this.#readVolume(jobOptions)
+    if (!existsSync(this.#path)) this.#unlisted = null
+    return this.#isConsistent && this.#unlisted !== null && (await this.#findOutdated()).length === 0
   }
 
-  /**
-   * Copies what it can while the app runs, so that the pause is short.
-   * @param findMapped returns the inodes that are memory-mapped for writing
-   */
-  async precopy(findMapped: () => Promise<Set<string>>, jobOptions: JobOptions): Promise<void> {
-    const skipsUnsettled = this.#isConsistent
+  /** Copies the changes that {@link isCurrent} has found while the app runs, so that the pause is short. */
+  async precopy(writers: Writers, jobOptions: JobOptions): Promise<void> {
     this.#isConsistent = false
     await this.#readMirror(jobOptions)
-
-    const settledAt = this.#clock.now() - SETTLED_AFTER_MS
-    const mapped = await findMapped()
-    const volumeTree = await this.readVolume(jobOptions)
+    const volumeTree = this.#volumeTree
     requireMirrorLimit(volumeTree, await foreignMirrorLimit(this.volume))
     await requireFreeSpace(this.#path, computeDiskBytes(volumeTree) - computeDiskBytes(this.#tree), 'backup')
 
-    // A file that is being written has to be read again in the pause. Reading it now too would double the cost of a
-    // pass, and only helps if the mirror is far behind.
-    const outdated = this.#findOutdated(volumeTree).filter((path) => {
-      const entry = volumeTree.get(path)
-      return !(skipsUnsettled && this.#tree.has(path) && entry !== undefined && entry.changedAt >= settledAt)
-    })
-
-    // Flush the mapped files that seem idle. Otherwise they could never be trusted, and every pass would need a pause.
-    for (const path of outdated) {
-      const entry = volumeTree.get(path)
-      if (entry?.type !== 'f' || !mapped.has(entry.inode) || entry.changedAt >= settledAt) continue
-      if (await flushMappedFile(joinRawPath(this.volume, path), entry)) mapped.delete(entry.inode)
-    }
+    // A busy file has to be read again in the pause. Reading it now too would double the cost of a pass.
+    const now = this.#clock.now()
+    const isBusy = (entry: Entry | undefined): boolean =>
+      entry !== undefined &&
+      this.#copiedInPause.has(entry.path) &&
+      entry.type === this.#tree.get(entry.path)?.type &&
+      Math.abs(now - entry.changedAt) < BUSY_WITHIN_MS
+    const outdated = await filterInSlices(await this.#findOutdated(), (path) => !isBusy(volumeTree.get(path)))
 
     if (outdated.length === 0) return
-    await this.#copy(outdated, volumeTree, { settledAt, mapped, isPaused: false }, jobOptions)
+    await this.#copy(outdated, writers, jobOptions)
     await this.#readMirror(jobOptions)
   }
 
-  /** Copies the rest while the app is paused, and returns the volume's files from before the copy. */
-  async copyRemaining(mapped: ReadonlySet<string>, jobOptions: JobOptions): Promise<Tree> {
-    const settledAt = this.#clock.now() - SETTLED_AFTER_MS
-    const volumeTree = await this.readVolume(jobOptions)
-    await this.#copy(
-      this.#findOutdated(volumeTree),
-      volumeTree,
-      { settledAt, mapped, isPaused: true },
-      jobOptions,
-    )
-    return volumeTree
+  /** Copies the rest while the pods are frozen. Returns whether it has read any of the volume's files. */
+  async copyRemaining(pods: readonly string[], jobOptions: JobOptions): Promise<boolean> {
+    await this.#readVolume(jobOptions)
+    const outdated = await this.#findOutdated()
+    this.#copiedInPause = new Set(outdated)
+    if (outdated.length === 0 && this.#unfinished.size === 0) return false
+
+    await this.#copy(outdated, { kind: 'frozen', pods }, jobOptions)
+    return true
   }
 
-  /** Declares the mirror consistent, once the caller has checked that the volume still had `volumeTree` after the copy. */
-  async finish(volumeTree: Tree, jobOptions: JobOptions): Promise<void> {
-    await this.#readMirror(jobOptions)
-    this.#digest = digestTree(this.#tree)
-    if (this.#digest !== digestTree(volumeTree)) throw new InconsistentCopy('its local copy is incomplete')
+  /** Throws if the volume has changed since {@link copyRemaining} listed it. */
+  async requireUnchanged(jobOptions: JobOptions): Promise<void> {
+    const copiedTree = this.#volumeTree
+    await this.#readVolume(jobOptions)
+    requireUnchanged(copiedTree, this.#volumeTree)
+  }
+
+  /** Declares the mirror consistent, after a pause that has succeeded. */
+  async finish(jobOptions: JobOptions): Promise<void> {
+    await this.#requireComplete(jobOptions)
+    this.#digest = await digestTree(this.#tree)
     this.#unfinished.clear()
     this.#isConsistent = true
   }
 
-  packAll(): PackedPass {
+  /** Prepares a full pass. It lists the whole mirror, because damage to the mirror may be the reason for that pass. */
+  async packAll(jobOptions: JobOptions): Promise<PackedPass> {
+    this.#unlisted = null
+    await this.#requireComplete(jobOptions)
     return { input: undefined, bytes: computeDiskBytes(this.#tree), patched: [] }
   }
 
@@ -175,8 +176,12 @@ export class OutgoingMirror {
     await requireFreeSpace(this.directory, blockBytes, 'backup')
     await writeFile(join(this.directory, PASS_FILES.blocks), this.#readBlocks(changes), { signal })
 
-    const sent = withRelatives(this.#changes.keys(), this.#tree)
-    const whole = new Map(this.#tree.entries().filter(([path]) => sent.has(path)))
+    const sent = await withRelatives(this.#changes.keys(), this.#tree)
+    const whole = new Map<string, Entry>()
+    await forEachInSlices(
+      this.#tree.values(),
+      (entry) => sent.has(entry.path) && whole.set(entry.path, entry),
+    )
     for (const path of patched) whole.delete(path)
     return {
       input: rsyncFileList([
@@ -204,9 +209,32 @@ export class OutgoingMirror {
     }
   }
 
+  /** Lists the volume's files. The empty path is the volume's own directory. */
+  async #readVolume(jobOptions: JobOptions): Promise<void> {
+    if (!(await nullIfMissing(lstat(this.volume)))?.isDirectory()) {
+      throw new VolumeError(
+        `the volume’s directory ${this.volume} is missing`,
+        'check that its disk is mounted, and see `muster volume list`',
+      )
+    }
+    this.#volumeTree = await readTree(this.volume, jobOptions, {
+      includesRoot: true,
+      previous: this.#volumeTree,
+    })
+  }
+
+  /** Brings the listing of the mirror up to date. */
   async #readMirror(jobOptions: JobOptions): Promise<void> {
-    await mkdir(this.#path, { recursive: true, mode: 0o700 })
-    this.#tree = await readTree(this.#path, jobOptions, { includesRoot: true })
+    const unlisted = this.#unlisted
+    this.#unlisted = null
+    if (unlisted === null || !(await this.#relist(unlisted))) {
+      await mkdir(this.#path, { recursive: true, mode: 0o700 })
+      const listed = await readTree(this.#path, jobOptions, { includesRoot: true, previous: this.#tree })
+      const tree = new Map<string, Entry>()
+      await forEachInSlices(listed.values(), (entry) => tree.set(entry.path, entry))
+      this.#tree = tree
+    }
+    this.#unlisted = new Set()
 
     // rsync replaces a patched file if the original changes its size after all, for example because the pause ran out.
     for (const [path, patch] of this.#changes) {
@@ -214,65 +242,96 @@ export class OutgoingMirror {
     }
   }
 
-  #findOutdated(volumeTree: Tree): string[] {
-    const paths = new Set([...this.#tree.keys(), ...volumeTree.keys()])
-    return [...paths].filter((path) => {
-      const entry = volumeTree.get(path)
-      return (
-        entry === undefined ||
-        entry.type !== this.#tree.get(path)?.type ||
-        entry.stamp !== this.#trusted.get(path)
-      )
-    })
+  /** Updates some paths of the mirror's listing. Returns false if the whole mirror must be listed instead. */
+  async #relist(paths: ReadonlySet<string>): Promise<boolean> {
+    if (paths.size > RELISTED_PATHS_MAX) return false
+
+    // Directories sort before their content, so a path is never looked up through a symlink.
+    for (const path of [...paths].sort()) {
+      const isInDirectory = this.#tree.get(parentOf(path))?.type === 'd'
+      const entry = isInDirectory ? await readEntry(this.#path, path) : null
+      if (this.#tree.get(path)?.type === 'd' && entry?.type !== 'd') return false
+      if (entry === null) this.#tree.delete(path)
+      else this.#tree.set(path, entry)
+    }
+    return true
   }
 
-  async #copy(
-    outdated: readonly string[],
-    volumeTree: Tree,
-    { settledAt, mapped, isPaused }: { settledAt: number; mapped: ReadonlySet<string>; isPaused: boolean },
-    jobOptions: JobOptions,
-  ): Promise<void> {
-    const affected = withOtherLinks(outdated, volumeTree)
-    const copied: string[] = []
-    const deleted: string[] = []
-    for (const path of affected) this.#trusted.delete(path)
-
-    for (const path of affected) {
-      const entry = volumeTree.get(path)
+  /** Throws unless the mirror has the names, types and sizes of the volume's newest listing. */
+  async #requireComplete(jobOptions: JobOptions): Promise<void> {
+    await this.#readMirror(jobOptions)
+    const missing = await filterInSlices(this.#volumeTree.values(), ({ path, type, size }) => {
       const copy = this.#tree.get(path)
-      if (entry !== undefined && copy !== undefined && isPatchable(entry, copy)) {
-        if (await this.#patch(path, entry, copy, jobOptions.signal)) continue
-        if (isPaused) throw new InconsistentCopy('a process that muster cannot pause writes to the volume')
-        affected.delete(path)
-        continue
-      }
-      this.#changes.set(path, null)
-      copied.push(path)
-      if (copy !== undefined && (copy.type !== 'd' || entry?.type !== 'd')) deleted.push(path)
-    }
-    await runOnPaths(deleted, this.#path, ['rm', '-rf'], jobOptions)
+      return type !== copy?.type || (type === 'f' && size !== copy.size)
+    })
+    if (missing.length === 0 && this.#tree.size === this.#volumeTree.size) return
 
-    // rsync copies the missing files and sets the attributes of the others. It would replace a patched file whose size
-    // has changed since, so it gets those files only in the pause.
-    const listed = withRelatives(isPaused ? [...copied, ...this.#unfinished] : copied, volumeTree)
-    if (listed.size > 0) {
-      const flags = [...RSYNC_FLAGS, '--size-only', '--from0', '--files-from=-', '--ignore-missing-args']
-      await runTool('rsync', [...flags, dirname(this.volume), dirname(this.#path)], {
-        ...jobOptions,
-        input: rsyncFileList(this.#namesOf(listed)),
-        isLive: true,
-      })
-    }
-
-    for (const path of affected) {
-      const entry = volumeTree.get(path)
-      if (entry !== undefined && entry.changedAt < settledAt && !mapped.has(entry.inode)) {
-        this.#trusted.set(path, entry.stamp)
-      }
-    }
+    await forEachInSlices(missing, ({ path }) => this.#copied.forget(path))
+    this.#isConsistent = false
+    throw new InconsistentCopy('its local copy is incomplete')
   }
 
-  async #patch(path: string, entry: Entry, copy: Entry, signal: AbortSignal): Promise<boolean> {
+  /** Returns the paths in which the mirror may differ from the volume's newest listing. */
+  async #findOutdated(): Promise<string[]> {
+    const volumeTree = this.#volumeTree
+    const outdated = await filterInSlices(this.#tree.keys(), (path) => !volumeTree.has(path))
+    await forEachInSlices(volumeTree.values(), (entry) => {
+      if (entry.type !== this.#tree.get(entry.path)?.type || !this.#copied.isUnchanged(entry))
+        outdated.push(entry.path)
+    })
+    return outdated
+  }
+
+  async #copy(outdated: readonly string[], writers: Writers, jobOptions: JobOptions): Promise<void> {
+    const volumeTree = this.#volumeTree
+    const isPaused = writers.kind === 'frozen'
+    const affected = await withOtherLinks(outdated, volumeTree)
+    const entries = await filterInSlices(volumeTree.values(), ({ path }) => affected.has(path))
+    const skipped: string[] = []
+
+    await this.#copied.update(entries, writers, jobOptions, async () => {
+      this.#unlisted = null
+      const copied: string[] = []
+      const deleted: string[] = []
+      const patchable: [entry: Entry, copy: Entry][] = []
+      await forEachInSlices(affected, (path) => {
+        const entry = volumeTree.get(path)
+        const copy = this.#tree.get(path)
+        if (entry === undefined) this.#copied.forget(path)
+        if (entry !== undefined && copy !== undefined && isPatchable(entry, copy)) {
+          patchable.push([entry, copy])
+          return
+        }
+        this.#changes.set(path, null)
+        copied.push(path)
+        if (copy !== undefined && (copy.type !== 'd' || entry?.type !== 'd')) deleted.push(path)
+      })
+      await runOnPaths(deleted, this.#path, ['rm', '-rf'], jobOptions)
+
+      for (const [entry, copy] of patchable) {
+        if (await this.#patch(entry, copy, jobOptions.signal)) continue
+        if (isPaused) throw new InconsistentCopy('a process that muster cannot pause writes to the volume')
+        skipped.push(entry.path)
+      }
+
+      // rsync copies the missing files and sets the attributes of the others. It would replace a patched file whose size
+      // has changed since, so it gets those files only in the pause.
+      const listed = await withRelatives(isPaused ? [...copied, ...this.#unfinished] : copied, volumeTree)
+      if (listed.size > 0) {
+        const flags = [...RSYNC_FLAGS, '--size-only', '--from0', '--files-from=-', '--ignore-missing-args']
+        await runTool('rsync', [...flags, dirname(this.volume), dirname(this.#path)], {
+          ...jobOptions,
+          input: rsyncFileList(this.#namesOf(listed)),
+          isLive: true,
+        })
+      }
+      this.#unlisted = affected.union(listed)
+    })
+    for (const path of skipped) this.#copied.forget(path)
+  }
+
+  async #patch(entry: Entry, copy: Entry, signal: AbortSignal): Promise<boolean> {
+    const { path } = entry
     if (!this.#changes.has(path)) this.#changes.set(path, { inode: copy.inode, blocks: new Set() })
     this.#unfinished.add(path)
     const blocks = this.#changes.get(path)?.blocks
@@ -298,21 +357,34 @@ const isPatchable = (entry: Entry, copy: Entry): boolean =>
   (2 * entry.diskBytes > entry.size || copy.diskBytes <= 2 * entry.diskBytes)
 
 /** Adds the other hard links of the files, because rsync links only the files that it copies together. */
-function withOtherLinks(paths: Iterable<string>, tree: Tree): Set<string> {
-  const all = new Set(paths)
-  const inodes = new Set(all.values().map((path) => tree.get(path)?.inode))
-  for (const [path, { type, links, inode }] of tree) {
-    if (type !== 'd' && links > 1 && inodes.has(inode)) all.add(path)
-  }
+async function withOtherLinks(paths: Iterable<string>, tree: Tree): Promise<Set<string>> {
+  const all = new Set<string>()
+  const inodes = new Set<string>()
+  await forEachInSlices(paths, (path) => {
+    all.add(path)
+    const entry = tree.get(path)
+    if (entry !== undefined && isHardLinked(entry)) inodes.add(entry.inode)
+  })
+  if (inodes.size === 0) return all
+
+  await forEachInSlices(
+    tree.values(),
+    (entry) => isHardLinked(entry) && inodes.has(entry.inode) && all.add(entry.path),
+  )
   return all
 }
 
+const isHardLinked = ({ type, links }: Entry): boolean => type !== 'd' && links > 1
+
 /** Returns those of the paths that exist, their other hard links, and their directories, whose times a copy changes. */
-function withRelatives(paths: Iterable<string>, tree: Tree): Set<string> {
-  const all = withOtherLinks(paths, tree)
-  for (const path of all) all.add(path.slice(0, Math.max(0, path.lastIndexOf('/'))))
-  return new Set(all.values().filter((path) => tree.has(path)))
+async function withRelatives(paths: Iterable<string>, tree: Tree): Promise<Set<string>> {
+  const all = await withOtherLinks(paths, tree)
+  await forEachInSlices(all, (path) => all.add(parentOf(path)))
+  await forEachInSlices(all, (path) => tree.has(path) || all.delete(path))
+  return all
 }
+
+const parentOf = (path: string): string => path.slice(0, Math.max(0, path.lastIndexOf('/')))
 
 function toRanges(blocks: Iterable<number>, size: number): [start: number, end: number][] {
   const ranges: [number, number][] = []
@@ -325,12 +397,4 @@ function toRanges(blocks: Iterable<number>, size: number): [start: number, end: 
     else ranges.push([start, end])
   }
   return ranges
-}
-
-/** Flushes a file, and returns whether the next write through a mapping will then update its ctime. */
-async function flushMappedFile(path: Buffer, { inode }: Entry): Promise<boolean> {
-  await using file = await open(path, SAFE_READ_FLAGS).catch(() => null)
-  if (file === null || String((await file.stat({ bigint: true })).ino) !== inode) return false
-  await file.datasync()
-  return MAPPED_WRITES_TRACKED_BY.includes((await statfs(`/proc/self/fd/${file.fd}`)).type)
 }

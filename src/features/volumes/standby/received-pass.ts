@@ -8,7 +8,7 @@ import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { runOnPaths } from '../machine/mirror.ts'
 import { RSYNC_FLAGS } from '../machine/transfer.ts'
-import { joinRawPath, readTree, type Tree } from '../machine/tree.ts'
+import { type Entry, joinRawPath, readTree, type Tree } from '../machine/tree.ts'
 import { type JobOptions, runTool } from '../tools.ts'
 import { type Changes, changesSchema, PASS_FILES } from './copy-calls.ts'
 
@@ -67,12 +67,11 @@ export async function readChangePass(
   return blockBytes === blocksStats.size ? { ...listing, ...changes, blocksFile, blockBytes } : null
 }
 
-/** Returns the files that the copy will have after the pass. */
-export function predictTree(copy: Listing, pass: ChangePass): Tree {
-  const tree = new Map(copy.tree)
-  for (const path of pass.removed) tree.delete(path)
-  for (const [path, entry] of pass.tree) tree.set(path, entry)
-  return tree
+/** Yields the files that the copy will have after the pass. */
+export function* predictTree(copy: Listing, pass: ChangePass): Generator<[path: string, Entry]> {
+  const removed = new Set(pass.removed)
+  for (const file of copy.tree) if (!removed.has(file[0]) && !pass.tree.has(file[0])) yield file
+  yield* pass.tree
 }
 
 /** Applies a pass. The pass itself is left unchanged, so this can be repeated after an interruption at any point. */
