@@ -37,7 +37,7 @@ export class DamagedRepository extends Error {
   override readonly name = 'DamagedRepository'
 }
 
-/** restic only warns when it skips a snapshot, or even the whole listing, and still exits with 0. */
+/** Before 0.20, restic only warns when it skips a snapshot, or even the whole listing, and still exits with 0. */
 const SKIPPED_PATTERN = /Ignoring "|(could not|failed to) load snapshot/
 const DAMAGE_PATTERN =
   /repository contains errors|LoadIndex returned errors|ciphertext verification|wrong password|is damaged/
@@ -139,11 +139,18 @@ export function saveDirectory(
   ]
 
   const isLive = tags.kind !== 'consistent'
-  return runRestic(
-    repository,
-    ['backup', ...args, ...(jobOptions.distrustsTimes ? ['--force'] : []), '--', basename(path)],
-    { ...jobOptions, cwd: dirname(path), isLive },
-  )
+  const backUp = (rereadsAll: boolean): Promise<string> =>
+    runRestic(repository, ['backup', ...args, ...(rereadsAll ? ['--force'] : []), '--', basename(path)], {
+      ...jobOptions,
+      cwd: dirname(path),
+      isLive,
+    })
+
+  // restic fails if it meets a damaged snapshot while it looks for the previous one. With `--force`, it does not look.
+  return backUp(jobOptions.distrustsTimes).catch((error: unknown) => {
+    if (!/Error loading snapshot/i.test(errorText(error))) throw error
+    return backUp(true)
+  })
 }
 
 /**
@@ -231,18 +238,44 @@ const listSchema = z.array(
 )
 
 /** Lists the snapshots that muster made. Other snapshots are neither restored nor pruned. @throws IncompleteListing */
-export function listSnapshots(
+export async function listSnapshots(
   repository: Repository,
   jobOptions: JobOptions,
   ids: readonly string[] = [],
 ): Promise<Snapshot[]> {
-  return runRestic(repository, ['snapshots', '--no-lock', '--json', ...ids], {
-    ...jobOptions,
-    failsOn: SKIPPED_PATTERN,
-  }).then(parseSnapshots, (error: unknown) => {
-    if (!(error instanceof ToolError && error.outcome.ok)) throw error
-    throw new IncompleteListing(error.message, parseSnapshots(error.outcome.stdout))
+  try {
+    const args = ['snapshots', '--no-lock', '--json', ...ids]
+    return parseSnapshots(await runRestic(repository, args, { ...jobOptions, failsOn: SKIPPED_PATTERN }))
+  } catch (error) {
+    if (!(error instanceof ToolError)) throw error
+    if (error.outcome.ok) throw new IncompleteListing(error.message, parseSnapshots(error.outcome.stdout))
+
+    const damaged = damagedSnapshotOf(error)
+    if (damaged === null) throw error
+    const allIds =
+      ids.length > 0
+        ? ids
+        : (await runRestic(repository, ['list', '--no-lock', 'snapshots'], jobOptions)).split('\n')
+    const otherIds = allIds.filter((id) => !id.startsWith(damaged))
+    if (otherIds.length === allIds.length) throw error
+    throw new IncompleteListing(
+      error.message,
+      otherIds.length === 0 ? [] : await listReadable(repository, jobOptions, otherIds),
+    )
+  }
+}
+
+const listReadable = (...request: Parameters<typeof listSnapshots>): Promise<Snapshot[]> =>
+  listSnapshots(...request).catch((error: unknown) => {
+    if (error instanceof IncompleteListing) return error.readableSnapshots
+    throw error
   })
+
+/** From 0.20 on, restic stops at the first snapshot that it cannot read. Returns the start of that snapshot's ID. */
+function damagedSnapshotOf(error: unknown): string | null {
+  if (!(error instanceof ToolError) || error.outcome.ok || NETWORK_ERROR_PATTERN.test(error.outcome.stderr))
+    return null
+  return /failed to load snapshot ([0-9a-f]{8})/.exec(error.outcome.stderr)?.[1] ?? null
 }
 
 function parseSnapshots(json: string): Snapshot[] {
@@ -264,14 +297,30 @@ function parseSnapshots(json: string): Snapshot[] {
 
 /**
  * Copies restic snapshots between repositories. An empty `ids` copies all snapshots. Both repositories must have the
- * same password, and at most one may be in S3.
+ * same password, and at most one may be in S3. If a snapshot is damaged, it copies the others before it throws.
  */
-export const copySnapshots = (
+export async function copySnapshots(
   from: Repository,
   to: Repository,
   ids: readonly string[],
   jobOptions: JobOptions,
-) =>
+): Promise<string> {
+  try {
+    return await runCopy(from, to, ids, jobOptions)
+  } catch (error) {
+    const readable = damagedSnapshotOf(error) === null ? [] : await listReadable(from, jobOptions, ids)
+    if (readable.length > 0)
+      await runCopy(
+        from,
+        to,
+        readable.map(({ id }) => id),
+        jobOptions,
+      )
+    throw error
+  }
+}
+
+const runCopy = (from: Repository, to: Repository, ids: readonly string[], jobOptions: JobOptions) =>
   runRestic({ ...from, ...to }, ['copy', '--no-lock', '--from-repo', from.address, ...ids], {
     ...jobOptions,
     // `restic copy` skips an unreadable snapshot with only a warning. Fail on that warning if the snapshot was
