@@ -25,6 +25,7 @@ import { type Ancestry, ancestrySchema, type StoredCopy, supersedes } from '../c
 import { VolumeError } from '../errors.ts'
 import { hasFreeSpace, requireFreeSpace } from '../free-space.ts'
 import { findDiskError } from '../machine/disk-state.ts'
+import { renameVolume } from '../machine/fenced-path.ts'
 import { computeDiskBytes } from '../machine/mirror.ts'
 import { requireNoMounts } from '../machine/mounted-disks.ts'
 import { Transfers } from '../machine/transfer.ts'
@@ -263,7 +264,7 @@ export class CopyStore {
 
       const seed = join(folder, SEED)
       await makeDirectoryDurably(seed)
-      await rename(directory, join(seed, basename(path)))
+      await renameVolume(directory, join(seed, basename(path)))
       await syncDirectory(seed)
       await syncDirectory(dirname(directory))
     })
