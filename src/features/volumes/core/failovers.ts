@@ -1,6 +1,7 @@
 /** Describes the failovers that have happened, for the cluster's history and its alerts. */
 
 import * as z from 'zod'
+import { compareText } from '../../../core/base/ids.ts'
 import type { Inferred } from '../../../core/base/inferred.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { isEmptySpan, writeSpanSchema, writeSpanText } from '../../../core/base/write-span.ts'
@@ -46,7 +47,7 @@ export const toFailover = (pairing: Pairing, index: number, at: number): Failove
 export function mergeFailovers(known: readonly Failover[], received: readonly Failover[]): Failover[] {
   const added = received.filter(({ id }) => !known.some((failover) => failover.id === id))
   return [...known, ...added]
-    .sort((a, b) => a.index - b.index || a.at - b.at || a.id.localeCompare(b.id))
+    .sort((a, b) => a.index - b.index || a.at - b.at || compareText(a.id, b.id))
     .slice(-HISTORY_MAX)
 }
 

@@ -63,12 +63,7 @@ export class QuarantinedCopies {
   }
 
   /** Renames the directory `location`, which has data of a volume, to that volume's DIR.aside-TIME. */
-  async addFrom(
-    location: string,
-    volume: string,
-    now: number,
-    origin: Origin = UNKNOWN_ORIGIN,
-  ): Promise<string> {
+  async addFrom(location: string, volume: string, now: number, origin: Origin): Promise<string> {
     await this.track([volume])
 
     const asidePath = `${volume}.aside-${new Date(now).toISOString().replaceAll(/[-:]/g, '')}`

@@ -62,8 +62,7 @@ export class VolumeFailover {
     })
     this.copies = copies
     this.log = new FailoverLog({ ...options, directory })
-    const coordinatorOptions = { ...options, recordFailovers: this.log.record.bind(this.log) }
-    this.coordinator = new Coordinator(coordinatorOptions)
+    this.coordinator = new Coordinator({ ...options, recordFailovers: (facts) => this.log.record(facts) })
     this.machine = new PairedMachine({
       ...options,
       grants,
