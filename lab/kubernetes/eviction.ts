@@ -38,7 +38,10 @@ const Budget = z.looseObject({
 const Eviction = z.looseObject({
   apiVersion: z.string(),
   deleteOptions: z
-    .looseObject({ preconditions: z.looseObject({ uid: z.string().optional() }).optional() })
+    .looseObject({
+      preconditions: z.looseObject({ uid: z.string().optional() }).optional(),
+      dryRun: z.array(z.literal('All')).optional(),
+    })
     .optional(),
 })
 
@@ -70,7 +73,7 @@ export async function evict(
   }
   const counts = !['Succeeded', 'Failed', 'Pending'].includes(pod.status.phase)
   if (counts && pod.metadata.deletionTimestamp === undefined) await checkBudget(objects, pod)
-  await terminatePod(objects, namespace, name)
+  if (!deleteOptions?.dryRun?.length) await terminatePod(objects, namespace, name)
   return { kind: 'Status', apiVersion: 'v1', metadata: {}, status: 'Success', code: 201 }
 }
 

@@ -10,7 +10,7 @@ export interface StandbyMutant extends Mutant {
 
 const CORE = '../features/volumes/core'
 const STANDBY = '../features/volumes/standby'
-const JOB = '../features/volumes/backup-server/execute-request.ts'
+const JOB = '../features/volumes/backup-server/stage-data.ts'
 
 export const standbyMutants: readonly StandbyMutant[] = [
   {
@@ -132,8 +132,8 @@ export const standbyMutants: readonly StandbyMutant[] = [
     oracle: 'rule 42',
     faults: ['handover-fails'],
     file: JOB,
-    from: "'flush', { pairing: id, path }, signal)",
-    to: "'flush', { pairing: id, path }, signal).catch(() => null)",
+    from: "'flush', request, signal)",
+    to: "'flush', request, signal).catch(() => null)",
   },
   {
     name: 'standby: a restore does not wait for the lease',

@@ -5,7 +5,7 @@ import type { Mutant } from './mutant.ts'
 export interface VolumeMutant extends Mutant {
   /** The rule that the bug violates, and the faults that reveal it. */
   readonly rule: number
-  readonly faults: readonly (Fault | 'rewind')[]
+  readonly faults: readonly (Fault | 'rewind' | 'set' | 'stuck-swap')[]
 }
 
 const CORE = '../features/volumes/core'
@@ -80,9 +80,9 @@ export const volumeMutants: readonly VolumeMutant[] = [
     name: 'volumes: a backup server deletes the PersistentVolume after losing the lease on its job',
     rule: 20,
     faults: ['freeze'],
-    file: `${JOBS}/execute-request.ts`,
-    from: '(): Promise<void> => this.#updateRequest({})',
-    to: 'async () => undefined',
+    file: `${JOBS}/job-lease.ts`,
+    from: 'this.#change(this.first, (_, order) => ({ order: this.#renewed(order) }))',
+    to: 'Promise.resolve()',
   },
   {
     name: 'volumes: a delayed request deletes a PersistentVolume that was bound again',
@@ -97,14 +97,14 @@ export const volumeMutants: readonly VolumeMutant[] = [
     rule: 21,
     faults: ['skew'],
     file: `${CORE}/jobs.ts`,
-    from: 'elapsed.sinceRenewal <',
-    to: 'Math.abs(view.now - request.at) <',
+    from: 'elapsed.sinceRenewal < LEASE',
+    to: 'Math.abs(view.now - request.at) < LEASE',
   },
   {
     name: 'volumes: a restore cannot preempt a pending `volume save`',
     rule: 21,
     faults: ['bucket'],
-    file: `${JOBS}/submit-request.ts`,
+    file: `${JOBS}/store-job.ts`,
     from: "order.kind === 'save' ||",
     to: '',
   },
@@ -112,7 +112,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     name: 'volumes: a restore cannot preempt a pending `volume move`',
     rule: 21,
     faults: ['skew'],
-    file: `${JOBS}/submit-request.ts`,
+    file: `${JOBS}/store-job.ts`,
     from: "order.kind === 'move' && isCancellable(order)",
     to: 'false',
   },
@@ -131,6 +131,38 @@ export const volumeMutants: readonly VolumeMutant[] = [
     file: `${CORE}/jobs.ts`,
     from: 'fullAt === undefined ||',
     to: 'true ||',
+  },
+  {
+    name: 'volumes: the claims of a set are copied in separate pauses',
+    rule: 21,
+    faults: ['set'],
+    file: `${JOBS}/back-up.ts`,
+    from: "method.kind === 'dump' ? await runDumpCommand(server, claim, method, job.signal) : method",
+    to: "method.kind === 'paused' ? { kind: 'live' } : method",
+  },
+  {
+    name: 'volumes: a server that takes over a set’s job handles records at different steps separately',
+    rule: 21,
+    faults: ['set', 'crash'],
+    file: `${CORE}/claim-sets.ts`,
+    from: 'id !== undefined && jobIdOf(record?.order) === id',
+    to: 'id !== undefined && jobIdOf(record?.order) === id && record?.order?.step === volume.record?.order?.step',
+  },
+  {
+    name: 'volumes: a restore is undone after it has replaced only one claim of a set',
+    rule: 21,
+    faults: ['set', 'stuck-swap'],
+    file: `${JOBS}/execute-request.ts`,
+    from: 'await this.#requireReversible(message)',
+    to: '',
+  },
+  {
+    name: 'volumes: a recovery takes each claim’s newest backup, although the others lack that moment',
+    rule: 21,
+    faults: ['set', 'bucket'],
+    file: `${CORE}/snapshots.ts`,
+    from: 'while (common.size > 0)',
+    to: 'while (false)',
   },
   {
     name: 'volumes: a deleted PVC is released because muster has replaced its machine',
@@ -192,9 +224,9 @@ export const volumeMutants: readonly VolumeMutant[] = [
     name: 'volumes: the automatic restore ignores an unreachable store',
     rule: 19,
     faults: ['bucket'],
-    file: `${JOBS}/submit-request.ts`,
-    from: '=> !isMissing',
-    to: '=> isMissing === false',
+    file: `${JOBS}/choose-backups.ts`,
+    from: 'doubts.length > 0 || found.silent.some(({ isMissing }) => !isMissing)',
+    to: 'doubts.length > 0',
   },
   {
     name: 'volumes: the servers trust a restored datastore about the machine of a volume',
@@ -209,8 +241,8 @@ export const volumeMutants: readonly VolumeMutant[] = [
     rule: 34,
     faults: ['rewind', 'crash', 'partition'],
     file: `${JOBS}/execute-request.ts`,
-    from: 'await commitPlacement(server, this.#volume, to, this.#confirmLease)',
-    to: '',
+    from: 'await commitPlacement(server, volume, to, confirm)',
+    to: 'void volume',
   },
   {
     name: 'volumes: a machine keeps an outdated directory after a datastore restore',

@@ -104,15 +104,17 @@ export class Daemon {
       findSuccessors: (paths) =>
         this.#askServers(SUCCESSORS_CALL.timeoutMs, ({ server }) => findSuccessors(server, paths)),
     })
+    const expectRequest = async (): Promise<null> => {
+      this.#scheduler.expectRequest()
+      this.coordinator.wake()
+      return null
+    }
     this.#handlers = {
       ...this.storage.handlers,
       ...this.#machine.handlers,
       paths: async ({ paths }) => paths.map(pathStateOf),
-      wake: async () => {
-        this.#scheduler.expectRequest()
-        this.coordinator.wake()
-        return null
-      },
+      wake: expectRequest,
+      expectSet: expectRequest,
     }
 
     const jobs = new ControllerLoop({

@@ -1,4 +1,4 @@
-/** A minimal Kubernetes API server: resource versions, merge patches, preconditions and finalizers. */
+/** A minimal Kubernetes API server: resource versions, merge patches, preconditions, finalizers and evictions. */
 import { KubernetesApiError } from '../../src/host/distribution/kubernetes/api-error.ts'
 
 export interface StoredObject {
@@ -32,7 +32,18 @@ export class FakeKubernetes {
     return stored
   }
 
+  /** Any budget that allows no disruption protects all pods. */
+  #evict(podUrl: string, body: unknown): object {
+    const isProtected = [...this.objects].some(
+      ([key, { status }]) => key.startsWith('poddisruptionbudgets/') && status?.disruptionsAllowed === 0,
+    )
+    if (isProtected) throw refusal(429)
+    const { deleteOptions } = body as { deleteOptions?: { dryRun?: string[] } }
+    return this.handle(deleteOptions?.dryRun ? 'GET' : 'DELETE', podUrl, null)
+  }
+
   handle(method: string, url: string, body: unknown): object {
+    if (url.endsWith('/eviction')) return this.#evict(url.replace(/\/eviction$/, ''), body)
     const [, plural = '', name] = /v1(?:\/namespaces\/[^/]+)?\/(\w+)(?:\/([^?]+))?/.exec(url) ?? []
     const request = (body ?? {}) as StoredObject & { preconditions?: StoredObject['metadata'] }
     // muster creates its objects in kube-system, without naming the namespace in their metadata.

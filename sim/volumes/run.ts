@@ -3,6 +3,7 @@ import { parseArgs } from 'node:util'
 import * as z from 'zod'
 import { RewindScenario } from './rewind-scenario.ts'
 import { FAULTS, Scenario } from './scenario.ts'
+import { SetScenario } from './set-scenario.ts'
 
 const text = { type: 'string' } as const
 const count = z.coerce.number().int().min(1)
@@ -13,7 +14,7 @@ const { seed, seeds, faults } = z
     faults: z
       .string()
       .transform((list) => list.split(','))
-      .pipe(z.array(z.enum([...FAULTS, 'rewind'])))
+      .pipe(z.array(z.enum([...FAULTS, 'rewind', 'set', 'stuck-swap'])))
       .optional(),
   })
   .parse(parseArgs({ options: { seed: text, seeds: text, faults: text } }).values)
@@ -21,9 +22,10 @@ const { seed, seeds, faults } = z
 // Kubernetes lists build a schema for each request, and compiling those would take most of the time.
 z.config({ jitless: true })
 
-function scenariosOf(next: number): (Scenario | RewindScenario)[] {
-  if (faults === undefined) return [new Scenario(next), new RewindScenario(next)]
-  const others = faults.filter((fault) => fault !== 'rewind')
+function scenariosOf(next: number): (Scenario | RewindScenario | SetScenario)[] {
+  if (faults === undefined) return [new Scenario(next), new RewindScenario(next), new SetScenario(next)]
+  if (faults.includes('set')) return [new SetScenario(next, faults)]
+  const others = faults.filter((fault) => fault !== 'rewind' && fault !== 'set' && fault !== 'stuck-swap')
   return [faults.includes('rewind') ? new RewindScenario(next, faults) : new Scenario(next, others)]
 }
 

@@ -21,7 +21,16 @@ import type { Clock } from '../../src/host/base/clock.ts'
 import { KubernetesApiError } from '../../src/host/distribution/kubernetes/api-error.ts'
 import { simulatedReplicas } from './placement-peers.ts'
 import { nodeObjectOf, pathStateOf } from './targets.ts'
-import { BUCKET, CLAIM, type Data, type Host, hasData, type StoredSnapshot, type World } from './world.ts'
+import {
+  addressOf,
+  BUCKET,
+  CLAIM,
+  type Data,
+  type Host,
+  hasData,
+  type StoredSnapshot,
+  type World,
+} from './world.ts'
 
 const EPOCH = Date.UTC(2026, 11, 20)
 export const NODE = {
@@ -46,8 +55,8 @@ export class SimulatedServer {
   readonly #peers: ReadonlyMap<Host, SimulatedServer>
   readonly #clock: Clock
   #woken = new AbortController()
-  #uploaded: Omit<StoredSnapshot, 'id' | 'storedAt'> | null = null
-  #isServing = false
+  /** The repositories that are being served, by address, each with the snapshot that a machine has uploaded. */
+  readonly #served = new Map<string, Omit<StoredSnapshot, 'id' | 'storedAt'> | null>()
 
   constructor(world: World, host: Host, peers: ReadonlyMap<Host, SimulatedServer>) {
     this.#world = world
@@ -209,7 +218,7 @@ export class SimulatedServer {
     return answer
   }
 
-  #handlers(host: Host): Omit<CallHandlers, StandbyCallName> {
+  #handlers(host: Host): Omit<CallHandlers, Exclude<StandbyCallName, 'standbyCopies'>> {
     const world = this.#world
     const { captures } = host
     const read = (path: string, isStopped: boolean): Data => {
@@ -223,6 +232,10 @@ export class SimulatedServer {
       target.incoming.set(key, data)
       return null
     }
+    const expectRequest = async (): Promise<null> => {
+      this.#peers.get(host)?.scheduler.expectRequest()
+      return null
+    }
     return {
       paths: async ({ paths }) => paths.map(pathStateOf),
       look: async ({ path }) => (host.directories.has(path) ? 'known' : 'missing'),
@@ -231,7 +244,7 @@ export class SimulatedServer {
           captures.set(path, { moment, startedAt: world.now, data: read(path, false) })
         return null
       },
-      save: async ({ path, method, about }, signal) => {
+      save: async ({ path, repository, method, about }, signal) => {
         const isCaptured = method.kind === 'paused' && about.moment !== undefined
         if (isCaptured && captures.get(path)?.moment !== about.moment) throw new Error('the copy is gone')
         const { startedAt, data } = (isCaptured && captures.get(path)) || {
@@ -241,40 +254,42 @@ export class SimulatedServer {
         const isForMove = world.record?.order?.kind === 'move'
         await this.#transfer(signal)
         const saved = { kind: 'consistent', bytes: data.bytes } as const
-        this.#uploaded = { ...about, ...saved, data, startedAt, isForMove }
+        this.#served.set(repository.address, { ...about, ...saved, data, startedAt, isForMove })
         return { ...saved, pausedMs: 0, misfit: null }
       },
-      async clear() {
-        host.incoming.clear()
+      async clear({ path }) {
+        for (const key of host.incoming.keys()) if (key.endsWith(` ${path}`)) host.incoming.delete(key)
         return null
       },
-      fetch: async ({ repository, snapshot, order }, signal) => {
+      fetch: async ({ path, repository, snapshot, order }, signal) => {
         await this.#transfer(signal)
         const stored = world.repositories.get(repository.address)?.find(({ id }) => id === snapshot)
         if (stored && !world.isReadable(repository.address, stored)) throw new Error('the backup is damaged')
-        return receive(host, order, stored?.data)
+        return receive(host, `${order} ${path}`, stored?.data)
       },
-      async receive() {
+      async receive({ path }) {
         if (!world.hasRsync) throw new Error('rsync is not installed')
-        return { port: 1, secret: '' }
+        return { port: 1, secret: path }
       },
       send: async ({ path, order, to, isFinal }, signal) => {
         const data = read(path, isFinal)
         await this.#transfer(signal)
-        return receive(world.host(to.host), `${order}.part`, data)
+        return receive(world.host(to.host), `${order}.part ${to.secret}`, data)
       },
-      seal: async ({ order, isFinal }) =>
-        isFinal ? receive(host, order, host.incoming.get(`${order}.part`)) : null,
+      seal: async ({ path, order, isFinal }) =>
+        isFinal ? receive(host, `${order} ${path}`, host.incoming.get(`${order}.part ${path}`)) : null,
       async swap({ path, order }) {
-        const data = host.incoming.get(order)
+        const data = host.incoming.get(`${order} ${path}`)
         if (data === null) return null
+        if (host.stuckPaths.has(path)) throw new Error('the directory cannot be renamed')
         if (data === undefined || world.podHost === host) throw new Error('it is missing or in use')
         if (world.record?.order?.kind === 'restore') world.restored.add(data)
         host.directories.set(path, data)
-        host.incoming.set(order, null)
+        host.incoming.set(`${order} ${path}`, null)
         return null
       },
       discardUnclaimed: () => Promise.reject(new Error('the simulated operator discards nothing')),
+      standbyCopies: async () => [],
       directories: async ({ paths, claimed }) => ({
         setAside: [],
         unclaimed: paths.flatMap((path) =>
@@ -312,10 +327,8 @@ export class SimulatedServer {
         const work = handle(asked, AbortSignal.any([signal, ended.signal]))
         return await Promise.race([work, watch()]).finally(() => ended.abort())
       },
-      wake: async () => {
-        this.#peers.get(host)?.scheduler.expectRequest()
-        return null
-      },
+      wake: expectRequest,
+      expectSet: expectRequest,
     }
   }
 
@@ -337,25 +350,27 @@ export class SimulatedServer {
   /** Waits for a simulated transfer. Like restic, it blocks without failing while the bucket is unreachable. */
   async #transfer(signal: AbortSignal, ...addresses: string[]): Promise<void> {
     do await this.#clock.sleep(this.#world.random.between(1_000, 12_000), signal)
-    while (addresses.includes(BUCKET) && !this.#world.isBucketUp)
+    while (addresses.some((address) => address.startsWith(BUCKET)) && !this.#world.isBucketUp)
   }
 
-  #store(kind: BackupStore['kind'], address: string): BackupStore {
+  #store(kind: BackupStore['kind'], place: string): BackupStore {
     const { repositories } = this.#world
-    const repository = { address, password: '' }
-    const find = async () => {
-      if (kind === 'server' || this.#world.isBucketUp) return repositories.has(address) ? repository : null
+    const repositoryOf = (claim: string) => ({ address: addressOf(place, claim), password: '' })
+    const find = async (_key: string, claim: string) => {
+      const repository = repositoryOf(claim)
+      if (kind === 'server' || this.#world.isBucketUp)
+        return repositories.has(repository.address) ? repository : null
       await this.#clock.sleep(33_000)
       throw new Error('no answer')
     }
     return {
       kind,
-      locationName: () => address,
+      locationName: () => place,
       find,
-      claims: async () => (repositories.has(address) ? [CLAIM] : []),
-      async findOrCreate() {
-        if ((await find()) === null) repositories.set(address, [])
-        return repository
+      claims: async () => (repositories.has(place) ? [CLAIM] : []),
+      async findOrCreate(key, claim) {
+        if ((await find(key, claim)) === null) repositories.set(addressOf(place, claim), [])
+        return repositoryOf(claim)
       },
     }
   }
@@ -396,12 +411,11 @@ export class SimulatedServer {
         world.repositories.set(address, kept)
       },
       lend: async (repository, { signal, mayAppend }, job) => {
-        world.require(21, !this.#isServing, 'two jobs use one repository')
-        this.#isServing = true
-        this.#uploaded = null
+        world.require(21, !this.#served.has(repository.address), 'two jobs use one repository')
+        this.#served.set(repository.address, null)
         try {
           const given = await job(repository, signal)
-          const uploaded = this.#uploaded as Omit<StoredSnapshot, 'id' | 'storedAt'> | null
+          const uploaded = this.#served.get(repository.address) ?? null
           if (!mayAppend || uploaded === null) return { given, snapshot: null }
           await requireRoom()
           const stored = {
@@ -413,7 +427,7 @@ export class SimulatedServer {
           snapshotsIn(repository.address).push(stored)
           return { given, snapshot: stored.id }
         } finally {
-          this.#isServing = false
+          this.#served.delete(repository.address)
         }
       },
     }

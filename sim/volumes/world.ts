@@ -10,6 +10,9 @@ import { FakeKubernetes, type Objects, type StoredObject } from './kubernetes.ts
 
 export const CLAIM = 'shop/till'
 export const BUCKET = 'bucket'
+/** Returns the key of a claim's repository in `World.repositories`. */
+export const addressOf = (place: string, claim: string): string =>
+  claim === CLAIM ? place : `${place}/${claim}`
 export const MINUTE = 60_000
 export const FULL_BYTES = 50e6
 export const EMPTY_BYTES = 4_096
@@ -57,9 +60,11 @@ export class Host {
   readonly drains = new Set<object>()
   readonly cutFrom = new Set<Host>()
   readonly directories = new Map<string, Data>()
+  /** The paths at which a swap fails. */
+  readonly stuckPaths = new Set<string>()
   /** The copies that were made in one pause, by path. */
   readonly captures = new Map<string, { moment: string; startedAt: number; data: Data }>()
-  /** Data that waits to be swapped in, by job ID. It is null after the swap. */
+  /** Data that waits to be swapped in, by job ID and path. It is null after the swap. */
   readonly incoming = new Map<string, Data | null>()
 
   constructor(name: string, isServer: boolean) {
@@ -86,7 +91,7 @@ export class World {
   /** Lets faults hit critical moments: a write to a PersistentVolume, a swap, or an upload to the bucket. */
   atCriticalStep: (host: Host, isUpload?: boolean) => void = () => undefined
   readonly kubernetes = new FakeKubernetes()
-  /** The snapshots of each repository, by server name or BUCKET. */
+  /** The snapshots of each repository, by server name or BUCKET for the claim CLAIM. */
   readonly repositories = new Map<string, StoredSnapshot[]>()
   /** When each damaged repository became damaged. */
   readonly damagedAt = new Map<string, number>()
@@ -167,7 +172,11 @@ export class World {
 
   /** The machine to which Kubernetes binds the volume now. */
   get boundTo(): Host | undefined {
-    const volume = this.kubernetes.objects.get(`persistentvolumes/${this.volume}`)
+    return this.machineOf(this.volume)
+  }
+
+  machineOf(volumeName: string): Host | undefined {
+    const volume = this.kubernetes.objects.get(`persistentvolumes/${volumeName}`)
     if (volume === undefined || volume.metadata.deletionTimestamp) return undefined
     return this.host(/"values":\["(\w+)"/.exec(JSON.stringify(volume.spec))?.[1])
   }

@@ -210,6 +210,8 @@ const CALLS = {
   backups: { asks: z.object({ claim: claimSchema, isLocal: z.boolean().optional() }), gives: backupsSchema },
   /** Tells a server that a volume's record has changed, or is about to get a request for that server. */
   wake: { asks: z.null(), gives: z.null() },
+  /** Like `wake` for a request that covers several claims, which a server without this call would run separately. */
+  expectSet: { asks: z.null(), gives: z.null() },
 }
 type CallName = keyof typeof CALLS
 export type VolumeCallRequest<N extends CallName> = DeepReadonly<z.infer<(typeof CALLS)[N]['asks']>>
@@ -223,7 +225,7 @@ export type CallHandlers = {
 /** The RPCs that act on a volume's directory. */
 export type DirectoryCallName = Exclude<
   CallName,
-  keyof typeof REPOSITORY_CALLS | 'backups' | 'paths' | 'wake'
+  keyof typeof REPOSITORY_CALLS | 'backups' | 'paths' | 'wake' | 'expectSet'
 >
 export type CallMachine = <N extends CallName>(
   to: Machine,

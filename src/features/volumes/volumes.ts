@@ -173,6 +173,12 @@ export class Volumes {
       return { localStore, offSiteStores: [...folders, ...buckets] }
     })
 
+    const expectRequest = async (): Promise<null> => {
+      this.#scheduler.expectRequest()
+      this.failover.coordinator.wake()
+      return null
+    }
+
     const jobCalls = volumeCallHandlers({
       ...this.machine.handlers,
       paths: createPathsHandler(),
@@ -184,11 +190,8 @@ export class Volumes {
       }),
       replicate: replicateHandler(this.#scheduler, (use) => this.withServer(use)),
       backups: (request, signal) => this.withServer((server) => listLocalBackups(server, request, signal)),
-      wake: async () => {
-        this.#scheduler.expectRequest()
-        this.failover.coordinator.wake()
-        return null
-      },
+      wake: expectRequest,
+      expectSet: expectRequest,
     })
     this.peerCalls = [
       ...jobCalls,

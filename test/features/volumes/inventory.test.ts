@@ -182,16 +182,16 @@ it.for([
 })
 
 it.for([
-  ['gracefully on a reachable machine', true, {}, [{}]],
+  ['by an eviction on a reachable machine', true, {}, [{ kind: 'Eviction' }]],
   ['only once on a reachable machine', true, { deletionTimestamp: '2026-01-01T00:00:00Z' }, []],
   ['by force on an unreachable machine', false, {}, [{ gracePeriodSeconds: 0 }]],
-] as const)('a volume job deletes a pod %s', async ([, isAlive, metadata, deletions]) => {
+] as const)('a volume job stops a pod %s', async ([, isAlive, metadata, writes]) => {
   const { server, putPod } = idleServer()
   const request = vi.spyOn(server.api, 'request')
   putPod('d', metadata)
-  expect(await stopPods(server.api, CLAIM, () => isAlive)).toEqual(['till on d'])
-  expect(request.mock.calls.flatMap(([method, , body]) => (method === 'DELETE' ? [body] : []))).toEqual(
-    deletions,
+  expect(await stopPods(server.api, await podsUsing(server.api, CLAIM), () => isAlive)).toBeNull()
+  expect(request.mock.calls.flatMap(([method, , body]) => (method === 'GET' ? [] : [body]))).toMatchObject(
+    writes,
   )
 })
 

@@ -38,7 +38,7 @@ describe('a job whose swap fails', () => {
   ] as const)('%s', async ([, to, error, staysOpen]) => {
     const cluster = idleServer()
     const { server, state } = cluster
-    const order = orderOf({ step: 'swap', to })
+    const order = orderOf({ step: 'swap', to, snapshot: backupOn('a', 1) })
     cluster.putRecord({ order })
     if (error === null) state.view = { ...state.view, machines: state.view.machines.slice(0, 3) }
     state.before = (call) => {
@@ -46,7 +46,7 @@ describe('a job whose swap fails', () => {
     }
     skipShortWaits(cluster)
 
-    const running = new VolumeOperation(server, await volumeOf(cluster), order, signal).run('finish')
+    const running = new VolumeOperation(server, [await volumeOf(cluster)], signal).run('finish')
     await (staysOpen ? expect(running).rejects.toBe(error) : running)
     expect(cluster.record()).toMatchObject(
       staysOpen ? { order: { step: 'swap' } } : { order: null, outcome: { ok: false } },
@@ -66,7 +66,7 @@ it('a failover needs no restic on the standby, whose copies have not needed it e
   }
   skipShortWaits(cluster)
 
-  await new VolumeOperation(server, await volumeOf(cluster), order, signal).run('carry out')
+  await new VolumeOperation(server, [await volumeOf(cluster)], signal).run('carry out')
   expect(cluster.record()?.outcome?.message).toContain('is on b')
 })
 
@@ -79,7 +79,7 @@ it.for([
   cluster.putRecord({ keeper: 'a', full })
   cluster.setUnreachable(off)
 
-  expect((await reassignBackupServer(cluster.server, await volumeOf(cluster)))?.id).toBe(successor)
+  expect((await reassignBackupServer(cluster.server, [await volumeOf(cluster)]))?.id).toBe(successor)
   expect([cluster.record()?.keeper, cluster.record()?.full]).toEqual(successor ? ['b', { a: 0 }] : ['a', {}])
 })
 
@@ -146,6 +146,6 @@ it('a restore from a bucket uses the downloaded backup, not another one of the s
   Object.assign(server.localStore, { find: async () => ({}) })
   skipShortWaits(cluster)
 
-  await new VolumeOperation(server, await volumeOf(cluster), order, signal).run('carry out')
+  await new VolumeOperation(server, [await volumeOf(cluster)], signal).run('carry out')
   expect(new Set(fetched)).toEqual(new Set([downloaded.id]))
 })

@@ -45,7 +45,7 @@ it.for([
 
   const { volumes } = await readInventory(server.api)
   for (const volume of volumes.filter(({ claim }) => claim === CLAIM))
-    await runJob(server, 'retire', volume, signal)
+    await runJob(server, 'retire', [volume], signal)
   expect(calls.includes('retire')).toBe(isRetired)
 })
 

@@ -83,13 +83,10 @@ it.for([
   ['advanced', { step: 'swap' }],
 ] as const)('a server does not undo a job that was %s since the server read it', async ([, changes]) => {
   const { server, putRecord, record } = idleServer()
+  putRecord({ order: orderOf() })
+  const seen = { ...till('d'), name: 'pvc-till', record: record() }
   putRecord({ order: orderOf(changes) })
-  const operation = new VolumeOperation(
-    server,
-    { ...till('d'), name: 'pvc-till' },
-    orderOf(),
-    AbortSignal.abort(),
-  )
+  const operation = new VolumeOperation(server, [seen], AbortSignal.abort())
   await expect(operation.run('undo')).rejects.toThrow('was changed or taken over')
   expect(record()?.order).toEqual(orderOf(changes))
 })

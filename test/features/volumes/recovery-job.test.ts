@@ -26,7 +26,7 @@ it.for([
     putRecord({})
 
     const volume = defined((await readInventory(server.api)).volumes[0])
-    await runJob({ ...server, call }, 'recover', volume, new AbortController().signal)
+    await runJob({ ...server, call }, 'recover', [volume], new AbortController().signal)
     expect(record()).toMatchObject(expected)
   },
 )

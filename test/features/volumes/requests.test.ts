@@ -170,7 +170,7 @@ it.for<[string, string, boolean, ...Prepare[]]>([
 ])('a restore without a backup %s deleting the claim if %s', async ([, , isSuggested, ...steps]) => {
   const error = await submit(RESTORE, finding({ backups: [] }), ...steps).planned.catch((error) => error)
   expect(error.message).toContain('was found')
-  expect(error.hint.includes('delete the claim')).toBe(isSuggested)
+  expect(error.hint.includes('delete it, to start')).toBe(isSuggested)
 })
 
 describe('a request is stored', () => {

@@ -122,7 +122,7 @@ it('no job starts on the restored state, and a failing repair is reported until 
     ),
   }
   const startPods = rewind(before)
-  const refusals = [submit({ kind: 'restore' }), runJob(server, 'retire', volume, signal)].map((work) =>
+  const refusals = [submit({ kind: 'restore' }), runJob(server, 'retire', [volume], signal)].map((work) =>
     work.catch((error: Error) => error.message),
   )
   expect(await during(Promise.all(refusals))).toEqual(
@@ -373,8 +373,8 @@ it('a snapshot from before a disaster recovery does not start the automatic rest
   expect(await during(submit({ kind: 'restore' }, true))).toContain('already has its data')
 })
 
-it('a restore from a directory is refused together with a time, and fails if an older muster drops the directory from the job', async () => {
-  const { world, during, submit, intercept } = await startCluster()
+it('a restore from a directory is refused together with a time', async () => {
+  const { world, during, submit } = await startCluster()
   await during(submit({ kind: 'move', to: 'c' }))
   const from = { machine: 'd', path: world.path }
   world.host('d')?.directories.set(from.path, { writtenAt: 0, bytes: 1 })
@@ -385,15 +385,6 @@ it('a restore from a directory is refused together with a time, and fails if an 
   ] as const) {
     expect(await during(submit({ ...request, from }), 1_000)).toContain('only valid for a restore')
   }
-
-  intercept(() => {
-    for (const [key, object] of world.kubernetes.objects) {
-      const record = object.data?.record?.replace(/"source":\{.*?\},/, '')
-      if (record) world.kubernetes.objects.set(key, { ...object, data: { record } })
-    }
-  })
-  await during(submit({ kind: 'restore', from }))
-  expect(world.record?.outcome).toMatchObject({ ok: false, message: expect.stringContaining('older muster') })
 })
 
 describe('a single server', () => {

@@ -10,7 +10,7 @@ import { nextPlacementAction, placedOn } from '../../../src/features/volumes/cor
 import { readInventory } from '../../../src/features/volumes/kubernetes/inventory.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 import { bucketAt } from '../backups/served-bucket.ts'
-import { CLAIM, savedOn } from './backup-fixtures.ts'
+import { backupOn, CLAIM, savedOn } from './backup-fixtures.ts'
 import { idleServer, orderOf, TILL, TILL_PATH } from './idle-server.ts'
 
 const { signal } = new AbortController()
@@ -89,7 +89,7 @@ it.for([
   ['a disaster recovery resets', 'd', 'lost', 0],
 ] as const)('%s the time since which the volume has had its directory', async ([, to, cluster, since]) => {
   const { server, putRecord, record } = idleServer()
-  const order = orderOf({ step: 'bind', to })
+  const order = orderOf({ step: 'bind', to, snapshot: backupOn('a', 1) })
   putRecord({ order, cluster, since: 5 })
   Object.assign(server.placements, { publish: async () => undefined, keep: async () => undefined })
   // Only short waits end by themselves, so that no deadline expires.
@@ -102,7 +102,7 @@ it.for([
   })
 
   for (const volume of (await readInventory(server.api)).volumes) {
-    await new VolumeOperation(server, volume, order, signal).run('finish')
+    await new VolumeOperation(server, [volume], signal).run('finish')
   }
   expect(record()).toMatchObject({ since, outcome: { ok: true } })
 })

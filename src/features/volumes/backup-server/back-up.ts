@@ -1,6 +1,9 @@
-/** Backs up one volume to this server, and copies the backup to a second server, the backup directory and the S3 bucket. */
+/** Backs up a pod's volumes to this server, and copies the backups to a second server, the backup directory and the S3 bucket. */
 
+import { randomUUID } from 'node:crypto'
 import { formatMebibytes } from '../../../host/base/files/free-space.ts'
+import { OlderReleaseError, type VolumeCallRequest } from '../calls.ts'
+import type { VolumeSet } from '../core/claim-sets.ts'
 import { selectBackupServer } from '../core/jobs.ts'
 import type { BackupMethod } from '../core/policy.ts'
 import { copiedTimes } from '../core/protection.ts'
@@ -34,29 +37,56 @@ import {
 import { copyToSecondServer } from './second-copy.ts'
 import type { BackupStore } from './stores.ts'
 
+/** The deadline for transferring all the volumes. */
+export const totalTimeoutMs = (volumes: readonly LocalVolume[]): number =>
+  volumes.reduce((sum, volume) => sum + transferTimeoutMs(volume), 0)
+
 /**
- * Backs up a volume. Errors of further copies and of integrity checks are saved in the volume's record, not thrown.
- * @throws if this server did not get the backup, or if no repository can read a deleted claim's final backup back
+ * Backs up the volumes of one machine at the same moment. Errors of further copies and of integrity checks are saved in
+ * the volumes' records, not thrown.
+ * @throws if this server did not get all backups, or if no repository can read a deleted claim's final backup back
  */
-export async function backUpVolume(
+export async function backUpVolumes(
   server: BackupServer,
-  volume: LocalVolume,
-  method: BackupMethod,
+  volumes: VolumeSet,
   job: JobContext,
 ): Promise<void> {
   const triedAt = server.clock.now()
-  const { repository, backup, baseline } = await withDeadline(
-    server,
-    transferTimeoutMs(volume),
-    job.signal,
-    (signal) => saveToLocalRepository(server, volume, method, { ...job, signal }),
+  const isFinal = volumes[0].record?.order?.isFinal === true
+  const saved = await withDeadline(server, totalTimeoutMs(volumes), job.signal, (signal) =>
+    saveToLocalRepositories(server, volumes, isFinal, { ...job, signal }),
   ).catch(async (error: unknown) => {
-    if (!job.signal.aborted) {
+    for (const volume of job.signal.aborted ? [] : volumes) {
       await changeIfCurrent(server, volume, () => ({ triedAt, fault: toErrorReason(error) }))
     }
     throw error
   })
 
+  const backedUpWith = volumes.length > 1 ? volumes.map(({ claim }) => claim) : undefined
+  const recorded = await Array.fromAsync(saved, async (one) => ({
+    ...one,
+    record: await recordBackup(server, one, { triedAt, backedUpWith }),
+  }))
+
+  let damage: string | null = null
+  for (const { volume, repository, record } of recorded) {
+    const updatedRecord = await checkAndCopy(server, volume, repository, record, job)
+    damage ??= findDamage(updatedRecord)
+  }
+  if (isFinal && damage !== null) {
+    throw new VolumeError(
+      damage,
+      'move the damaged repository aside (docs/volumes-in-detail.md gives its path)',
+    )
+  }
+}
+
+/** Makes a saved snapshot the volume's newest backup. */
+async function recordBackup(
+  server: BackupServer,
+  { volume, repository, backup, baseline }: SavedVolume,
+  fields: Pick<VolumeRecord, 'triedAt' | 'backedUpWith'>,
+): Promise<VolumeRecord> {
   const previousCopies = volume.record?.copies ?? []
   const secondCopy = volume.record?.secondCopy
   const localCopy = buildCopyState(server.localStore, [
@@ -70,8 +100,8 @@ export async function backUpVolume(
     .filter(({ fault: error, damage }) => (error ?? damage) !== null)
   const template = await server.tools.readTemplate(repository).catch(() => volume.record?.template)
 
-  const record = await changeIfCurrent(server, volume, (current) => ({
-    triedAt,
+  return await changeIfCurrent(server, volume, (current) => ({
+    ...fields,
     backup,
     baseline,
     keeper: server.view().self,
@@ -85,23 +115,29 @@ export async function backUpVolume(
     copiedAt: copiedTimes(current),
     ...(current.order?.isFinal && { hasFinalBackup: true }),
   }))
+}
 
+/**
+ * Checks the repository that has just got a backup, and copies that backup to the other locations.
+ * @param volume the volume with its record from before the backup
+ */
+async function checkAndCopy(
+  server: BackupServer,
+  volume: LocalVolume,
+  repository: Repository,
+  record: VolumeRecord,
+  job: JobContext,
+): Promise<VolumeRecord> {
   const isFinal = record.order?.isFinal === true
+  const localCopy = buildCopyState(server.localStore, record.copies)
   const checkedCopy = await checkAndPrune(server, server.localStore, repository, localCopy, job, isFinal)
-  const checkedRecord = { ...record, copies: [checkedCopy, ...failingCopies] }
-  const updatedRecord = await copyOffSite(
+  const checkedRecord = { ...record, copies: [checkedCopy, ...record.copies.slice(1)] }
+  return await copyOffSite(
     server,
     { ...volume, record: await copyToSecondServer(server, { ...volume, record: checkedRecord }, job) },
-    [checkedCopy, ...previousCopies],
+    [checkedCopy, ...(volume.record?.copies ?? [])],
     job,
   )
-  const damage = findDamage(updatedRecord)
-  if (isFinal && damage !== null) {
-    throw new VolumeError(
-      damage,
-      'move the damaged repository aside (docs/volumes-in-detail.md gives its path)',
-    )
-  }
 }
 
 const buildCopyState = (store: BackupStore, copies: readonly BackupCopy[]): BackupCopy => ({
@@ -237,30 +273,85 @@ export async function requireSourceMachine(
   return source
 }
 
-/** Saves a restic snapshot to this server's repository, without recording it as the volume's newest backup. */
-export async function saveToLocalRepository(
+/** A snapshot in this server's repository. */
+export type SavedVolume = Awaited<ReturnType<typeof uploadVolume>>
+
+/**
+ * Saves snapshots of one machine's volumes to this server's repositories, without recording them as the newest backups.
+ * @param isStopped true if no pod runs, so that the volumes' backup methods do not apply
+ */
+export async function saveToLocalRepositories(
   server: BackupServer,
-  volume: LocalVolume,
-  method: BackupMethod,
+  volumes: readonly LocalVolume[],
+  isStopped: boolean,
   job: JobContext,
-) {
-  const { claim, machine, path, name } = volume
+): Promise<SavedVolume[]> {
   // Create the encryption key first, so that any datastore backup that mentions this volume backup also has its key.
   await server.key()
-  const repository = await ensureLocalRepository(server, volume, job)
+  const moment = volumes.length > 1 ? randomUUID() : undefined
+  // Round down, because restic accepts snapshot times only in whole seconds.
+  const at = 1_000 * Math.floor(server.clock.now() / 1_000)
 
-  const progressText = `saving it to ${server.localStore.locationName()}`
-  job.report(progressText)
-  const snapshotInfo = {
-    ...(await reserveNextSerial(server, volume, job.signal)),
-    machine,
-    volume: name,
-    cluster: server.view().cluster,
+  const uploads: Upload[] = []
+  for (const volume of volumes) {
+    const { claim, machine, name, policy } = volume
+    const method = isStopped ? ({ kind: 'stopped' } as const) : policy.method
+    if (method === null) throw new Error(`an annotation on ${claim} disables its backups`)
+
+    const repository = await ensureLocalRepository(server, volume, job)
+    job.report(`saving it to ${server.localStore.locationName()}`)
+    const about = {
+      ...(await reserveNextSerial(server, volume, at, job.signal)),
+      machine,
+      volume: name,
+      cluster: server.view().cluster,
+      ...(moment !== undefined && { moment }),
+    }
+    const source = await requireSourceMachine(server, volume, job.signal)
+    const applied = method.kind === 'dump' ? await runDumpCommand(server, claim, method, job.signal) : method
+    uploads.push({ volume, repository, source, about, method: applied })
   }
 
-  const source = await requireSourceMachine(server, volume, job.signal)
-  const appliedMethod =
-    method.kind === 'dump' ? await runDumpCommand(server, claim, method, job.signal) : method
+  if (moment !== undefined) await captureTogether(server, uploads, moment, job)
+  return await Array.fromAsync(uploads, (upload) => uploadVolume(server, upload, job))
+}
+
+interface Upload extends Pick<VolumeCallRequest<'save'>, 'about'> {
+  readonly volume: LocalVolume
+  readonly repository: Repository
+  readonly source: Machine
+  readonly method: BackupMethod
+}
+
+/** Has the machine copy the volumes that need a pause in a single one, with the longest of their limits. */
+async function captureTogether(
+  server: BackupServer,
+  uploads: readonly Upload[],
+  moment: string,
+  { signal, isUrgent }: JobContext,
+): Promise<void> {
+  const paused = uploads.flatMap(({ source, volume: { path }, method }) =>
+    method.kind === 'paused' ? { source, path, pauseMs: method.pauseMs } : [],
+  )
+  if (paused[0] === undefined) return
+
+  const paths = paused.map(({ path }) => path)
+  const pauseMs = Math.max(...paused.map((volume) => volume.pauseMs))
+  await server
+    .call(paused[0].source, 'capture', { paths, moment, pauseMs, isUrgent }, signal)
+    .catch((error: unknown) => {
+      // A machine with muster 0.10.0 pauses the app for each volume, and gives its snapshots no `moment`.
+      if (!(error instanceof OlderReleaseError)) throw error
+    })
+}
+
+async function uploadVolume(
+  server: BackupServer,
+  { volume, repository, source, method, about: snapshotInfo }: Upload,
+  job: JobContext,
+) {
+  const { claim, machine, path } = volume
+  const progressText = `saving it to ${server.localStore.locationName()}`
   const accessOptions = {
     host: server.host(),
     mayAppend: true,
@@ -281,7 +372,7 @@ export async function saveToLocalRepository(
           {
             path,
             repository: servedRepository,
-            method: appliedMethod,
+            method,
             about: snapshotInfo,
             isUrgent: job.isUrgent,
           },
@@ -298,6 +389,7 @@ export async function saveToLocalRepository(
   server.log('info', 'volume.saved', { claim, kind, bytes, pausedMs })
   const size = { bytes, baseline: snapshotInfo.baseline }
   return {
+    volume,
     repository,
     snapshot,
     backup: { ...saveResult, at: snapshotInfo.at, isShrunk: hasShrunk(size) },
@@ -313,7 +405,7 @@ const baselineAfter = (size: Pick<Snapshot, 'bytes' | 'baseline'>) =>
  * Reserves the sequence number of a volume's next backup. Also finds the volume's earlier size, which is used to detect
  * that it has suddenly shrunk (rule 19 of docs/protocol.md).
  */
-async function reserveNextSerial(server: BackupServer, volume: LocalVolume, signal: AbortSignal) {
+async function reserveNextSerial(server: BackupServer, volume: LocalVolume, at: number, signal: AbortSignal) {
   const { record, claim } = volume
   // Decide whether to trust the cached sequence number and size of the volume's last backup. A datastore restore can
   // make them stale, so they are also reread from restic once a day.
@@ -325,8 +417,6 @@ async function reserveNextSerial(server: BackupServer, volume: LocalVolume, sign
     ? []
     : newestFirst((await findBackups(server, claim, signal)).backups)
 
-  // Round down, because restic accepts snapshot times only in whole seconds.
-  const at = 1_000 * Math.floor(server.clock.now() / 1_000)
   const { serial } = await changeIfCurrent(server, volume, (current) => ({
     serial: Math.max(
       at,
@@ -342,21 +432,23 @@ async function reserveNextSerial(server: BackupServer, volume: LocalVolume, sign
 }
 
 /**
- * Assigns a volume's backups to another server, because this server's disk is full. Returns that server, or null if all
- * servers are full.
+ * Assigns the volumes' backups to another server, because this server's disk is full. Returns that server, or null if
+ * all servers are full.
  */
 export async function reassignBackupServer(
   server: BackupServer,
-  volume: LocalVolume,
+  [first, ...others]: VolumeSet,
 ): Promise<Machine | null> {
   const view = server.view()
-  const { keeper: backupServerId, full } = await changeRecord(server, volume, (record) => {
+  const { keeper, full, triedAt } = await changeRecord(server, first, (record) => {
     const full = { ...record.full, [view.self]: view.now }
-    const nextServer = selectBackupServer({ ...volume, record: { ...record, full } }, view)
+    const nextServer = selectBackupServer({ ...first, record: { ...record, full } }, view)
     return nextServer === null || nextServer.id in full
       ? { full: {} }
       : { full, keeper: nextServer.id, triedAt: null }
   })
+  for (const volume of others) await changeRecord(server, volume, () => ({ keeper, full, triedAt }))
+
   wakeServers(server)
-  return view.machines.find(({ id }) => id === backupServerId && full?.[view.self] !== undefined) ?? null
+  return view.machines.find(({ id }) => id === keeper && full?.[view.self] !== undefined) ?? null
 }

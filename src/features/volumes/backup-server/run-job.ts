@@ -1,14 +1,15 @@
 /** Runs the job that features/volumes/core/jobs.ts has chosen. */
 
+import type { VolumeSet } from '../core/claim-sets.ts'
 import type { Job } from '../core/jobs.ts'
 import { isCreatedOnMount } from '../core/placement.ts'
-import { isAlive, type LocalVolume, machineNamed } from '../core/record.ts'
+import { awaitsRecovery, isAlive, type LocalVolume, machineNamed } from '../core/record.ts'
 import { toErrorReason, VolumeError } from '../errors.ts'
 import { NoSpaceError } from '../free-space.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { changeRecord } from '../kubernetes/records.ts'
-import { requireSettled } from '../placement/reconcile.ts'
-import { backUpVolume, makeMissingCopies, reassignBackupServer } from './back-up.ts'
+import { readOrigin, requireSettled } from '../placement/reconcile.ts'
+import { backUpVolumes, makeMissingCopies, reassignBackupServer } from './back-up.ts'
 import { type BackupServer, requireAliveMachine } from './backup-server.ts'
 import { VolumeOperation } from './execute-request.ts'
 import { submitVolumeRequest } from './submit-request.ts'
@@ -17,31 +18,31 @@ class NodeNotReady extends VolumeError {
   override readonly name = 'NodeNotReady'
 }
 
+/** @param volumes the set that the job covers. The jobs `copy` and `retire` cover a single volume. */
 export async function runJob(
   server: BackupServer,
   job: Job,
-  volume: LocalVolume,
+  volumes: VolumeSet,
   signal: AbortSignal,
 ): Promise<void> {
-  await requireSettled(server, volume.claim)
+  for (const { claim } of volumes) await requireSettled(server, claim)
 
-  const { policy, record } = volume
   const jobContext = { signal, isUrgent: false, report: () => undefined }
   switch (job) {
     case 'back up':
-      if (policy.method === null) return
-      return await backUpVolume(server, volume, policy.method, jobContext).catch(async (error: unknown) => {
-        if (!(error instanceof NoSpaceError) || (await reassignBackupServer(server, volume)) === null) {
+      return await backUpVolumes(server, volumes, jobContext).catch(async (error: unknown) => {
+        if (!(error instanceof NoSpaceError) || (await reassignBackupServer(server, volumes)) === null) {
           throw error
         }
       })
     case 'copy':
-      return await makeMissingCopies(server, volume, jobContext)
+      return await makeMissingCopies(server, volumes[0], jobContext)
     case 'retire':
-      return await retireOldCopies(server, volume, signal)
-    case 'recover':
-      return await recover(server, volume, signal).catch(async (error: unknown) => {
-        if (!signal.aborted) {
+      return await retireOldCopies(server, volumes[0], signal)
+    case 'recover': {
+      const awaiting = volumes.filter((volume) => awaitsRecovery(volume, server.view()))
+      return await recover(server, awaiting, signal).catch(async (error: unknown) => {
+        for (const volume of signal.aborted ? [] : awaiting) {
           await changeRecord(server, volume, () => ({
             triedAt: server.clock.now(),
             fault: toErrorReason(error),
@@ -49,8 +50,9 @@ export async function runJob(
           }))
         }
       })
+    }
     default:
-      if (record?.order) await new VolumeOperation(server, volume, record.order, signal).run(job)
+      await new VolumeOperation(server, volumes, signal).run(job)
   }
 }
 
@@ -72,7 +74,11 @@ async function retireOldCopies(
       : await server.call(
           requireAliveMachine(server, machine),
           'retire',
-          { path, isCreatedOnMount: isCreatedOnMount(volume.object) },
+          {
+            path,
+            isCreatedOnMount: isCreatedOnMount(volume.object),
+            origin: await readOrigin(server, volume, machine),
+          },
           signal,
         )
     if (setAsidePath !== null) {
@@ -85,23 +91,35 @@ async function retireOldCopies(
 }
 
 /**
- * Restores a volume during disaster recovery, unless its original machine has joined this cluster with the data intact.
+ * Restores a set's volumes during disaster recovery, unless their original machine has joined this cluster with the data
+ * intact. If that machine has only some of the data, all of it comes from the backups, which show one moment.
  */
-async function recover(server: BackupServer, volume: LocalVolume, signal: AbortSignal): Promise<void> {
-  const { claim, machine, path } = volume
+async function recover(
+  server: BackupServer,
+  awaiting: readonly LocalVolume[],
+  signal: AbortSignal,
+): Promise<void> {
   const view = server.view()
-  if (
-    machineNamed(view, machine) !== null &&
-    (await server.call(requireAliveMachine(server, machine), 'look', { path }, signal)) === 'known'
-  ) {
-    await changeRecord(server, volume, () => ({
-      cluster: view.cluster,
-      since: view.now,
-      copies: [],
-      copiedAt: {},
-      triedAt: null,
-      fault: null,
-    }))
+  const intact: LocalVolume[] = []
+  for (const volume of awaiting.filter(({ machine }) => machineNamed(view, machine) !== null)) {
+    const { machine, path } = volume
+    const state = await server.call(requireAliveMachine(server, machine), 'look', { path }, signal)
+    if (state === 'known') intact.push(volume)
+  }
+
+  const lost = awaiting.filter((volume) => !intact.includes(volume))
+  const claim = (lost.find(({ record }) => record?.backup) ?? (intact.length > 0 ? null : lost[0]))?.claim
+  if (claim === undefined) {
+    for (const volume of intact) {
+      await changeRecord(server, volume, () => ({
+        cluster: view.cluster,
+        since: view.now,
+        copies: [],
+        copiedAt: {},
+        triedAt: null,
+        fault: null,
+      }))
+    }
     return
   }
 

@@ -1,11 +1,13 @@
 /** Starts and aborts the volume jobs of one server. */
 
 import type { HostProblem } from '../../../core/base/problem.ts'
+import { backupSetOf, lacksVolume, type VolumeSet, volumesOfJob } from '../core/claim-sets.ts'
 import { type DeletedVolume, mayDropRecord, needsCopy } from '../core/deleted-volumes.ts'
 import { COPY_RETRY_DELAY_MS, type Job, nextJob } from '../core/jobs.ts'
 import { stalledJobProblems } from '../core/problems.ts'
 import { awaitsRecovery, epochOf, type LocalVolume, type RecordedVolume } from '../core/record.ts'
 import { toErrorReason, VolumeError } from '../errors.ts'
+import { readClaimSet } from '../kubernetes/claim-sets.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { dropRecord } from '../kubernetes/records.ts'
 import { makeMissingCopies } from './back-up.ts'
@@ -53,6 +55,24 @@ function mustGiveWay(running: RunningJob, { record }: LocalVolume, self: string)
   if (running.job === 'copy deleted') return Boolean(record?.order)
   const isScheduled = running.job === 'back up' || running.job === 'copy'
   return isScheduled && epochOf(record) !== epochOf(running.volume.record)
+}
+
+/** Returns the volumes that a job which is due for `volume` covers, or null if another volume's record decides. */
+async function findVolumesFor(
+  server: BackupServer,
+  job: Job,
+  volume: LocalVolume,
+  volumes: readonly LocalVolume[],
+): Promise<VolumeSet | null> {
+  if (volume.record?.order) {
+    const set = volumesOfJob(volume, volumes)
+    return set[0] === volume ? set : null
+  }
+  if (job !== 'back up' && job !== 'recover') return [volume]
+
+  const set = await readClaimSet(server.api, volume, volumes)
+  if (set.some(({ record }) => record?.order)) return null
+  return job === 'recover' ? set : backupSetOf(volume, set, server.view())
 }
 
 export class Scheduler {
@@ -140,20 +160,35 @@ export class Scheduler {
     )
 
     const requestCount = volumes.filter(({ record }) => record?.order).length
-    for (const volume of volumes.toSorted((a, b) => (a.record?.triedAt ?? 0) - (b.record?.triedAt ?? 0))) {
+    for (const volume of volumes) {
       const running = this.#running.get(volume.claim)
       if (running !== undefined && mustGiveWay(running, volume, view.self)) {
         running.abortController.abort(new Error('an operator’s command has cancelled the scheduled backup'))
       }
-      if (running !== undefined) continue
-      const job = nextJob(volume, view, {
+    }
+
+    // Requested jobs come first, because they need no further request that could fail.
+    const rankOf = ({ record }: LocalVolume): number => (record?.order ? -1 : (record?.triedAt ?? 0))
+    // A job that ends during this pass has outdated its volume's record.
+    const busyClaims = new Set(this.#running.keys())
+    for (const volume of volumes.toSorted((a, b) => rankOf(a) - rankOf(b))) {
+      if (busyClaims.has(volume.claim)) continue
+      const order = volume.record?.order
+      const elapsed = {
         sinceRenewal: now - (this.#renewals.get(toRenewalKey(volume)) ?? now),
         sinceAnnouncement: now - this.#announcedAt,
         sinceJob: this.#sinceJob(volume),
-      })
-      if (job !== null && (job !== 'recover' || requestCount < RECOVERIES_MAX)) {
-        this.#start(job, volume, (jobServer, signal) => runJob(jobServer, job, volume, signal))
       }
+      const job = nextJob(volume, view, elapsed, order ? lacksVolume(order, volumes) : false)
+      if (job === null || !this.#hasRoomFor(job) || (job === 'recover' && requestCount >= RECOVERIES_MAX))
+        continue
+
+      const set = await findVolumesFor(server, job, volume, volumes)
+      // The jobs may have been aborted during that request.
+      if (this.volumes === null) return 0
+      if (set === null || set.some(({ claim }) => busyClaims.has(claim) || this.#running.has(claim))) continue
+      for (const { claim } of set) busyClaims.add(claim)
+      this.#start(job, set, (jobServer, signal) => runJob(jobServer, job, set, signal))
     }
 
     this.#copyLastBackups(
@@ -182,7 +217,8 @@ export class Scheduler {
       if (hasRequest || this.#running.has(volume.claim) || this.#sinceJob(volume) < COPY_RETRY_DELAY_MS) {
         continue
       }
-      this.#start('copy deleted', volume, (server, signal) =>
+      if (!this.#hasRoomFor('copy deleted')) return
+      this.#start('copy deleted', [volume], (server, signal) =>
         makeMissingCopies(server, volume, {
           signal,
           isUrgent: false,
@@ -197,23 +233,26 @@ export class Scheduler {
     return endedAt === undefined ? Number.MAX_SAFE_INTEGER : this.#options.clock.monotonic() - endedAt
   }
 
+  #hasRoomFor(job: RunningJob['job']): boolean {
+    const sameJobs = [...this.#running.values()].filter((other) => other.job === job)
+    return new Set(sameJobs.map(({ abortController }) => abortController)).size !== CONCURRENCY_LIMITS[job]
+  }
+
   #start(
     job: RunningJob['job'],
-    volume: RecordedVolume,
+    volumes: readonly [RecordedVolume, ...RecordedVolume[]],
     run: (server: BackupServer, signal: AbortSignal) => Promise<unknown>,
   ): void {
     const { withServer, wake, log, clock } = this.#options
-    if ([...this.#running.values()].filter((other) => other.job === job).length === CONCURRENCY_LIMITS[job]) {
-      return
-    }
-
-    const { claim } = volume
+    const [{ claim }] = volumes
     const abortController = new AbortController()
-    this.#running.set(claim, { job, volume, abortController })
+    for (const volume of volumes) this.#running.set(volume.claim, { job, volume, abortController })
 
     const onJobEnded = (shouldWake: boolean): void => {
-      this.#running.delete(claim)
-      this.#jobEndedAt.set(volume.name, clock.monotonic())
+      for (const volume of volumes) {
+        this.#running.delete(volume.claim)
+        this.#jobEndedAt.set(volume.name, clock.monotonic())
+      }
       if (shouldWake) wake()
     }
 

@@ -1,11 +1,11 @@
-/** Plans a volume backup, restore or move, and stores the request in the record's `order` field for a server to run. */
+/** Plans a backup, restore or move of a claim and the other claims of its pods, and stores it for a server to run. */
 
 import { randomUUID } from 'node:crypto'
 import { joinNames } from '../../../core/base/join-names.ts'
-import { backupsOfFreshVolume } from '../core/claims.ts'
-import type { DeletedVolume } from '../core/deleted-volumes.ts'
+import { backupSetOf, subsetWith, type VolumeSet, volumesOfJob } from '../core/claim-sets.ts'
+import type { Directory } from '../core/copies.ts'
 import { selectBackupServer } from '../core/jobs.ts'
-import type { FoundBackups, PlannedOperation, VolumeRequest } from '../core/listing.ts'
+import type { PlannedOperation, VolumeRequest } from '../core/listing.ts'
 import { BACKUP_ANNOTATION } from '../core/policy.ts'
 import { machineUnavailableReason } from '../core/problems.ts'
 import {
@@ -15,20 +15,28 @@ import {
   isCancellable,
   type LocalVolume,
   machineNamed,
-  type StoredVolumeRequest,
-  type VolumeRecord,
 } from '../core/record.ts'
-import { undamagedFirst } from '../core/server-copies.ts'
-import { alternativesTo, chooseSnapshot, hasShrunk, type Snapshot } from '../core/snapshots.ts'
 import { VolumeError } from '../errors.ts'
+import { requireEvictable } from '../kubernetes/budgets.ts'
+import { readClaimSet } from '../kubernetes/claim-sets.ts'
 import { type Inventory, readInventory } from '../kubernetes/inventory.ts'
-import { podsUsing } from '../kubernetes/pods.ts'
+import { podsUsingAny, type VolumePod } from '../kubernetes/pods.ts'
 import { changeRecord } from '../kubernetes/records.ts'
 import { requireSettled } from '../placement/reconcile.ts'
-import { type BackupServer, wakeServers } from './backup-server.ts'
+import { previewOneWriter } from '../standby/one-writer.ts'
+import { type BackupServer, requireAliveMachine, wakeServers } from './backup-server.ts'
+import { type BackupSearch, type ChosenBackups, chooseBackups } from './choose-backups.ts'
 import { chooseTarget } from './choose-target.ts'
-import { findBackups } from './find-backups.ts'
 import { otherClaimWarnings, requireCopy } from './find-copies.ts'
+import { requireIdle, storeJob } from './store-job.ts'
+
+/** What an operation does with the volumes of a set. */
+interface Plan extends ChosenBackups {
+  readonly to: string
+  /** The volumes that stay on their machines, because neither their data nor a backup is available. */
+  readonly leftBehind: readonly LocalVolume[]
+  readonly pods: readonly VolumePod[]
+}
 
 /**
  * Plans a volume backup, restore or move, and stores the request for a server to execute. A request of the kind `cancel`
@@ -41,15 +49,15 @@ export async function submitVolumeRequest(
   signal: AbortSignal,
   isAutomatic = false,
 ): Promise<PlannedOperation> {
-  const { kind, claim, from: source } = request
+  const { kind, claim, from: source, acceptsSize, isPrimaryOff } = request
   await requireSettled(server, claim)
   const { volumes, skippedVolumes, deleted } = await readInventory(server.api)
-  const volume = volumes.find((candidate) => candidate.claim === claim)
-  if (volume === undefined) throw noLocalVolumeError(claim, skippedVolumes)
+  const named = volumes.find((candidate) => candidate.claim === claim)
+  if (named === undefined) throw noLocalVolumeError(claim, skippedVolumes)
 
   const view = server.view()
-  if (kind === 'cancel') return await cancel(server, volume, request.dryRun)
-  if (isAutomatic && !awaitsRecovery(volume, view)) {
+  if (kind === 'cancel') return await cancel(server, named, volumes, request.dryRun)
+  if (isAutomatic && !awaitsRecovery(named, view)) {
     throw new VolumeError(`${claim} already has its data`, 'see `muster volume list`')
   }
   if (source !== undefined && (kind !== 'restore' || request.at !== null || request.live)) {
@@ -58,67 +66,60 @@ export async function submitVolumeRequest(
       'choose a backup or a directory',
     )
   }
-  requireIdle(request, volume.record?.order ?? null, view)
-  if (kind !== 'restore') requireData(kind, volume, view)
 
-  const to = kind === 'save' ? volume.machine : await chooseTarget(server, request, [volume], signal)
-  const { backup, warnings } =
-    kind === 'restore' && source === undefined
-      ? await chooseBackupToRestore(server, request, volume, deleted, signal, isAutomatic)
-      : { backup: null, warnings: [] as string[] }
-  if (source !== undefined)
-    warnings.push(...otherClaimWarnings(await requireCopy(server, source, signal), claim))
+  const claimSet = await readClaimSet(server.api, named, volumes)
+  const set = kind === 'save' ? backupSetOf(named, claimSet, view) : claimSet
+  const others = set.filter((volume) => volume !== named)
+  for (const volume of others) await requireSettled(server, volume.claim)
+  for (const volume of [named, ...others]) {
+    requireIdle({ kind, claim: volume.claim }, volume.record?.order ?? null, view)
+    if (kind !== 'restore') requireData(kind, volume, view)
+  }
 
-  const pods = kind === 'save' ? [] : await podsUsing(server.api, claim)
-  requireRecreatablePods(pods, volume, view)
-  warnings.push(...disruptionWarnings(volume, volumes, pods, to, view))
-
+  const { to, backups, leftBehind, pods, warnings }: Plan =
+    kind === 'save'
+      ? { to: named.machine, backups: new Map(), leftBehind: [], pods: [], warnings: [] }
+      : await planTransfer(server, { request, named, others, deleted, isAutomatic }, signal)
+  const placeOf = (volume: LocalVolume) => ({
+    from: volume.machine,
+    to: leftBehind.includes(volume) ? volume.machine : to,
+    backup: backups.get(volume.claim) ?? null,
+  })
   const planned = {
     id: randomUUID(),
-    from: volume.machine,
-    to,
-    backup,
+    ...placeOf(named),
     source,
+    ...(others.length > 0 && {
+      others: others.map((volume) => ({ claim: volume.claim, ...placeOf(volume) })),
+    }),
     pods: pods.map(({ name }) => name),
     warnings,
   }
   if (request.dryRun) return planned
 
-  if (kind === 'restore') await requireUnreplaced(server, volume)
-  // This server restores a directory itself, because a server with muster 0.9.0 cannot.
-  const executorId = source
-    ? view.self
-    : (backup?.server ?? selectBackupServer(volume, view)?.id ?? view.self)
-  // Notify the executing server first, because it discards a stored request as stale unless it was just notified. The
-  // call also fails early if that server's muster version is too old.
-  for (const peer of view.machines.filter(({ id }) => id === executorId)) {
-    await server.call(peer, 'wake', null, signal)
+  if (kind === 'restore') await requireUnreplaced(server, set)
+  // A backup folder may exist on only one server. Any server can get a backup from the other locations.
+  const reader = [...backups.values()].find(({ store }) => store === 'folder') ?? planned.backup
+  const taskOf = (volume: LocalVolume) => {
+    const { to: target, backup: snapshot } = placeOf(volume)
+    const task = { id: planned.id, kind, to: target, snapshot, isPrimaryOff }
+    return volume === named ? { ...task, source, acceptsSize } : task
   }
-
-  const order: StoredVolumeRequest = {
-    id: planned.id,
-    kind,
-    step: 'ordered',
-    by: executorId,
-    at: server.clock.now(),
-    cluster: view.cluster,
-    to,
-    snapshot: backup,
-    source,
-    object: volume.object,
-    progress: 'beginning',
-    acceptsSize: request.acceptsSize,
-  }
-  await storeRequest(server, volume, order, view)
+  await storeJob(
+    server,
+    set,
+    reader?.server ?? selectBackupServer(named, view)?.id ?? view.self,
+    taskOf,
+    signal,
+  )
 
   server.log('info', 'volume.ordered', { claim, kind, to, warnings: warnings.join('; ') })
-  wakeServers(server)
   return planned
 }
 
 /**
- * Stores a move to a volume's standby, which this server executes.
- * @param pairing the pairing whose standby copy is used. Without it, the move copies the whole volume.
+ * Stores a move of a set to its standby, which this server executes.
+ * @param pairing the pairing whose standby copies are used. Without it, the move copies the whole volumes.
  */
 export async function submitStandbyMove(
   server: BackupServer,
@@ -126,36 +127,62 @@ export async function submitStandbyMove(
   to: string,
   pairing: string | undefined,
 ): Promise<void> {
-  for (const volume of volumes) await submitOneStandbyMove(server, volume, to, pairing)
+  for (const { claim } of volumes) await requireSettled(server, claim)
+  const task = { id: randomUUID(), kind: 'move', to, pairing } as const
+  await storeJob(server, volumes, server.view().self, () => task, new AbortController().signal)
 }
 
-async function submitOneStandbyMove(
-  server: BackupServer,
-  volume: LocalVolume,
-  to: string,
-  pairing: string | undefined,
-): Promise<void> {
+/** Plans a restore or move, and throws if it could not succeed. */
+async function planTransfer(server: BackupServer, search: BackupSearch, signal: AbortSignal): Promise<Plan> {
+  const { request, named, others } = search
+  const { kind, from: source } = request
   const view = server.view()
-  await requireSettled(server, volume.claim)
-  for (const peer of view.machines.filter(({ id }) => id === view.self)) {
-    await server.call(peer, 'wake', null, new AbortController().signal)
+  const volumes: VolumeSet = [named, ...others]
+
+  const { backups, warnings }: ChosenBackups =
+    kind === 'restore' && source === undefined
+      ? await chooseBackups(server, search, signal)
+      : { backups: new Map(), warnings: await sourceWarnings(server, named, source, signal) }
+
+  const unrestored = kind === 'restore' ? others.filter(({ claim }) => !backups.has(claim)) : []
+  const leftBehind: LocalVolume[] = []
+  for (const volume of unrestored) if (!(await hasData(server, volume, signal))) leftBehind.push(volume)
+
+  const placed = subsetWith(named, volumes, (volume) => !leftBehind.includes(volume))
+  const sizes = new Map([...backups].map(([claim, { bytes, diskBytes }]) => [claim, diskBytes ?? bytes]))
+  const to = await chooseTarget(server, { ...request, sizes }, placed, signal)
+
+  const pods = await podsUsingAny(server.api, volumes)
+  if (source !== undefined && others.length > 0) requireNoPods(pods, named, others)
+  requireRecreatablePods(pods, named, view)
+  await requireEvictable(server.api, pods, (machine) => isAlive(view, machine))
+  if (kind === 'restore') {
+    const leaving = placed.filter(({ machine }) => machine !== to)
+    await previewOneWriter(server, leaving, request.isPrimaryOff === true, signal)
   }
 
-  const order: StoredVolumeRequest = {
-    id: randomUUID(),
-    kind: 'move',
-    step: 'ordered',
-    by: view.self,
-    at: server.clock.now(),
-    cluster: view.cluster,
-    to,
-    snapshot: null,
-    pairing,
-    object: volume.object,
-    progress: 'beginning',
-  }
-  await storeRequest(server, volume, order, view)
-  wakeServers(server)
+  const unrestoredWarnings = unrestored.map(({ claim, machine }) =>
+    leftBehind.some((volume) => volume.claim === claim)
+      ? `${claim} has no backup to restore, and its data on ${machine} is not available. If the app cannot start without that volume, bring ${machine} back, or annotate the claim with ${BACKUP_ANNOTATION}=none and delete it`
+      : `${claim} is not restored and keeps its current data, which may not match the restored data`,
+  )
+  const allWarnings = [...warnings, ...unrestoredWarnings, ...disruptionWarnings(named, request, view)]
+  return { to, backups, leftBehind, pods, warnings: allWarnings }
+}
+
+async function sourceWarnings(
+  server: BackupServer,
+  { claim }: LocalVolume,
+  source: Directory | undefined,
+  signal: AbortSignal,
+): Promise<string[]> {
+  return source === undefined ? [] : otherClaimWarnings(await requireCopy(server, source, signal), claim)
+}
+
+async function hasData(server: BackupServer, volume: LocalVolume, signal: AbortSignal): Promise<boolean> {
+  const { machine, path } = volume
+  if (!isAlive(server.view(), machine) || awaitsRecovery(volume, server.view())) return false
+  return (await server.call(requireAliveMachine(server, machine), 'look', { path }, signal)) !== 'missing'
 }
 
 function noLocalVolumeError(claim: string, skippedVolumes: Inventory['skippedVolumes']): VolumeError {
@@ -173,41 +200,41 @@ function noLocalVolumeError(claim: string, skippedVolumes: Inventory['skippedVol
   )
 }
 
-type VolumePods = Awaited<ReturnType<typeof podsUsing>>
-
-/** Throws if the operation would stop a pod that no controller recreates. */
-function requireRecreatablePods(pods: VolumePods, volume: LocalVolume, view: ClusterView): void {
-  const { claim } = volume
-  const barePod = pods.find(({ isBare, machine }) => isBare && machine !== null && isAlive(view, machine))
-  if (barePod !== undefined && !awaitsRecovery(volume, view)) {
-    throw new VolumeError(
-      `the pod ${barePod.name} uses ${claim}, and has no controller that would recreate it after muster stops it to replace or move the volume`,
-      'delete that pod first',
-    )
-  }
+/** A directory has the data of one claim, so the app would start before the other claims have had their turn. */
+function requireNoPods(
+  [pod]: readonly VolumePod[],
+  { claim }: LocalVolume,
+  others: readonly LocalVolume[],
+): void {
+  if (pod === undefined) return
+  throw new VolumeError(
+    `--from restores only ${claim}, so the pod ${pod.name} would start with other data in ${joinNames(others.map((other) => other.claim))}`,
+    'scale the app to 0 replicas, restore each claim that needs it with --from, and scale the app up again',
+  )
 }
 
-/** Warns about the side effects of an operation that leaves the volume on the machine `to`. */
+/** Throws if the operation would stop a pod that no controller recreates. */
+function requireRecreatablePods(pods: readonly VolumePod[], volume: LocalVolume, view: ClusterView): void {
+  const barePod = pods.find(({ isBare, machine }) => isBare && machine !== null && isAlive(view, machine))
+  if (barePod === undefined || awaitsRecovery(volume, view)) return
+
+  const claim = barePod.claims.includes(volume.claim) ? volume.claim : joinNames(barePod.claims)
+  throw new VolumeError(
+    `the pod ${barePod.name} uses ${claim}, and has no controller that would recreate it after muster stops it to replace or move the volume`,
+    'delete that pod first',
+  )
+}
+
 function disruptionWarnings(
   volume: LocalVolume,
-  volumes: readonly LocalVolume[],
-  pods: VolumePods,
-  to: string,
+  { isPrimaryOff }: VolumeRequest,
   view: ClusterView,
 ): string[] {
   const warnings: string[] = []
 
-  const volumesElsewhere = volumes.filter(
-    (other) =>
-      other !== volume && other.machine !== to && pods.some(({ claims }) => claims.includes(other.claim)),
-  )
-  if (volumesElsewhere.length > 0) {
-    warnings.push(
-      `its app also needs ${joinNames(volumesElsewhere.map((other) => other.claim))} on ${to}, and cannot start until all its volumes are there`,
-    )
-  }
-
-  if (machineNamed(view, volume.machine)?.alive === false) {
+  // For a claim with failover, previewOneWriter has ruled this out.
+  const isUnguarded = !volume.policy.hasFailover || isPrimaryOff === true
+  if (isUnguarded && machineNamed(view, volume.machine)?.alive === false) {
     warnings.push(
       `if ${volume.machine} is only disconnected, the app keeps running there on the old data until it reconnects`,
     )
@@ -218,88 +245,49 @@ function disruptionWarnings(
   return warnings
 }
 
-/** Writes `order` to the volume's record. Throws if another operation has started or finished in the meantime. */
-async function storeRequest(
+/** Cancels a requested operation of the volume's set by revoking its lease. If there is none, aborts any scheduled backup. */
+async function cancel(
   server: BackupServer,
   volume: LocalVolume,
-  order: StoredVolumeRequest,
-  view: ClusterView,
-): Promise<void> {
-  const { claim } = volume
-  await changeRecord(server, volume, (record) => {
-    // Do nothing if an earlier attempt already stored this request and only the response was lost.
-    if ([record.order?.id, record.outcome?.id].includes(order.id)) return {}
-    const preemptsBackup = order.pairing !== undefined && record.order?.kind === 'save'
-    if (!preemptsBackup) requireIdle({ kind: order.kind, claim }, record.order, view)
-
-    // Refuse if another operation finished while this one was being planned, because it may have moved the volume.
-    const { outcome, order: replaced } = volume.record ?? {}
-    const hasNewOutcome = record.outcome?.id !== outcome?.id
-    const isOutcomeOfReplacedBackup = replaced?.kind === 'save' && record.outcome?.id === replaced.id
-    if (hasNewOutcome && !isOutcomeOfReplacedBackup) {
-      throw new VolumeError(
-        `another backup, restore or move of the volume ${claim} finished while this command was being prepared`,
-        'try again',
-      )
-    }
-
-    if (record.order === null) return { order }
-    const message = `the ${record.order.kind} of ${claim} was cancelled by a ${order.kind}`
-    return {
-      // If this restore cancels another restore or a move, reuse that operation's saved copy of the PersistentVolume.
-      // The cancelled operation may already have modified the live object.
-      order: record.order.kind === 'save' ? order : { ...order, object: record.order.object },
-      outcome: { id: record.order.id, ok: false, message, hint: 'see `muster volume list`' },
-      // The cancelled move may have left a partial copy on its target machine, so mark that machine for cleanup.
-      ...(record.order.kind === 'move' && { left: [...new Set([...record.left, record.order.to])] }),
-    }
-  })
-}
-
-/** Cancels a requested volume operation by revoking its lease. If there is none, aborts any scheduled backup. */
-async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean): Promise<PlannedOperation> {
+  volumes: readonly LocalVolume[],
+  dryRun: boolean,
+): Promise<PlannedOperation> {
+  const { claim, machine } = volume
+  const set = volumesOfJob(volume, volumes)
+  const others = set
+    .filter((other) => other !== volume)
+    .map((other) => ({ claim: other.claim, from: other.machine, to: other.machine, backup: null }))
   const planned = {
     id: randomUUID(),
-    from: volume.machine,
-    to: volume.machine,
+    from: machine,
+    to: machine,
     backup: null,
+    ...(others.length > 0 && { others }),
     pods: [],
     warnings: [],
   }
   if (dryRun) return planned
 
-  const record = await changeRecord(server, volume, ({ order }) => {
+  const record = await changeRecord(server, set[0], ({ order }) => {
     if (order === null) return { cancellation: planned.id, triedAt: server.clock.now() }
+    // Only the first record of a set shows whether its job can still be undone.
+    if ((order.set?.claims[0] ?? set[0].claim) !== set[0].claim) {
+      throw new VolumeError(`a ${order.kind} of ${claim} has just begun`, 'try again')
+    }
     if (isCancellable(order)) return { order: { ...order, by: '', isCancelled: true } }
     throw new VolumeError(
-      `it is too late to cancel the ${order.kind} of ${volume.claim}: ${order.progress}`,
-      `wait for the job to finish; if ${order.to} is lost, run \`muster volume restore ${volume.claim}\``,
+      `it is too late to cancel the ${order.kind} of ${claim}: ${order.progress}`,
+      `wait for the job to finish; if ${order.to} is lost, run \`muster volume restore ${claim}\``,
     )
   })
+
+  // Otherwise the set's other volumes would be due for the same scheduled backup again at once.
+  const idle = record.order === null ? await readClaimSet(server.api, volume, volumes) : []
+  for (const other of idle.filter((candidate) => candidate !== volume)) {
+    await changeRecord(server, other, () => ({ cancellation: planned.id, triedAt: record.triedAt }))
+  }
   wakeServers(server)
   return { ...planned, id: record.order?.id ?? planned.id }
-}
-
-/**
- * Throws if another operation is running on the volume. A restore, however, may preempt a backup, a move that can still
- * be cancelled, or an operation that is stuck because its target machine is unreachable.
- */
-function requireIdle(
-  { kind, claim }: Pick<VolumeRequest, 'kind' | 'claim'>,
-  order: StoredVolumeRequest | null,
-  view: ClusterView,
-): void {
-  if (order === null) return
-
-  const isReplaceable =
-    order.kind === 'save' ||
-    (order.kind === 'move' && isCancellable(order)) ||
-    (order.step === 'swap' && !isAlive(view, order.to))
-  if (kind === 'restore' && isReplaceable) return
-  throw new VolumeError(
-    `a ${order.kind} of ${claim} is in progress: ${order.progress}`,
-    `wait for the job to finish${isCancellable(order) ? `, or run \`muster volume cancel ${claim}\`` : ''}`,
-  )
 }
 
 function requireData(kind: 'save' | 'move', volume: LocalVolume, view: ClusterView): void {
@@ -323,102 +311,13 @@ function requireData(kind: 'save' | 'move', volume: LocalVolume, view: ClusterVi
   }
 }
 
-async function chooseBackupToRestore(
-  server: BackupServer,
-  request: VolumeRequest,
-  volume: LocalVolume,
-  deleted: readonly DeletedVolume[],
-  signal: AbortSignal,
-  isAutomatic: boolean,
-) {
-  const { claim, name, record } = volume
-  const view = server.view()
-  const { cluster, now } = view
-
-  const choose = ({ backups }: FoundBackups, live = request.live) =>
-    chooseSnapshot(undamagedFirst(backups, record), { at: request.at, live }, record?.cluster ?? cluster, now)
-
-  // If a server's disk has exactly the requested backup, use it without waiting for the S3 bucket to be listed.
-  const local = request.at === null ? null : await findBackups(server, claim, signal, true)
-  const listed =
-    local !== null && choose(local)?.at === request.at ? local : await findBackups(server, claim, signal)
-
-  const freshVolumeBackups =
-    request.at === null && !isAutomatic ? backupsOfFreshVolume(listed.backups, { name, record }, now) : []
-  const eligible = {
-    ...listed,
-    backups: listed.backups.filter((snapshot) => !freshVolumeBackups.includes(snapshot)),
-  }
-  const { backups, silent: unlisted } = eligible
-  const backup = choose(eligible)
-  const warnings = unlisted.map(
-    ({ name, why: reason }) => `the backups on ${name} could not be listed: ${reason}`,
-  )
-  if (backup === null) {
-    const mayHaveData = isAlive(view, volume.machine) && !awaitsRecovery(volume, view)
-    const startEmptyHint = mayHaveData
-      ? ''
-      : '. If the data is lost, delete the claim to start with an empty volume'
-    throw new VolumeError(
-      [`no backup of ${claim} ${backups.length > 0 ? 'is that old' : 'was found'}`, ...warnings].join('; '),
-      backups.length + unlisted.length > 0
-        ? `see \`muster volume list ${claim}\`, and make any missing backup location available`
-        : `check that the servers have the folder or bucket in their configuration${startEmptyHint}`,
-    )
-  }
-
-  const { doubts, notes } = alternativesTo(
-    backup,
-    request.at === null ? backups : [],
-    record?.cluster ?? cluster,
-  )
-  if (isAutomatic && (doubts.length > 0 || unlisted.some(({ isMissing }) => !isMissing))) {
-    throw new VolumeError(
-      `muster cannot determine which backup to restore: ${[...doubts, ...warnings].join('; ')}`,
-      `choose a backup from \`muster volume list ${claim}\`, and restore it with \`muster volume restore ${claim}\``,
-    )
-  }
-
-  if (freshVolumeBackups.length > 0) {
-    warnings.push(
-      `${claim} was recently recreated, so this backup is of the deleted claim. To restore the new volume instead, pass --at with a time from \`muster volume list ${claim}\``,
-    )
-  }
-  if (request.at === null) {
-    const earlier = deleted
-      .filter((deletedVolume) => deletedVolume.claim === claim)
-      .map((deletedVolume) => deletedVolume.record)
-    for (const volumeRecord of [record, ...earlier]) {
-      warnings.push(...missingBackupWarning(volumeRecord, listed.backups))
-    }
-    if (hasShrunk(backup)) {
-      warnings.push('this backup is almost empty compared with the volume’s earlier backups')
-    }
-  }
-  // Check whether --live would choose another backup.
-  if (choose(eligible, true) !== backup) {
-    warnings.push('there is a newer live copy, which you can select with --live')
-  }
-
-  return { backup, warnings: [...warnings, ...doubts, ...notes] }
-}
-
-/** Warns if a record's newest backup was not found, for example because its server has left the cluster. */
-function missingBackupWarning(record: VolumeRecord | null, snapshots: readonly Snapshot[]): string[] {
-  const at = record?.backup?.at
-  if (at === undefined || snapshots.some((backup) => backup.at === at)) return []
-  const location = record?.copies[0]?.place ?? 'a server'
-  return [
-    `the backup of ${new Date(at).toISOString().slice(0, 19)}Z, which was stored on ${location}, was not found`,
-  ]
-}
-
 /** The search for a backup can take a minute. A restore would recreate a volume that was deleted in the meantime. */
-async function requireUnreplaced(server: BackupServer, { name, claim }: LocalVolume): Promise<void> {
+async function requireUnreplaced(server: BackupServer, set: VolumeSet): Promise<void> {
   const { volumes } = await readInventory(server.api)
-  if (volumes.some((volume) => volume.name === name)) return
+  const deleted = set.find(({ name }) => !volumes.some((volume) => volume.name === name))
+  if (deleted === undefined) return
   throw new VolumeError(
-    `the volume of ${claim} was deleted while this command was being prepared`,
+    `the volume of ${deleted.claim} was deleted while this command was being prepared`,
     'see `muster volume list`, and try again',
   )
 }

@@ -7,6 +7,7 @@ import {
   withJson,
   withSocket,
 } from '../../../cli/framework/context.ts'
+import { joinNames } from '../../../core/base/join-names.ts'
 import { VOLUME_ROUTES } from '../api.ts'
 import { requireOk } from './follow.ts'
 import { CLAIM_HELP, parseClaim } from './text.ts'
@@ -25,8 +26,11 @@ export function addVolumeCancel(volume: Command, context: Context): void {
     .addHelpText('after', HELP)
     .action(async (claimArg: string, options: JsonOption & SocketOption) => {
       const claim = parseClaim(claimArg)
-      requireOk(await context.connect(options).routes(VOLUME_ROUTES).orderVolume({ kind: 'cancel', claim }))
-      const message = `the servers are cancelling any job for ${claim}; \`muster volume list\` shows when it has ended`
+      const { others = [] } = requireOk(
+        await context.connect(options).routes(VOLUME_ROUTES).orderVolume({ kind: 'cancel', claim }),
+      )
+      const claims = joinNames([claim, ...others.map((other) => other.claim)])
+      const message = `the servers are cancelling any job for ${claims}; \`muster volume list\` shows when it has ended`
       if (options.json) context.printJson({ ok: true, message })
       else context.print(message)
     })

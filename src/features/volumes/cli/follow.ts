@@ -52,12 +52,14 @@ export function followRequest(
     intervalMs: POLL_INTERVAL_MS,
     check(listing) {
       const volume = listing.ok ? listing.volumes.find((listed) => listed.claim === claim) : undefined
-      if (volume === undefined) return onMissing(null)
+      if (!listing.ok || volume === undefined) return onMissing(null)
 
       lastSeenAt = performance.now()
       const { order, outcome } = volume
       if (outcome?.id === id) {
         if (!outcome.ok) throw new CliError('MUSTER_E_REFUSED', outcome.message, outcome.hint)
+        // The job ends in the records of the pod's other claims a moment later.
+        if (listing.volumes.some((other) => other.order?.id === id)) return KEEP_WAITING
         return { message: outcome.message, volume }
       }
       if (order?.id !== id) throw unknownResultError(claim, null)

@@ -27,8 +27,12 @@ export async function offerMove(client: DaemonClient, machine: string, context: 
 
   const question = `${machine} has the data of ${joinNames(claims)}.\nMove it to another machine first? Each app is restarted. [y/N]`
   if (!isYes(await promptUser(question, context.io))) return
-  for (const claim of claims) {
-    const { id } = requireOk(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'move', claim }))
+  const remaining = new Set(claims)
+  for (const claim of remaining) {
+    const { id, others = [] } = requireOk(
+      await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'move', claim }),
+    )
+    for (const other of others) remaining.delete(other.claim)
     context.printNote((await followRequest(client, claim, id, context)).message)
   }
 }

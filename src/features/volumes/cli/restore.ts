@@ -32,11 +32,14 @@ interface Options extends JsonOption, SocketOption, BackupOptions {
   readonly yes?: true
   readonly on?: string
   readonly to?: string
+  readonly primaryIsOff?: true
 }
 
 const HELP = `
-The volume's current data is set aside, not deleted. The job continues on the servers if you interrupt this command.
-After a power failure the servers complete or undo the job, and you can run the command again.
+The other local claims of the same pods come along, and the command names them. The current data is set aside, not
+deleted. A PodDisruptionBudget that does not allow the pods to stop makes the command fail. The job continues on the
+servers if you interrupt this command. After a power failure the servers complete or undo the job, and you can run the
+command again.
 
 Exit codes: 0 success, 1 failed, rejected or cancelled, 2 usage error, 3 daemon unreachable. JSON output:
 {"ok": true, "message"}.
@@ -53,6 +56,7 @@ export function addVolumeRestore(volume: Command, context: Context): void {
       'Restores a volume from its newest backup, or from a set-aside or unclaimed directory, and restarts its app.',
     )
     .option('--on <node>', 'the target machine (default: the current machine if it is reachable)')
+    .option('--primary-is-off', 'state that the unreachable machine of a claim with failover is turned off')
     .addHelpText(
       'after',
       `${HELP}\n  muster volume restore default/till\n  muster volume restore default/till --at 3h --on rack-2\n  muster volume restore default/till --from rack-1:/data/till.aside-20261220T073018.000Z`,
@@ -87,6 +91,7 @@ async function transfer(
     to: options.on ?? options.to ?? null,
     live: options.live === true,
     ...parseFrom(options),
+    ...(options.primaryIsOff && { isPrimaryOff: true }),
   }
 
   const needsConfirmation = options.yes !== true
@@ -99,12 +104,16 @@ async function transfer(
 
   if (needsConfirmation) {
     await confirm(lines.join('\n'), io)
-    // Request exactly the backup that the user confirmed, because a newer one may have been made during the prompt.
-    planned = requireOk(
-      await client
-        .routes(VOLUME_ROUTES)
-        .orderVolume({ ...request, to: planned.to, at: planned.backup?.at ?? null }),
+    // Request exactly the backups that the user confirmed, because newer ones may have been made during the prompt.
+    const times = planned.others?.flatMap((other) =>
+      other.backup ? [[other.claim, other.backup.at] as const] : [],
     )
+    const confirmed = {
+      to: planned.to,
+      at: planned.backup?.at ?? null,
+      ...(times && { othersAt: Object.fromEntries(times) }),
+    }
+    planned = requireOk(await client.routes(VOLUME_ROUTES).orderVolume({ ...request, ...confirmed }))
   } else {
     for (const line of lines) context.printNote(line)
   }
@@ -128,6 +137,7 @@ function summaryLines(claim: string, { from, to, backup, source }: PlannedOperat
       `${claim} will be restored on ${to} with a copy of ${source.path} from ${source.machine}. Its current data is set aside.`,
     ]
   }
+  if (backup === null && from === to) return [`${claim} is already on ${to}.`]
   if (backup === null) {
     return [
       `${claim} moves from ${from} to ${to}. Its app is down while the last changes are copied. If rsync is unavailable, the app is down for the whole transfer.`,
@@ -140,10 +150,22 @@ function summaryLines(claim: string, { from, to, backup, source }: PlannedOperat
   ]
 }
 
+/** Says what happens to the other claims of the same pods. The warnings cover those that a restore leaves as they are. */
+const otherClaimLines = ({ others = [] }: PlannedOperation): string[] =>
+  others.flatMap(({ claim, from, to, backup }) => {
+    if (backup === null)
+      return from === to ? [] : `${claim} belongs to the same pods, and moves along from ${from} to ${to}.`
+    return [
+      `${claim} belongs to the same pods, and is restored too, from its backup of ${timeText(backup.at)}.`,
+      ...CAVEATS[backup.kind],
+    ]
+  })
+
 function planLines(claim: string, planned: PlannedOperation, now: Date): string[] {
   const { pods, warnings } = planned
   return [
     ...summaryLines(claim, planned, now),
+    ...otherClaimLines(planned),
     ...(pods.length === 0 ? [] : [`These pods are replaced: ${joinNames(pods)}.`]),
     ...warnings.map((warning) => `warning: ${warning}`),
   ]

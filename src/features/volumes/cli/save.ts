@@ -24,7 +24,7 @@ export function addVolumeSave(volume: Command, context: Context): void {
   withSocket(withJson(volume.command('save')))
     .argument('<claim>', CLAIM_HELP)
     .summary('back up a volume now')
-    .description('Backs up a volume immediately, in the same way as a scheduled backup.')
+    .description('Backs up a volume and the other local claims of its pods now, as a scheduled backup does.')
     .option(
       '--accept-size',
       'confirm that the volume has shrunk on purpose, so that restores default to this backup',

@@ -38,6 +38,8 @@ export interface Elapsed {
 
 /** The lease duration of a volume operation. If the lease is not renewed in time, another server takes over. */
 const LEASE_DURATION_MS = 120_000
+/** How long a server may take to store a request in all records of a set. */
+const STORE_TIMEOUT_MS = 30_000
 export const COPY_RETRY_DELAY_MS = 60_000
 /** The delay before a failed backup is retried. It is long, because each attempt may pause the app. */
 const RETRY_DELAY_MS = 5 * 60_000
@@ -49,10 +51,18 @@ const RELOCATE_DELAY_MS = 3 * 60_000
  */
 const RECOVERY_RETRY_DELAY_MS = 15_000
 
-/** Returns the next job, such as a backup, that this server should start for an idle volume, or null if none is due. */
-export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed): Job | null {
+/**
+ * Returns the next job, such as a backup, that this server should start for an idle volume, or null if none is due.
+ * @param lacksVolume true if the volume's requested operation is missing from another record of its set
+ */
+export function nextJob(
+  volume: LocalVolume,
+  view: ClusterView,
+  elapsed: Elapsed,
+  lacksVolume = false,
+): Job | null {
   const { record, machine, policy } = volume
-  if (record?.order) return jobForRequest(record.order, view, elapsed)
+  if (record?.order) return jobForRequest(record.order, view, elapsed, lacksVolume)
 
   // Use the absolute difference, so that a future timestamp from a wrong clock cannot postpone the job indefinitely.
   const sinceLastAttemptMs = Math.abs(view.now - (record?.triedAt ?? Number.NEGATIVE_INFINITY))
@@ -89,19 +99,25 @@ export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed
   return isResponsible && record?.left.some((name) => isAlive(view, name)) ? 'retire' : null
 }
 
-function jobForRequest(request: StoredVolumeRequest, view: ClusterView, elapsed: Elapsed): Job | null {
+function jobForRequest(
+  request: StoredVolumeRequest,
+  view: ClusterView,
+  elapsed: Elapsed,
+  lacksVolume: boolean,
+): Job | null {
   const { by: executorId, step } = request
   const isLeased =
     elapsed.sinceRenewal < LEASE_DURATION_MS &&
     view.machines.some(({ id, alive }) => id === executorId && alive)
   if (executorId !== view.self && isLeased) return null
 
-  if (step === 'swap' || step === 'bind') return 'finish'
+  if (step === 'bind' || (step === 'swap' && !lacksVolume)) return 'finish'
   // Run a stored volume request only if an RPC has recently announced it to this server, and otherwise cancel it. This
   // keeps an old request from running again when a datastore restore brings it back.
-  return step === 'ordered' && executorId === view.self && elapsed.sinceAnnouncement < LEASE_DURATION_MS
-    ? 'carry out'
-    : 'undo'
+  const isExpected =
+    step === 'ordered' && executorId === view.self && elapsed.sinceAnnouncement < LEASE_DURATION_MS
+  if (isExpected && !lacksVolume) return 'carry out'
+  return isExpected && elapsed.sinceRenewal < STORE_TIMEOUT_MS ? null : 'undo'
 }
 
 /**

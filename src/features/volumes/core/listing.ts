@@ -86,6 +86,10 @@ export const requestSchema = z.strictObject({
   live: z.boolean().default(false),
   /** The set-aside or unclaimed directory to restore instead of a backup. */
   from: directorySchema.optional(),
+  /** Like `at`, for single other claims of the same pods. It repeats the choice that a dry run has made. */
+  othersAt: z.record(claimSchema, z.number()).optional(),
+  /** States that the volume's unreachable machine is off, so that a restore need not wait for its lease. */
+  isPrimaryOff: z.boolean().optional(),
   acceptsSize: z.boolean().optional(),
   /** If true, the response describes the operation, but nothing is started. */
   dryRun: z.boolean().default(false),
@@ -100,6 +104,17 @@ export const plannedSchema = z.object({
   backup: locatedSnapshotSchema.nullable(),
   /** The directory that a restore copies instead of a backup. */
   source: directorySchema.optional(),
+  /** The other claims of the same pods, which the operation includes. A claim without a `backup` keeps its data. */
+  others: z
+    .array(
+      z.object({
+        claim: z.string(),
+        from: z.string(),
+        to: z.string(),
+        backup: locatedSnapshotSchema.nullable(),
+      }),
+    )
+    .optional(),
   /** The pods that the operation will stop. */
   pods: z.array(z.string()),
   warnings: z.array(z.string()),

@@ -21,6 +21,11 @@ export const wholeObjectSchema: z.ZodType<object> = z.looseObject({})
 const operationSchema = z.object({
   id: z.uuid(),
   kind: z.enum(['save', 'restore', 'move']),
+  /**
+   * Present if the operation covers several claims, each of which has it in its record. The first claim's record decides
+   * who runs the operation, and at which step it is. The set of a restore or move has the operation's own ID.
+   */
+  set: z.object({ id: z.uuid(), claims: z.array(claimSchema) }).optional(),
   step: z.enum(['ordered', 'prepare', 'stop', 'swap', 'bind']),
   /** The ID of the server that executes the volume operation. That server renews its lease by rewriting `at`. */
   by: z.string(),
@@ -44,6 +49,10 @@ const operationSchema = z.object({
   /** True for the backup of a deleted claim, whose pods have ended. */
   isFinal: z.boolean().optional(),
   isCancelled: z.boolean().optional(),
+  /** True if the operator of a restore has stated that the volume's machine is off. */
+  isPrimaryOff: z.boolean().optional(),
+  /** True if a restore may have replaced only some volumes of its set, so that the app must not start on them. */
+  isOneWay: z.boolean().optional(),
 })
 export type StoredVolumeRequest = Inferred<typeof operationSchema>
 
@@ -107,6 +116,8 @@ export const recordSchema = z.object({
   /** Maps a server's ID to the time (by its own clock) when it ran out of disk space for this volume's next backup. */
   full: z.record(z.string(), z.number()).optional(),
   backup: savedSchema.extend({ at: z.number(), isShrunk: z.boolean().optional() }).nullable().default(null),
+  /** The claims that the newest backup covers, if there are several. */
+  backedUpWith: z.array(claimSchema).optional(),
   /** The sequence number of the volume's last backup. */
   serial: z.number().optional(),
   /** The size in bytes with which the next backup is compared, to detect that the volume has suddenly shrunk. */
@@ -220,4 +231,5 @@ export function findDamage(record: VolumeRecord | null): string | null {
 export const epochOf = (record: VolumeRecord | null): string =>
   record?.order ? `${record.order.id} ${record.order.by}` : `${record?.outcome?.id} ${record?.cancellation}`
 
-export const isCancellable = ({ step }: StoredVolumeRequest): boolean => step !== 'swap' && step !== 'bind'
+export const isCancellable = ({ step, isOneWay }: StoredVolumeRequest): boolean =>
+  step !== 'swap' && step !== 'bind' && !isOneWay

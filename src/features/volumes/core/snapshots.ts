@@ -102,6 +102,43 @@ export function chooseSnapshot<T extends Snapshot>(
   return preferences.reduce((remaining, test) => preferring(remaining, test), candidates)[0] ?? null
 }
 
+/** Whether the backups were made together. */
+export const isOneMoment = ([first, ...others]: readonly Snapshot[]): boolean =>
+  others.every(({ moment }) => moment !== undefined && moment === first?.moment)
+
+/** One claim of a set, with its backups. */
+export interface SnapshotChoice<T extends Snapshot> {
+  readonly backups: readonly T[]
+  /** The backup that the claim would get on its own. */
+  readonly preferred: T
+  choose(backups: readonly T[]): T | null
+}
+
+/**
+ * Chooses one backup for each claim of a set, from the newest moment that suits all of them. If a backup that was made
+ * on its own is newer than that moment, or if there is no such moment, each claim gets its preferred backup.
+ */
+export function chooseSnapshotsOfSet<T extends Snapshot>(choices: readonly SnapshotChoice<T>[]): T[] {
+  const preferred = choices.map((choice) => choice.preferred)
+  const [moments = new Set<string>(), ...otherMoments] = choices.map(
+    ({ backups }) => new Set(backups.flatMap(({ moment }) => moment ?? [])),
+  )
+  const common = otherMoments.reduce((remaining, own) => remaining.intersection(own), moments)
+
+  while (common.size > 0) {
+    const chosen = choices.flatMap(
+      ({ backups, choose }) =>
+        choose(backups.filter(({ moment }) => moment === undefined || common.has(moment))) ?? [],
+    )
+    if (chosen.length < choices.length || chosen.some(({ moment }) => moment === undefined)) break
+    if (isOneMoment(chosen)) return chosen
+
+    // Some claim has passed over the newest of these moments, for example because it had suddenly shrunk.
+    common.delete(newestFirst(chosen)[0]?.moment ?? '')
+  }
+  return preferred
+}
+
 /**
  * Describes other backups that the user might want to restore instead of `chosen`. The result has `notes`, which are
  * informational, and `doubts`, which are serious enough to prevent an automatic restore.

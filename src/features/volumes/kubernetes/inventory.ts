@@ -38,6 +38,9 @@ const reservedSchema = z.object({
   spec: z.object({ claimRef: z.object({ uid: z.never().optional() }) }),
 })
 
+export const isReservedVolume = (object: object | undefined): boolean =>
+  reservedSchema.safeParse(object).success
+
 /** A backup of a reserved volume would hide the deleted claim's last backup. */
 const NO_BACKUPS: BackupPolicy = { method: null, hasFailover: false, annotationError: null }
 
@@ -62,7 +65,7 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
     ['', name].some((own) => own === claims.get(claim)?.volumeName)
   // A volume that a rollback fills before it creates the claim is listed, so that it can be restored.
   const isReserved = (name: string, claim: string): boolean =>
-    !claims.has(claim) && reservedSchema.safeParse(objects.get(name)).success
+    !claims.has(claim) && isReservedVolume(objects.get(name))
 
   const volumes: LocalVolume[] = []
   const skippedVolumes: NamedReason[] = []
@@ -83,7 +86,10 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
         object,
         policy: isReserved(name, claim)
           ? NO_BACKUPS
-          : parseBackupPolicy(claims.get(claim)?.metadata.annotations ?? {}),
+          : parseBackupPolicy(
+              claims.get(claim)?.metadata.annotations ?? {},
+              claims.get(claim)?.metadata.labels,
+            ),
         record: record?.claim === claim ? record : null,
       })
     }

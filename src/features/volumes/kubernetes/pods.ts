@@ -1,6 +1,6 @@
 /** Finds and stops the pods that use a volume. */
 import type { ApiRequester } from '../../../host/distribution/kubernetes/objects.ts'
-import { claimsOf, deletePod, mapPods } from '../../../host/distribution/kubernetes/pods.ts'
+import { claimsOf, deletePod, evictPod, mapPods } from '../../../host/distribution/kubernetes/pods.ts'
 import type { Pod } from '../../../host/distribution/kubernetes/schemas.ts'
 import type { NamedReason } from '../core/listing.ts'
 
@@ -33,6 +33,8 @@ export async function podsUsing(api: ApiRequester, claim: string, containerName?
       machine: spec.nodeName || null,
       isBare: metadata.ownerReferences.length === 0,
       isLeaving: isTerminating,
+      isReady: pod.isReady,
+      labels: metadata.labels,
       claims: claimsOf(pod),
       /** The pod's first running container that mounts the volume read-write, filtered by `containerName` if given. */
       writer: container === undefined ? null : { namespace, name: metadata.name, container },
@@ -41,22 +43,37 @@ export async function podsUsing(api: ApiRequester, claim: string, containerName?
   return pods.filter((pod) => pod !== null)
 }
 
+export type VolumePod = Awaited<ReturnType<typeof podsUsing>>[number]
+
+/** Lists the unfinished pods that use any of the volumes. */
+export async function podsUsingAny(
+  api: ApiRequester,
+  volumes: readonly { readonly claim: string }[],
+): Promise<VolumePod[]> {
+  const pods = (await Array.fromAsync(volumes, ({ claim }) => podsUsing(api, claim))).flat()
+  return [...new Map(pods.map((pod) => [pod.name, pod])).values()]
+}
+
 /**
- * Deletes the PersistentVolumeClaim's pods, and returns those that existed, as "POD on MACHINE". It does not evict
- * them, as a disruption budget could block that.
+ * Evicts the scheduled pods among `pods`. Returns the reason if Kubernetes refuses that for one of them.
+ * @param mayRun whether pods on a machine may still be at work. The other pods are deleted by force.
  */
 export async function stopPods(
   api: ApiRequester,
-  claim: string,
-  isAlive: (machine: string) => boolean,
-): Promise<string[]> {
-  const scheduledPods = (await podsUsing(api, claim)).filter(({ machine }) => machine !== null)
-  for (const pod of scheduledPods) {
-    // Force the deletion: a dead machine's kubelet never confirms it, and a StatefulSet would wait forever.
-    if (!isAlive(pod.machine ?? '')) await deletePod(api, pod, { anyUid: true, gracePeriodSeconds: 0 })
-    else if (!pod.isLeaving) await deletePod(api, pod, { anyUid: true })
+  pods: readonly VolumePod[],
+  mayRun: (machine: string) => boolean,
+): Promise<string | null> {
+  for (const pod of pods) {
+    if (pod.machine === null) continue
+    if (!mayRun(pod.machine)) {
+      // A dead machine's kubelet never confirms a deletion, and a StatefulSet would wait forever.
+      await deletePod(api, pod, { anyUid: true, gracePeriodSeconds: 0 })
+    } else if (!pod.isLeaving) {
+      const refusal = await evictPod(api, pod)
+      if (refusal !== null) return `Kubernetes refuses to evict the pod ${pod.name}: ${refusal}`
+    }
   }
-  return scheduledPodNames(scheduledPods)
+  return null
 }
 
 /** Names the pods that have a machine, as "POD on MACHINE". */

@@ -25,7 +25,7 @@ const containersSchema = listSchema(
   }),
 )
 
-const labelSelectorSchema = z
+export const labelSelectorSchema = z
   .object({
     matchLabels: stringMap,
     matchExpressions: listSchema(z.object({ key: text, operator: text, values: listSchema(z.string()) })),

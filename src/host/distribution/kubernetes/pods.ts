@@ -57,9 +57,11 @@ const MIRROR_POD_ANNOTATION = 'kubernetes.io/config.mirror'
 export async function evictPod(
   api: ApiRequester,
   { namespace, name, uid }: PodReference,
+  { isDryRun = false } = {},
 ): Promise<string | null> {
   // The UID precondition prevents the eviction of a newer pod with the same name.
-  const body = { kind: 'Eviction', metadata: { name, namespace }, deleteOptions: { preconditions: { uid } } }
+  const deleteOptions = { preconditions: { uid }, ...(isDryRun && { dryRun: ['All'] }) }
+  const body = { kind: 'Eviction', metadata: { name, namespace }, deleteOptions }
 
   const post = (apiVersion: string): Promise<string> =>
     api.request('POST', `${podPath(body.metadata)}/eviction`, { apiVersion, ...body })
