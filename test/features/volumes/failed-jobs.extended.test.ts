@@ -1,5 +1,7 @@
 /** Runs the real restores, moves and backups in the simulated world of sim/volumes, with one fault in each scenario. */
+
 import { describe, expect, it } from 'vitest'
+import { nodeObjectOf } from '../../../sim/volumes/targets.ts'
 import { BUCKET, CLAIM, FULL_BYTES, MINUTE } from '../../../sim/volumes/world.ts'
 import { copyOffSite } from '../../../src/features/volumes/backup-server/back-up.ts'
 import { submitVolumeRequest } from '../../../src/features/volumes/backup-server/submit-request.ts'
@@ -74,8 +76,10 @@ async function startCluster() {
 
     setUnready(...names: string[]): void {
       for (const { api } of servers) {
-        const list = api.nodes
-        api.nodes = async () => (await list()).map((node) => ({ ...node, ready: !names.includes(node.name) }))
+        const { request } = api
+        const items = world.hosts.map(({ name }) => nodeObjectOf({ name, ready: !names.includes(name) }))
+        api.request = async (method, path, ...rest) =>
+          path.startsWith('/api/v1/nodes?') ? JSON.stringify({ items }) : request(method, path, ...rest)
       }
     },
   }
@@ -106,7 +110,7 @@ describe('a restore or move is refused before it changes anything', () => {
       'another volume has the same path on the target',
       { kind: 'restore', to: 'c' },
       ({ addNamesake }) => addNamesake('c'),
-      'is already used by the volume of shop/other',
+      'for the volume of shop/other',
     ],
     [
       'the target is not ready',
@@ -118,7 +122,7 @@ describe('a restore or move is refused before it changes anything', () => {
       'no other machine is ready',
       { kind: 'move' },
       ({ setUnready }) => setUnready('a', 'b', 'c'),
-      'no other machine is ready',
+      'no other machine can take the volume',
     ],
     [
       'the volume awaits disaster recovery',

@@ -150,8 +150,7 @@ describe('a pairing', () => {
       'failover',
     ],
     ['completes a failover of two claims, even if the primary returns', halfMoved('failover'), 'failover'],
-    ['completes a handover of two claims with a move', halfMoved('handover'), 'move'],
-    ['never completes a handover with an older copy', { ...halfMoved('handover'), unreachable: 'd' }, ''],
+    ['never completes a handover with an older copy', { ...halfMoved('handover'), unreachable: 'd' }, 'end'],
   ])('%s', (_, changes, expected) => {
     expect(decide(changes)).toBe(expected)
   })

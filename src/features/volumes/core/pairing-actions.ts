@@ -46,8 +46,6 @@ export type PairingAction =
       readonly volumes: readonly LocalVolume[]
       readonly lostWrites?: Pairing['lostWrites']
     }
-  /** Completes a handover that has failed for some of its volumes, with ordinary moves. */
-  | { readonly kind: 'move'; readonly pairing: Pairing; readonly volumes: readonly LocalVolume[] }
 
 export const isLost = (unreachableMs: number, failoverAfterMs: number, holdsLock: boolean): boolean =>
   unreachableMs >= Math.max(failoverAfterMs, holdsLock ? LOCK_HOLDER_LOST_AFTER_MS : LOST_AFTER_MS)
@@ -169,11 +167,9 @@ function actionForPairing(pairing: Pairing, facts: LeaderFacts): PairingAction |
   if (!view.machines.some(({ id }) => id === pairing.standby.id))
     return end('the standby has left the cluster')
 
-  if (pairing.move !== null && remaining.length < volumes.length) {
-    if (!isMemberAlive(view, pairing.standby.id)) return null
-    if (pairing.move === 'failover') return { kind: 'failover', pairing, volumes: remaining }
-    // The standby's copies are older than the volumes that have already moved, so a failover would mix two states.
-    return isPrimaryAlive ? { kind: 'move', pairing, volumes: remaining } : null
+  // A failover that a stored pairing shows as partly done must be completed from the same copy.
+  if (pairing.move === 'failover' && remaining.length < volumes.length) {
+    return isMemberAlive(view, pairing.standby.id) ? { kind: 'failover', pairing, volumes: remaining } : null
   }
   if (pairing.move !== null && isPrimaryAlive) return end('the move to the standby has failed')
 

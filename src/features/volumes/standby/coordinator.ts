@@ -229,12 +229,9 @@ export class Coordinator {
     this.#submittedAt.set(id, clock.monotonic())
 
     for (const { claim } of action.volumes) log('warn', `volume.${action.kind}`, { claim, to: standby.name })
-    await submitStandbyMove(
-      server,
-      action.volumes,
-      standby.name,
-      action.kind === 'move' ? undefined : id,
-    ).catch((error: unknown) => log('warn', 'volume.failed', { message: toErrorReason(error).message }))
+    await submitStandbyMove(server, action.volumes, standby.name, id).catch((error: unknown) =>
+      log('warn', 'volume.failed', { message: toErrorReason(error).message }),
+    )
   }
 }
 
@@ -244,7 +241,7 @@ function apply(pairings: readonly Pairing[], action: PairingAction): readonly Pa
 
   const { kind, pairing: target } = action
   if (kind === 'end') return pairings.filter((pairing) => pairing !== target)
-  if (kind === 'move' || target.move === kind) return pairings
+  if (target.move === kind) return pairings
   return pairings.map((pairing) =>
     pairing === target ? { ...pairing, move: kind, lostWrites: action.lostWrites } : pairing,
   )
