@@ -6,12 +6,13 @@ import {
   saveDepartingVolumes,
 } from '../../../src/features/volumes/backup-server/departure.ts'
 import { copyToSecondServer } from '../../../src/features/volumes/backup-server/second-copy.ts'
+import { OlderReleaseError } from '../../../src/features/volumes/calls.ts'
 import type { Machine } from '../../../src/features/volumes/core/record.ts'
 import { writePairings } from '../../../src/features/volumes/kubernetes/pairings.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api-error.ts'
 import { localVolume } from '../../host/observe/health/kubernetes.ts'
 import { backupOn, CLAIM, savedOn } from './backup-fixtures.ts'
-import { idleServer, orderOf, outcomeOf } from './idle-server.ts'
+import { idleServer, orderOf, outcomeOf, TILL_PATH } from './idle-server.ts'
 import { PAIRING } from './pairing-fixtures.ts'
 
 const { signal } = new AbortController()
@@ -26,6 +27,7 @@ function serverWithPeers(replies: Record<string, (peer: Machine) => unknown> = {
   const defaults: Record<string, unknown> = {
     repositories: [],
     directories: { setAside: [], unclaimed: [] },
+    standbyCopies: [],
     snapshots: [],
     backups: { backups: [], silent: [] },
     replicate: { snapshots: [], copy: null, failure: null },
@@ -98,22 +100,39 @@ it.for([
   },
 )
 
-it.for([
-  ['its primary is unreachable', 'b', 'erase', 'd', 1],
-  ['its primary is unreachable, and it is removed', 'b', 'remove', 'd', 1],
-  ['its primary is unreachable, but it is only demoted', 'b', 'demote', 'd', 0],
-  ['its primary is reachable', 'b', 'erase', '', 0],
-  ['another machine leaves', 'c', 'erase', 'd', 0],
-] as const)('a standby copy counts accordingly if %s', async ([, name, kind, unreachable, count]) => {
-  const { server, putClaim, setUnreachable } = serverWithPeers()
-  putClaim('till', { annotations: { 'muster.dev/failover': 'true' } })
-  await writePairings(server.api, null, [PAIRING])
-  setUnreachable(unreachable)
+describe('the standby copy on a leaving machine', () => {
+  const standbyCopies = () => [{ path: TILL_PATH, source: 'pairing directory' }]
 
-  const data = await describeDepartingVolumes(server, leaving(name, kind), signal)
-  expect(data.map(({ state, message }) => `${state}: ${message}`)).toEqual(
-    Array(count).fill(`at-risk: b has the standby copy of ${CLAIM}, whose machine d is unreachable`),
-  )
+  it.for([
+    ['stops a removal if the volume’s machine is unreachable', 'remove', 'd', ['pairing directory'], 1],
+    ['stops a removal if the volume’s machine answers, but has lost the data', 'remove', '', [], 1],
+    [
+      'does not stop a removal if the volume’s machine has newer data',
+      'remove',
+      '',
+      ['pairing directory'],
+      0,
+    ],
+    ['does not stop a demotion', 'demote', 'd', [], 0],
+  ] as const)('%s', async ([, kind, unreachable, ancestry, count]) => {
+    const { server, setUnreachable } = serverWithPeers({ standbyCopies, ancestry: () => ancestry })
+    setUnreachable(unreachable)
+
+    const data = await describeDepartingVolumes(server, leaving('b', kind), signal)
+    expect(data.map(({ state, message }) => `${state}: ${message.split(',')[0]}`)).toEqual(
+      Array(count).fill(`at-risk: b has a standby copy of ${CLAIM}`),
+    )
+  })
+
+  it.for([
+    ['b', ['unknown']],
+    ['c', []],
+  ] as const)('is unknown on muster 0.10.0 only if the machine is a standby (%s)', async ([name, states]) => {
+    const { server } = serverWithPeers({ standbyCopies: () => Promise.reject(new OlderReleaseError(name)) })
+    await writePairings(server.api, null, [PAIRING])
+    const data = await describeDepartingVolumes(server, leaving(name), signal)
+    expect(data.map(({ state }) => state)).toEqual(states)
+  })
 })
 
 it.for([

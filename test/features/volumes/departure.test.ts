@@ -39,7 +39,7 @@ function plan({ kind = 'remove', isReachable = true, ...changes }: Changes, work
     unsupported: [],
     repositories: [],
     directories: [],
-    pairings: [],
+    onlyCopies: [],
   }
   const departure = { kind, isReachable, node: 'a' as NodeId, name: 'a' }
   return planDeparture({ ...state, pods: new Map(), ...changes, departure }, work)

@@ -8,6 +8,7 @@ import type { DepartingData, Departure } from '../../../core/membership/departur
 import { listObjects } from '../../../host/distribution/kubernetes/objects.ts'
 import { section, text } from '../../../host/distribution/kubernetes/schemas.ts'
 import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
+import { OlderReleaseError } from '../calls.ts'
 import type { VolumeCopy } from '../core/copies.ts'
 import {
   type DepartureState,
@@ -34,6 +35,7 @@ import { type Inventory, readInventory } from '../kubernetes/inventory.ts'
 import { readPairings } from '../kubernetes/pairings.ts'
 import { podsUsing, scheduledPodNames } from '../kubernetes/pods.ts'
 import { changeRecord, readRecords } from '../kubernetes/records.ts'
+import { findOnlyCopies } from '../standby/successors.ts'
 import { type BackupServer, type JobContext, requireAliveMachine, wakeServers } from './backup-server.ts'
 import { transferTimeoutMs, withDeadline } from './deadlines.ts'
 import { findBackups } from './find-backups.ts'
@@ -102,8 +104,20 @@ async function readState(
     return [...copies, ...unclaimed]
   }
 
+  const listOnlyCopies = (leaving: Machine): Promise<readonly string[] | Reason> =>
+    withDeadline(server, LIST_TIMEOUT_MS, signal, (deadline) =>
+      findOnlyCopies(server, leaving, deadline),
+    ).catch(async (error: unknown) => {
+      // muster 0.10.0 cannot list its copies, but keeps none without a pairing.
+      const hasNone =
+        error instanceof OlderReleaseError &&
+        !(await readPairings(api)).pairings.some(({ standby }) => standby.id === node)
+      return hasNone ? [] : toErrorReason(error)
+    })
+
   const repositories = machine ? await listRepositories(machine) : []
   const directories = machine && kind !== 'demote' ? await listDirectories(machine).catch(toErrorReason) : []
+  const onlyCopies = machine && kind !== 'demote' ? await listOnlyCopies(machine) : []
   const inventory = await readInventory(api)
 
   const pods = new Map<string, string>()
@@ -113,9 +127,7 @@ async function readState(
   }
 
   const unsupported = await readUnsupportedVolumes(server, name, inventory)
-  const hasFailover = inventory.volumes.some(({ policy }) => policy.hasFailover)
-  const pairings = hasFailover ? (await readPairings(api)).pairings : []
-  return { ...inventory, departure, view: view(), unsupported, pods, repositories, directories, pairings }
+  return { ...inventory, departure, view: view(), unsupported, pods, repositories, directories, onlyCopies }
 }
 
 const reclaimPolicySchema = z.object({

@@ -8,8 +8,6 @@ import { originText, type VolumeCopy } from './copies.ts'
 import type { DeletedVolume } from './deleted-volumes.ts'
 import { jobsNeedingDisk } from './jobs.ts'
 import type { NamedReason } from './listing.ts'
-import type { Pairing } from './pairing.ts'
-import { isMemberAlive, isPaired } from './pairing-actions.ts'
 import { BACKUP_ANNOTATION } from './policy.ts'
 import { existingBackupTime, isNewestBackupLost } from './protection.ts'
 import {
@@ -37,7 +35,8 @@ export interface DepartureState {
   readonly repositories: readonly string[] | Reason
   /** The set-aside and unclaimed directories on the machine, or why they are unknown. */
   readonly directories: readonly VolumeCopy[] | Reason
-  readonly pairings: readonly Pairing[]
+  /** The paths of the volumes whose newest data may be only in the machine's standby copy, or why they are unknown. */
+  readonly onlyCopies: readonly string[] | Reason
 }
 
 /** The backup that muster made after the drain, or why it failed. `pod` was running when the backup began. */
@@ -296,19 +295,21 @@ function describeUnreachable(state: DepartureState, ownVolumes: readonly LocalVo
   ]
 }
 
-/** While a volume's machine is unreachable, its standby copy is newer than any backup, and may be all that is left. */
-function describeStandbyCopies({ departure, view, volumes, pairings }: DepartureState): DepartingData[] {
-  return pairings
-    .filter(({ primary, standby }) => standby.id === departure.node && !isMemberAlive(view, primary.id))
-    .flatMap((pairing) =>
-      volumes.filter((volume) => isPaired(pairing, volume) && volume.machine === pairing.primary.name),
+/** A standby copy is newer than any backup, and is all that is left if the volume's machine or disk is lost. */
+function describeStandbyCopies({
+  departure: { name },
+  volumes,
+  onlyCopies,
+}: DepartureState): DepartingData[] {
+  if ('message' in onlyCopies) return describeUnknown(`the standby copies on ${name}`, onlyCopies)
+
+  return onlyCopies.map((path) => {
+    const claims = volumes.flatMap((volume) => (volume.path === path ? volume.claim : []))
+    return atRisk(
+      `${name} has a standby copy of ${joinNames(claims) || path}, and no other machine confirms that it has newer data`,
+      'bring the volume’s machine or disk back, or wait for the failover; see `muster status`',
     )
-    .map(({ claim, machine }) =>
-      atRisk(
-        `${departure.name} has the standby copy of ${claim}, whose machine ${machine} is unreachable`,
-        `bring ${machine} back, or wait for the failover; \`muster status\` shows what prevents it`,
-      ),
-    )
+  })
 }
 
 /** Names the claims for whose failover too few machines or servers stay. That does not stop the departure. */
@@ -342,7 +343,7 @@ function describeOtherData({
   unsupported,
   directories,
 }: DepartureState): DepartingData[] {
-  const onlyCopies = 'message' in directories ? [] : directories.filter(({ isHarmless }) => !isHarmless)
+  const needed = 'message' in directories ? [] : directories.filter(({ isHarmless }) => !isHarmless)
   return [
     ...unsupported.map(({ name: volume, why }) =>
       atRisk(
@@ -350,7 +351,7 @@ function describeOtherData({
         'copy its data yourself, and delete its PersistentVolume',
       ),
     ),
-    ...onlyCopies.map(({ path, origin }) =>
+    ...needed.map(({ path, origin }) =>
       atRisk(
         `only ${name} has the directory ${path} (${origin ? originText(origin) : 'no claim uses it'})`,
         `get what you need with \`muster volume get CLAIM . --from ${name}:${path}\`, and then run \`muster volume discard ${name} ${path}\``,
