@@ -191,7 +191,7 @@ describe('the last backup', () => {
 
     const data = await saveDepartingVolumes(cluster.server, leaving('d'), JOB)
     expect(cluster.record()?.order).toMatchObject({ id: orderOf().id })
-    expect(data.at(-1)?.message).toContain('another job took the place')
+    expect(data.at(-1)?.message).toContain('is in progress')
   })
 
   it('is not stored again if it has finished before a lost response is retried', async () => {

@@ -205,6 +205,44 @@ describe('a server', () => {
   })
 })
 
+describe('the claims of one pod', () => {
+  const WAL_UID = '00000000-0000-4000-8000-000000000003'
+
+  function setUp() {
+    const cluster = idleServer()
+    const backedUpWith = [CLAIM, 'shop/wal']
+    cluster.kubernetes.put('persistentvolumes', localVolume('wal', 'd'))
+    cluster.putClaim('till', DELETED)
+    cluster.putClaim('wal', { uid: WAL_UID, finalizers: FINALIZERS })
+    for (const name of ['till', 'wal']) cluster.putRecord({ backedUpWith }, name)
+    return { cluster, held: new HeldClaims() }
+  }
+
+  it('get one final backup, although they are deleted one after another', async () => {
+    const { cluster, held } = setUp()
+    await held.reconcile(cluster.server, signal)
+    cluster.putClaim('wal', { ...DELETED, uid: WAL_UID })
+    await held.reconcile(cluster.server, signal)
+
+    expect(cluster.record()?.order).toMatchObject({
+      id: UID,
+      isFinal: true,
+      set: { claims: [CLAIM, 'shop/wal'] },
+    })
+    expect(held.problems).toEqual([])
+  })
+
+  it('do not wait for a claim that is not deleted', async () => {
+    const { cluster, held } = setUp()
+    await held.reconcile(cluster.server, signal)
+    Object.assign(cluster.server.clock, { monotonic: () => 3_000 })
+    await held.reconcile(cluster.server, signal)
+
+    expect(cluster.record()?.order?.id).toBe(UID)
+    expect(cluster.record()?.order?.set).toBeUndefined()
+  })
+})
+
 describe('a held claim', () => {
   const saved = { outcome: outcomeOf(UID) }
   const damaged = { ...copyOn('a'), damage: 'a pack is missing', checkedAt: 0 }

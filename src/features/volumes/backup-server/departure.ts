@@ -4,11 +4,13 @@
  */
 import { randomUUID } from 'node:crypto'
 import * as z from 'zod'
+import { joinNames } from '../../../core/base/join-names.ts'
 import type { DepartingData, Departure } from '../../../core/membership/departure-data.ts'
 import { listObjects } from '../../../host/distribution/kubernetes/objects.ts'
 import { section, text } from '../../../host/distribution/kubernetes/schemas.ts'
 import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
 import { OlderReleaseError } from '../calls.ts'
+import { backupSetOf, type VolumeSet } from '../core/claim-sets.ts'
 import type { VolumeCopy } from '../core/copies.ts'
 import {
   type DepartureState,
@@ -31,17 +33,19 @@ import {
 import type { LocatedSnapshot } from '../core/snapshots.ts'
 import { toErrorReason, VolumeError } from '../errors.ts'
 import { VOLUMES_PATH } from '../kubernetes/binding.ts'
+import { readClaimSet } from '../kubernetes/claim-sets.ts'
 import { type Inventory, readInventory } from '../kubernetes/inventory.ts'
 import { readPairings } from '../kubernetes/pairings.ts'
 import { podsUsing, scheduledPodNames } from '../kubernetes/pods.ts'
 import { changeRecord, readRecords } from '../kubernetes/records.ts'
 import { findOnlyCopies } from '../standby/successors.ts'
-import { type BackupServer, type JobContext, requireAliveMachine, wakeServers } from './backup-server.ts'
+import { totalTimeoutMs } from './back-up.ts'
+import { type BackupServer, type JobContext, requireAliveMachine } from './backup-server.ts'
 import { transferTimeoutMs, withDeadline } from './deadlines.ts'
 import { findBackups } from './find-backups.ts'
 import { copyLister } from './find-copies.ts'
-import { buildSaveOrder } from './held-claims.ts'
 import { withSnapshotsOf } from './second-copy.ts'
+import { storeJob } from './store-job.ts'
 
 /** Work can cause more work, for example if a scheduled backup lands on the leaving server meanwhile. */
 const ROUNDS_MAX = 3
@@ -71,10 +75,12 @@ export async function saveDepartingVolumes(
     if (toHandOver.length === 0 || round === ROUNDS_MAX) return data
 
     for (const volume of toBackUp) {
-      const making = withDeadline(server, transferTimeoutMs(volume), job.signal, (signal) =>
-        makeLastBackup(server, volume, { ...job, signal }),
-      )
-      lastBackups.set(volume.name, await making.catch(toErrorReason))
+      if (lastBackups.has(volume.name)) continue
+      const set = backupSetOf(volume, await readClaimSet(server.api, volume, state.volumes), state.view)
+      const lastBackup = await withDeadline(server, totalTimeoutMs(set), job.signal, (signal) =>
+        makeLastBackup(server, set, { ...job, signal }),
+      ).catch(toErrorReason)
+      for (const { name } of set) lastBackups.set(name, lastBackup)
       job.signal.throwIfAborted()
     }
 
@@ -108,7 +114,7 @@ async function readState(
     withDeadline(server, LIST_TIMEOUT_MS, signal, (deadline) =>
       findOnlyCopies(server, leaving, deadline),
     ).catch(async (error: unknown) => {
-      // muster 0.10.0 cannot list its copies, but keeps none without a pairing.
+      // muster 0.10.0 cannot list its copies, but is a standby only in a pairing.
       const hasNone =
         error instanceof OlderReleaseError &&
         !(await readPairings(api)).pairings.some(({ standby }) => standby.id === node)
@@ -156,44 +162,56 @@ async function readUnsupportedVolumes(
   })
 }
 
-/** Has the volume's backup server back it up, and waits for the result. */
+/** Has a backup server back up a set of volumes, and waits for the result. */
 async function makeLastBackup(
   server: BackupServer,
-  volume: LocalVolume,
+  set: VolumeSet,
   { signal, report }: JobContext,
 ): Promise<LastBackup> {
   const { api, clock } = server
-  const { claim, name } = volume
   const id = randomUUID()
-  const readRecord = async () => (await readRecords(api)).find((record) => record.volume === name)
+  const progressText = `making the last backup of ${joinNames(set.map(({ claim }) => claim))}`
+  const readVolumes = async (): Promise<LocalVolume[]> => {
+    const records = await readRecords(api)
+    return set.map((volume) => ({
+      ...volume,
+      record: records.find((record) => record.volume === volume.name) ?? null,
+    }))
+  }
 
-  report(`making the last backup of ${claim}`)
-  while ((await readRecord())?.order?.kind === 'save') await clock.sleep(ORDER_POLL_INTERVAL_MS, signal)
+  report(progressText)
+  let volumes = await readVolumes()
+  while (volumes.some(({ record }) => record?.order?.kind === 'save')) {
+    await clock.sleep(ORDER_POLL_INTERVAL_MS, signal)
+    volumes = await readVolumes()
+  }
 
-  const view = server.view()
-  const executor = selectBackupServer(volume, view)
+  const executor = selectBackupServer(set[0], server.view())
   if (executor === null) throw new VolumeError('no server is ready to back it up', 'see `muster status`')
 
   // If the drain has left a pod running, back up as usual. That is the best backup for an operator who goes on anyway.
-  const [pod = null] = scheduledPodNames(await podsUsing(api, claim))
-  const order = { ...buildSaveOrder(id, executor.id, volume, view), isFinal: pod === null }
-  await server.call(executor, 'wake', null, signal)
-  await changeRecord(server, volume, (record) =>
-    record.order === null && record.outcome?.id !== id ? { order } : {},
-  )
-  wakeServers(server)
+  const pods = await Promise.all(set.map(({ claim }) => podsUsing(api, claim)))
+  const [pod = null] = scheduledPodNames(pods.flat())
+  const task = { id, kind: 'save', to: set[0].machine, isFinal: pod === null } as const
+  await storeJob(server, volumes, executor.id, () => task, signal)
 
   for (;;) {
-    const record = await readRecord()
-    if (record?.outcome?.id === id) {
-      const { ok, message, hint } = record.outcome
-      return ok && record.backup ? { at: record.backup.at, pod } : { message, hint }
+    const records = (await readVolumes()).map(({ record }) => record)
+    const order = records.find((record) => record?.order?.id === id)?.order
+    if (order) {
+      report(`${progressText}: ${order.progress}`)
+      await clock.sleep(ORDER_POLL_INTERVAL_MS, signal)
+      continue
     }
-    if (record?.order?.id !== id) {
-      throw new VolumeError('another job took the place of its last backup', 'run the command again')
-    }
-    report(`making the last backup of ${claim}: ${record.order.progress}`)
-    await clock.sleep(ORDER_POLL_INTERVAL_MS, signal)
+
+    const outcomes = records.flatMap((record) => (record?.outcome?.id === id ? record.outcome : []))
+    const failure = outcomes.find(({ ok }) => !ok)
+    if (failure !== undefined) return { message: failure.message, hint: failure.hint }
+
+    // The backups of a set have the same time.
+    const at = records[0]?.backup?.at
+    if (outcomes.length === set.length && at !== undefined) return { at, pod }
+    throw new VolumeError('another job took the place of its last backup', 'run the command again')
   }
 }
 

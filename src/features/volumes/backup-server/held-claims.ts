@@ -4,22 +4,27 @@
  */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { hasStatus } from '../../../host/distribution/kubernetes/api-error.ts'
+import { backupSetOf } from '../core/claim-sets.ts'
 import { awaitsFinalBackup, heldClaimHint } from '../core/claims.ts'
 import { selectBackupServer } from '../core/jobs.ts'
 import { parseBackupPolicy } from '../core/policy.ts'
-import type { ClusterView, LocalVolume, StoredVolumeRequest } from '../core/record.ts'
+import type { LocalVolume } from '../core/record.ts'
 import { toErrorReason } from '../errors.ts'
+import { readClaimSet } from '../kubernetes/claim-sets.ts'
 import { readClaims, type StoredClaim, setHeld } from '../kubernetes/claims.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { podsUsing, scheduledPodNames } from '../kubernetes/pods.ts'
-import { changeRecord } from '../kubernetes/records.ts'
-import { type BackupServer, wakeServers } from './backup-server.ts'
+import { readRecords } from '../kubernetes/records.ts'
+import type { BackupServer } from './backup-server.ts'
 import { BUSY_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS } from './scheduler.ts'
+import { storeJob, type VolumeTask } from './store-job.ts'
 
 /** How long a deleted claim may wait for its pods before that is a problem. */
 const POD_TERMINATION_GRACE_MS = 2 * 60_000
 /** How long a command that skips the final backup has to delete the claim. A Helm job can take minutes. */
 const WAIVER_DURATION_MS = 10 * 60_000
+/** How long a deleted claim waits for the rest of its set. kubectl and Helm delete one object after another. */
+const SET_DELETION_MS = 2_000
 /** The shortest time between a server's attempts at a final backup that fails. */
 const RETRY_INTERVAL_MS = 20_000
 /** How often a server retries a final backup after damage was found, because each attempt reads a whole repository. */
@@ -35,6 +40,14 @@ export const findFinalBackupFailure = (volume: LocalVolume | undefined, uid: str
 interface Wait {
   readonly since: number
   requestedAt: number
+}
+
+interface Pass {
+  readonly server: BackupServer
+  /** The claims that need work. */
+  readonly claims: readonly StoredClaim[]
+  readonly volumes: readonly LocalVolume[]
+  readonly signal: AbortSignal
 }
 
 const toWaitKey = ({ metadata, isDeleted, waiver }: StoredClaim): string =>
@@ -63,7 +76,7 @@ export class HeldClaims {
 
       // One claim that Kubernetes refuses to change must not keep the others waiting.
       const result = await (stored.isDeleted
-        ? releaseAfterBackup(server, stored, volume, wait, signal)
+        ? releaseAfterBackup({ server, claims, volumes, signal }, stored, volume, wait)
         : updateHold(server, stored, volume, wait)
       ).catch((error: unknown): Result => {
         // Another server was faster, or the claim has changed.
@@ -117,12 +130,12 @@ async function updateHold(
 }
 
 async function releaseAfterBackup(
-  server: BackupServer,
+  pass: Pass,
   stored: StoredClaim,
   volume: LocalVolume | undefined,
   wait: Wait,
-  signal: AbortSignal,
 ): Promise<Result> {
+  const { server } = pass
   const { api, clock } = server
   const { claim, metadata } = stored
   if (volume === undefined || !awaitsFinalBackup(volume, metadata.uid, server.view())) {
@@ -142,8 +155,7 @@ async function releaseAfterBackup(
     failure !== null && (now - wait.requestedAt < RETRY_INTERVAL_MS || hasJustFoundDamage(server, volume))
   // Kubernetes starts no new pod with a terminating claim, so the volume cannot change after this check.
   if (!volume.record?.order && pod === undefined && !mustPause) {
-    wait.requestedAt = now
-    await requestFinalBackup(server, volume, metadata.uid, signal)
+    await requestFinalBackup(pass, volume, wait)
   }
   return failure === null ? BUSY : blocked(stored, failure)
 }
@@ -168,41 +180,48 @@ async function readVolumes(
   return (await readInventory(api)).volumes
 }
 
+/**
+ * Backs up the volume together with the other deleted claims of its set, so that they can be restored together. Each
+ * request has its claim's UID as its ID.
+ */
 async function requestFinalBackup(
-  server: BackupServer,
+  { server, claims, volumes, signal }: Pass,
   volume: LocalVolume,
-  id: string,
-  signal: AbortSignal,
+  wait: Wait,
 ): Promise<void> {
+  const { api, clock } = server
   const view = server.view()
-  // Retry on this server, in case the failure lies with the volume's backup server.
-  const executorId =
-    (findFinalBackupFailure(volume, id) === null && selectBackupServer(volume, view)?.id) || view.self
-  for (const peer of view.machines.filter((candidate) => candidate.id === executorId)) {
-    await server.call(peer, 'wake', null, signal)
+  const uidOf = ({ claim }: LocalVolume): string =>
+    claims.find((stored) => stored.claim === claim && stored.isDeleted)?.metadata.uid ?? ''
+
+  const set = backupSetOf(volume, await readClaimSet(api, volume, volumes), view)
+  if (set.some((other) => uidOf(other) === '') && clock.monotonic() - wait.since < SET_DELETION_MS) return
+
+  const members: LocalVolume[] = []
+  for (const other of set) {
+    const isDue = uidOf(other) !== '' && !other.record?.order && awaitsFinalBackup(other, uidOf(other), view)
+    if (isDue && scheduledPodNames(await podsUsing(api, other.claim)).length === 0) members.push(other)
   }
 
-  const order = { ...buildSaveOrder(id, executorId, volume, view), isFinal: true }
-  await changeRecord(server, volume, (record) =>
-    record.order === null && awaitsFinalBackup({ ...volume, record }, id, view) ? { order } : {},
-  )
-  wakeServers(server)
-}
+  // Retry on this server, in case the failure lies with the volume's backup server.
+  const executorId =
+    (findFinalBackupFailure(volume, uidOf(volume)) === null && selectBackupServer(volume, view)?.id) ||
+    view.self
+  const taskOf = (member: LocalVolume): VolumeTask => ({
+    id: uidOf(member),
+    kind: 'save',
+    to: member.machine,
+    isFinal: true,
+  })
+  wait.requestedAt = clock.monotonic()
 
-export const buildSaveOrder = (
-  id: string,
-  executorId: string,
-  volume: LocalVolume,
-  view: ClusterView,
-): StoredVolumeRequest => ({
-  id,
-  kind: 'save',
-  step: 'ordered',
-  by: executorId,
-  at: view.now,
-  cluster: view.cluster,
-  to: volume.machine,
-  snapshot: null,
-  object: volume.object,
-  progress: 'beginning',
-})
+  await storeJob(server, members, executorId, taskOf, signal).catch(async (error: unknown) => {
+    // Every server tries, for every claim of the set, and only the first succeeds.
+    const records = await readRecords(api)
+    const isOvertaken = members.some(({ name, record }) => {
+      const current = records.find(({ volume: recorded }) => recorded === name)
+      return current?.order || current?.outcome?.id !== record?.outcome?.id
+    })
+    if (!isOvertaken) throw error
+  })
+}
