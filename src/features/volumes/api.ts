@@ -118,7 +118,7 @@ export const CLAIM_ROUTES = {
     timeoutMs: PROVISION_TIMEOUT_MS + COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
-  /** Sets whether these claims, once deleted, stay until their volumes are backed up. */
+  /** Sets whether these claims, once deleted, stay until their volumes are backed up. `false` lasts for ten minutes. */
   holdClaims: post('/v1/volumes/claims', 'datastore', {
     request: z.strictObject({ claims: z.array(claimSchema).max(4_096), isHeld: z.boolean() }),
     answer: buildOutcomeSchema(z.object({})),
