@@ -187,9 +187,8 @@ export class StandbyCopies {
 
     let takenAt = clock.monotonic()
     await requireAllDisks()
-    const areCurrent = async (): Promise<boolean> =>
-      !(await Array.fromAsync(mirrors, (mirror) => mirror.isCurrent(jobOptions))).includes(false)
-    if (await areCurrent()) {
+    const areCurrent = await Array.fromAsync(mirrors, (mirror) => mirror.isCurrent(jobOptions))
+    if (!areCurrent.includes(false)) {
       await requireAllDisks()
       return { takenAt, pausedMs: 0 }
     }
@@ -207,7 +206,10 @@ export class StandbyCopies {
       }
     }
     await precopy()
-    if (clock.monotonic() - takenAt > SECOND_PASS_AFTER_MS && !(await areCurrent())) await precopy()
+    if (clock.monotonic() - takenAt > SECOND_PASS_AFTER_MS) {
+      for (const mirror of mirrors) await mirror.readVolume(jobOptions)
+      await precopy()
+    }
 
     const pausedMs = await machine.pauseWriters(volumes, pauseMs, jobOptions, async (pods, pausedOptions) => {
       takenAt = clock.monotonic()

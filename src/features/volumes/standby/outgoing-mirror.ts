@@ -43,7 +43,7 @@ const RANGE_BYTES_MAX = 4 * 1024 ** 2
  */
 const BUSY_WITHIN_MS = 3_000
 /** If more paths have changed in the mirror, listing all of it is faster than looking at each path. */
-const RELISTED_PATHS_MAX = 2_000
+const RELISTED_PATHS_MAX = 4_000
 
 /** The changed blocks of a file, which are valid as long as the mirror's file has this inode. */
 interface Patch {
@@ -96,14 +96,28 @@ export class OutgoingMirror {
     return this.#changes.size > 0
   }
 
+  /** Lists the volume's files. The empty path is the volume's own directory. */
+  async readVolume(jobOptions: JobOptions): Promise<void> {
+    if (!(await nullIfMissing(lstat(this.volume)))?.isDirectory()) {
+      throw new VolumeError(
+        `the volume’s directory ${this.volume} is missing`,
+        'check that its disk is mounted, and see `muster volume list`',
+      )
+    }
+    this.#volumeTree = await readTree(this.volume, jobOptions, {
+      includesRoot: true,
+      previous: this.#volumeTree,
+    })
+  }
+
   /** Lists the volume, and returns whether the mirror equals it. */
   async isCurrent(jobOptions: JobOptions): Promise<boolean> {
-    await this.#readVolume(jobOptions)
+    await this.readVolume(jobOptions)
     if (!existsSync(this.#path)) this.#unlisted = null
     return this.#isConsistent && this.#unlisted !== null && (await this.#findOutdated()).length === 0
   }
 
-  /** Copies the changes that {@link isCurrent} has found while the app runs, so that the pause is short. */
+  /** Copies the changes in the volume's newest listing while the app runs, so that the pause is short. */
   async precopy(writers: Writers, jobOptions: JobOptions): Promise<void> {
     this.#isConsistent = false
     await this.#readMirror(jobOptions)
@@ -127,7 +141,7 @@ export class OutgoingMirror {
 
   /** Copies the rest while the pods are frozen. Returns whether it has read any of the volume's files. */
   async copyRemaining(pods: readonly string[], jobOptions: JobOptions): Promise<boolean> {
-    await this.#readVolume(jobOptions)
+    await this.readVolume(jobOptions)
     const outdated = await this.#findOutdated()
     this.#copiedInPause = new Set(outdated)
     if (outdated.length === 0 && this.#unfinished.size === 0) return false
@@ -139,7 +153,7 @@ export class OutgoingMirror {
   /** Throws if the volume has changed since {@link copyRemaining} listed it. */
   async requireUnchanged(jobOptions: JobOptions): Promise<void> {
     const copiedTree = this.#volumeTree
-    await this.#readVolume(jobOptions)
+    await this.readVolume(jobOptions)
     requireUnchanged(copiedTree, this.#volumeTree)
   }
 
@@ -209,20 +223,6 @@ export class OutgoingMirror {
     }
   }
 
-  /** Lists the volume's files. The empty path is the volume's own directory. */
-  async #readVolume(jobOptions: JobOptions): Promise<void> {
-    if (!(await nullIfMissing(lstat(this.volume)))?.isDirectory()) {
-      throw new VolumeError(
-        `the volume’s directory ${this.volume} is missing`,
-        'check that its disk is mounted, and see `muster volume list`',
-      )
-    }
-    this.#volumeTree = await readTree(this.volume, jobOptions, {
-      includesRoot: true,
-      previous: this.#volumeTree,
-    })
-  }
-
   /** Brings the listing of the mirror up to date. */
   async #readMirror(jobOptions: JobOptions): Promise<void> {
     const unlisted = this.#unlisted
@@ -242,10 +242,8 @@ export class OutgoingMirror {
     }
   }
 
-  /** Updates some paths of the mirror's listing. Returns false if the whole mirror must be listed instead. */
+  /** Updates some paths of the mirror's listing. Returns false if a directory is gone, so that all must be listed. */
   async #relist(paths: ReadonlySet<string>): Promise<boolean> {
-    if (paths.size > RELISTED_PATHS_MAX) return false
-
     // Directories sort before their content, so a path is never looked up through a symlink.
     for (const path of [...paths].sort()) {
       const isInDirectory = this.#tree.get(parentOf(path))?.type === 'd'
@@ -325,7 +323,7 @@ export class OutgoingMirror {
           isLive: true,
         })
       }
-      this.#unlisted = affected.union(listed)
+      if (affected.size + listed.size <= RELISTED_PATHS_MAX) this.#unlisted = affected.union(listed)
     })
     for (const path of skipped) this.#copied.forget(path)
   }
