@@ -7,16 +7,13 @@ import { basename, join } from 'node:path'
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { VolumeMachine } from '../../src/features/volumes/machine/volume-machine.ts'
 import { type CopyJob, StandbyCopies } from '../../src/features/volumes/standby/copies.ts'
-import { type Clock, SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
+import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
 import type { DedicatedHandler } from '../../src/host/net/rpc/call.ts'
 import type { PeerClient } from '../../src/host/net/rpc/peers.ts'
 import { STOP_FILE_SYSTEM } from '../machines/disk.ts'
 import { createRig, PACE } from './rig.ts'
 
 export type StandbyRig = Awaited<ReturnType<typeof createStandbyRig>>
-
-/** This clock is ahead, so that even new files look old enough for change detection by timestamp. */
-export const CLOCK_AHEAD: Clock = { ...SYSTEM_CLOCK, now: () => Date.now() + 60_000 }
 
 const STANDBY = { id: 'b', name: 'rack-2', address: '127.0.0.1', isServer: true, alive: true, isReady: true }
 

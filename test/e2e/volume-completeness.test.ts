@@ -89,4 +89,6 @@ it('a volume backup reports an error if the database dump is empty, or if a rest
     expect(copySnapshots(repository, other, [], PACE)).rejects.toThrow('load snapshot'),
     expect(copySnapshots(repository, third, [second.snapshot], PACE)).rejects.toThrow('load snapshot'),
   ])
+  expect(await listSnapshots(other, PACE), 'the intact snapshot is copied').toHaveLength(1)
+  expect(await rig.save({ kind: 'live' }), 'backups continue').toMatchObject({ kind: 'live' })
 })

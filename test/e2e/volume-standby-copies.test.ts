@@ -7,7 +7,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { changes, describeAfter, sampleUnbiased } from '../../lab/volumes/random-changes.ts'
 import { PACE } from '../../lab/volumes/rig.ts'
 import { sqliteOf } from '../../lab/volumes/sqlite.ts'
-import { CLOCK_AHEAD, createStandbyRig, type StandbyRig } from '../../lab/volumes/standby-rig.ts'
+import { createStandbyRig, type StandbyRig } from '../../lab/volumes/standby-rig.ts'
 import { type StoredCopy, supersedes } from '../../src/features/volumes/core/standby-copies.ts'
 import { findWritingProcesses } from '../../src/features/volumes/machine/writers.ts'
 import { inheritAncestry } from '../../src/features/volumes/standby/ancestry.ts'
@@ -16,7 +16,7 @@ import { TEST_SEED } from '../options.ts'
 
 const { signal } = PACE
 const soon = { timeout: 120_000, interval: 200 }
-const SMALL = { size: '64M', clock: CLOCK_AHEAD }
+const SMALL = { size: '64M' }
 
 const started = (rig: StandbyRig) =>
   expect.poll(() => findWritingProcesses(rig.path, rig.cgroups), soon).toHaveLength(1)
@@ -56,7 +56,7 @@ describe('a standby copy', () => {
   it.each(['ext4', 'btrfs'])(
     `on %s equals the volume after random changes, lost messages and restarts (random seed ${TEST_SEED})`,
     async (type) => {
-      await using rig = await createStandbyRig({ type, clock: CLOCK_AHEAD })
+      await using rig = await createStandbyRig({ type })
       const fault = fc.constantFrom('none', 'none', 'request', 'reply', 'reply', 'sender', 'standby')
       const seed = TEST_SEED + type.length
       for (const [round, kind] of await sampleUnbiased(fc.tuple(changes, fault), seed, 8)) {
@@ -111,7 +111,7 @@ describe('a standby copy', () => {
   )
 
   it('gets only the changed blocks of a large file, also after lost messages and a backup', async () => {
-    await using rig = await createStandbyRig({ size: '256M', clock: CLOCK_AHEAD })
+    await using rig = await createStandbyRig({ size: '256M' })
     await rig.sh('head -c 8M /dev/urandom >large', rig.path)
     expect(await uploadsOfPass(rig)).toEqual(['full'])
 
@@ -195,7 +195,7 @@ while True: memory[:] = open('../run/input', 'rb').read() or memory[:]"`)
   })
 
   it('stays complete during a full pass, and is deleted first only if the disk has no room for two', async () => {
-    await using rig = await createStandbyRig({ size: '128M', clock: CLOCK_AHEAD })
+    await using rig = await createStandbyRig({ size: '128M' })
     await rig.sh('head -c 20M /dev/urandom >large', rig.path)
     await rig.pass()
     const before = await describeAfter([], rig.path)
@@ -493,7 +493,7 @@ describe('a copy or seed', () => {
   })
 
   it('gets a full pass if the changes do not fit beside it', async () => {
-    await using rig = await createStandbyRig({ size: '128M', clock: CLOCK_AHEAD })
+    await using rig = await createStandbyRig({ size: '128M' })
     await rig.sh('mkdir new; head -c 20M /dev/urandom >new/large', rig.path)
     await rig.pass()
     await rig.sh(

@@ -17,16 +17,14 @@ const CP = { GNU: '/bin/cp', Rust: process.env.RUST_CP ?? '/usr/lib/cargo/bin/co
 it.each(SEEDS.flatMap((seed) => Object.entries(CP).map(([name, cp]) => [seed, name, cp] as const)))(
   'volume backups preserve contents, links, holes, owners, modes, times and xattrs (random seed %i, cp implementation: %s)',
   async (seed, _, cp) => {
-    // This clock is ahead, so that even new files look old enough for change detection by timestamp.
-    const clock = { ...SYSTEM_CLOCK, now: () => Date.now() + 60_000 }
-    await using rig = await createRig({ clock, type: seed % 2 === 1 ? 'ext4' : 'btrfs' })
+    await using rig = await createRig({ type: seed % 2 === 1 ? 'ext4' : 'btrfs' })
     mkdirSync(`${rig.scratch}/bin`)
     symlinkSync(realpathSync(cp), `${rig.scratch}/bin/cp`)
     vi.stubEnv('PATH', `${rig.scratch}/bin:${process.env.PATH}`)
     onTestFinished(() => void vi.unstubAllEnvs())
     const copy = {
       ...PACE,
-      clock,
+      clock: SYSTEM_CLOCK,
       volumes: [{ volume: rig.path, directory: `${rig.scratch}/disk/.muster/till/mirror` }],
       pauseMs: 1,
       pauseWriters: rig.machine.pauseWriters,
@@ -52,7 +50,7 @@ it.each(SEEDS.flatMap((seed) => Object.entries(CP).map(([name, cp]) => [seed, na
 it.each(SEEDS)(
   'moving a volume leaves identical files at the destination even if the files change randomly between copy passes (random seed %i)',
   async (seed) => {
-    await using rig = await createRig({ clock: { ...SYSTEM_CLOCK, now: () => Date.now() + 60_000 } })
+    await using rig = await createRig()
     const { receive, send, seal, swap } = rig.machine.handlers
     const target = { path: `${rig.scratch}/server/till`, order: randomUUID(), host: '127.0.0.1' }
     const rounds = await sampleUnbiased(changes, seed, ROUNDS)

@@ -73,3 +73,20 @@ it('a skipped snapshot fails a lookup in it and its copy, but not the copy of an
   await expect(copySnapshots(repository, repository, [ID], JOB)).rejects.toThrow('Ignoring')
   await expect(copySnapshots(repository, repository, ['b'.repeat(64)], JOB)).resolves.toBe('')
 })
+
+it('intact snapshots are listed and copied although restic 0.20 stops at each damaged one', async () => {
+  const [first, second] = ['b', 'c'].map((digit) => digit.repeat(64))
+  const tags = JSON.stringify(['kind=live', 'bytes=1', 'volume=pvc-1', 'cluster=ours'])
+  const { root } = machineWithRestic(`
+    fail() { echo "Fatal: failed to load snapshot $1: ciphertext verification failed" >&2; exit 1; }
+    case "$*" in
+      *" list "*) printf '%s\\n' ${first} ${ID} ${second} ;;
+      *${second}*) fail cccccccc ;;
+      *snapshots*${ID}) echo '[{"id": "${ID}", "time": "2026-01-01T00:00:00Z", "hostname": "a", "tags": ${tags}}]' ;;
+      *copy*${ID}) echo copied >$root/result ;;
+      *) fail bbbbbbbb ;;
+    esac`)
+  await expect(listSnapshots(repository, JOB)).rejects.toMatchObject({ readableSnapshots: [{ id: ID }] })
+  await expect(copySnapshots(repository, repository, [], JOB)).rejects.toThrow('bbbbbbbb')
+  expect(readFileSync(join(root, 'result'), 'utf8')).toBe('copied\n')
+})

@@ -4,7 +4,7 @@
  */
 import { expect, it, vi } from 'vitest'
 import { describeAfter } from '../../../lab/volumes/random-changes.ts'
-import { CLOCK_AHEAD, createStandbyRig, type StandbyRig } from '../../../lab/volumes/standby-rig.ts'
+import { createStandbyRig, type StandbyRig } from '../../../lab/volumes/standby-rig.ts'
 
 const { crash, asStep } = vi.hoisted(() => {
   const crash = { stepsLeft: Number.POSITIVE_INFINITY, onStop: (): void => undefined }
@@ -56,7 +56,7 @@ it.for([
   'after a %s at any step of a pass with %s, the copies of two volumes are both old or both new',
   { timeout: 600_000 },
   async ([fault, content]) => {
-    await using rig = await createStandbyRig({ size: '64M', clock: CLOCK_AHEAD })
+    await using rig = await createStandbyRig({ size: '64M' })
     rig.paths.push(`${rig.path}-logs`)
     await rig.sh(
       'mkdir disk/till-logs; head -c 200K /dev/urandom | tee disk/till/large >disk/till-logs/large',
