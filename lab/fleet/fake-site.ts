@@ -212,6 +212,7 @@ export class FakeSite {
             readiness: WORKLOAD_ROUTES.readiness,
             finishRollback: WORKLOAD_ROUTES.finishRollback,
             configReaders: WORKLOAD_ROUTES.configReaders,
+            musterPorts: WORKLOAD_ROUTES.musterPorts,
             createNamespace: WORKLOAD_ROUTES.createNamespace,
             servedKinds: WORKLOAD_ROUTES.servedKinds,
           },
@@ -247,6 +248,7 @@ export class FakeSite {
               return {}
             },
             configReaders: () => ({ readers: this.readers }),
+            musterPorts: () => ({ ports: [] }),
             createNamespace: () => ({ isNew: false }),
             servedKinds: () => ({ kinds: [] }),
             appImages: () => ({ archives: [], machines: [] }),

@@ -451,14 +451,18 @@ export class FakeDaemon implements DaemonView {
   }
 }
 
-/** Empty answers of the routes that the app commands always call. A test's own routes must precede them. */
+/** Empty answers of the routes that the app commands call before a change. A test's own routes must precede them. */
 const EMPTY_APP_ROUTES = bindRoutes(
   {
     servedKinds: WORKLOAD_ROUTES.servedKinds,
+    musterPorts: WORKLOAD_ROUTES.musterPorts,
+    configReaders: WORKLOAD_ROUTES.configReaders,
     appHistory: HISTORY_ROUTES.appHistory,
   },
   {
     servedKinds: () => ({ kinds: [] }),
+    musterPorts: () => ({ ports: [] }),
+    configReaders: () => ({ readers: [] }),
     appHistory: () => ({ names: [], versions: [] }),
   },
 )
