@@ -68,7 +68,10 @@ describeNeeds(['node'], 'a pod with two claims', () => {
       const body = { apiVersion: 'v1', kind: 'PersistentVolumeClaim', metadata: { name }, spec: CLAIM_SPEC }
       await callApi(server, 'POST', '/api/v1/namespaces/default/persistentvolumeclaims', { body })
     }
-    const spec = { selector: { matchLabels: LABELS }, template: { metadata: { labels: LABELS }, spec: POD_SPEC } }
+    const spec = {
+      selector: { matchLabels: LABELS },
+      template: { metadata: { labels: LABELS }, spec: POD_SPEC },
+    }
     await callApi(server, 'POST', '/apis/apps/v1/namespaces/default/deployments', {
       body: { apiVersion: 'apps/v1', kind: 'Deployment', metadata: { name: 'stock' }, spec },
     })

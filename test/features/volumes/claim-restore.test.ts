@@ -1,4 +1,4 @@
-import { beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it, vi } from 'vitest'
 import type { AppChange } from '../../../src/features/apps/cli/compute-change.ts'
 import { findReturningClaims } from '../../../src/features/apps/cli/returning-claims.ts'
 import { CLAIM_ROUTES, VOLUME_ROUTES } from '../../../src/features/volumes/api.ts'
@@ -166,6 +166,17 @@ describe('the restore before a rollback', () => {
     succeeds = true
     orders = []
     notes = []
+  })
+
+  it('chooses a moment of which all claims that were backed up together have a backup', async () => {
+    const [first, second] = [backup(1, { moment: 'first' }), backup(2, { moment: 'second' })]
+    const listings = [[first, second], [first], [backup(3)]]
+    const claims = [CLAIM, 'shop/log', 'shop/other'].map((claim) => ({ claim, spec: SPEC }))
+    const spy = vi.spyOn(volumeRoutes, 'volumeBackups')
+    for (const backups of listings) spy.mockResolvedValueOnce({ ok: true, backups, silent: [] })
+
+    const restores = await planClaimRestores({ ...RETURNING, claims }, {}, context)
+    expect(restores.map((planned) => planned.backup.at)).toEqual([1, 1, 3])
   })
 
   it('restores the last backup, and does nothing when it is repeated', async () => {

@@ -6,7 +6,7 @@ import { joinNames } from '../../../core/base/join-names.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { CLAIM_ROUTES, VOLUME_ROUTES } from '../api.ts'
 import { type ClaimSpec, lastBackupOf, type ReservationState } from '../core/reservation.ts'
-import type { LocatedSnapshot } from '../core/snapshots.ts'
+import { chooseSnapshotsOfSet, hasShrunk, type LocatedSnapshot, newestFirst } from '../core/snapshots.ts'
 import { followRequest, requireOk } from './follow.ts'
 import { timeText } from './text.ts'
 
@@ -36,6 +36,11 @@ export interface ClaimRestore extends ReturningClaim {
   readonly doubt: string | null
 }
 
+interface PlannedRestore extends ClaimRestore {
+  /** All backups of the claim. */
+  readonly backups: readonly LocatedSnapshot[]
+}
+
 /** Returns the restores that the claims need, and throws if a claim would start empty. It changes nothing. */
 export async function planClaimRestores(
   { claims, definedVolumes, unknownOwners }: ReturningClaims,
@@ -43,7 +48,7 @@ export async function planClaimRestores(
   context: Context,
 ): Promise<ClaimRestore[]> {
   const client = context.connect(options)
-  const restores: ClaimRestore[] = []
+  const restores: PlannedRestore[] = []
 
   for (const returning of claims) {
     if (definedVolumes.includes(returning.spec.volumeName ?? '')) continue
@@ -58,14 +63,36 @@ export async function planClaimRestores(
       requireNoOtherClaims(unknownOwners, claims, client),
     )
   }
-  return restores
+  return restores.map((restore) => atCommonMoment(restore, restores))
+}
+
+/** Goes back to an earlier backup if a claim that was backed up together with this one lacks the newest. */
+function atCommonMoment(restore: PlannedRestore, restores: readonly PlannedRestore[]): ClaimRestore {
+  const { backups, ...own } = restore
+  const moments = new Set(backups.flatMap(({ moment }) => moment ?? []))
+  const set = restores.filter(
+    (other) => other === restore || other.backups.some(({ moment }) => moments.has(moment ?? '')),
+  )
+
+  const chosen = chooseSnapshotsOfSet(
+    set.map((member) => ({
+      backups: member.backups.filter(
+        (snapshot) =>
+          snapshot === member.backup ||
+          (snapshot.cluster === member.backup.cluster && snapshot.kind !== 'unfit' && !hasShrunk(snapshot)),
+      ),
+      preferred: member.backup,
+      choose: (candidates: readonly LocatedSnapshot[]) => newestFirst(candidates)[0] ?? null,
+    })),
+  )
+  return { ...own, backup: chosen[set.indexOf(restore)] ?? own.backup }
 }
 
 async function planRestore(
   returning: ReturningClaim,
   { mayBeNew }: RestoreOptions,
   client: DaemonClient,
-): Promise<ClaimRestore | null> {
+): Promise<PlannedRestore | null> {
   const { claim } = returning
   const listBackups = async () => {
     const { backups, silent } = requireOk(await client.routes(VOLUME_ROUTES).volumeBackups({ claim }))
@@ -89,7 +116,7 @@ async function planRestore(
 
   const { backups, listingError } = await (earlyListing ?? listBackups())
   const last = lastBackupOf(backups, (await client.status()).cluster.id ?? '')
-  if (last !== null) return { ...returning, backup: last.backup, doubt: listingError ?? last.doubt }
+  if (last !== null) return { ...returning, backups, backup: last.backup, doubt: listingError ?? last.doubt }
   throw new CliError(
     'MUSTER_E_REFUSED',
     listingError ?? 'it has no backup',
