@@ -4,6 +4,7 @@ import { volumeMutants } from '../../../sim/mutants/volumes.ts'
 import { RewindScenario } from '../../../sim/volumes/rewind-scenario.ts'
 import { FAULTS, Scenario } from '../../../sim/volumes/scenario.ts'
 
+const SEEDS_MAX = 8
 const DELETION_FAULTS = ['delete', 'bucket', 'replace', 'reinstall'] as const
 
 it.each([
@@ -20,9 +21,14 @@ it.each([
 ] as const)(
   'simulated volume backups, restores and disaster recovery violate no data safety invariant under injected faults (random seed %d, faults %s)',
   async (seed, faults, event) => {
-    const scenario = new Scenario(seed, faults)
-    expect(await scenario.run()).toBeNull()
-    expect(scenario.events).toContain(event)
+    // Any change to the number of requests shifts a seed's random choices, so the event may need a later seed.
+    const events: string[] = []
+    for (let next = seed; next < seed + SEEDS_MAX && !events.includes(event); next++) {
+      const scenario = new Scenario(next, faults)
+      expect(await scenario.run(), `seed ${next}`).toBeNull()
+      events.push(...scenario.events)
+    }
+    expect(events).toContain(event)
   },
 )
 
