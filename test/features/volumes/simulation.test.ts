@@ -10,14 +10,14 @@ const DELETION_FAULTS = ['delete', 'bucket', 'replace', 'reinstall'] as const
 it.each([
   [2, ['skew', 'full', 'bucket'], 'recovered'],
   [4, FAULTS, 'restore failed'],
-  [4, ['reinstall'], 'restore chose the deleted claim'],
+  [1, ['reinstall'], 'restore chose the deleted claim'],
   [1, ['jump', 'old-release'], 'recovered'],
   [2, DELETION_FAULTS, 'claim deleted before its backup was off site'],
   [2, ['reinstall', 'bucket'], 'recovered'],
-  [5, ['delete', 'damage'], 'final backup met damage'],
+  [2, ['delete', 'damage'], 'final backup met damage'],
   [1, ['depart'], 'history on two servers'],
-  [3, ['depart'], 'departure saved a volume'],
-  [3, ['bucket'], 'recovery waited for a store'],
+  [19, ['depart'], 'departure saved a volume'],
+  [2, ['bucket'], 'recovery waited for a store'],
 ] as const)(
   'simulated volume backups, restores and disaster recovery violate no data safety invariant under injected faults (random seed %d, faults %s)',
   async (seed, faults, event) => {

@@ -119,13 +119,13 @@ export async function submitVolumeRequest(
 
 /**
  * Stores a move of a set to its standby, which this server executes.
- * @param pairing the pairing whose standby copies are used. Without it, the move copies the whole volumes.
+ * @param pairing the pairing whose standby copies are used.
  */
 export async function submitStandbyMove(
   server: BackupServer,
   volumes: readonly LocalVolume[],
   to: string,
-  pairing: string | undefined,
+  pairing: string,
 ): Promise<void> {
   for (const { claim } of volumes) await requireSettled(server, claim)
   const task = { id: randomUUID(), kind: 'move', to, pairing } as const
