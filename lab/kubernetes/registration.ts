@@ -8,7 +8,7 @@ import { manifestsIn } from './deploy.ts'
 import { type Call, call, type HttpsReply } from './https-client.ts'
 import { Fatal, goErrorText, log } from './log.ts'
 import type { CertKeyPair } from './pki.ts'
-import { syncContainers } from './workloads/containers.ts'
+import { restartContainers, syncContainers } from './workloads/containers.ts'
 
 export interface NodeIdentity {
   readonly name: string
@@ -137,11 +137,14 @@ export class Registration {
 
   #syncPods(): void {
     const { name } = this.#node
+    // Like the kubelet, the fake remembers its pods while the API server is down, but not across a restart.
+    let knownPods: readonly unknown[] = []
     const round = async (): Promise<void> => {
       const own = encodeURIComponent(`spec.nodeName=${name}`)
       const { text } = await this.#api('GET', `/api/v1/pods?fieldSelector=${own}`)
       const list = JSON.parse(text)
       const { items } = Pods.parse(list)
+      knownPods = list.items
       await syncContainers(name, list.items, (method, path, body) => this.#api(method, path, body))
       for (const { metadata, spec, status } of items) {
         const path = `/api/v1/namespaces/${metadata.namespace}/pods/${metadata.name}`
@@ -167,7 +170,10 @@ export class Registration {
     }
     const again = (): void => {
       round()
-        .catch((error: unknown) => log('error', `Error syncing pods: ${goErrorText(error)}`))
+        .catch((error: unknown) => {
+          log('error', `Error syncing pods: ${goErrorText(error)}`)
+          restartContainers(knownPods)
+        })
         .finally(() => setTimeout(again, scaled(5_000)))
     }
     again()

@@ -38,6 +38,18 @@ export async function syncContainers(node: string, pods: readonly unknown[], api
     )
 }
 
+/** Restarts the containers of pods whose volumes are already mounted, which needs no API server. */
+export function restartContainers(pods: readonly unknown[]): void {
+  for (const pod of matching(ShellPod, pods)) {
+    const { metadata, spec } = pod
+    if (isTerminating(pod) || spec.restartPolicy === 'Never' || isRunning(metadata.uid)) continue
+
+    const mountPoints = mountPointsOf(metadata.uid)
+    const isMounted = spec.volumes.every(({ name }) => mountPoints.includes(mountPointOf(metadata.uid, name)))
+    if (isMounted && existsSync(join(PODS, metadata.uid))) startContainer(pod)
+  }
+}
+
 async function syncPod(node: string, pod: ShellPod, api: Api): Promise<void> {
   const { namespace, name, uid } = pod.metadata
   if (pod.status.phase === 'Succeeded' || pod.status.phase === 'Failed') return
