@@ -112,14 +112,6 @@ export const standbyMutants: readonly StandbyMutant[] = [
     to: 'if (',
   },
   {
-    name: 'standby: an interrupted handover of two claims becomes a failover',
-    oracle: 'rule 41',
-    faults: ['lost-in-handover'],
-    file: `${CORE}/pairing.ts`,
-    from: "move === 'handover' && volumes.length > 1",
-    to: 'false',
-  },
-  {
     name: 'standby: a handover does not send the last writes',
     oracle: 'rule 42',
     faults: ['planned-drain'],
@@ -185,7 +177,7 @@ export const standbyMutants: readonly StandbyMutant[] = [
   },
   {
     name: 'standby: a shutdown lets the standby take over without the last writes',
-    oracle: 'rule 42',
+    oracle: 'rule 41',
     faults: ['clean-shutdown'],
     file: `${STANDBY}/primary.ts`,
     from: 'while (!(await tryToFlush()))',

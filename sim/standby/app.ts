@@ -148,7 +148,7 @@ export class App {
         site.kubernetes.objects.delete(`pods/${metadata.name}`)
     }
 
-    // The kubelet removes the cgroup of a deleted pod, so the pod can start again if a datastore restore brings it back.
+    // The kubelet unmounts the volumes of a deleted pod, so the pod can start again if a datastore restore brings it back.
     for (const pod of host.evictedPods) {
       if (pod.startsWith(`${this.name}-`) && !site.kubernetes.objects.has(`pods/${pod}`))
         host.evictedPods.delete(pod)

@@ -5,9 +5,16 @@ import type { Setting } from './cluster.ts'
 import { isSetAside, stepsOf } from './disk.ts'
 import type { SiteMachine } from './site.ts'
 
+/** The operator restores a directory, which muster refuses for one of several claims while their pod exists. */
+const withOneClaim =
+  (episode: (setting: Setting) => Promise<void>) =>
+  async (setting: Setting): Promise<void> => {
+    if (setting.app.claims.length === 1) await episode(setting)
+  }
+
 export const RESTORES = {
   /** The primary can renew its lease for as long as the partition lasts, or needs none. */
-  async 'restore-in-partition'(setting) {
+  'restore-in-partition': withOneClaim(async (setting) => {
     const { cluster, primary, standby } = setting
     const { site } = cluster
     const variant = site.random.pick(['with standby', 'standby reachable', 'unpaired'] as const)
@@ -21,18 +28,18 @@ export const RESTORES = {
     for (const host of minority) for (const other of majority) cluster.disconnect(host, other)
     primary.faultUntil.kubelet = Number.POSITIVE_INFINITY
     await restoreRepeatedly(setting, site.random.pick(majority))
-  },
+  }),
 
   /** No failover is possible, but the standby can still promise that the lease has ended. */
-  async 'restore-stranded'(setting) {
+  'restore-stranded': withOneClaim(async (setting) => {
     const { cluster, app, primary, standby } = setting
     await strand(setting)
     await restoreRepeatedly(setting, standby)
     cluster.site.check('liveness', app.ledger.writer !== primary, `${app.name} cannot be restored`)
-  },
+  }),
 
   /** The primary reaches a server again just after the standby's promise, and asks it to end the pairing. */
-  async 'restore-races-primary'(setting) {
+  'restore-races-primary': withOneClaim(async (setting) => {
     const { cluster, primary, standby } = setting
     const { site } = cluster
     await strand(setting)
@@ -45,7 +52,7 @@ export const RESTORES = {
     }
     await restoreRepeatedly(setting, standby)
     site.atCriticalStep = () => undefined
-  },
+  }),
 
   /** The primary stays up without its data. Whatever happens next, the standby's copy must become restorable. */
   async 'data-disk-lost'({ cluster, app, primary, standby }) {

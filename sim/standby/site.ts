@@ -21,7 +21,7 @@ export class SiteMachine extends Host {
   readonly disk = new Disk()
   hasDaemon = false
   containers: Container[] = []
-  /** The pods that a fence has evicted. They stay frozen. */
+  /** The pods that a fence has evicted. Their mounts stay covered. */
   readonly evictedPods = new Set<string>()
   /** When the daemon last heard each member. */
   readonly heardAt = new Map<Host, number>()

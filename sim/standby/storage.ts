@@ -12,7 +12,7 @@ import { type Directory, type Disk, isSetAside, type StandbyCopy, type Step, ste
 import type { Endpoint, Network } from './network.ts'
 import type { Site, SiteMachine } from './site.ts'
 
-/** How late a fence's guard may freeze the pods. */
+/** How late a fence's guard may kill the pods. */
 export const GUARD_DELAY_MAX_MS = 1_000
 const COPY_TIMEOUT_MS = 45_000
 
@@ -59,7 +59,7 @@ export class Storage {
     permit: async (id, paths, until) => {
       const { fences } = this.#disk
       if (!fences.has(id) && this.#site.has(this.#host, 'fence'))
-        throw new Error('the kernel cannot freeze pods')
+        throw new Error('the volume cannot be fenced')
       if (!fences.has(id)) await this.#write(() => undefined)
       const leftMs = (until - this.#clock.monotonic()) / this.#host.clockSpeed
       fences.set(id, {

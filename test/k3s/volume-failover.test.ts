@@ -2,11 +2,13 @@
  * Fails over a pod with two claims, on three servers with the fake k3s. test/pods/volume-failover.test.ts measures the
  * same with the real k3s. The tests build on each other.
  */
-import { dirname } from 'node:path'
+import { readdirSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { SHELL_IMAGE, STORAGE_CLASS } from '../../lab/kubernetes/workloads/schemas.ts'
 import { type LabHost, pathOn } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
+import { FENCES_DIRECTORY } from '../../src/features/volumes/standby/fence.ts'
 import { readTextOrNull } from '../../src/host/base/files/read.ts'
 import { defined } from '../defined.ts'
 import { type Cluster, startAll } from '../e2e/cluster.ts'
@@ -17,13 +19,16 @@ import { listedOn, SOON, succeeds } from './volume-checks.ts'
 
 const MOUNTS = { sales: '/mnt', journal: '/srv' }
 const LOG = '/run/till.log'
+/** OpenRC creates this file when the system shuts down. The pod then ends, as systemd would make it. */
+const STOPPING = '/run/openrc/rc.stopping'
 
 /** Writes the next number to both volumes, and then acknowledges it in the log, after the last numbers that it found. */
-const SCRIPT = `touch /mnt/rows /srv/rows; sync /mnt /srv
+const SCRIPT = `[ ! -e ${STOPPING} ] || exit
+touch /mnt/rows /srv/rows; sync /mnt /srv
 n=$(wc -l </mnt/rows)
 echo "found $n $(wc -l </srv/rows)" >>${LOG}
 seq $n >/srv/rows
-while sleep 0.2; do
+while sleep 0.2 && [ ! -e ${STOPPING} ]; do
   n=$((n + 1))
   for rows in /mnt/rows /srv/rows; do echo $n >>$rows && sync $rows || exit; done
   echo "wrote $n" >>${LOG}
@@ -71,6 +76,7 @@ const RECEIVER = `require('node:http').createServer(async (request, response) =>
 const logOf = (host: LabHost): string => readTextOrNull(pathOn(host, LOG)) ?? ''
 const lastWritten = (host: LabHost): number =>
   Number([...logOf(host).matchAll(/^wrote (\d+)\n/gm)].at(-1)?.[1] ?? 0)
+const fencesOn = (host: LabHost): string[] => readdirSync(join(host.access.stateDirectory, FENCES_DIRECTORY))
 /** Lists the rows that each start of the pod on this machine has found, since the machine's boot. */
 const startsOn = (host: LabHost) =>
   [...logOf(host).matchAll(/^found (\d+) (\d+)\n/gm)].map(([, sales, journal]) => ({
@@ -167,6 +173,21 @@ describeNeeds(['fake', 'node'], 'a pod with two annotated claims', () => {
     const keptRows = await succeeds(machine.exec(['sh', '-c', `cat ${path}.aside-*/rows | wc -l`]))
     expect(Number(keptRows)).toBeGreaterThanOrEqual(acknowledged)
     expect(startsOn(machine)).toEqual([])
+
+    const failover = new RegExp(
+      `default/journal, default/sales failed over to ${standby.name}; the writes from .* may be only on ${machine.name}`,
+    )
+    for (const host of hosts)
+      await expect
+        .poll(async () => (await muster(host, 'history --json')).match(/"volume-failover"/g), SOON)
+        .toHaveLength(1)
+    expect(await muster(machine, 'history --json')).toMatch(failover)
+    const alerts = () =>
+      readTextOrNull(pathOn(cluster.host(4), '/run/alerts'))?.match(/"event":"volume\.failover"/g)
+    await expect.poll(alerts, SOON).toHaveLength(1)
+    expect(JSON.parse(await muster(standby, 'volume list --set-aside --json')).copies).toMatchObject(
+      Array(2).fill({ isHarmless: false, origin: { reason: 'failover', lostWrites: {} } }),
+    )
   })
 
   it('moves with its last row when its machine is drained', async () => {
@@ -217,5 +238,36 @@ describeNeeds(['fake', 'node'], 'a pod with two annotated claims', () => {
     await powerOn(...others)
     expect((await untilProtected()).machine).toBe(machine)
     await untilWrites(machine)
+  })
+
+  it('needs no lease any more when muster stops cleanly', async () => {
+    const { machine } = await untilProtected()
+    const starts = startsOn(machine)
+    expect(fencesOn(machine)).toHaveLength(1)
+
+    await machine.stop()
+    expect(fencesOn(machine)).toEqual([])
+    await untilWrites(machine)
+
+    await machine.startDaemon()
+    await expectOneCluster(cluster, hosts, 3)
+    expect([(await untilProtected()).machine, startsOn(machine)]).toEqual([machine, starts])
+  })
+
+  it('fails over with its last row after a clean power-off, and leaves nothing to clean up', async () => {
+    const { machine, standby, path } = await untilProtected()
+    const listSetAside = () => succeeds(machine.exec(['find', dirname(path), '-name', '*.aside-*']))
+    const [earlierStarts, setAside] = [startsOn(standby).length, await listSetAside()]
+
+    await succeeds(machine.exec(['install', '-D', '/dev/null', STOPPING]))
+    await machine.stop()
+    const acknowledged = lastWritten(machine)
+    await cluster.lab.powerOff(machine)
+    const found = await eventually('the pod starts on the standby', () => startsOn(standby)[earlierStarts])
+    expect(found).toEqual({ sales: acknowledged, journal: acknowledged })
+
+    await powerOn(machine)
+    await eventually('the former primary has removed its fence', () => fencesOn(machine).length === 0)
+    expect(await listSetAside()).toBe(setAside)
   })
 })

@@ -57,7 +57,7 @@ export type PairingMove = NonNullable<Pairing['move']>
 
 export const pathsOf = ({ volumes }: Pairing): string[] => volumes.map(({ path }) => path)
 
-/** A handover sends each volume's last writes separately. If it is interrupted, the copies can be of two moments. */
+/** In a handover, muster 0.10.0 sends each volume's last writes separately. If it is interrupted, the copies can be of two moments. */
 export const mayHaveMixedCopies = ({ move, volumes }: Pairing): boolean =>
   move === 'handover' && volumes.length > 1
 

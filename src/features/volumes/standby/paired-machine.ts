@@ -18,6 +18,7 @@ import { CopyCleaner, type CopyCleanerOptions } from './copy-cleaner.ts'
 import type { CopyStore } from './copy-store.ts'
 import type { Fence } from './fence.ts'
 import type { Grants } from './grants.ts'
+import { PathQueues } from './path-queues.ts'
 import { Primary, type PrimaryOptions } from './primary.ts'
 import type { StoredList } from './stored-list.ts'
 
@@ -62,6 +63,8 @@ export class PairedMachine {
   readonly #primaries = new Map<string, Primary>()
   readonly #endings = new Map<string, Ending>()
   readonly #writes = new SerialQueue()
+  /** A disk that hangs then blocks only one of Node's I/O threads, however often the servers ask. */
+  readonly #confirmations = new PathQueues()
   readonly #loop: ControllerLoop
   readonly #cleaner: CopyCleaner
   #isSyncRequested = false
@@ -111,7 +114,11 @@ export class PairedMachine {
       this.#cleaner.wake()
       return null
     },
-    ancestry: ({ path, isDeleted }) => this.#options.copies.store.confirmAncestry(path, isDeleted),
+    ancestry: ({ path, isDeleted }, signal) =>
+      this.#confirmations.run([path], async () => {
+        signal.throwIfAborted()
+        return await this.#options.copies.store.confirmAncestry(path, isDeleted)
+      }),
     standbyCopies: () => this.#options.copies.store.list(),
   }
 
