@@ -29,7 +29,7 @@ import { renameVolume } from '../machine/fenced-path.ts'
 import { computeDiskBytes } from '../machine/mirror.ts'
 import { requireNoMounts } from '../machine/mounted-disks.ts'
 import { Transfers } from '../machine/transfer.ts'
-import { joinRawPath } from '../machine/tree.ts'
+import { joinRawPath, type Tree } from '../machine/tree.ts'
 import { resolveVolumePath, type VolumeMachine, workPathOf } from '../machine/volume-machine.ts'
 import { type JobOptions, removeTree, runTool } from '../tools.ts'
 import { confirmAncestry, inheritAncestry, readAncestry } from './ancestry.ts'
@@ -166,7 +166,7 @@ export class CopyStore {
     this.#requireAccepted(pairing, paths, from)
 
     return await this.#queues.run(paths, async () => {
-      const committed: Stored[] = []
+      const committed = new Map<Stored, Tree>()
       const outdated: string[] = []
       for (const { path, pass, digest } of volumes) {
         const isThisPass = (commit: Commit | null | undefined): commit is Commit =>
@@ -177,22 +177,22 @@ export class CopyStore {
 
         if (stored !== undefined && isThisPass(commit)) {
           await this.#stopReceiving(stored)
-          const isValid = (await digestAfter(stored.folder, commit, { signal, isUrgent: true })) === digest
-          if (isValid) committed.push({ path, folder: stored.folder, commit })
+          const checked = await digestAfter(stored.folder, commit, { signal, isUrgent: true })
+          if (checked?.digest === digest) committed.set({ path, folder: stored.folder, commit }, checked.tree)
           else outdated.push(path)
         } else if (stored === undefined || !isThisPass(stored.commit) || (await recover(stored)) === null) {
           outdated.push(path)
         }
       }
-      if (outdated.length > 0 || committed.length === 0) return outdated
+      if (outdated.length > 0 || committed.size === 0) return outdated
 
-      for (const { folder } of committed) await syncFileSystem(folder)
+      for (const { folder } of committed.keys()) await syncFileSystem(folder)
       signal.throwIfAborted()
       this.#requireAccepted(pairing, paths, from)
-      await this.#write(committed)
+      await this.#write([...committed.keys()])
 
-      for (const stored of committed) {
-        const copy = await recover(stored)
+      for (const [stored, tree] of committed) {
+        const copy = await recover(stored, tree)
         if (copy === null) throw new Error(`the standby copy of ${stored.path} is damaged`)
         await removeLeftovers(stored.folder, copy)
       }
@@ -383,8 +383,11 @@ async function findData(stored: Stored): Promise<{ root: string; source: string 
 
 const findSource = async (stored: Stored): Promise<string | null> => (await findData(stored))?.source ?? null
 
-/** Finishes a volume's committed pass. Returns the folder with the complete copy, or null if there is none. */
-async function recover({ folder, commit }: Stored): Promise<string | null> {
+/**
+ * Finishes a volume's committed pass. Returns the folder with the complete copy, or null if there is none.
+ * @param baseTree the files of the copy that the pass changes, if the caller has just listed them
+ */
+async function recover({ folder, commit }: Stored, baseTree?: Tree): Promise<string | null> {
   if (commit === null) return null
   const target = join(folder, nameOf(commit.pass))
   if (existsSync(target)) return (await findRoot(target)) === null ? null : target
@@ -394,7 +397,7 @@ async function recover({ folder, commit }: Stored): Promise<string | null> {
   if (commit.base !== null) {
     // The copy loses its name before it changes, so that no version of the index can name a half-changed copy.
     await nullIfMissing(rename(join(folder, nameOf(commit.base)), source))
-    const copy = await readListing(source, TO_THE_END)
+    const copy = await readListing(source, TO_THE_END, baseTree)
     const pass = copy && (await readChangePass(received, copy, TO_THE_END))
     if (copy === null || pass === null) return null
 
@@ -421,22 +424,27 @@ async function removeLeftovers(folder: string, kept: string): Promise<void> {
   }
 }
 
-/** Returns the digest of the copy that a received pass would produce, or null if the pass cannot be applied. */
+/**
+ * Returns the digest of the copy that a received pass would produce, or null if the pass cannot be applied. `tree` lists
+ * the copy that the pass changes, or the full pass itself.
+ */
 async function digestAfter(
   folder: string,
   { pass, base }: Commit,
   jobOptions: JobOptions,
-): Promise<string | null> {
+): Promise<{ digest: string; tree: Tree } | null> {
   const received = receivedPathOf(folder, pass)
   const listing = await readListing(
     base === null ? join(received, PASS_FILES.files) : join(folder, nameOf(base)),
     jobOptions,
   )
-  if (listing === null || base === null) return listing && digestTree(listing.tree)
+  if (listing === null) return null
+  const { tree } = listing
+  if (base === null) return { digest: await digestTree(tree), tree }
 
   const changePass = await readChangePass(received, listing, jobOptions)
   if (changePass === null || !(await hasFreeSpace(folder, changePass.blockBytes, 'restore'))) return null
-  return digestTree(predictTree(listing, changePass))
+  return { digest: await digestTree(predictTree(listing, changePass)), tree }
 }
 
 /**

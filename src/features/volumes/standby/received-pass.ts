@@ -34,9 +34,15 @@ export async function findRoot(folder: string): Promise<string | null> {
   return entry?.isDirectory() && others.length === 0 ? join(folder, entry.name) : null
 }
 
-export async function readListing(folder: string, jobOptions: JobOptions): Promise<Listing | null> {
+/** Lists the volume's directory in `folder`, unless the caller already has its files in `known`. */
+export async function readListing(
+  folder: string,
+  jobOptions: JobOptions,
+  known?: Tree,
+): Promise<Listing | null> {
   const root = await findRoot(folder)
-  return root === null ? null : { root, tree: await readTree(root, jobOptions, { includesRoot: true }) }
+  if (root === null) return null
+  return { root, tree: known ?? (await readTree(root, jobOptions, { includesRoot: true })) }
 }
 
 /** Reads the pass in `directory`. Returns null if the pass is incomplete, or does not fit the copy. */
