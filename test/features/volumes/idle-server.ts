@@ -1,4 +1,5 @@
 /** The server a of `backup-fixtures.ts` on a fake Kubernetes API. It runs no jobs, so a test sees only its decisions. */
+import { isAbsolute } from 'node:path'
 import { FakeKubernetes } from '../../../sim/volumes/kubernetes.ts'
 import { nodeObjectOf, pathStateOf } from '../../../sim/volumes/targets.ts'
 import type { BackupServer } from '../../../src/features/volumes/backup-server/backup-server.ts'
@@ -71,7 +72,10 @@ export function idleServer() {
     },
     async call(_peer: unknown, name: string, request: { paths: string[] }) {
       state.before(name)
-      if (name === 'paths') return request.paths.map(pathStateOf)
+      if (name === 'paths') {
+        if (!request.paths.every(isAbsolute)) throw new Error('the request is invalid')
+        return request.paths.map(pathStateOf)
+      }
       if (name === 'directories') return { setAside: [{ path: `${TILL_PATH}.aside` }], unclaimed: [] }
       return name === 'backups' ? state.found : null
     },

@@ -206,6 +206,7 @@ describe('a request is stored', () => {
       finding({ silent: [{ name: 'bucket', why: '' }] }),
     ],
     ['if another volume has another path on the target', MOVE, otherVolume('c', '/other')],
+    ['if another volume has a relative path', RESTORE, otherVolume('d', 'data/other')],
     ['if another volume has the same path on another machine', MOVE, otherVolume('b', TILL_PATH)],
   ])('%s', async ([, request, ...steps]) => {
     const { planned, record } = submit(request, ...steps)

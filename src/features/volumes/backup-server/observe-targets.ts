@@ -17,7 +17,8 @@ export async function withMachinePaths<Facts extends TargetFacts>(
 ): Promise<Facts> {
   const ask = (name: string): Promise<MachinePaths> =>
     withDeadline(server, timeoutMs, new AbortController().signal, async (signal) => {
-      const paths = pathsToInspect(volumes, name, facts)
+      // Kubernetes accepts a relative hostPath, but a machine would refuse the whole request for it.
+      const paths = pathsToInspect(volumes, name, facts).filter((path) => path.startsWith('/'))
       const states = await server.call(requireAliveMachine(server, name), 'paths', { paths }, signal)
       return new Map(states.map((state) => [state.path, state]))
     }).catch((error: unknown) => ({ error: toErrorReason(error).message }))
