@@ -1,11 +1,15 @@
 /** Checks what a machine reports about the disk behind a path. */
 import { mkdirSync, symlinkSync } from 'node:fs'
+import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { createPathsHandler, findDiskError } from '../../../src/features/volumes/machine/disk-state.ts'
 import { isOnEncryptedDisk } from '../../../src/features/volumes/machine/encrypted-disk.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 
+vi.mock('node:fs/promises', { spy: true })
+
+const { signal } = new AbortController()
 const ROOT_MOUNT = '1 1 8:1 / / rw - ext4 /dev/sda1 rw\n'
 
 function systemWith(files: Record<string, string>, mount = ''): string {
@@ -52,9 +56,29 @@ it('reports where a missing directory behind a symlink would be, and whether a d
   symlinkSync('disk', join(directory, 'link'))
   const paths = [join(directory, 'link/new/till'), '/dev/null']
 
-  const [missing, device] = await createPathsHandler()({ paths }, new AbortController().signal)
+  const [missing, device] = await createPathsHandler()({ paths }, signal)
 
   expect(missing).toMatchObject({ exists: false, realPath: join(directory, 'disk/new/till') })
   expect(missing?.room.restore).toBeGreaterThan(missing?.room.backup ?? Number.NaN)
   expect(device).toMatchObject({ exists: true })
+})
+
+it.for([
+  ['a mount point', '2 1 0:27 / /dev/shm rw - tmpfs tmpfs rw', true],
+  ['only a directory', '', false],
+] as const)('tells whether an empty directory in /dev that is %s exists', async ([, mount, exists]) => {
+  vi.mocked(readdir).mockResolvedValueOnce([])
+  const handler = createPathsHandler(systemWith({}, mount))
+
+  expect(await handler({ paths: ['/dev/shm'] }, signal)).toMatchObject([{ exists }])
+})
+
+it('answers without touching a network share, whose server may be down', async () => {
+  const handler = createPathsHandler(systemWith({}, '2 1 0:60 / /nas rw - nfs4 nas:/export rw'))
+  vi.mocked(stat).mockClear()
+
+  expect(await handler({ paths: ['/nas/media/'] }, signal)).toMatchObject([
+    { path: '/nas/media/', device: '0:60', pathOnDevice: '/media', diskError: null },
+  ])
+  expect(stat).not.toHaveBeenCalled()
 })

@@ -2,9 +2,9 @@
 
 import { existsSync } from 'node:fs'
 import { readdir, stat } from 'node:fs/promises'
-import { dirname, join, relative } from 'node:path'
+import { dirname, join, relative, resolve } from 'node:path'
 import { findUnmountedDisk, readMounts } from '../../../host/base/files/declared-disks.ts'
-import { findMount, resolveSymlinks } from '../../../host/base/files/mounts.ts'
+import { findMount, type Mount, resolveSymlinks } from '../../../host/base/files/mounts.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import { volatileMountReason } from '../../../host/state/ephemeral.ts'
 import type { CallHandlers } from '../calls.ts'
@@ -13,6 +13,8 @@ import type { Reason } from '../core/record.ts'
 import { readRoom } from '../free-space.ts'
 import { isOnEncryptedDisk, requireMount } from './encrypted-disk.ts'
 import { workPathOf } from './volume-machine.ts'
+
+const NETWORK_FILE_SYSTEM = /^(nfs4?|cifs|smb3|ceph|fuse\.(sshfs|rclone|glusterfs|s3fs))$/
 
 /** Returns why the file system of a path without symlinks cannot keep a volume's data, or null. */
 export function findDiskError(realPath: string, root = '/'): Reason | null {
@@ -35,35 +37,59 @@ export function findDiskError(realPath: string, root = '/'): Reason | null {
     : null
 }
 
-/** Requests run one at a time, so that a network share that hangs blocks only one of Node's I/O threads. */
-export function createPathsHandler(): CallHandlers['paths'] {
+/** Requests run one at a time, so that a disk that hangs blocks only one of Node's I/O threads. */
+export function createPathsHandler(root = '/'): CallHandlers['paths'] {
   const queue = new SerialQueue()
   return ({ paths }, signal) =>
     queue.run(() => {
       signal.throwIfAborted()
-      return Array.fromAsync(paths, readPathState)
+      return Array.fromAsync(paths, (path) => describeShare(path, root) ?? readPathState(path, root))
     })
 }
 
-async function readPathState(path: string): Promise<PathState> {
-  const stats = await stat(path).catch(() => null)
-  // A container runtime creates an empty directory in place of a device that is missing.
-  const exists =
-    stats !== null && !(stats.isDirectory() && path.startsWith('/dev/') && (await readdir(path)).length === 0)
+const locate = (realPath: string, mount: Mount) => ({
+  realPath,
+  device: mount.device,
+  pathOnDevice: join(mount.root, relative(mount.mountPoint, realPath)),
+})
 
+/**
+ * Describes a path on a network share from the mount table alone, and returns null for any other path. An access would
+ * hang while the share's server is down, and stop the failover of unrelated volumes. A copy checks the space itself.
+ */
+function describeShare(path: string, root: string): PathState | null {
+  const realPath = resolve(path)
+  const mount = findMount(readMounts(root), realPath)
+  if (mount === null || !NETWORK_FILE_SYSTEM.test(mount.type)) return null
+
+  return {
+    path,
+    ...locate(realPath, mount),
+    exists: true,
+    diskError: findDiskError(realPath, root),
+    isEncrypted: false,
+    room: { backup: Number.MAX_SAFE_INTEGER, restore: Number.MAX_SAFE_INTEGER },
+    hasStandbyCopy: false,
+  }
+}
+
+async function readPathState(path: string, root: string): Promise<PathState> {
+  const stats = await stat(path).catch(() => null)
   const realPath = resolveSymlinks(path)
-  const mount = requireMount(realPath, '/')
+  const mount = requireMount(realPath, root)
+  // A container runtime creates an empty directory in place of a device that is missing. /dev/shm may be empty too.
+  const mayReplaceDevice = stats?.isDirectory() && path.startsWith('/dev/') && mount.mountPoint !== realPath
+  const exists = stats !== null && !(mayReplaceDevice && (await readdir(path)).length === 0)
+
   let existingParent = dirname(realPath)
   while (!existsSync(existingParent)) existingParent = dirname(existingParent)
 
   return {
     path,
-    realPath,
-    device: mount.device,
-    pathOnDevice: join(mount.root, relative(mount.mountPoint, realPath)),
+    ...locate(realPath, mount),
     exists,
-    diskError: findDiskError(realPath),
-    isEncrypted: await isOnEncryptedDisk(realPath),
+    diskError: findDiskError(realPath, root),
+    isEncrypted: await isOnEncryptedDisk(realPath, root),
     room: await readRoom(existingParent),
     hasStandbyCopy: existsSync(workPathOf(realPath, 'standby')),
   }
