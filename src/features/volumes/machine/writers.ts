@@ -2,7 +2,6 @@
 import { constants } from 'node:fs'
 import { readFile, realpath } from 'node:fs/promises'
 import { basename, join, relative } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { errorCode } from '../../../core/base/error-text.ts'
 import { childCgroups, podCgroups } from '../../../host/base/cgroups.ts'
 import { findMount, isWithin, type Mount, parseMountInfo } from '../../../host/base/files/mounts.ts'
@@ -74,9 +73,8 @@ export interface SilentWrites {
 const SHARED_MAPPING_PATTERN = /^\S+ ...s \S+ \S+ (\d+)/gm
 /** Matches the ring buffers of Linux AIO and io_uring in a process's mappings. */
 const ASYNC_IO_PATTERN = /\[(aio|io_uring)\]/
-/** A disk is checked this many times for a moment without writes. The limit only keeps the pause short. */
-const DISK_CHECKS_MAX = 50
-const DISK_CHECK_INTERVAL_MS = 2
+/** How long to watch for a moment without writes on a disk. If none comes, the files are copied again later. */
+const IDLE_DISK_TIMEOUT_MS = 100
 
 export async function findSilentWrites(
   volume: string,
@@ -121,18 +119,18 @@ async function finishesWrites(volume: string): Promise<boolean> {
     ...mounts.filter(({ mountPoint }) => isWithin(mountPoint, volume)),
   ]
 
+  const timeout = AbortSignal.timeout(IDLE_DISK_TIMEOUT_MS)
   for (const disk of disks) {
     if (disk === null) return false
     // btrfs has device numbers of its own, so its disk is found by name.
     const name = basename(await realpath(disk.source).catch(() => disk.source))
     const directory = disk.type === 'btrfs' ? `/sys/class/block/${name}` : `/sys/dev/block/${disk.device}`
 
-    for (let checks = 1; ; checks++) {
+    for (;;) {
       // The file has the numbers of reads and of writes in progress.
       const counts = await readFile(join(directory, 'inflight'), 'utf8').catch(() => null)
       if (counts?.endsWith(' 0\n')) break
-      if (counts === null || checks === DISK_CHECKS_MAX) return false
-      await sleep(DISK_CHECK_INTERVAL_MS)
+      if (counts === null || timeout.aborted) return false
     }
   }
   return true
