@@ -16,9 +16,7 @@ export interface JobOptions {
   readonly isUrgent: boolean
 }
 
-export interface ToolOptions
-  extends JobOptions,
-    Pick<RunProgramOptions, 'cwd' | 'env' | 'input' | 'encoding'> {
+export interface ToolOptions extends JobOptions, Pick<RunProgramOptions, 'cwd' | 'env' | 'input'> {
   /** Set this if an app is still writing to the files. Errors about files that vanish during the run are ignored. */
   readonly isLive?: boolean
   /** Matches warnings on standard error that count as a failure even if the tool exits with 0. */
@@ -59,7 +57,7 @@ export async function runTool(tool: string, args: readonly string[], options: To
 export async function* streamTool(
   tool: string,
   args: readonly string[],
-  options: Omit<ToolOptions, 'input' | 'encoding'>,
+  options: Omit<ToolOptions, 'input'>,
 ): AsyncGenerator<Buffer> {
   const child = streamProgram(...invocationOf(tool, args, options))
   yield* child.output

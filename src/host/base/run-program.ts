@@ -25,8 +25,6 @@ export interface RunProgramOptions {
   readonly user?: { readonly uid: number; readonly gid: number }
   /** Lets the program continue if this process exits. */
   readonly survivesExit?: boolean
-  /** How standard output is decoded. `latin1` preserves every byte, for file names that are not UTF-8. */
-  readonly encoding?: 'utf8' | 'latin1'
   readonly timeoutMs?: number
   readonly signal?: AbortSignal | undefined
   /** The signal that stops the program on timeout or abort. SIGTERM is followed by SIGKILL after `graceMs`. */
@@ -58,13 +56,13 @@ export async function runProgram(
   args: readonly string[],
   options: RunProgramOptions = {},
 ): Promise<ProgramOutcome> {
-  const { input, stdio, encoding = 'utf8' } = options
+  const { input, stdio } = options
   const stdin = input === undefined ? { stdin: 'ignore' as const } : { input }
   const streams = stdio === undefined ? stdin : redirectStdio(stdio)
 
-  const child = execa(program, args, { ...buildExecaOptions(options), ...streams, encoding })
+  const child = execa(program, args, { ...buildExecaOptions(options), ...streams })
   dropOomProtection(child.pid)
-  return buildOutcome(program, await child, encoding)
+  return buildOutcome(program, await child, 'utf8')
 }
 
 /** Like `runProgram`, but blocks the process, so it is only for the CLI. `output` has the exact standard output. */
@@ -103,7 +101,7 @@ export function streamProgram(
   {
     mergesStderr = false,
     ...options
-  }: Omit<RunProgramOptions, 'input' | 'stdio' | 'encoding' | 'outputMax'> & {
+  }: Omit<RunProgramOptions, 'input' | 'stdio' | 'outputMax'> & {
     readonly mergesStderr?: boolean
   } = {},
 ): StreamedProgram {

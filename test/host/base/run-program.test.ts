@@ -46,10 +46,10 @@ it('runProgram passes only the given environment variables to the program if isE
   expect((await runProgram('/usr/bin/env', [], { env, isEnvWhole: true })).stdout).toBe('OWN=1')
 })
 
-it('runProgram with the latin1 encoding returns the bytes of stdout unchanged, and still decodes stderr as UTF-8', async () => {
-  const options = { cwd: '/', input: Uint8Array.of(0xff, 0), encoding: 'latin1' } as const
+it('runProgram runs a program in the given directory and with the given input', async () => {
+  const options = { cwd: '/', input: Buffer.from('é') }
   const { stdout, stderr } = await runProgram('sh', ['-c', 'pwd; cat; echo é >&2'], options)
-  expect([stdout, stderr]).toEqual(['/\n\xff\0', 'é'])
+  expect([stdout, stderr]).toEqual(['/\né', 'é'])
 })
 
 it('runProgram returns only the start of a program’s output if the output exceeds the size limit', async () => {
