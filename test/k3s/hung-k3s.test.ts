@@ -161,7 +161,8 @@ describeNeeds(['fake'], 'if muster restarts k3s,', () => {
     const agent = defined(hosts.find((host) => host !== server))
     await callAs(server, ADMINS.k3s, 'POST', LEASES, { metadata: { name: agent.name }, spec: {} })
 
-    await server.muster(['config', 'add', 'distribution.args', '--kubelet-arg=max-pods=99', '--yes'])
+    const line = 'config add distribution.args --kubelet-arg=max-pods=99 --accept-downtime --yes'
+    expect(await server.muster(line.split(' '))).toMatchObject({ exitCode: 0 })
     await expect
       .poll(() => logged(agent, 'datastore.ending'), SOON)
       .toMatchObject([{ why: 'its settings have changed' }])
