@@ -46,9 +46,9 @@ export const RESTORES = {
     site.atCriticalStep = () => {
       if (!standby.disk.grants.some(({ isTaken }) => isTaken)) return
       site.atCriticalStep = () => undefined
-      standby.frozenUntil = site.now + 20_000
+      standby.frozenUntil = site.now + 2_400
       for (const host of site.hosts) cluster.reconnect(primary, host)
-      site.after(15_000, () => cluster.isolate(primary))
+      site.after(2_400, () => cluster.isolate(primary))
     }
     await restoreRepeatedly(setting, standby)
     site.atCriticalStep = () => undefined
