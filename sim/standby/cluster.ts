@@ -2,6 +2,7 @@
 import { errorText } from '../../src/core/base/error-text.ts'
 import { submitVolumeRequest } from '../../src/features/volumes/backup-server/submit-request.ts'
 import { requestSchema } from '../../src/features/volumes/core/listing.ts'
+import { END_AFTER_MS } from '../../src/features/volumes/core/pairing.ts'
 import { PREPARE_STOP_TIMEOUT_MS } from '../../src/host/daemon/exit.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { Objects } from '../volumes/kubernetes.ts'
@@ -26,6 +27,8 @@ export class Cluster {
   readonly #daemons = new Map<SiteMachine, Daemon>()
   /** When a failover of each claim would last have been accepted. */
   readonly #acceptableAt = new Map<string, number>()
+  /** When each machine last began to shut down. */
+  readonly #shutDownAt = new Map<string | null, number>()
   /** When the newest status that showed no risk for any claim was requested. */
   #protectedAt = Number.NEGATIVE_INFINITY
 
@@ -108,6 +111,7 @@ export class Cluster {
   async shutDown(host: SiteMachine, podsEndMs: number): Promise<void> {
     const { site } = this
     const { containers } = host
+    this.#shutDownAt.set(host.name, site.now)
     host.faultUntil.kubelet = Number.POSITIVE_INFINITY
     site.after(podsEndMs, () => {
       host.containers = host.containers.filter((container) => !containers.includes(container))
@@ -245,6 +249,9 @@ export class Cluster {
 
     const safe = statuses.filter(({ risk }) => risk === null)
     for (const { claim, standby } of safe) {
+      // A primary learns only from its missing grants that its standby has shut down.
+      if (askedAt - (this.#shutDownAt.get(standby) ?? Number.NEGATIVE_INFINITY) < 2 * END_AFTER_MS) continue
+
       const wasTrue = (this.#acceptableAt.get(`${claim} ${standby}`) ?? -1) >= askedAt
       site.check('status', wasTrue, `${claim} has no risk, but ${standby} would refuse a failover`)
     }

@@ -26,7 +26,8 @@ export async function answerSync(
   )
   const pairings = stored.pairings.filter((pairing) => !ending.includes(pairing))
   if (ending.length > 0) await writePairings(api, stored.version, pairings)
-  for (const { id } of ending) log('info', 'volume.unpaired', { id, reason: 'the primary is stopping or gets no lease' })
+  for (const { id } of ending)
+    log('info', 'volume.unpaired', { id, reason: 'the primary is stopping or gets no lease' })
 
   const { volumes } = await readInventory(api)
   const isOpen = (known: Pairing): boolean =>

@@ -67,9 +67,10 @@ export class Grants {
   }
 
   renew(renewal: Renewal, from: string): Promise<boolean> {
-    const { id, hasFence = renewal.isCurrent, isFinal = false } = renewal
+    const { id, isCurrent, hasFence = isCurrent, isFinal = false } = renewal
     return this.#decisions.run(async () => {
-      const isCurrent = renewal.isCurrent && (isFinal || !this.#isShuttingDown)
+      if (this.#isShuttingDown && isCurrent && !isFinal) return false
+
       const grant = this.#find(id)
       if (grant === undefined || grant.isTaken || grant.pairing.primary.id !== from) return false
 
