@@ -57,7 +57,13 @@ it('volume backup, restore and move work in both directions between machines tha
     expect(await books(from)).toBe(`saved on ${from.name}`)
     await write(from, `moved from ${from.name}`)
     await untilBound()
-    await muster(from, `volume move till --to ${to.name} --yes`)
+    const move = `volume move till --to ${to.name} --yes`
+    if (to === old) {
+      // This release cannot check the disks of the older one.
+      const { stderr } = await from.muster(move.split(' '), { timeoutMs: TIMEOUT_MS })
+      expect(stderr).toContain(`update muster on ${old.name}`)
+    }
+    await muster(old, move)
     expect(await books(to)).toBe(`moved from ${from.name}`)
   }
   await expectNoneRefused(lab.hosts)

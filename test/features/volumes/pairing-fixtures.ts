@@ -102,7 +102,8 @@ export function factsOf({
 
   const answerOf = (name: string): MachinePaths => {
     const disk = disks[name]
-    if (disk === null || unreachable.includes(name)) return { error: `${name} does not answer` }
+    if (disk === null || unreachable.includes(name))
+      return { error: { message: `${name} does not answer`, hint: '' } }
     const stateOf = (path: string) => ({
       ...pathStateOf(path),
       ...(typeof disk === 'function' ? disk(path) : disk),

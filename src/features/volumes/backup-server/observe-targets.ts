@@ -21,7 +21,7 @@ export async function withMachinePaths<Facts extends TargetFacts>(
       const paths = pathsToInspect(volumes, name, facts).filter((path) => path.startsWith('/'))
       const states = await server.call(requireAliveMachine(server, name), 'paths', { paths }, signal)
       return new Map(states.map((state) => [state.path, state]))
-    }).catch((error: unknown) => ({ error: toErrorReason(error).message }))
+    }).catch((error: unknown) => ({ error: toErrorReason(error) }))
 
   const names = [...new Set(machines)].filter((name) => !facts.paths.has(name))
   const answers = await Promise.all(names.map(async (name) => [name, await ask(name)] as const))

@@ -2,7 +2,7 @@
 
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
-import { reasonSchema } from './record.ts'
+import { type Reason, reasonSchema } from './record.ts'
 
 export const pathStateSchema = z.object({
   path: z.string(),
@@ -24,7 +24,7 @@ export const pathStateSchema = z.object({
 export type PathState = Inferred<typeof pathStateSchema>
 
 /** A machine's states by path, or the reason why they are unknown. */
-export type MachinePaths = ReadonlyMap<string, PathState> | { readonly error: string }
+export type MachinePaths = ReadonlyMap<string, PathState> | { readonly error: Reason }
 
 const segmentsOf = (path: string): string[] => path.split('/').filter((name) => name !== '' && name !== '.')
 

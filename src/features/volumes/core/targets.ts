@@ -72,11 +72,11 @@ export function findTargetObstacle(
   const overlap = findOverlap(volumes, machine, facts)
   if (overlap !== null) return overlap
 
-  const states = facts.paths.get(machine) ?? { error: 'it was not asked' }
+  const states = facts.paths.get(machine) ?? { error: { message: 'it was not asked', hint: 'try again' } }
   if ('error' in states) {
     return {
-      message: `${machine} has not reported its disks: ${states.error}`,
-      hint: 'see `muster status`, and try again',
+      message: `${machine} has not reported its disks: ${states.error.message}`,
+      hint: states.error.hint,
       isUnknown: true,
     }
   }
