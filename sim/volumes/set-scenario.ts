@@ -102,7 +102,7 @@ export class SetScenario {
 
     for (const fault of [...this.faults, ...this.faults])
       world.after(random.below(FAULT_PHASE_MS), () => this.#inject(fault, random.pick(world.hosts)))
-    // A fault often hits shortly after a critical step, which is between the writes to the two records.
+    this.#injectBetweenRecords()
     world.atCriticalStep = (host, isUpload) => {
       const fault = isUpload ? 'bucket' : random.pick(['crash', 'freeze', 'partition'] as const)
       if (this.faults.includes(fault) && random.perMille(150))
@@ -115,6 +115,27 @@ export class SetScenario {
     if (random.perMille(700)) await this.#calm()
     else await this.#disaster()
     return world.violation
+  }
+
+  /** Lets a fault hit a job's server when it has written a new step to only the first record. */
+  #injectBetweenRecords(): void {
+    const { world } = this
+    const put = world.kubernetes.put.bind(world.kubernetes)
+    world.kubernetes.put = (plural, object) => {
+      const previous = world.logRecord?.order?.step
+      const stored = put(plural, object)
+      const order = world.logRecord?.order
+      const executor = world.host(order?.by)
+      if (
+        executor !== undefined &&
+        order?.step !== previous &&
+        world.random.perMille(order?.step === 'swap' ? 400 : 50)
+      ) {
+        const fault = world.random.pick(['crash', 'crash', 'freeze'] as const)
+        if (this.faults.includes(fault)) this.#inject(fault, executor)
+      }
+      return stored
+    }
   }
 
   #form(names: string): void {
@@ -203,6 +224,8 @@ export class SetScenario {
     const [data = [], log = []] = [CLAIM, LOG_CLAIM].map((claim) =>
       world.repositories.get(addressOf(BUCKET, claim)),
     )
+    // The copy of the newest backup may not have reached the bucket yet.
+    if (world.random.perMille(500)) log.pop()
     const objects = world.datastoreBackups.findLast(({ isInBucket }) => isInBucket)?.objects
     const hasRecords = [world.volume, LOG_VOLUME].every((name) =>
       objects?.has(`configmaps/${recordName(name)}`),
