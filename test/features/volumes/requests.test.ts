@@ -309,3 +309,29 @@ describe('a restore', () => {
     expect((await submit(RESTORE, step).planned).warnings).toEqual([expect.stringContaining(warning)])
   })
 })
+
+describe('a restore from a directory, for a pod with two claims,', () => {
+  const request = { ...RESTORE, from: { ...from, machine: 'b' } }
+  const withPod =
+    (metadata: object): Prepare =>
+    (cluster) => {
+      otherVolume('d', '/other')(cluster)
+      const volumes = ['till', 'other'].map((name) => ({ name, persistentVolumeClaim: { claimName: name } }))
+      cluster.kubernetes.put('pods', {
+        metadata: { name: 'till', namespace: 'shop', ownerReferences: [{ kind: 'ReplicaSet' }], ...metadata },
+        spec: { nodeName: 'd', volumes },
+      })
+    }
+  const terminating = withPod({ deletionTimestamp: '2026-12-20T07:30:00Z' })
+
+  it('does not wait for a terminating pod on an unreachable machine, which never ends', async () => {
+    expect((await submit(request, terminating, unreachable('d')).planned).pods).toEqual(['till'])
+  })
+
+  it.for<[string, ...Prepare[]]>([
+    ['is terminating on a reachable machine', terminating],
+    ['has not been deleted', withPod({}), unreachable('d')],
+  ])('is refused if the pod %s', async ([, ...steps]) => {
+    await expect(submit(request, ...steps).planned).rejects.toThrow('--from restores only')
+  })
+})

@@ -153,7 +153,9 @@ async function planTransfer(server: BackupServer, search: BackupSearch, signal: 
   const to = await chooseTarget(server, { ...request, sizes }, placed, signal)
 
   const pods = await podsUsingAny(server.api, volumes)
-  if (source !== undefined && others.length > 0) requireNoPods(pods, named, others)
+  // A pod on an unreachable machine stays terminating after its app has been scaled to 0.
+  const remainingPods = pods.filter(({ isLeaving, machine }) => !isLeaving || isAlive(view, machine ?? ''))
+  if (source !== undefined && others.length > 0) requireNoPods(remainingPods, named, others)
   requireRecreatablePods(pods, named, view)
   await requireEvictable(server.api, pods, (machine) => isAlive(view, machine))
   if (kind === 'restore') {
