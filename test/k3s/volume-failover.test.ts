@@ -37,7 +37,7 @@ done`
 const claim = (name: string) => ({
   apiVersion: 'v1',
   kind: 'PersistentVolumeClaim',
-  metadata: { name, annotations: { 'muster.dev/failover': 'true' } },
+  metadata: { name, annotations: { 'muster.dev/failover': 'true', 'muster.dev/backup-pause': '10s' } },
   spec: {
     accessModes: ['ReadWriteOnce'],
     storageClassName: STORAGE_CLASS,
@@ -125,6 +125,29 @@ describeNeeds(['fake', 'node'], 'a pod with two annotated claims', () => {
       await host.startDaemon()
     }
     await expectOneCluster(cluster, hosts, 3)
+  }
+
+  /** The fake k3s on the etcd leader holds the controllers' lease, and so exits with its kubelet when the quorum is lost. */
+  async function moveEtcdLeader(from: LabHost, to: LabHost): Promise<void> {
+    const keys = '/var/lib/rancher/k3s/server/tls/etcd'
+    const etcdctl = (host: LabHost, ...args: string[]) =>
+      host.exec([
+        ...['etcdctl', '--endpoints=https://127.0.0.1:2379', `--cacert=${keys}/server-ca.crt`],
+        ...[`--cert=${keys}/client.crt`, `--key=${keys}/client.key`, ...args],
+      ])
+    const status = async (host: LabHost) => (await succeeds(etcdctl(host, 'endpoint', 'status'))).split(', ')
+
+    const [, , , , isLeader] = await status(from)
+    if (isLeader !== 'true') return
+    const [, id] = await status(to)
+    await succeeds(etcdctl(from, 'move-leader', defined(id)))
+
+    // The fake checks every two seconds whether it leads.
+    const movedAt = performance.now()
+    await eventually('a copy is made after that check', async () => {
+      const { failover } = await listedOn(from, 'default/sales')
+      return (failover?.copyAgeMs ?? Number.POSITIVE_INFINITY) < performance.now() - movedAt - 2_000
+    })
   }
 
   beforeAll(async () => {
@@ -225,6 +248,7 @@ describeNeeds(['fake', 'node'], 'a pod with two annotated claims', () => {
   it('stops without a quorum until `muster volume run`, and is protected again afterwards', async () => {
     const { machine } = await untilProtected()
     const others = hosts.filter((host) => host !== machine)
+    await moveEtcdLeader(machine, defined(others[0]))
 
     await Promise.all(others.map((host) => cluster.lab.powerOff(host)))
     await expect.poll(() => statusText(machine), SOON).toContain('muster volume run default/sales')
