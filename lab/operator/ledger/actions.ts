@@ -43,9 +43,8 @@ export async function perform(action: Action, scene: Scene): Promise<boolean> {
       if (scene.isInstalled) session.record({ kind: 'rewind-allowed', keeps: session.ledger.saved })
       return succeeds('volume', 'restore', CLAIM, '--yes')
     case 'volume-restore-older': {
-      const { flags, rows } = await pickCopy(scene)
+      const { flags, rows } = random.pick(audit.retainedBackups())
       if (scene.isInstalled) session.record({ kind: 'rewind-allowed', keeps: rows })
-      if (flags.includes('--from')) session.record({ kind: 'restored-alone', rows })
       return succeeds('volume', 'restore', CLAIM, ...flags, '--yes')
     }
     case 'volume-get':

@@ -12,6 +12,7 @@ const FAILOVER_MS = 75_000
 /** How long muster may take to offer the standby's copy of a volume that has lost its disk. */
 const OFFER_MS = 180_000
 const NAMESPACE = '/api/v1/namespaces/default'
+const DEPLOYMENT = `/apis/apps/v1/namespaces/default/deployments/${APP}`
 
 /** Returns false if the app is not installed, or has no standby. */
 export async function undergo(incident: Incident, scene: Scene): Promise<boolean> {
@@ -123,6 +124,7 @@ async function loseDataDisk(scene: Scene, primary: LabHost, standby: string): Pr
       .catch(ignoreTimeout)
     session.check(copies ? [] : ['the standby’s copy of a volume that has lost its disk cannot be restored'])
 
+    await kubectl(scene, 'PATCH', DEPLOYMENT, { spec: { replicas: 0 } })
     for (const { claim, flags } of copies ?? []) {
       await session.until(`${claim} is restored`, async () => {
         const terminal = await session.server()
@@ -131,6 +133,7 @@ async function loseDataDisk(scene: Scene, primary: LabHost, standby: string): Pr
         )
       })
     }
+    await kubectl(scene, 'PATCH', DEPLOYMENT, { spec: { replicas: 1 } })
   })
 }
 
@@ -141,8 +144,7 @@ async function deleteClaims(scene: Scene): Promise<void> {
     (claim) => `${NAMESPACE}/persistentvolumeclaims/${claim.split('/')[1]}`,
   )
 
-  for (const path of [`/apis/apps/v1/namespaces/default/deployments/${APP}`, ...paths])
-    await kubectl(scene, 'DELETE', path)
+  for (const path of [DEPLOYMENT, ...paths]) await kubectl(scene, 'DELETE', path)
   for (const path of paths)
     await session.until(`${path} has gone`, async () => (await kubectl(scene, 'GET', path)) === null)
   session.record({ kind: 'saved', rows: session.ledger.rows })

@@ -23,8 +23,6 @@ export type LedgerEvent =
   | { readonly kind: 'failover-allowed'; readonly mayLack: readonly Row[] }
   /** A machine's disk is lost, with any rows that were set aside on it. */
   | { readonly kind: 'disk-lost' }
-  /** A command restores a directory with these rows into the first claim only, so the journal may differ from them. */
-  | { readonly kind: 'restored-alone'; readonly rows: readonly Row[] }
   /** The app runs again after a step, so a rewind that has not happened is no longer allowed. */
   | { readonly kind: 'settled' }
 
@@ -39,8 +37,6 @@ export interface Ledger {
   readonly failoverMayLack: readonly Row[]
   /** The rows that a failover in this step has lacked, which a set-aside directory must contain. */
   readonly setAside: readonly Row[]
-  /** The last rows of the directories that were restored without their journals. */
-  readonly restoredAlone: readonly (Row | undefined)[]
   readonly violations: readonly string[]
 }
 
@@ -50,7 +46,6 @@ export const EMPTY_LEDGER: Ledger = {
   rewindKeeps: null,
   failoverMayLack: [],
   setAside: [],
-  restoredAlone: [],
   violations: [],
 }
 
@@ -72,8 +67,6 @@ export function record(ledger: Ledger, event: LedgerEvent): Ledger {
         setAside: [],
         failoverMayLack: ledger.rewindKeeps === null ? ledger.failoverMayLack : [],
       }
-    case 'restored-alone':
-      return { ...ledger, restoredAlone: [...ledger.restoredAlone, event.rows.at(-1)] }
     case 'settled':
       return { ...ledger, rewindKeeps: null, failoverMayLack: [], setAside: [] }
   }
@@ -84,7 +77,7 @@ function judgeJournal(
   ledger: Ledger,
   { where, rows, journal }: Extract<LedgerEvent, { kind: 'read' }>,
 ): Ledger {
-  if (journal === undefined || ledger.restoredAlone.includes(rows.at(-1))) return ledger
+  if (journal === undefined) return ledger
   if (without(rows, journal).length <= 1 && without(journal, rows).length <= 1) return ledger
 
   const violation = `${where} is of two moments: it has ${rows.length} rows, and its journal has ${journal.length}`

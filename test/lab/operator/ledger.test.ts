@@ -87,7 +87,7 @@ describe('the ledger’s oracle', () => {
     expect(replay(writes('abc'), mayRewindTo('a'), cut, reads('ab'), reads('a')).violations).toEqual([])
   })
 
-  it('reports volumes of two moments, unless the operator has restored one of them alone', () => {
+  it('reports volumes of two moments', () => {
     const readsBoth = (journal: string): LedgerEvent => ({
       kind: 'read',
       where: 'the copy',
@@ -98,7 +98,6 @@ describe('the ledger’s oracle', () => {
     expect(replay(readsBoth('a')).violations).toEqual([
       'the copy is of two moments: it has 3 rows, and its journal has 1',
     ])
-    expect(replay({ kind: 'restored-alone', rows: [...'abc'] }, readsBoth('a')).violations).toEqual([])
   })
 
   it('no longer expects rows in the newest backup that a rewind has dropped', () => {
