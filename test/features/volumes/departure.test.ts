@@ -255,6 +255,28 @@ it('data that muster cannot back up is at risk', () => {
   expect(verdict({ directories: FAILURE })).toMatch(/^unknown: muster cannot list the set-aside directories/)
 })
 
+describe('a directory that no app uses', () => {
+  const unclaimed = { machine: 'a', path: '/storage/till', claim: CLAIM }
+  const setAside = { ...unclaimed, path: '/storage/till.aside-20261220T073018.000Z' }
+  const original = { ...setAside, origin: { reason: 'move' }, isHarmless: true } as const
+
+  it.for<[string, Changes]>([
+    ['it is unclaimed', { directories: [unclaimed] }],
+    ['a failover has left it', { directories: [{ ...setAside, origin: { reason: 'failover' } }] }],
+    ['it is the original of a move to a machine that is unreachable', { view: viewOf('b', {}, 'd') }],
+    ['it is the original of a move to a machine that has left', { volumes: [till('e')] }],
+    ['it is the original of a move, and would be erased', { kind: 'erase' }],
+  ])('is at risk if %s', ([, changes]) => {
+    expect(verdict({ volumes: [till('d')], directories: [original], ...changes })).toMatch(
+      /^at-risk: .*\/storage\/till/,
+    )
+  })
+
+  it('may leave on an intact disk if it is the original of a move to a reachable machine', () => {
+    expect(verdict({ volumes: [till('d')], directories: [original] })).toBe('')
+  })
+})
+
 describe('the claims that cannot fail over afterwards', () => {
   const policy = parseBackupPolicy({ [FAILOVER_ANNOTATION]: 'true' })
   const viewWith = (ids: string) =>

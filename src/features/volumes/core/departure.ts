@@ -13,6 +13,7 @@ import { existingBackupTime, isNewestBackupLost } from './protection.ts'
 import {
   awaitsRecovery,
   type ClusterView,
+  isAlive,
   type LocalVolume,
   type Machine,
   type Reason,
@@ -339,11 +340,19 @@ function describeLostFailover({
 
 /** Describes the data on the machine that muster cannot back up. */
 function describeOtherData({
-  departure: { name },
+  departure: { kind, name },
+  view,
+  volumes,
   unsupported,
   directories,
 }: DepartureState): DepartingData[] {
-  const needed = 'message' in directories ? [] : directories.filter(({ isHarmless }) => !isHarmless)
+  // The original of a move is all that is left if the volume's new machine or disk is lost. A machine that answers is not
+  // known to have its disk, so no original is erased.
+  const isNeeded = ({ isHarmless, claim }: VolumeCopy): boolean =>
+    !isHarmless ||
+    kind === 'erase' ||
+    volumes.some((volume) => volume.claim === claim && !isAlive(view, volume.machine))
+  const needed = 'message' in directories ? [] : directories.filter(isNeeded)
   return [
     ...unsupported.map(({ name: volume, why }) =>
       atRisk(
@@ -351,9 +360,11 @@ function describeOtherData({
         'copy its data yourself, and delete its PersistentVolume',
       ),
     ),
-    ...needed.map(({ path, origin }) =>
+    ...needed.map(({ path, origin, isHarmless }) =>
       atRisk(
-        `only ${name} has the directory ${path} (${origin ? originText(origin) : 'no claim uses it'})`,
+        isHarmless
+          ? `${name} has the original of a move in ${path}, and muster cannot confirm that the moved data still exists`
+          : `only ${name} has the directory ${path} (${origin ? originText(origin) : 'no claim uses it'})`,
         `get what you need with \`muster volume get CLAIM . --from ${name}:${path}\`, and then run \`muster volume discard ${name} ${path}\``,
       ),
     ),
