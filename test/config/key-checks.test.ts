@@ -75,6 +75,10 @@ it('a live claim’s misspelled annotation or misplaced label is an error, which
   ])
 })
 
+it('a live claim may have inherited the annotation of its pod, as in config/examples/postgres.yaml', () => {
+  expect(parseBackupPolicy({ 'muster.dev/end-when-lost': 'true' }).annotationError).toBeNull()
+})
+
 it('the table of keys has every key that the source names', () => {
   const annotations = globSync('src/**/*.ts', { cwd: ROOT }).flatMap(
     (file) => readFileSync(join(ROOT, file), 'utf8').match(/(?<=')muster\.dev\/[a-z-]+(?=')/g) ?? [],

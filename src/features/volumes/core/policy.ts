@@ -10,6 +10,8 @@ export const COMMAND_ANNOTATION = 'muster.dev/backup-command'
 export const CONTAINER_ANNOTATION = 'muster.dev/backup-container'
 export const DUMP_FILE_ANNOTATION = 'muster.dev/backup-file'
 export const FAILOVER_ANNOTATION = 'muster.dev/failover'
+/** This annotation is for pods, but CloudNativePG can only set it on pods and their claims together. */
+const INHERITED_ANNOTATION = 'muster.dev/end-when-lost'
 
 /** The default limit for pausing an app during a backup. It is short, so that clients and probes tolerate the pause. */
 const DEFAULT_PAUSE_DURATION_MS = 2_000
@@ -49,7 +51,7 @@ export function parseBackupPolicy(
   labels: Readonly<Record<string, string>> = {},
 ): BackupPolicy {
   const [keyError = null] = findIneffectiveKeys('PersistentVolumeClaim', {
-    annotations: Object.keys(annotations),
+    annotations: Object.keys(annotations).filter((key) => key !== INHERITED_ANNOTATION),
     labels: Object.keys(labels),
   }).map(({ subject, reason }) => `${subject} has no effect: ${reason}`)
   const { method, annotationError } = parseCopyPolicy(annotations)
