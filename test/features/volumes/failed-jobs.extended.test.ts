@@ -76,7 +76,9 @@ async function startCluster() {
 
     setUnready(...names: string[]): void {
       for (const { api } of servers) {
-        const { request } = api
+        const { request, nodes } = api
+        api.nodes = async () =>
+          (await nodes()).map((node) => ({ ...node, ready: !names.includes(node.name) }))
         const items = world.hosts.map(({ name }) => nodeObjectOf({ name, ready: !names.includes(name) }))
         api.request = async (method, path, ...rest) =>
           path.startsWith('/api/v1/nodes?') ? JSON.stringify({ items }) : request(method, path, ...rest)
