@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { createFenceRig, freezerHierarchies, pidsIn } from '../../../lab/volumes/fence-rig.ts'
 import { PACE } from '../../../lab/volumes/rig.ts'
 import { whilePaused } from '../../../src/features/volumes/machine/pause.ts'
@@ -347,5 +347,15 @@ describe('a fence', () => {
     await rig.sh('mkdir disk/till.FENCED')
     await expect(permit(rig.path)).rejects.toThrow('till.FENCED exists')
     expect(existsSync(rig.directory)).toBe(false)
+  })
+
+  it('names a program that its guard lacks, and stores nothing then', async () => {
+    await using rig = await createFenceRig()
+    await rig.sh('mkdir bin; ln -s /usr/bin/* bin; rm bin/unshare')
+
+    vi.stubEnv('PATH', `${rig.scratch}/bin`)
+    const permitted = rig.fence.permit(rig.id, [rig.path], fromNow(HOUR_MS)).finally(() => vi.unstubAllEnvs())
+    await expect(permitted).rejects.toThrow('unshare is not installed')
+    expect(rig.fence.list()).toEqual([])
   })
 })

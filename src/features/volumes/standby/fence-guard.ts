@@ -24,6 +24,9 @@ export const GUARD_FILES = {
   ready: 'ready',
 } as const
 export const RELEASED = 'released'
+/** The programs without which a guard refuses to start. */
+export const GUARD_PROGRAMS: readonly string[] =
+  'awk basename cat cut find grep ln mkdir mount mv readlink rm rmdir sleep umount unshare'.split(' ')
 
 /**
  * The awk programs read mountinfo files, in which $3 is the device, $4 the mounted directory, and $5 the mount point.
@@ -174,7 +177,7 @@ close_fence() {
   kill_users && [ -z "$failures" ] && reached closed
 }
 
-for tool in awk basename cat cut find grep ln mkdir mount mv readlink rm rmdir sleep umount unshare; do
+for tool in ${GUARD_PROGRAMS.join(' ')}; do
   command -v $tool >/dev/null || exit
 done
 # Meet the deadline on an overloaded machine too.

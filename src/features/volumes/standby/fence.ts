@@ -6,7 +6,7 @@
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { uptime } from 'node:os'
-import { dirname, join, resolve } from 'node:path'
+import { delimiter, dirname, join, resolve } from 'node:path'
 import { cgroupRoot } from '../../../host/base/cgroups.ts'
 import { type Clock, SYSTEM_CLOCK } from '../../../host/base/clock.ts'
 import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../host/base/files/durable-file.ts'
@@ -17,7 +17,7 @@ import type { StartedProgram } from '../../../host/base/start-program.ts'
 import { VolumeError } from '../errors.ts'
 import { dataLocation, FENCED_SUFFIX } from '../machine/fenced-path.ts'
 import { isMountPoint } from '../machine/mounted-disks.ts'
-import { GUARD_FILES, RELEASED, startGuard } from './fence-guard.ts'
+import { GUARD_FILES, GUARD_PROGRAMS, RELEASED, startGuard } from './fence-guard.ts'
 import { PathQueues } from './path-queues.ts'
 
 /** The fences' directory, relative to the state directory. It has one file per fence, which lists the paths. */
@@ -87,6 +87,7 @@ export class Fence {
       const realPaths = paths.map((path) => resolveSymlinks(path))
       const newPaths = realPaths.filter((path) => !known?.paths.includes(path))
       await requireRenamable(realPaths, newPaths)
+      if (known === undefined) requireGuardPrograms()
 
       if (known !== undefined && newPaths.length === 0) {
         this.#writeDeadline(id, deadline)
@@ -265,6 +266,15 @@ async function requireRenamable(paths: readonly string[], newPaths: readonly str
       `cannot fence ${blocked}, because ${blocked}${FENCED_SUFFIX} exists`,
       'rename the latter',
     )
+  }
+}
+
+/** A fence that is stored without a working guard could not be released either. */
+function requireGuardPrograms(): void {
+  const directories = process.env.PATH?.split(delimiter) ?? []
+  const missing = GUARD_PROGRAMS.find((name) => !directories.some((path) => existsSync(join(path, name))))
+  if (missing !== undefined) {
+    throw new VolumeError(`cannot fence a volume, because ${missing} is not installed`, `install ${missing}`)
   }
 }
 
