@@ -140,6 +140,8 @@ export class Primary {
     while (!(await tryToFlush())) await clock.sleep(POD_POLL_INTERVAL_MS, signal)
 
     await this.#renewals.stop()
+    // A container may have started while the last renewal ended.
+    await this.flush(paths, signal)
     signal.throwIfAborted()
     // A deadline that has passed closes the fence, so that no container can start and write.
     await fence.permit(id, paths, clock.monotonic() - LEASE_MS)
