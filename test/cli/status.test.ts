@@ -37,7 +37,7 @@ describe('muster status', () => {
       return (await run(status())).stdout
     }
     expect(await shown('0.10.0+1a2b3c4d')).not.toContain('0.10.0')
-    expect(await shown('0.9.0')).toMatch(/^rack-1 .* 0\.9\.0 .*\nrack-2 .* 0\.10\.0\+1a2b3c4d /m)
+    expect(await shown('0.11.0')).toMatch(/^rack-1 .* 0\.11\.0 .*\nrack-2 .* 0\.10\.0\+1a2b3c4d /m)
   })
 
   it('shows the machines’ OS versions only if they differ', async () => {

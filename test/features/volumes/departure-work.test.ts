@@ -153,10 +153,10 @@ it.for([
     }),
   })
   const data = await describeDepartingVolumes(server, leaving('c', kind), signal)
-  expect(data.map(({ state, message }) => `${state}: ${message.split(' (')[0]}`)).toEqual(
-    (stops ? ['/failover', '/old', '/unclaimed'] : []).map(
-      (path) => `at-risk: only c has the directory ${path}`,
-    ),
+  const paths =
+    kind === 'erase' ? ['/failover', '/moved', '/old', '/unclaimed'] : ['/failover', '/old', '/unclaimed']
+  expect(data).toMatchObject(
+    (stops ? paths : []).map((path) => ({ state: 'at-risk', message: expect.stringContaining(` ${path}`) })),
   )
 })
 

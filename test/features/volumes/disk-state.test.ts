@@ -1,20 +1,30 @@
 /** Checks what a machine reports about the disk behind a path. */
 import { mkdirSync, symlinkSync } from 'node:fs'
-import { readdir, stat } from 'node:fs/promises'
+import files from 'node:fs/promises'
+import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
-import { expect, it, vi } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { createPathsHandler, findDiskError } from '../../../src/features/volumes/machine/disk-state.ts'
 import { isOnEncryptedDisk } from '../../../src/features/volumes/machine/encrypted-disk.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 
-vi.mock('node:fs/promises', { spy: true })
-
 const { signal } = new AbortController()
 const ROOT_MOUNT = '1 1 8:1 / / rw - ext4 /dev/sda1 rw\n'
 
-function systemWith(files: Record<string, string>, mount = ''): string {
+/** Test files share their modules, so the spy must not outlive the test. */
+function spyOnFiles<Name extends 'readdir' | 'stat'>(name: Name) {
+  const spy = vi.spyOn(files, name)
+  syncBuiltinESMExports()
+  onTestFinished(() => {
+    spy.mockRestore()
+    syncBuiltinESMExports()
+  })
+  return spy
+}
+
+function systemWith(texts: Record<string, string>, mount = ''): string {
   const root = testDirectory()
-  for (const [path, text] of Object.entries({ ...files, 'proc/self/mountinfo': ROOT_MOUNT + mount }))
+  for (const [path, text] of Object.entries({ ...texts, 'proc/self/mountinfo': ROOT_MOUNT + mount }))
     putFile(join(root, path), text)
   return root
 }
@@ -44,8 +54,8 @@ it.for<[string, Record<string, string>, boolean]>([
   ],
   ['dm-integrity', { 'sys/dev/block/253:0/dm/uuid': 'CRYPT-INTEGRITY-1' }, false],
   ['a plain disk', {}, false],
-])('tells whether %s is encrypted', async ([, files, isEncrypted]) => {
-  const root = systemWith(files, '2 1 253:0 / /data rw - ext4 /dev/dm-0 rw')
+])('tells whether %s is encrypted', async ([, texts, isEncrypted]) => {
+  const root = systemWith(texts, '2 1 253:0 / /data rw - ext4 /dev/dm-0 rw')
 
   expect(await isOnEncryptedDisk('/data/till', root)).toBe(isEncrypted)
 })
@@ -67,7 +77,7 @@ it.for([
   ['a mount point', '2 1 0:27 / /dev/shm rw - tmpfs tmpfs rw', true],
   ['only a directory', '', false],
 ] as const)('tells whether an empty directory in /dev that is %s exists', async ([, mount, exists]) => {
-  vi.mocked(readdir).mockResolvedValueOnce([])
+  spyOnFiles('readdir').mockResolvedValueOnce([])
   const handler = createPathsHandler(systemWith({}, mount))
 
   expect(await handler({ paths: ['/dev/shm'] }, signal)).toMatchObject([{ exists }])
@@ -75,7 +85,7 @@ it.for([
 
 it('answers without touching a network share, whose server may be down', async () => {
   const handler = createPathsHandler(systemWith({}, '2 1 0:60 / /nas rw - nfs4 nas:/export rw'))
-  vi.mocked(stat).mockClear()
+  const stat = spyOnFiles('stat')
 
   expect(await handler({ paths: ['/nas/media/'] }, signal)).toMatchObject([
     { path: '/nas/media/', device: '0:60', pathOnDevice: '/media', diskError: null },
