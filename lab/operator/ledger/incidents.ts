@@ -10,7 +10,7 @@ import type { Incident } from './steps.ts'
 /** The time after which a failover or a handover would have happened. */
 const FAILOVER_MS = 75_000
 /** How long muster may take to offer the standby's copy of a volume that has lost its disk. */
-const OFFER_MS = 180_000
+const OFFER_MS = 420_000
 const NAMESPACE = '/api/v1/namespaces/default'
 const DEPLOYMENT = `/apis/apps/v1/namespaces/default/deployments/${APP}`
 
