@@ -41,6 +41,14 @@ function serverAfter(steps: readonly Prepare[]) {
 }
 
 describe('the inventory', () => {
+  it('gives a reserved directory only to its claim, while the temporary claim is still terminating', async () => {
+    const { api } = serverAfter([reserved(), (c) => c.putClaim('till', { name: 'muster-restore' })])
+
+    const { directories } = await readInventory(api)
+
+    expect(new Set(directories.map(({ claim }) => claim))).toEqual(new Set([CLAIM]))
+  })
+
   it.for<[string, ...Prepare[]]>([
     ['it belongs to the driver nfs', volumeWith({ csi: { driver: 'nfs' } })],
     ['it is a block device', volumeWith({ volumeMode: 'Block' })],

@@ -107,6 +107,8 @@ export async function readInventory(api: ApiRequester): Promise<Inventory> {
   }))
 
   const claimOfVolume = new Map(claims.values().map(({ claim, volumeName }) => [volumeName, claim]))
+  // A reserved volume is still named by the temporary claim for which it was provisioned.
+  for (const { name } of volumes) claimOfVolume.delete(name)
   const directories = [
     ...existingObjects.flatMap((object) => {
       const { name, machine, path } = persistentVolumeSchema.parse(object)
