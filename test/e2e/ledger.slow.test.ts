@@ -65,7 +65,7 @@ it.for([
   ['a cordon and a drain through Kubernetes', 'cordon drain'],
   ['the loss of the data disk', 'data-disk-loss'],
   ['the deletion of the claims through Kubernetes', 'claim-delete app-rollback'],
-  ['a failover', 'cordon volume-list/off=volume'],
+  ['a failover', 'power-cut'],
   ['the loss of a backup server', 'volume-save destroy-and-remove:backup'],
 ] as const)('every row and backup survives %s', async ([, text]) => {
   const steps = parseLedgerSteps(text)

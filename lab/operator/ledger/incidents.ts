@@ -1,4 +1,4 @@
-/** What happens to a cluster apart from muster's own commands: clean stops, a lost data disk, and work through Kubernetes. */
+/** What happens to a cluster apart from muster's commands: a power cut, stops, a lost data disk, and work through Kubernetes. */
 import { ADMINS, callAs } from '../../kubernetes/administrator.ts'
 import type { LabHost } from '../../machines/host.ts'
 import { WaitTimeoutError } from '../../machines/until.ts'
@@ -28,6 +28,11 @@ export async function undergo(incident: Incident, scene: Scene): Promise<boolean
       .catch(ignoreTimeout)
 
   switch (incident) {
+    case 'power-cut':
+      session.transcript.note(`${primary.name} loses its power`)
+      await session.cutPower(primary)
+      await whileAppStays()
+      break
     case 'clean-stop':
       session.transcript.note(`muster stops on ${primary.name}`)
       await primary.stop()

@@ -15,7 +15,15 @@ const DEPARTURES = ['node-remove', 'node-replace', 'node-demote', 'node-reset', 
 const DESTRUCTIONS = ['destroy-and-remove', 'destroy-and-replace'] as const
 
 /** These happen to the app while it has a standby, without a command of muster's. See incidents.ts. */
-const INCIDENTS = ['clean-stop', 'clean-reboot', 'cordon', 'drain', 'data-disk-loss', 'claim-delete'] as const
+const INCIDENTS = [
+  'power-cut',
+  'clean-stop',
+  'clean-reboot',
+  'cordon',
+  'drain',
+  'data-disk-loss',
+  'claim-delete',
+] as const
 export type Incident = (typeof INCIDENTS)[number]
 
 export const ACTIONS = [
