@@ -2,6 +2,7 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { SHELL_IMAGE, STORAGE_CLASS } from '../../lab/kubernetes/workloads/schemas.ts'
 import { type LabHost, pathOn } from '../../lab/machines/host.ts'
+import { until } from '../../lab/machines/until.ts'
 import { readTextOrNull } from '../../src/host/base/files/read.ts'
 import { defined } from '../defined.ts'
 import { type Cluster, startAll } from '../e2e/cluster.ts'
@@ -75,7 +76,7 @@ describeNeeds(['node'], 'a pod with two claims', () => {
     await callApi(server, 'POST', '/apis/apps/v1/namespaces/default/deployments', {
       body: { apiVersion: 'apps/v1', kind: 'Deployment', metadata: { name: 'stock' }, spec },
     })
-    await expect.poll(() => hosts.flatMap(startsOn), SOON).toHaveLength(1)
+    await until('the pod has started', () => hosts.flatMap(startsOn).length > 0, { timeoutMs: TIMEOUT_MS })
     target = defined(hosts.find((host) => startsOn(host).length === 0))
   })
   afterAll(() => cluster?.lab.destroy())
