@@ -163,11 +163,14 @@ async function planTransfer(server: BackupServer, search: BackupSearch, signal: 
     await previewOneWriter(server, leaving, request.isPrimaryOff === true, signal)
   }
 
-  const unrestoredWarnings = unrestored.map(({ claim, machine }) =>
-    leftBehind.some((volume) => volume.claim === claim)
+  const unrestoredWarnings = unrestored.map(({ claim, machine }) => {
+    if (!leftBehind.some((volume) => volume.claim === claim)) {
+      return `${claim} is not restored and keeps its current data, which may not match the restored data`
+    }
+    return source === undefined
       ? `${claim} has no backup to restore, and its data on ${machine} is not available. If the app cannot start without that volume, bring ${machine} back, or annotate the claim with ${BACKUP_ANNOTATION}=none and delete it`
-      : `${claim} is not restored and keeps its current data, which may not match the restored data`,
-  )
+      : `the data of ${claim} on ${machine} is not available, so restore that claim with --from too`
+  })
   const allWarnings = [...warnings, ...unrestoredWarnings, ...disruptionWarnings(named, request, view)]
   return { to, backups, leftBehind, pods, warnings: allWarnings }
 }
