@@ -1,6 +1,6 @@
 /** Tests that a failover makes one history entry and one alert, on every member and under any leader. */
 import { join } from 'node:path'
-import { expect, it, onTestFinished, vi } from 'vitest'
+import { expect, it, onTestFinished } from 'vitest'
 import { buildClusterEvents, type DeliveredEvents } from '../../../src/core/status/cluster-events.ts'
 import { withFeatureEntries } from '../../../src/core/status/feature-history.ts'
 import type { HistoryEntry } from '../../../src/core/status/status.ts'
@@ -98,7 +98,7 @@ it('a leader that has missed a failover learns of it from a server, and tells a 
   start('b')
   // A log that starts makes its first exchange at once.
   start('c')
-  await vi.waitFor(() => expect([texts('c'), texts('d')]).toEqual([[TEXT], [TEXT]]))
+  await expect.poll(() => [texts('c'), texts('d')]).toEqual([[TEXT], [TEXT]])
 })
 
 it('reads the list that muster 0.11.0 has stored', () => {
