@@ -442,10 +442,13 @@ it('the prompt lists at most 20 items, the worst first', async () => {
   )
 })
 
-it('the prompt warns if the daemon is too old to describe the data', async () => {
+it('the prompt of a removal warns if the daemon cannot describe the data', async () => {
   const { daemon } = lab()
   daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, kind: 'k3s' } }
-  expect((await muster('node remove rack-2 --yes')).stderr).toContain(
-    'cannot tell which data exists only on this machine',
-  )
+  const client = {
+    checkDeparture: () => Promise.reject(new DaemonApiError('MUSTER_E_API_TIMEOUT', 'timed out', '')),
+  } as never
+  expect(await previewDeparture(client, daemon.current, 'remove', node(1), {})).toEqual([
+    expect.stringContaining('cannot tell now which data exists only on this machine'),
+  ])
 })
