@@ -40,7 +40,7 @@ const POD_SPEC = {
   volumes: Object.keys(MOUNTS).map((name) => ({ name, persistentVolumeClaim: { claimName: name } })),
 }
 
-describeNeeds(['node'], 'a pod with two claims', () => {
+describeNeeds(['fake', 'node'], 'a pod with two claims', () => {
   let cluster: Cluster
   let server: LabHost
   let target: LabHost
