@@ -174,8 +174,8 @@ function reviewChoice(
     record?.cluster ?? view.cluster,
   )
   if (backup.at !== preferred.at) {
-    const remarks = preferred.at - backup.at > MUCH_NEWER_THRESHOLD_MS ? doubts : notes
-    remarks.push(
+    const doubtsOrNotes = preferred.at - backup.at > MUCH_NEWER_THRESHOLD_MS ? doubts : notes
+    doubtsOrNotes.push(
       `the pod’s other volumes have no usable backup to match that of ${isoTime(preferred.at)}, which \`muster volume restore ${claim} --at ${isoTime(preferred.at)}\` restores anyway`,
     )
   }

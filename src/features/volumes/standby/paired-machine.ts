@@ -5,6 +5,7 @@
 
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
+import { isEmptySpan } from '../../../core/base/write-span.ts'
 import { ControllerLoop } from '../../../host/base/controller-loop.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
 import { withDeadline } from '../backup-server/deadlines.ts'
@@ -301,7 +302,7 @@ export class PairedMachine {
       await fence.evict(id, [obsolete.path], async (path, location) => {
         // After a clean shutdown, the failover has lost no write, unless `muster volume run` has let the pods run since.
         const lostWrites = obsolete.origin?.lostWrites
-        const isHandedOver = lostWrites !== undefined && lostWrites.from === lostWrites.to
+        const isHandedOver = lostWrites !== undefined && isEmptySpan(lostWrites)
         if (isHandedOver && primary?.tenure.isForced === false) await copies.store.keepAsSeed(path, location)
 
         const aside = await machine.withdraw(obsolete)
